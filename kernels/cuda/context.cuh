@@ -11,6 +11,7 @@
 //     void log(u32 which, u64 a, u64 b, u64 c);
 //                                 logs a line, if there is room; where the handler uses it, as the next
 //     ActorId timer();            makes a timer
+//     u64 random();               draws a number: see `random.cuh`
 //
 // and, where the handler uses them, for an `ActorId` that is the right to answer an ask
 //

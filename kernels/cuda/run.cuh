@@ -29,7 +29,9 @@ struct RunContext {
     // Timers that it has made, and lines that it has logged.
     u32 timers;
     u32 lines;
+    Dice dice;
 
+    RH_MEMBER u64 random() { return dice.draw(self(), A::Message::size); }
     RH_MEMBER ActorId timer() { return make_timer(stamp, timers++); }
     RH_MEMBER void log(u32 which, u64 a, u64 b, u64 c) {
         if (lines++ < segment::lines_per_run && worker.shared.watch.may_log()) {
@@ -236,7 +238,8 @@ RH_FN void run_message(Worker& worker, Running& running, const Message& message,
     const u32 hops = hops_after(message.header);
     const u64 span = hops != 0 && shared.watch.may_trace() ? span_of(message.header) : 0;
     const u64 begun_ns = timed || span != 0 ? nanoseconds() : 0;
-    RunContext<A> context{worker, header, worker.next_stamp(), false, false, span, hops, 0, waiting, {}, handed_on, 0, {}, 0, 0};
+    const Dice dice{slot.handled, message.payload(), 0, false};
+    RunContext<A> context{worker, header, worker.next_stamp(), false, false, span, hops, 0, waiting, {}, handed_on, 0, {}, 0, 0, dice};
     typename A::State& state = *reinterpret_cast<typename A::State*>(slot.state());
     const u32 out = shared.out[thread].tail, later = shared.later[thread].tail;
     Fault fault = 0;

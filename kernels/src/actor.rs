@@ -7,6 +7,7 @@ use crate::log_line::LogLine;
 use crate::message::{Header, Kind};
 use crate::outbox::Outbox;
 use crate::plain::Plain;
+use crate::random::Dice;
 use crate::schema::Schema;
 
 /// An actor type. `#[ringhold::actor]` on a module makes a unit struct `Actor` in it that implements this.
@@ -80,13 +81,14 @@ pub struct Context<'a> {
     outbox: &'a mut Outbox,
     /// How many timers the handler has made.
     pub(crate) timers: u64,
+    dice: Dice<'a>,
 }
 
 impl<'a> Context<'a> {
     /// For whoever runs handlers: a worker, or [`crate::trial`].
     #[inline(always)]
-    pub(crate) fn new(header: &'a Header, outbox: &'a mut Outbox) -> Context<'a> {
-        Context { header, outbox, timers: 0 }
+    pub(crate) fn new(header: &'a Header, outbox: &'a mut Outbox, dice: Dice<'a>) -> Context<'a> {
+        Context { header, outbox, timers: 0, dice }
     }
 
     /// This actor.
@@ -112,6 +114,14 @@ impl<'a> Context<'a> {
     #[inline(always)]
     pub fn now(&self) -> u64 {
         self.outbox.now.0
+    }
+
+    /// Draws a random number. The numbers depend on the actor's id, on how many messages it has had since it began, and on this
+    /// message, and on nothing else: they are the same on every device, and when the message is run again after a crash. They are
+    /// predictable, so they are no secrets.
+    #[inline]
+    pub fn random(&mut self) -> u64 {
+        self.dice.draw(self.header.to())
     }
 
     /// Answers the asker. The first reply counts; when nobody asked, it goes nowhere and is counted.

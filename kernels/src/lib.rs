@@ -34,6 +34,7 @@ pub mod outbox;
 pub mod plain;
 pub mod pump;
 pub mod queue;
+mod random;
 pub mod registry;
 pub mod ring;
 pub mod ring_kernel;

@@ -10,6 +10,7 @@ use crate::id::{ActorId, TypeId, fnv1a};
 use crate::message::{Header, Kind, Reason, payload_bytes_max, slot_bytes_for};
 use crate::outbox::{Done, Outbox};
 use crate::plain::Plain;
+use crate::random::Dice;
 use crate::schema::Schema;
 use crate::tenant::Tenant;
 
@@ -37,12 +38,13 @@ pub struct ActorType {
     pub(crate) begin: Option<Begin>,
 }
 
-/// Runs one message over the state at the pointer; on a fault the state is as before.
+/// Runs one message over the state at the pointer; on a fault the state is as before. `number` says which of the actor's
+/// messages it is.
 ///
 /// # Safety
 /// `state` is an aligned, valid state of the type that nothing else refers to; the type's message size of payload
 /// lies behind `message`, and both stay as they are while this runs.
-pub(crate) type Run = unsafe fn(state: *mut u8, message: NonNull<Header>, outbox: &mut Outbox) -> Ran;
+pub(crate) type Run = unsafe fn(state: *mut u8, message: NonNull<Header>, number: u64, outbox: &mut Outbox) -> Ran;
 
 /// Writes the state at the first pointer as its bytes to the second; padding is left as it was.
 ///
@@ -123,25 +125,29 @@ impl ActorType {
 
 /// # Safety
 /// As [`Run`] says.
-unsafe fn run<A: Actor>(state: *mut u8, message: NonNull<Header>, outbox: &mut Outbox) -> Ran {
+unsafe fn run<A: Actor>(state: *mut u8, message: NonNull<Header>, number: u64, outbox: &mut Outbox) -> Ran {
     // SAFETY: the caller's.
-    let (state, header, message) =
-        unsafe { (&mut *state.cast::<A::State>(), message.as_ref(), A::Message::read(message.add(1).as_ptr().cast())) };
-    let Some(message) = message else { return Ran::MALFORMED };
+    let (state, header, payload) = unsafe {
+        let payload = std::slice::from_raw_parts(message.add(1).as_ptr().cast(), A::Message::SIZE);
+        (&mut *state.cast::<A::State>(), message.as_ref(), payload)
+    };
+    // SAFETY: the payload has the size of a message.
+    let Some(message) = (unsafe { A::Message::read(payload.as_ptr()) }) else { return Ran::MALFORMED };
+    let dice = Dice::new(number, payload);
     let has_askers = A::State::HAS_ASKERS || A::Message::HAS_ASKERS;
     // Only an actor can have given a right to answer.
     if A::Message::HAS_ASKERS && header.from().is_client() && !askers(&message).is_empty() {
         return Ran::MALFORMED;
     }
     if !A::CAN_FAULT && !A::State::HAS_ASKERS {
-        let _ = A::handle(state, message, &mut Context::new(header, outbox));
+        let _ = A::handle(state, message, &mut Context::new(header, outbox, dice));
         if has_askers || outbox.done.any(Done::TAKEN) {
             settle_askers(header, askers(&message), state, outbox);
         }
         return Ran::DONE;
     }
     let before = *state;
-    match A::handle(state, message, &mut Context::new(header, outbox)) {
+    match A::handle(state, message, &mut Context::new(header, outbox, dice)) {
         Ok(()) => {
             if has_askers || outbox.done.any(Done::TAKEN) {
                 let had = [askers(&before), askers(&message)].concat();

@@ -14,6 +14,26 @@ use crate::log_line::LogLine;
 use crate::message::{Header, Kind};
 use crate::outbox::{Done, Outbox, Owners};
 use crate::plain::Plain;
+use crate::random::Dice;
+
+/// How a message reaches its actor.
+#[derive(Clone, Copy, Debug)]
+pub struct Delivery {
+    /// A tell or an ask.
+    pub kind: Kind,
+    pub id: ActorId,
+    pub sender: ActorId,
+    pub now: Hlc,
+    /// Which of the actor's messages it is, from 1. Random numbers depend on it.
+    pub number: u64,
+}
+
+impl Delivery {
+    /// An ask that is the actor's first message.
+    pub fn ask(id: ActorId, sender: ActorId, now: Hlc) -> Delivery {
+        Delivery { kind: Kind::Ask, id, sender, now, number: 1 }
+    }
+}
 
 /// What a handler did with one message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,7 +62,7 @@ pub struct Sent {
     pub payload: Vec<u8>,
 }
 
-/// Runs `A`'s handler over `state` (the bytes of its `State`), as if the message were an ask.
+/// Runs `A`'s handler over `state` (the bytes of its `State`), as if the message were an ask and the actor's first.
 ///
 /// # Panics
 /// If `state` or `message` are not bytes of their types.
@@ -62,15 +82,25 @@ pub fn run_as<A: Actor>(
     sender: ActorId,
     now: Hlc,
 ) -> Outcome {
+    deliver::<A>(state, message, Delivery { kind, ..Delivery::ask(id, sender, now) })
+}
+
+/// The same for any delivery.
+///
+/// # Panics
+/// As [`run`].
+pub fn deliver<A: Actor>(state: &mut [u8], payload: &[u8], delivery: Delivery) -> Outcome {
+    let Delivery { kind, id, sender, now, number } = delivery;
     static HERE: LazyLock<Owners> = LazyLock::new(|| Owners::all_here(1));
     let mut outbox = Outbox::new(0, 1, HERE.clone(), usize::MAX);
     let mut value = A::State::from_bytes(state).expect("the bytes of a state");
-    let message = A::Message::from_bytes(message).expect("the bytes of a message");
+    let message = A::Message::from_bytes(payload).expect("the bytes of a message");
+    let dice = Dice::new(number, &payload[..A::Message::SIZE]);
     let header = Header::new(kind, id, sender, A::Message::SIZE, now);
     outbox.hlc = now;
     let asked = if kind == Kind::Ask { Done::ASKED } else { Done::default() };
     outbox.begin(asked | Done::UNDOABLE);
-    if let Err(fault) = A::handle(&mut value, message, &mut Context::new(&header, &mut outbox)) {
+    if let Err(fault) = A::handle(&mut value, message, &mut Context::new(&header, &mut outbox, dice)) {
         return Outcome { fault: Some(fault), logged: outbox.logged, ..Outcome::default() };
     }
     // SAFETY: from_bytes has checked that the slice holds SIZE bytes.

@@ -587,7 +587,7 @@ impl Worker {
         let actor = unsafe { self.hot.get_unchecked(held.type_index as usize) };
         self.outbox.begin(actor.flags | asked);
         // SAFETY: the state is this slot's, of this type; the payload has the type's message size.
-        let ran = unsafe { (actor.run)(state, at, &mut self.outbox) };
+        let ran = unsafe { (actor.run)(state, at, held.handled, &mut self.outbox) };
         if ran != Ran::DONE {
             return self.ran_badly(slot, at, ran);
         }

@@ -46,7 +46,7 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::message::Kind;
 use ringhold_kernels::plain::Plain;
-use ringhold_kernels::trial::{self, Outcome, Sent};
+use ringhold_kernels::trial::{self, Delivery, Outcome, Sent};
 
 /// When a test begins: 2026-01-01, in microseconds since the Unix epoch. As on a node, a time is never 0.
 const START_US: u64 = 1_767_225_600_000_000;
@@ -57,6 +57,8 @@ pub struct Tested<A: Actor> {
     pub state: A::State,
     id: ActorId,
     now_us: u64,
+    /// Messages that it has had since it began.
+    handled: u64,
     sent: Vec<Sent>,
     /// Messages to itself, and when they are due.
     later: Vec<(u64, Sent)>,
@@ -71,6 +73,7 @@ pub fn actor<A: Actor>(key: impl Into<Key>) -> Tested<A> {
         state: new_state::<A>(),
         id,
         now_us: START_US,
+        handled: 0,
         sent: Vec::new(),
         later: Vec::new(),
         logged: Vec::new(),
@@ -156,7 +159,9 @@ impl<A: Actor> Tested<A> {
     fn run(&mut self, kind: Kind, message: &A::Message) -> Result<Option<Vec<u8>>, Fault> {
         let mut state = self.state.to_bytes();
         let now = Hlc::at_us(self.now_us);
-        let ran = trial::run_as::<A>(kind, &mut state, &message.to_bytes(), self.id, ActorId::default(), now);
+        self.handled += 1;
+        let delivery = Delivery { kind, id: self.id, sender: ActorId::default(), now, number: self.handled };
+        let ran = trial::deliver::<A>(&mut state, &message.to_bytes(), delivery);
         let Outcome { fault, sends, reply, stopped, logged, answers, .. } = ran;
         self.answers.extend(answers);
         self.logged.extend(logged.iter().map(|line| line.text(A::LOG_LINES)));
@@ -165,6 +170,9 @@ impl<A: Actor> Tested<A> {
         }
         self.state =
             if stopped { new_state::<A>() } else { A::State::from_bytes(&state).expect("it was written as one") };
+        if stopped {
+            self.handled = 0;
+        }
         for sent in sends {
             match sent.to == self.id && sent.delay_us > 0 {
                 true => self.later.push((self.now_us + sent.delay_us, sent)),
@@ -239,6 +247,37 @@ mod tests {
                 },
             }
         }
+    }
+
+    #[ringhold::actor]
+    mod die {
+        pub struct State {
+            pub last: u64,
+        }
+
+        pub enum Message {
+            Roll,
+        }
+
+        pub fn handle(state: &mut State, _message: Message, ctx: &mut Context) {
+            state.last = ctx.random();
+        }
+    }
+
+    #[test]
+    fn random_numbers_differ_from_message_to_message_and_not_from_run_to_run() {
+        let rolls = |key: u64, pause: Duration| {
+            let mut die = actor::<die::Actor>(key);
+            [(); 2].map(|()| {
+                die.pass(pause);
+                die.tell(die::Message::Roll);
+                die.state.last
+            })
+        };
+        let [first, second] = rolls(1, Duration::ZERO);
+        assert_ne!(first, second);
+        assert_eq!(rolls(1, Duration::from_secs(1)), [first, second]);
+        assert_ne!(rolls(2, Duration::ZERO)[0], first);
     }
 
     #[test]

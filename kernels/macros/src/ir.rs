@@ -373,6 +373,8 @@ pub enum ExprKind {
     CtxSender,
     /// `ctx.now()`: the HLC stamp as a u64.
     CtxNow,
+    /// `ctx.random()`: the next u64 of this run of the handler.
+    CtxRandom,
     /// The argument has the type of this module's `Reply`.
     CtxReply(Box<Expr>),
     /// `ctx.send(id, message)`: the message is this module's `Message` or a `ForeignMessage`.

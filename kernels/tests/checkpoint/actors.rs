@@ -247,3 +247,23 @@ impl Model {
         }
     }
 }
+
+/// Keeps a digest of the random numbers that it has drawn. Each bet leads to one more, from the actor to itself.
+#[ringhold::actor]
+pub mod gambler {
+    pub struct State {
+        pub digest: u64,
+    }
+
+    pub enum Message {
+        Bet { left: u32 },
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        let Message::Bet { left } = message;
+        state.digest = state.digest * 31 + ctx.random();
+        if left > 0 {
+            ctx.send(ctx.id(), Message::Bet { left: left - 1 });
+        }
+    }
+}

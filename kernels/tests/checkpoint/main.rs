@@ -12,6 +12,7 @@ use ringhold_kernels::link::Refused;
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_kernels::plain::Plain;
 use ringhold_kernels::suspects::{self, Suspect};
+use ringhold_kernels::trial::{self, Delivery};
 
 extern crate ringhold_kernels as ringhold;
 
@@ -23,7 +24,7 @@ mod switch;
 mod walks;
 mod world;
 
-use actors::{spinner, walker};
+use actors::{gambler, spinner, walker};
 use engine::sanitizer;
 use walks::{Life, Lived, finish, live};
 use world::{Device, Engine, Random, World};
@@ -125,6 +126,36 @@ fn an_actor_that_was_stopped_does_not_go_on_with_a_checkpoint() {
         }
     }
     assert!(crashes > 10, "{crashes}");
+}
+
+#[test]
+fn messages_that_are_run_again_on_any_device_draw_the_same_random_numbers() {
+    const BETS: u32 = 300;
+    let mut world = World::new(1, true, any_engine);
+    for key in 0..12u64 {
+        world.send(Kind::Tell, gambler::id(key), None, gambler::Message::Bet { left: BETS }.to_bytes());
+        world.ask_cut();
+        (0..10).for_each(|_| world.step());
+        world.crash();
+    }
+    finish(&mut world, "bets");
+    let last = world.committed.epoch;
+    while world.committed.epoch < last + 2 {
+        world.ask_cut();
+        world.step();
+    }
+    for id in (0..12u64).map(gambler::id) {
+        let mut expected = [0; 8];
+        for (number, left) in (1..).zip((0..=BETS).rev()) {
+            let delivery = Delivery { number, ..Delivery::ask(id, id, Hlc(1)) };
+            trial::deliver::<gambler::Actor>(&mut expected, &gambler::Message::Bet { left }.to_bytes(), delivery);
+        }
+        let Record::Actor { state, .. } = checkpoint::records(&world.committed.actors[&id]).next().unwrap().unwrap()
+        else {
+            panic!("an actor's record")
+        };
+        assert_eq!(state, expected, "{id:?}");
+    }
 }
 
 /// A ring kernel may be cut when it has taken in a question of the node's: what goes on from there says that it is lost.

@@ -17,7 +17,7 @@ use ringhold_kernels::ring_kernel::{self, Plan};
 use ringhold_kernels::segment::{Framing, Segment, Shape};
 use ringhold_kernels::worker::{Bells, Worker, workers};
 
-use super::actors::{barrel, crate_of_wine, listener, mayfly, spinner, walker, wide};
+use super::actors::{barrel, crate_of_wine, gambler, listener, mayfly, spinner, walker, wide};
 use super::engine::Kernel;
 
 struct NoBell;
@@ -92,6 +92,7 @@ pub fn registry() -> Arc<Registry> {
     registry.register::<spinner::Actor>().unwrap();
     registry.register::<barrel::Actor>().unwrap();
     registry.register::<crate_of_wine::Actor>().unwrap();
+    registry.register::<gambler::Actor>().unwrap();
     Arc::new(registry)
 }
 

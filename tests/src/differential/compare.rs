@@ -6,7 +6,7 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::json::{self, TypeNames};
 use ringhold_kernels::schema::{Schema, Type};
-use ringhold_kernels::trial::{Outcome, Sent};
+use ringhold_kernels::trial::{Delivery, Outcome, Sent};
 use serde_json::Value;
 
 use super::random::Random;
@@ -84,9 +84,10 @@ pub fn compare(subject: &Subject, library: &mut Library, index: usize, plan: Pla
             let message = values::value(&schema.message, &types, &mut random);
             let sender = ActorId::new(*random.pick(&types), Key(random.bits() >> random.below(64)));
             let now = Hlc(random.bits() >> 2);
+            let delivery = Delivery { number: step as u64 + 1, ..Delivery::ask(id, sender, now) };
             let before = native.clone();
-            let native_did = (subject.run)(&mut native, &message, id, sender, now);
-            let cpp_did = library.run(index, &mut cpp, &message, id, sender, now);
+            let native_did = (subject.run)(&mut native, &message, delivery);
+            let cpp_did = library.run(index, &mut cpp, &message, delivery);
             if native_did != cpp_did || native != cpp {
                 let names = TypeNames::of(std::slice::from_ref(&schema));
                 return Err(Box::new(Mismatch {

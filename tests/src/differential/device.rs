@@ -21,7 +21,7 @@ use ringhold_kernels::ring::Producer;
 use ringhold_kernels::ring_kernel::{self, Plan as Sizes};
 use ringhold_kernels::schema::Schema;
 use ringhold_kernels::segment::{Framing, Segment, SegmentRing, Shape};
-use ringhold_kernels::trial::{Outcome, Sent};
+use ringhold_kernels::trial::{Delivery, Outcome, Sent};
 use ringhold_ptx::Module;
 
 use super::compare::{Mismatch, Plan, Tally, differences, hex, json};
@@ -207,7 +207,7 @@ impl Sequence {
         let id = ActorId::new(own_type, Key(key));
         let mut stamp = STAMP_FIRST + u64::from(number) * STAMP_STEP * (plan.messages_max as u64 + 1);
         let (zero, mut steps, mut messages) = (vec![0; schema.state.size()], Vec::new(), Vec::new());
-        let mut state = None;
+        let (mut state, mut handled) = (None, 0);
         for _ in 0..1 + random.below(plan.messages_max) {
             let mut message = values::value(&schema.message, &types, &mut random);
             if random.chance(5) && !message.is_empty() {
@@ -217,10 +217,11 @@ impl Sequence {
             }
             let sender = ActorId::new(*random.pick(&types), Key(random.bits() >> random.below(64)));
             stamp += STAMP_STEP;
+            handled = if state.is_some() { handled + 1 } else { 1 };
+            let delivery = Delivery { number: handled, ..Delivery::ask(id, sender, Hlc(stamp + 1)) };
             let before: Vec<u8> = state.take().unwrap_or_else(|| zero.clone());
             let mut after = before.clone();
-            let did =
-                (subject.accepts)(&message).then(|| (subject.run)(&mut after, &message, id, sender, Hlc(stamp + 1)));
+            let did = (subject.accepts)(&message).then(|| (subject.run)(&mut after, &message, delivery));
             state = (!did.as_ref().is_some_and(|did| did.stopped)).then(|| (subject.tidy)(&after));
             messages.push((Header::new(Kind::Ask, id, sender, message.len(), Hlc(stamp)), message.clone()));
             if let Some(did) = &did {

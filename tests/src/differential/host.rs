@@ -6,11 +6,10 @@ use std::process::Command;
 
 use ringhold_kernels::actor::{Fault, FaultKind};
 use ringhold_kernels::cuda;
-use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::log_line::{LINES_PER_RUN, LogLine};
 use ringhold_kernels::plain::Plain;
-use ringhold_kernels::trial::{Outcome, Sent};
+use ringhold_kernels::trial::{Delivery, Outcome, Sent};
 
 use super::Subject;
 
@@ -35,6 +34,18 @@ struct Recorder {
     /// Set by the C++: the threads of the actor.
     width: u32,
     timers: u32,
+    /// Set by the C++.
+    message_bytes: u32,
+    dice: Dice,
+}
+
+/// As in `random.cuh`.
+#[repr(C)]
+struct Dice {
+    number: u64,
+    payload: *const u8,
+    position: u64,
+    seeded: bool,
 }
 
 type Run = unsafe extern "C" fn(state: *mut u8, message: *const u8, recorder: *mut Recorder, result: *mut u32);
@@ -79,16 +90,9 @@ impl Library {
         Ok(Library { entries, effects: vec![0; EFFECTS_BYTES_MAX], _loaded: loaded, _folder: folder })
     }
 
-    /// Runs the C++ handler of the `index`th subject, as `trial::run` runs the native one.
-    pub fn run(
-        &mut self,
-        index: usize,
-        state: &mut [u8],
-        message: &[u8],
-        id: ActorId,
-        sender: ActorId,
-        now: Hlc,
-    ) -> Outcome {
+    /// Runs the C++ handler of the `index`th subject, as `trial::deliver` runs the native one.
+    pub fn run(&mut self, index: usize, state: &mut [u8], message: &[u8], delivery: Delivery) -> Outcome {
+        let Delivery { id, sender, now, number, .. } = delivery;
         let (module, run, _) = self.entries[index];
         let mut recorder = Recorder {
             id,
@@ -101,6 +105,8 @@ impl Library {
             stopped: 0,
             width: 0,
             timers: 0,
+            message_bytes: 0,
+            dice: Dice { number, payload: message.as_ptr(), position: 0, seeded: false },
         };
         let mut fault = MALFORMED;
         // SAFETY: state and message have the sizes of the subject's schema, which the C++ asserts; the recorder's

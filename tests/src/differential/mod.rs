@@ -18,19 +18,17 @@ pub use host::Library;
 
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::cuda::Source;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::ActorId;
 use ringhold_kernels::plain::Plain;
 use ringhold_kernels::registry::{self, Registry};
 use ringhold_kernels::schema::Schema;
-use ringhold_kernels::trial::{self, Outcome};
+use ringhold_kernels::trial::{self, Delivery, Outcome};
 
 /// An actor type whose two sides are compared.
 pub struct Subject {
     pub source: Source,
     pub schema: fn() -> Schema,
     /// Runs the native handler.
-    pub run: fn(&mut [u8], &[u8], ActorId, ActorId, Hlc) -> Outcome,
+    pub run: fn(&mut [u8], &[u8], Delivery) -> Outcome,
     /// Whether bytes are a message, by the native reader.
     pub accepts: fn(&[u8]) -> bool,
     /// The same state with zeros between its values, and behind those of a variant that is shorter than another.
@@ -43,7 +41,7 @@ impl Subject {
         Subject {
             source: Source::of::<A>(),
             schema: A::schema,
-            run: trial::run::<A>,
+            run: trial::deliver::<A>,
             accepts: |bytes| A::Message::from_bytes(bytes).is_some(),
             tidy: |state| A::State::from_bytes(state).expect("the bytes of a state").to_bytes(),
             register: |registry| registry.register::<A>().map(drop),

@@ -21,6 +21,8 @@ struct Recorder {
     rh::u32 stopped;
     rh::u32 width;
     rh::u32 timers;
+    rh::u32 message_bytes;
+    rh::Dice dice;
 
     RECORDER_FN rh::ActorId id() const { return self; }
     RECORDER_FN rh::ActorId sender() const { return from; }
@@ -61,6 +63,7 @@ struct Recorder {
         if (replies++ == 0) record(0ull, rh::make_id(0u, 0ull), 0u, value);
     }
 
+    RECORDER_FN rh::u64 random() { return dice.draw(self, message_bytes); }
     RECORDER_FN void stop() { stopped = 1; }
     RECORDER_FN rh::ActorId timer() { return rh::make_timer(stamp, timers++); }
 
@@ -113,6 +116,7 @@ RH_FN void run(rh::u8* state, const rh::u8* message, Recorder* recorder, rh::u32
     *result = 0xffffffffu;
     if (!load(value, state) || !load(received, message)) return;
     recorder->width = Actor::threads_per_actor;
+    recorder->message_bytes = Actor::Message::size;
     *result = Actor::handle(value, received, *recorder);
     if (*result == 0) store(state, value);
 }

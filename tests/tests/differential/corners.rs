@@ -39,6 +39,7 @@ pub mod corners {
         Trees { tree: Tree, pair: Pair },
         Late { index: u64 },
         Timed { timer: Timer, count: i32 },
+        Dice { sides: u8 },
     }
 
     pub enum Reply {
@@ -54,6 +55,10 @@ pub mod corners {
     fn note(value: u64, trace: &mut u64) -> u64 {
         *trace = *trace * STEP + value;
         value
+    }
+
+    fn roll(ctx: &mut Context, sides: u8) -> u64 {
+        ctx.random() % sides as u64
     }
 
     fn check(index: i32, trace: &mut u64) -> Result<(), i32> {
@@ -126,6 +131,11 @@ pub mod corners {
                 ctx.log("{} of {}: {}", count, count as f32 / 8.0, state.timer.is_set() | is_next);
                 ctx.log("as always");
                 ctx.log("{} for {}", -1i8, 100 / count);
+            }
+            Message::Dice { sides } => {
+                state.grid[ctx.random() % 2][ctx.random() % 3] = ctx.random() as i32;
+                ctx.send(id(ctx.random()), Message::Late { index: roll(ctx, sides) });
+                ctx.reply(Reply::Number { value: (ctx.random() - roll(ctx, 6)) as i64 });
             }
             Message::Late { index } => {
                 // All this is undone by the fault.

@@ -8,7 +8,7 @@ mod corners;
 #[allow(clippy::all, unused)]
 mod wide;
 
-use ringhold_kernels::trial::skipped;
+use ringhold_kernels::trial::{Delivery, skipped};
 use ringhold_tests::differential::device::Kernel;
 use ringhold_tests::differential::host::translation_unit;
 use ringhold_tests::differential::nvrtc::{self, Nvrtc};
@@ -102,9 +102,9 @@ fn a_sum_of_floats_differs_by_its_order_and_no_more() {
         let (single, double) = (term(1e6) as f32, term(1e6));
         let message = Message::Sum { single, double }.to_bytes();
         let mut states = [state.to_bytes(), state.to_bytes()];
-        let now = ringhold_kernels::hlc::Hlc(seed);
-        let native = (subject.run)(&mut states[0], &message, id, id, now).reply;
-        let cpp = library.run(0, &mut states[1], &message, id, id, now).reply;
+        let delivery = Delivery::ask(id, id, ringhold_kernels::hlc::Hlc(seed));
+        let native = (subject.run)(&mut states[0], &message, delivery).reply;
+        let cpp = library.run(0, &mut states[1], &message, delivery).reply;
         let [native, cpp] = [native, cpp].map(|reply| Reply::from_bytes(&reply.expect("it replies")).expect("a reply"));
         let (Reply::Sum { single: a, double: b }, Reply::Sum { single: c, double: d }) = (native, cpp);
         let singles = state.singles.iter().fold(f64::from(single.abs()), |sum, x| sum + f64::from(x.abs()));

@@ -472,6 +472,11 @@ impl<'a> Lower<'a> {
                 self.put(format!("{}->answer({}, {});", self.the_context(), values[0].text, values[1].text));
                 Value::unit()
             }
+            ExprKind::CtxRandom => {
+                let name = format!("t{}", self.number());
+                self.put(format!("const rh::u64 {name} = {}->random();", self.the_context()));
+                Value::stable(name)
+            }
             ExprKind::CtxTimer => {
                 let name = format!("t{}", self.number());
                 self.put(format!("const rh::ActorId {name} = {}->timer();", self.the_context()));

@@ -24,7 +24,7 @@ const LINES_MAX: usize = 4096;
 /// Of a stamp's bits, those of its counter: `LOGICAL_BITS` in `kernels/src/hlc.rs`.
 const LOGICAL_BITS: i128 = 12;
 
-const CONTEXT_OFFERS: &str = "`id()`, `sender()`, `now_us()`, `now()`, `reply(reply)`, `send(id, message)`, `send_after(delay_us, id, message)`, `forward(id, message)`, `asker()`, `answer(asker, reply)`, `timer()`, `log(text, values)`, `stop()`, and `threads(range)` for a wide actor's loops";
+const CONTEXT_OFFERS: &str = "`id()`, `sender()`, `now_us()`, `now()`, `random()`, `reply(reply)`, `send(id, message)`, `send_after(delay_us, id, message)`, `forward(id, message)`, `asker()`, `answer(asker, reply)`, `timer()`, `log(text, values)`, `stop()`, and `threads(range)` for a wide actor's loops";
 
 impl Checker<'_, '_> {
     pub fn call(&mut self, e: &Expr, call: &ExprCall, hint: Hint) -> Node {
@@ -626,6 +626,7 @@ impl Checker<'_, '_> {
             "id" => self.context_value(call, Type::ActorId, at, || ExprKind::CtxId),
             "sender" => self.context_value(call, Type::ActorId, at, || ExprKind::CtxSender),
             "now" => self.context_value(call, Type::Int(Int::U64), at, || ExprKind::CtxNow),
+            "random" => self.context_value(call, Type::Int(Int::U64), at, || ExprKind::CtxRandom),
             "now_us" => {
                 self.fixed_arguments(args, &[], name);
                 let span = name.span();

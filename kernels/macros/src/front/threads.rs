@@ -292,6 +292,12 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
             ExprKind::CtxId => self.found.reads_id = true,
             ExprKind::CtxSender => self.found.reads_sender = true,
             ExprKind::CtxNow => self.found.reads_now = true,
+            ExprKind::CtxRandom => {
+                self.error(
+                    at,
+                    "the threads cannot draw numbers: call `ctx.random()` before the loop, and mix the index into it",
+                );
+            }
             ExprKind::CtxReply(reply) => {
                 self.expr(reply);
                 self.acts(at);

@@ -31,7 +31,7 @@ struct Emitter<'a> {
     module: &'a Module,
     /// `None` for the value of a constant, which has no locals.
     function: Option<&'a Function>,
-    /// How often an asker was taken from the context so far.
+    /// How often an expression has changed the context so far, as by taking an asker or a random number from it.
     askers: Cell<u32>,
 }
 
@@ -354,6 +354,10 @@ impl Emitter<'_> {
                 quote_spanned!(span=> #context.asker::<Actor>())
             }
             ExprKind::CtxAnswer { asker, reply } => self.context_method("answer", [&**asker, reply], span),
+            ExprKind::CtxRandom => {
+                self.askers.update(|askers| askers + 1);
+                self.context_method("random", [], span)
+            }
             ExprKind::CtxTimer => {
                 self.askers.update(|askers| askers + 1);
                 self.context_method("timer", [], span)
@@ -543,6 +547,7 @@ impl Emitter<'_> {
                 quote!(&mut #place)
             }
             Argument::Context => {
+                self.askers.update(|askers| askers + 1);
                 let context = self.context();
                 quote!(&mut *#context)
             }

@@ -8,6 +8,7 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::plain::Plain;
+use ringhold_kernels::trial::Delivery;
 use ringhold_tests::differential::Subject;
 
 use super::device::Answer;
@@ -31,7 +32,8 @@ impl Model {
         self.subjects[&of].1
     }
 
-    /// Runs an ask and everything that follows from it. The actors send to types of the model alone, and at once.
+    /// Runs an ask and everything that follows from it. The actors send to types of the model alone, and at once, and
+    /// draw no random numbers.
     pub fn ask(&mut self, to: ActorId, message: &[u8]) -> Answer {
         let client = ActorId::new(TypeId::CLIENT, Key(77));
         let mut waiting = VecDeque::from([(client, to, message.to_vec())]);
@@ -40,7 +42,7 @@ impl Model {
             let (subject, state_bytes) = &self.subjects[&to.type_id];
             let held = self.states.entry(to).or_default();
             let state = held.get_or_insert_with(|| vec![0; *state_bytes]);
-            let outcome = (subject.run)(state, &message, to, from, Hlc(1));
+            let outcome = (subject.run)(state, &message, Delivery::ask(to, from, Hlc(1)));
             if outcome.stopped {
                 *held = None;
             }

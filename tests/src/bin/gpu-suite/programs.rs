@@ -24,7 +24,7 @@ use ringhold_kernels::registry::{self, ActorType, Registry};
 use ringhold_kernels::ring_kernel::THREADS_MIN;
 use ringhold_kernels::schema::Schema;
 use ringhold_kernels::segment::{Framing, Shape};
-use ringhold_kernels::trial::{Outcome, Sent};
+use ringhold_kernels::trial::{Delivery, Outcome, Sent};
 use ringhold_tests::differential::Subject;
 use ringhold_tests::differential::random::Random;
 use ringhold_tests::differential::values;
@@ -246,6 +246,7 @@ impl Group<'_> {
         let mut random = Random::new(seed ^ key.0);
         // There is no actor yet, and none after it has stopped.
         let mut state: Option<Vec<u8>> = None;
+        let mut handled = 0;
         for step in 0..self.messages {
             let message = values::value(&schema.message, &types, &mut random);
             let sender = ActorId::new(*random.pick(&types), Key(random.bits() >> random.below(64)));
@@ -257,12 +258,15 @@ impl Group<'_> {
                 self.stamp |= BEGIN;
             }
             let now = Hlc(self.stamp + 1);
-            let native = (subject.run)(&mut native_state, &message, id, sender, now);
+            let number = if state.is_some() { handled + 1 } else { 1 };
+            let native =
+                (subject.run)(&mut native_state, &message, Delivery { number, ..Delivery::ask(id, sender, now) });
             // It would be delivered here, and run: the next message is tried.
             let comes_back = |sent: &Sent| sent.message_type.is_some() && self.owners.of(sent.to.key) != AWAY;
             if native.sends.iter().any(comes_back) {
                 continue;
             }
+            handled = number;
             tally.messages += 1;
             tally.sends += native.sends.len() as u64;
             tally.replies += u64::from(native.reply.is_some());
