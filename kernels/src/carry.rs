@@ -1,6 +1,7 @@
 //! From one layout to another, by the names of fields and variants: what has the same name in both is carried over.
 
-use crate::schema::{Enum, Field, Schema, Struct, Type, Variant};
+use crate::collections::Shape;
+use crate::schema::{Enum, Field, Schema, Type, Variant};
 
 /// The value of type `to` that has all that this value has under the same names, in the same types or wider ones, and is zero
 /// otherwise. `None` if something of the value has no counterpart.
@@ -11,7 +12,11 @@ pub fn carry(from: &Type, to: &Type, bytes: &[u8]) -> Option<Vec<u8>> {
 
 fn fill(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> bool {
     match (from, to) {
-        (Type::Struct(from), Type::Struct(to)) => fields(&from.fields, &to.fields, bytes, out),
+        (Type::Struct(from), Type::Struct(to)) => match (Shape::of(from), Shape::of(to)) {
+            (None, None) => fields(&from.fields, &to.fields, bytes, out),
+            (Some(from), Some(to)) => from.is_map() == to.is_map() && entries(&from, &to, bytes, out),
+            _ => false,
+        },
         (Type::Enum(from), Type::Enum(to)) => {
             let tag = u32::from_le_bytes(bytes[..4].try_into().expect("an enum has a tag of four bytes"));
             let Some(variant) = from.variants.get(tag as usize) else { return false };
@@ -37,6 +42,19 @@ fn fill(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> bool {
         }
         _ => widen(from, to, bytes, out),
     }
+}
+
+/// Carries the items of a `Ring` or the entries of a `Map` over in their order, to the first slots.
+fn entries(from: &Shape, to: &Shape, bytes: &[u8], out: &mut [u8]) -> bool {
+    let slots = from.slots(bytes);
+    to.set_len(out, slots.len());
+    slots.len() <= to.capacity
+        && slots.enumerate().all(|(position, slot)| {
+            (0..from.columns.len()).all(|column| {
+                let (was, is) = (from.columns[column].1, to.columns[column].1);
+                fill(was, is, &bytes[from.offset(column, slot)..], &mut out[to.offset(column, position)..])
+            })
+        })
 }
 
 fn fields(from: &[Field], to: &[Field], bytes: &[u8], out: &mut [u8]) -> bool {
@@ -86,7 +104,14 @@ fn lost_in(from: &Type, to: &Type, path: String, fixed: bool) -> Option<String> 
         (Type::Struct(was), Type::Struct(is)) if was.text_bytes().is_some() && is.text_bytes() >= was.text_bytes() => {
             None
         }
-        (Type::Struct(from), Type::Struct(to)) => lost_of(&from.fields, &to.fields, &path, fixed),
+        (Type::Struct(was), Type::Struct(is)) => match (Shape::of(was), Shape::of(is)) {
+            (None, None) => lost_of(&was.fields, &is.fields, &path, fixed),
+            (Some(was), Some(is)) if was.is_map() == is.is_map() && was.capacity <= is.capacity => {
+                let mut columns = was.columns.iter().zip(&is.columns);
+                columns.find_map(|((_, was), (_, is))| lost_in(was, is, format!("{path}[..]"), fixed))
+            }
+            _ => changed(),
+        },
         (Type::Enum(from), Type::Enum(to)) => from.variants.iter().find_map(|variant| {
             let path = format!("{path}::{}", variant.name);
             match to.variants.iter().find(|to| to.name == variant.name) {
@@ -128,8 +153,8 @@ pub fn differences(from: &Schema, to: &Schema) -> Vec<String> {
 fn differ(from: &Type, to: &Type, path: &str, all: &mut Vec<String>) {
     match (from, to) {
         _ if from == to => {}
-        (Type::Struct(Struct { fields: from, .. }), Type::Struct(Struct { fields: to, .. })) => {
-            differ_in(from, to, path, all);
+        (Type::Struct(was), Type::Struct(is)) if was.name == is.name || Shape::of(was).or(Shape::of(is)).is_none() => {
+            differ_in(&was.fields, &is.fields, path, all);
         }
         (Type::Enum(Enum { variants: from, .. }), Type::Enum(Enum { variants: to, .. })) => {
             let find = |all: &[Variant], name: &str| all.iter().position(|variant| variant.name == name);
@@ -176,7 +201,9 @@ fn differ_in(from: &[Field], to: &[Field], path: &str, all: &mut Vec<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::collections::{Map, Ring};
     use crate::plain::Plain;
+    use crate::schema::Struct;
     use crate::text::Text;
 
     /// Numbers from a seed (splitmix64).
@@ -334,6 +361,30 @@ mod tests {
             // The sign of a wider number has a test of its own.
             _ => now[..was.size()] == bytes[..was.size()],
         }
+    }
+
+    /// The value as one of another type, where nothing is lost in a state.
+    fn carried<Old: Plain, New: Plain>(old: Old) -> Option<New> {
+        let (from, to) = (Old::describe(), New::describe());
+        let bytes = carry(&from, &to, &old.to_bytes()).filter(|_| lost(&from, &to, true).is_none())?;
+        New::from_bytes(&bytes)
+    }
+
+    #[test]
+    fn a_ring_and_a_map_keep_their_order_when_they_grow() {
+        let ring: Ring<u32, 4> = (1..=6).collect();
+        let mut grown: Ring<u64, 6> = carried(ring).unwrap();
+        grown.push(7);
+        assert_eq!(grown, (3..=7).collect());
+        let mut map = Map::<Text<2>, i8, 3>::new();
+        assert!(map.insert("b".parse().unwrap(), -2) && map.insert("a".parse().unwrap(), 1));
+        assert_eq!(format!("{:?}", carried::<_, Map<Text<8>, i64, 9>>(map).unwrap()), r#"{"b": -2, "a": 1}"#);
+
+        let (four, three) = (Ring::<u32, 4>::describe(), Ring::<u32, 3>::describe());
+        assert_eq!(lost(&four, &three, false).unwrap(), "`Ring<u32, 4>` was Ring<u32, 4> and is Ring<u32, 3>");
+        assert_eq!(carry(&four, &three, &ring.to_bytes()), None, "a full one does not fit");
+        assert!(carried::<_, Ring<u8, 4>>(ring).is_none() && carried::<_, Map<u32, u32, 4>>(ring).is_none());
+        assert!(carried::<_, Ring<u32, 4>>([1u32; 4]).is_none(), "nothing says which items of an array count");
     }
 
     #[test]

@@ -17,7 +17,11 @@ pub struct Key(pub u64);
 const NUMBER: &str = "number:";
 const NAME: &str = "name:";
 const HASH: &str = "hash:";
+const GROUP: &str = "group:";
 const NAME_BYTES_MAX: usize = 8;
+/// 2³² divided by the golden ratio, which spreads consecutive numbers most evenly (Knuth, TAOCP 3, §6.4), and its inverse.
+const GROUP_FACTOR: u32 = 0x9e37_79b1;
+const GROUP_FACTOR_INVERSE: u32 = 0x0e8b_2f51;
 /// Names up to this length are numbers below 2³², as which keys are far more common.
 const SHORT_NAME_BYTES_MAX: usize = 4;
 
@@ -51,8 +55,8 @@ impl Key {
         (text.len() >= 2 && text.bytes().all(|b| b.is_ascii_graphic())).then_some(text)
     }
 
-    /// Reads a key as a person writes it: a decimal number, plain text of at most eight bytes (a name), `hash:TEXT` (hashed); or
-    /// `number:N` and `name:TEXT`, which are never taken for anything else.
+    /// Reads a key as a person writes it: a decimal number, plain text of at most eight bytes (a name), `hash:TEXT` (hashed),
+    /// `group:G/M` ([`Key::near`]); or `number:N` and `name:TEXT`, which are never taken for anything else.
     ///
     /// # Errors
     /// Also for text that could be either a number or a name, or another number (`007`): the error says how to write each. No two
@@ -63,6 +67,15 @@ impl Key {
         }
         if let Some(long) = text.strip_prefix(HASH) {
             return Ok(Key::hashed(long));
+        }
+        // Shorter text is a name.
+        if let Some(pair) = text.strip_prefix(GROUP).filter(|_| text.len() > NAME_BYTES_MAX) {
+            let key = pair
+                .split_once('/')
+                .and_then(|(group, member)| Some(Key::near(group.parse().ok()?, member.parse().ok()?)));
+            return key.ok_or_else(|| {
+                format!("`{pair}` is no member of a group: write two numbers of 32 bits, `{GROUP}3/17`")
+            });
         }
         if let Some(digits) = text.strip_prefix(NUMBER) {
             return parse_number(digits);
@@ -132,9 +145,31 @@ impl Key {
 }
 
 impl Key {
-    /// A key of this shard: [`Key::mix`] backwards, from the shard's number in the high bits.
+    /// A key that shares its shard with all of the same group, so that their actors run on one worker, whatever their types.
+    ///
+    /// Each pair is a key of its own, and groups with neighbouring numbers are spread evenly over the shards.
+    pub const fn near(group: u32, member: u32) -> Key {
+        Key::unmix((group.wrapping_mul(GROUP_FACTOR) as u64) << 32 | member as u64)
+    }
+
+    /// The group that [`Key::near`] made this key of. Every key has one.
+    pub const fn group(self) -> u32 {
+        ((self.mix() >> 32) as u32).wrapping_mul(GROUP_FACTOR_INVERSE)
+    }
+
+    /// The member that [`Key::near`] made this key of.
+    pub const fn member(self) -> u32 {
+        self.mix() as u32
+    }
+
+    /// A key of this shard, whose number is in the high bits of [`Key::mix`].
     pub const fn of_shard(shard: u32) -> Key {
-        let x = ((shard as u64) << (64 - crate::outbox::SHARDS.trailing_zeros())).wrapping_mul(0x96de_1b17_3f11_9089);
+        Key::unmix((shard as u64) << (64 - crate::outbox::SHARDS.trailing_zeros()))
+    }
+
+    /// [`Key::mix`] backwards.
+    const fn unmix(mixed: u64) -> Key {
+        let x = mixed.wrapping_mul(0x96de_1b17_3f11_9089);
         let x = (x ^ (x >> 29) ^ (x >> 58)).wrapping_mul(0xf1de_83e1_9937_733d);
         Key(x ^ (x >> 32))
     }
@@ -333,6 +368,28 @@ mod tests {
             let text: Vec<u8> = random.to_le_bytes().iter().map(|byte| b' ' + byte % 95).collect();
             (1..=8).for_each(|len| check(Key::name(std::str::from_utf8(&text[..len]).unwrap()).unwrap()));
         }
+    }
+
+    #[test]
+    fn keys_of_a_group_share_a_shard_and_groups_are_spread() {
+        use crate::outbox::{SHARDS, shard_of};
+        for group in [0, 1, 2, 77, 4096, u32::MAX] {
+            for member in [0, 1, 9_999, u32::MAX] {
+                let key = Key::near(group, member);
+                assert_eq!((key.group(), key.member()), (group, member));
+                assert_eq!(shard_of(key), shard_of(Key::near(group, 0)));
+                assert_eq!(Key::parse(&format!("group:{group}/{member}")), Ok(key));
+            }
+        }
+        // Devices have runs of shards, and their workers take them in turn.
+        let shards: Vec<usize> = (0..400).map(|group| shard_of(Key::near(group, 0))).collect();
+        for part in 0..4 {
+            let in_run = shards.iter().filter(|shard| *shard / (SHARDS / 4) == part).count();
+            let in_turn = shards.iter().filter(|shard| *shard % 4 == part).count();
+            assert!((90..=110).contains(&in_run) && (90..=110).contains(&in_turn), "{in_run} and {in_turn} of 400");
+        }
+        assert!(Key::parse("group:3/x").unwrap_err().contains("`group:3/17`"));
+        assert_eq!(Key::parse("group:3"), Ok(Key::name("group:3").unwrap()));
     }
 
     #[test]

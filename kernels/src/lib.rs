@@ -17,6 +17,7 @@ pub mod checkpoint;
 pub mod clock;
 pub mod clock_host;
 pub mod clock_map;
+pub mod collections;
 pub mod cpu;
 pub mod cuda;
 pub mod emulated;
@@ -65,6 +66,7 @@ pub mod rt {
     pub use crate::actor::{Actor, Context, Fault, FaultKind, Handled, MessageOf};
     pub use crate::arith;
     pub use crate::asker::Asker;
+    pub use crate::collections::{Map, Ring};
     pub use crate::former::Former;
     pub use crate::id::{ActorId, Key, TypeId};
     pub use crate::log_line::LogLine;

@@ -202,7 +202,7 @@ unsafe impl Plain for () {
     }
 }
 
-const fn larger(a: usize, b: usize) -> usize {
+pub(crate) const fn larger(a: usize, b: usize) -> usize {
     if a > b { a } else { b }
 }
 

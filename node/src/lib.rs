@@ -29,6 +29,7 @@ pub mod shipped;
 pub mod telemetry;
 pub mod testing;
 
+pub use ringhold_kernels::collections::{Map, Ring};
 pub use ringhold_kernels::id::{ActorId, Key};
 pub use ringhold_kernels::registry::Registry;
 #[doc(hidden)]

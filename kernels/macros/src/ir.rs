@@ -133,6 +133,10 @@ pub enum Made {
     Tuple,
     /// Text of up to so many bytes: one field, an array of them, with zeros behind the text.
     Text(u32),
+    /// A queue of up to so many items: the fields `head`, `len` and `items`.
+    Ring(u32),
+    /// A map of up to so many entries: the fields `len`, `keys` and `values`.
+    Map(u32),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -171,7 +175,7 @@ pub enum Ty {
     Array(Box<Ty>, u32),
     Struct(usize),
     Enum(usize),
-    /// `&T`, and where it is true `&mut T`: of a local or of what a function gives, never in another type.
+    /// `&T`, and where it is true `&mut T`: of a local, of what a function gives, or in a local's `Option`, `Result` or tuple.
     Ref(Box<Ty>, bool),
     /// The message enum of `foreign[i]`; only ever the message argument of a send.
     ForeignMessage(usize),
@@ -276,6 +280,8 @@ pub enum ExprKind {
     Int(i128),
     /// The bits as an f64; an f32 literal was rounded once, from the decimal text, to f32 and then widened.
     Float(f64),
+    /// The value that zero bytes are.
+    Zero,
     /// Reading a place.
     Place(Place),
     Array(Vec<Expr>),
@@ -595,7 +601,8 @@ pub struct Arm {
     pub body: Expr,
 }
 
-/// Patterns bind by copy, but for locals that are references: those point to what they match. Every alternative of an `Or` binds the same locals.
+/// Patterns bind by copy, but for locals that are references to what is none: those point to what they match.
+/// Every alternative of an `Or` binds the same locals.
 pub enum Pattern {
     Wild,
     /// `name` or `name @ pattern`.
@@ -621,4 +628,6 @@ pub enum Pattern {
         fields: Vec<(usize, Pattern)>,
     },
     Or(Vec<Pattern>),
+    /// `&pattern`, and where it is true `&mut pattern`. Other patterns go through a reference by themselves.
+    Deref(Box<Pattern>, bool),
 }

@@ -54,7 +54,6 @@ pub fn of(module: &impl Types, ty: &Ty) -> Layout {
         }
         Ty::Struct(id) => struct_fields(module, *id).layout,
         Ty::Enum(id) => enum_layout(module, *id),
-        // A copy that the threads of a loop get.
         Ty::Ref(..) => scalar(8),
         Ty::ForeignMessage(_) => unreachable!("a foreign message is never a field"),
     }
@@ -77,6 +76,11 @@ pub fn is_c(module: &impl Types, ty: &Ty) -> bool {
 /// Whether it can hold the right to answer an ask, or a timer, which is looked for in the same way.
 pub fn has_askers(module: &impl Types, ty: &Ty) -> bool {
     holds(module, ty, &|ty| matches!(ty, Ty::Asker(_) | Ty::Timer))
+}
+
+/// Whether it is a reference or holds one, and so is no plain data.
+pub fn has_references(module: &impl Types, ty: &Ty) -> bool {
+    holds(module, ty, &|ty| matches!(ty, Ty::Ref(..)))
 }
 
 pub fn holds(module: &impl Types, ty: &Ty, is: &dyn Fn(&Ty) -> bool) -> bool {

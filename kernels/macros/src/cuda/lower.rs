@@ -314,6 +314,8 @@ impl<'a> Lower<'a> {
                 let float = if *ty == Ty::Float(Float::F32) { Float::F32 } else { Float::F64 };
                 Value::stable(names::float_literal(*value, float))
             }
+            ExprKind::Zero if *ty == Ty::Unit => Value::unit(),
+            ExprKind::Zero => Value::stable(format!("{}{{}}", self.ty(ty))),
             ExprKind::Place(place) => self.read(place)?,
             ExprKind::Borrow(place, _) => self.address(place)?,
             ExprKind::Lend(value, _) => {
@@ -588,7 +590,10 @@ impl<'a> Lower<'a> {
                 }
                 Projection::Index { index, length, span, inside } => {
                     let index = match inside {
-                        true => self.expr(index)?.text,
+                        true => {
+                            let value = self.expr(index)?;
+                            self.hold(value, &index.ty).text
+                        }
                         false => self.index(index, *length, line(*span))?,
                     };
                     text = format!("{text}.v[{index}]");

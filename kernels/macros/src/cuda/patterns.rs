@@ -15,6 +15,8 @@ pub struct Bind {
     pub local: Local,
     /// What it is a copy of.
     pub from: String,
+    /// Whether that is a reference itself.
+    pub is_reference: bool,
 }
 
 impl Alternative {
@@ -36,10 +38,18 @@ pub fn alternatives(module: &Module, pattern: &Pattern, subject: &str, ty: &Ty) 
                 None => vec![Alternative::default()],
             };
             for alternative in &mut inner {
-                alternative.binds.insert(0, Bind { local: *local, from: subject.into() });
+                alternative
+                    .binds
+                    .insert(0, Bind { local: *local, from: subject.into(), is_reference: matches!(ty, Ty::Ref(..)) });
             }
             inner
         }
+        Pattern::Or(several) => several.iter().flat_map(|pattern| alternatives(module, pattern, subject, ty)).collect(),
+        _ if let Ty::Ref(to, _) = ty => {
+            let inner = if let Pattern::Deref(inner, _) = pattern { inner } else { pattern };
+            alternatives(module, inner, &format!("(*{subject})"), to)
+        }
+        Pattern::Deref(..) => unreachable!("only a reference is matched with `&`"),
         Pattern::Bool(true) => test(subject.into()),
         Pattern::Bool(false) => test(format!("!{subject}")),
         Pattern::Int(value) => test(format!("rh::eq({subject}, {})", names::int_literal(*value, int(ty)))),
@@ -60,7 +70,6 @@ pub fn alternatives(module: &Module, pattern: &Pattern, subject: &str, ty: &Ty) 
             all
         }
         Pattern::Struct { id, fields } => each_field(module, &module.structs[*id].fields, fields, subject),
-        Pattern::Or(several) => several.iter().flat_map(|pattern| alternatives(module, pattern, subject, ty)).collect(),
     }
 }
 

@@ -25,7 +25,7 @@ pub fn emit(module: &Module) -> String {
 
 /// Declares a type of the module, what it is made of before it.
 fn declare(text: &mut String, module: &Module, ty: &Ty, declared: &mut Vec<Ty>) {
-    if let Ty::Array(item, _) = ty {
+    if let Ty::Array(item, _) | Ty::Ref(item, _) = ty {
         return declare(text, module, item, declared);
     }
     if !matches!(ty, Ty::Struct(_) | Ty::Enum(_)) || declared.contains(ty) {
@@ -66,6 +66,9 @@ fn structure(text: &mut String, module: &Module, id: usize) {
     assert_layout(text, &name, fields.layout);
     for (field, offset) in definition.fields.iter().zip(&fields.offsets) {
         assert_offset(text, &name, "", field, *offset);
+    }
+    if layout::has_references(module, &Ty::Struct(id)) {
+        return;
     }
     line(text, format!("RH_FN void store(rh::u8* to, const {name}& from) {{"));
     for (field, offset) in definition.fields.iter().zip(&fields.offsets) {
@@ -132,6 +135,10 @@ fn enumeration(text: &mut String, module: &Module, id: usize) {
         make(text, module, id, variant);
     }
 
+    // What holds a reference is a local's type, and never bytes.
+    if layout::has_references(module, &Ty::Enum(id)) {
+        return;
+    }
     line(text, format!("RH_FN void store(rh::u8* to, const {name}& from) {{"));
     line(text, "    rh::store(to, from.tag);".into());
     for (tag, (variant, offsets)) in definition.variants.iter().zip(&offsets).enumerate() {

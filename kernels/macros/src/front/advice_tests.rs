@@ -87,6 +87,172 @@ const CASES: &[Case] = &[
         "for i in 0..4 { let (Some(mut p), q) = (if i == n { None } else { Some(a) }, b) else { break }; p += q; x = x * 3 + p; }",
     ),
     plain("x = if matches!(n, 1..=3) { 5 } else { 6 }; if matches!(Some(a), Some(p) if p > b) { x += 1; }"),
+    // Iterators, closures, and references in what they give.
+    plain(
+        "let items = [a, b, 3, 4]; x = items.iter().all(|&v| v > 0) as i64 * 2 + items.iter().any(|v| *v == a + 1) as \
+         i64;",
+    ),
+    plain("let items = [a, b, 3, 4]; x = items.iter().position(|v| v == &3).map_or(-1, |i| i as i64);"),
+    plain(
+        "let items = [a, b, 3, 4]; x = items.iter().filter(|v| **v > 2).count() as i64 * 9 + items.iter().filter(|&&v| v \
+         < b).sum::<i64>();",
+    ),
+    plain(
+        "let items = [a, b, 3, 4]; x = items.iter().map(|v| v * 2 + a).sum::<i64>() + items.iter().product::<i64>();",
+    ),
+    plain(
+        "let items = [a, b, 3, 4]; for (i, &v) in items.iter().rev().enumerate().skip(1) { x = x * 3 + v * i as i64; }",
+    ),
+    plain(
+        "let items = [a, b, 3, 4]; for (p, q) in items.iter().zip(items.iter().skip(1)).rev() { x = x * 3 + (q - p); }",
+    ),
+    plain(
+        "let items = [a, b, 3, b]; if let Some((i, v)) = items.iter().enumerate().max_by_key(|(_, v)| **v) { x = i as i64 \
+         * 100 + *v; }",
+    ),
+    plain(
+        "let items = [a, b, 3, a]; x = items.iter().enumerate().min_by_key(|pair| *pair.1).map_or(0, |pair| pair.0 as i64 \
+         + pair.1);",
+    ),
+    plain(
+        "let items = [a, b, 3]; x = *items.iter().max().unwrap_or(&0) * 9 + *items.iter().find(|v| **v > \
+         2).unwrap_or(&-1);",
+    ),
+    plain(
+        "let items = [a, b, 3]; if let Some(&least) = items.iter().min() { x = least; } x += \
+         items.iter().last().copied().unwrap_or(0);",
+    ),
+    plain(
+        "let mut items = [a, b, 3]; if let Some(v) = items.iter_mut().find(|v| **v > 2) { *v = -7; } x = \
+         items.iter().fold(0, |s, v| s * 3 + v);",
+    ),
+    plain(
+        "let mut items = [a, b, 3]; for (_, v) in items.iter_mut().enumerate().filter(|(i, _)| i % 2 == 0) { *v += 1; } x \
+         = items[0] * items[2];",
+    ),
+    plain(
+        "let mut items = [(a, 1), (b, 2)]; items.iter_mut().for_each(|(v, w)| *v += *w); for &(v, w) in &items { x = x * \
+         3 + v * w; }",
+    ),
+    plain(
+        "x = [a, b, 3].iter().map(|v| *v).filter(|v| v % 2 == 0).rev().enumerate().map(|(i, v)| v * i as i64).sum();",
+    ),
+    plain(
+        "for i in (0..8).step_by(2) { x = x * 3 + i; } for i in (a as i16..=b as i16).step_by(3).rev() { x += x * 2 + i as i64; }",
+    ),
+    plain(
+        "for i in (0..i64::MAX).step_by(1 << 40).skip(2).take(3) { x += i >> 40; } x += \
+         (0..=u64::MAX).rev().skip(1).nth(1).unwrap_or(0) as i64;",
+    ),
+    plain("for i in (a..b).rev().step_by(2) { x = x * 3 + i; }"),
+    plain("for i in (i8::MIN..=i8::MAX).skip(200).step_by(50) { x = x * 3 + i as i64; }"),
+    plain(
+        "let mut seen = 0; x = (0..9).map(|i| { seen += 1; i * a }).filter(|v| v % 3 != 1).take(2).sum::<i64>(); x = x * \
+         10 + seen;",
+    ),
+    plain(
+        "x = (0..20i64).filter(|i| i % 3 != 0).skip(2).step_by(2).skip_while(|&i| i < b).take_while(|i| *i < 17).fold(0, \
+         |s, i| s * 3 + i);",
+    ),
+    plain(
+        "x = (a..b).filter_map(|i| (i % 2 == 0).then(|| i * i)).find_map(|v| v.checked_sub(1).filter(|v| *v > \
+         3)).unwrap_or_default();",
+    ),
+    plain(
+        "'rows: for i in (0..4i64).map(|i| i * 2) { for j in (0..4).filter(|j| *j != a) { if j == i { continue 'rows; } x \
+         = x * 2 + j; } }",
+    ),
+    plain(
+        "x = (a..b).contains(&3) as i64 * 4 + (..=a).contains(&2) as i64 * 2 + (0.5..2.5).contains(&(n as f64)) as i64;",
+    ),
+    plain("let weights = [a as f64, -0.5, b as f64]; x = (weights.iter().map(|w| w * w).sum::<f64>() * 4.0) as i64;"),
+    plain(
+        "let items = [a, b, 3]; x = items.get(9).copied().unwrap_or(-1) + items.first().map_or(0, |v| v * 5) + \
+         *items.last().unwrap_or(&0);",
+    ),
+    plain(
+        "let mut items = [a, b, 3]; if let Some(v) = items.get_mut(1) { *v += 1; } match items.get(1) { Some(&6) | None \
+         => x = 1, Some(v) => x = *v }",
+    ),
+    plain("if let Some(v) = [a, b].get(1) { x = *v; }"),
+    plain(
+        "let mut items = [b, 9, a, -2, 7, a, 30, 1, b, 0, 4, -9, 12, 5, 3]; items.sort(); x = items.iter().fold(0, |s, v| \
+         s * 2 + v);",
+    ),
+    plain(
+        "let mut items = [(b, 1), (a, 2), (b, 3), (0, 4), (a, 5)]; items.sort_by_key(|item| item.0); for (_, v) in items \
+         { x = x * 10 + v; }",
+    ),
+    plain(
+        "let mut items = [a, b, 3, 4, 5]; items.rotate_left(2); items.reverse(); items.rotate_right(5); \
+         items.rotate_right(1); for v in items { x = x * 3 + v; }",
+    ),
+    plain("x = flag.then_some(a).map(|v| v + 1).and_then(|v| (v > 2).then_some(v * 2)).unwrap_or_else(|| b);"),
+    plain(
+        "let mut held = flag.then_some((a, b)); if let Some((p, _)) = held.as_mut() { *p += 1; } x = \
+         held.as_ref().map_or(0, |pair| pair.0 * pair.1);",
+    ),
+    plain(
+        "let held = flag.then_some(a); x = held.is_some_and(|v| v > 2) as i64 + held.or(Some(b)).or_else(|| \
+         None).unwrap_or(0) * 2;",
+    ),
+    plain(
+        "let done: Result<i64, u32> = if flag { Ok(a) } else { Err(n) }; x = done.map(|v| v * 2).map_err(|e| e as \
+         i64).unwrap_or_else(|e| -e);",
+    ),
+    plain("let mut held = Some(a); x = held.take().unwrap_or({ held = Some(b); 1 }) * 100 + held.unwrap_or(0);"),
+    plain(
+        "let mut best = None; let items = [a, b, 3]; for v in &items { if *v > 2 { best = Some(v); } } x = best.map_or(0, \
+         |v| *v);",
+    ),
+    plain(
+        "let mut rows = [[a; 2]; 2]; let mut i = 0; rows[{ i += 1; i }].fill({ i -= 1; b }); x = rows[0][0] * 100 + \
+         rows[1][1];",
+    ),
+    plain(
+        "use Shape::*; let shape = if flag { Oblong { width: a, height: b } } else { Dot }; x = match shape { Dot => 1, \
+         Oblong { width, .. } => width };",
+    ),
+    // `Ring` and `Map` do what those for programs do.
+    plain(
+        "let mut ring: Ring<i64, 3> = Ring::new(); for i in a..b { x += ring.push(i).unwrap_or(0); } for v in ring.iter() \
+         { x = x * 3 + v; }",
+    ),
+    plain(
+        "let mut ring: Ring<i64, 3> = Ring::new(); for i in 0..5 { ring.push(i * b); } x = \
+         ring.pop().unwrap_or(ring.len() as i64); ring.push(a); x += ring.iter().rev().fold(0, |s, v| s * 3 + v);",
+    ),
+    plain(
+        "let mut ring = Ring::<Option<i64>, 2>::new(); ring.push(flag.then_some(a)); x = ring.first().map_or(9, |v| \
+         v.unwrap_or(8)) + ring.get(1).is_none() as i64 * 100; ring.clear(); x += ring.is_empty() as i64;",
+    ),
+    plain(
+        "let mut map: Map<i64, u32, 3> = Map::new(); for key in [a, b, 3, a, 4] { if let Some(count) = map.get_mut(&key) \
+         { *count += 1; } else if !map.insert(key, 1) { x += 1000; } } for (key, count) in map.iter() { x = x * 2 + key * \
+         *count as i64; }",
+    ),
+    plain(
+        "let mut map: Map<i64, i64, 4> = Map::new(); for key in 0..4 { let _ = map.insert(key, key * a); } x = \
+         map.remove(&(n as i64)).unwrap_or(-1); x += map.keys().fold(0, |s, k| s * 5 + k) + map.contains_key(&b) as i64;",
+    ),
+    means(
+        "let mut map: Map<i64, i64, 4> = Map::new(); for key in 0..4 { let _ = map.insert(key, key); } \
+         map.retain(|&key, value| { *value *= 2; key != a }); for value in map.values() { x = x * 10 + value; }",
+        "for key in (0..4).filter(|key| *key != a) { x = x * 10 + key * 2; }",
+    ),
+    // What Rust writes in another way.
+    means(
+        "let mut all = [b as f32, f32::NAN, -0.5, a as f32, f32::NEG_INFINITY]; all.sort(); x = (all[1] * 10.0 + all[3]) as i64;",
+        "let mut all = [b as f32, -0.5, a as f32]; all.sort_by(f32::total_cmp); x = (all[0] * 10.0 + all[2]) as i64;",
+    ),
+    means("let mut all = [a, b, 3, 4]; all.rotate_left(n); x = all[0];", "x = [a, b, 3, 4][n as usize % 4];"),
+    means("x = Key::near(n, a as u32) as i64;", "x = Key::near(n, a as u32).0 as i64;"),
+    means(
+        "let near = id(Key::near(b as u32, n)); x = near.group() as i64 * 100 + near.member() as i64;",
+        "x = b * 100 + i64::from(n);",
+    ),
+    means("let shape = «Dot»; x = matches!(shape, Shape::Dot) as i64;", "x = 1;"),
+    means("let all = [a, b]; x = all.contains(«a») as i64;", "x = 1;"),
     // Conversions by name.
     plain("x = a * «i64::from(n + 2)»;"),
     plain("x = -«i64::from(n)» + «i64::from(flag)».max(b);"),
@@ -168,6 +334,8 @@ fn what_is_accepted_or_suggested_means_what_it_means_in_plain_rust() {
             "mod case_{number} {{
                 #[ringhold::actor]
                 {}
+                use ringhold::rt::{{Key, Map, Ring}};
+                use advised::Shape;
                 pub fn plain(a: i64, b: i64, n: u32, flag: bool) -> i64 {{ let mut x = 0i64; {means} x }}
             }}\n",
             actor(&code),

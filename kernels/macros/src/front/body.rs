@@ -1,19 +1,20 @@
 //! Function bodies: locals, scopes, blocks and statements.
 
+use std::rc::Rc;
+
 use proc_macro2::{Ident, Span};
 use syn::spanned::Spanned;
-use syn::{Expr, FnArg, Pat, Stmt};
+use syn::{Expr, FnArg, Item, Pat, Stmt};
 
 use super::errors::At;
+use super::imports::Imported;
 use super::infer::{Kind, Type, Vars};
+use super::inline::Inline;
 use super::items::kept;
-use super::patterns::items_of;
-use super::tree::{BlockNode, Finish, Node, PlaceNode, ProjectionNode, StatementNode};
+use super::tree::{BlockNode, Finish, Node, StatementNode};
 use super::world::{INTS, Named, World};
 use super::{refuse, sugar};
-use crate::ir::{self, Function, Int, Local, LocalInfo, Made, Param, ParamKind, Pass};
-
-const MAY_NOT_MATCH: &str = "this pattern may not match: write `let .. else { return };`, `if let` or a `match`";
+use crate::ir::{self, Function, Int, Local, LocalInfo, Param, ParamKind, Pass};
 
 /// What is known of an expression's type before it is looked at.
 #[derive(Clone, Copy)]
@@ -49,6 +50,8 @@ pub struct Checker<'w, 'a> {
     pub owner: Option<Named>,
     /// Types of indexes, which are `u32` where nothing else fixes them.
     pub indexes: Vec<Type>,
+    /// Types of what `skip`, `take` and `step_by` are given, which are `u64` where nothing else fixes them.
+    pub amounts: Vec<Type>,
     /// Fields of other modules' messages, whose types nothing here may guess.
     pub foreign_fields: Vec<(At, Type)>,
     pub calls: Vec<(usize, At)>,
@@ -57,6 +60,13 @@ pub struct Checker<'w, 'a> {
     /// The name of the call that is being checked, for errors without tokens of their own.
     pub call_span: Span,
     pub in_constant: bool,
+    pub in_closure: bool,
+    /// While our own code for a method is checked.
+    pub inline: Option<Rc<Inline>>,
+    /// The variants that each of the blocks around brings in with `use`.
+    pub imports: Vec<Vec<Imported>>,
+    /// Whether the function stands in a shared module; `None` for a constant.
+    pub is_shared: Option<bool>,
 }
 
 pub struct LocalData {
@@ -64,6 +74,8 @@ pub struct LocalData {
     pub ty: Type,
     pub mutable: bool,
     pub origin: Origin,
+    /// As [`Node::was_reference`].
+    pub was_reference: bool,
 }
 
 /// Where a local comes from, which says how it may be used.
@@ -76,8 +88,6 @@ pub enum Origin {
     LetLater,
     /// The number of a data-parallel loop's iteration.
     Iteration,
-    /// The place of an item in an array of so many, as a loop over it counts.
-    Within(u32),
     Temporary,
 }
 
@@ -106,6 +116,7 @@ pub fn check(world: &World, index: usize) -> Checked {
     let signature = &world.functions[index];
     world.number.replace(signature.number.clone());
     let mut checker = Checker::new(world, signature.result.clone(), signature.owner);
+    checker.is_shared = Some(signature.item.shared);
     let mut params = Vec::new();
     for param in &signature.params {
         let origin = match param.kind {
@@ -224,11 +235,16 @@ impl<'w, 'a> Checker<'w, 'a> {
             result,
             owner,
             indexes: Vec::new(),
+            amounts: Vec::new(),
             foreign_fields: Vec::new(),
             calls: Vec::new(),
             generic_calls: Vec::new(),
             call_span: Span::call_site(),
             in_constant: false,
+            in_closure: false,
+            inline: None,
+            imports: Vec::new(),
+            is_shared: None,
         }
     }
 
@@ -265,9 +281,10 @@ impl<'w, 'a> Checker<'w, 'a> {
 
     /// Indexes that nothing fixed are `u32`; numbers for other modules' messages must have been fixed.
     fn settle_open_numbers(&mut self) {
-        for ty in std::mem::take(&mut self.indexes) {
+        let indexes = std::mem::take(&mut self.indexes).into_iter().map(|ty| (ty, Int::U32));
+        for (ty, int) in indexes.chain(std::mem::take(&mut self.amounts).into_iter().map(|ty| (ty, Int::U64))) {
             if self.vars.is_open_number(&ty) {
-                self.vars.unify(&ty, &Type::Int(Int::U32));
+                self.vars.unify(&ty, &Type::Int(int));
             }
         }
         for (at, ty) in std::mem::take(&mut self.foreign_fields) {
@@ -291,7 +308,7 @@ impl<'w, 'a> Checker<'w, 'a> {
     /// A new local, visible from here to the end of the scope.
     pub fn local(&mut self, ident: &Ident, ty: Type, mutable: bool, origin: Origin) -> Local {
         let local = Local(self.locals.len());
-        self.locals.push(LocalData { ident: ident.clone(), ty, mutable, origin });
+        self.locals.push(LocalData { ident: ident.clone(), ty, mutable, origin, was_reference: false });
         self.bring_in(ident.to_string(), local);
         local
     }
@@ -300,7 +317,7 @@ impl<'w, 'a> Checker<'w, 'a> {
     pub fn temporary(&mut self, ty: Type, span: Span) -> Local {
         let local = Local(self.locals.len());
         let ident = Ident::new("temporary", span);
-        self.locals.push(LocalData { ident, ty, mutable: true, origin: Origin::Temporary });
+        self.locals.push(LocalData { ident, ty, mutable: true, origin: Origin::Temporary, was_reference: false });
         local
     }
 
@@ -337,7 +354,13 @@ impl<'w, 'a> Checker<'w, 'a> {
     }
 
     pub fn block(&mut self, block: &syn::Block, hint: Hint) -> BlockNode {
-        self.scoped(|this| {
+        let uses = block.stmts.iter().filter_map(|statement| match statement {
+            Stmt::Item(Item::Use(item)) => Some(&item.tree),
+            _ => None,
+        });
+        let shared = self.is_shared.unwrap_or(false);
+        self.imports.push(uses.flat_map(|tree| self.world.variants_of(tree, self.owner, shared)).collect());
+        let node = self.scoped(|this| {
             let mut statements = Vec::new();
             let mut value = None;
             for (index, statement) in block.stmts.iter().enumerate() {
@@ -346,7 +369,12 @@ impl<'w, 'a> Checker<'w, 'a> {
                     Stmt::Local(local) => this.let_statement(local, &mut statements),
                     Stmt::Expr(e, None) if last => value = Some(Box::new(this.expr(e, hint))),
                     Stmt::Expr(e, None) => statements.push(StatementNode::Expr(this.expect(e, &Type::Unit))),
-                    Stmt::Expr(e, Some(_)) => statements.push(StatementNode::Expr(this.expr(e, Hint::None))),
+                    Stmt::Expr(e, Some(_)) => {
+                        let node = this.expr(e, Hint::None);
+                        node.must_use.iter().for_each(|message| this.error(e, message));
+                        statements.push(StatementNode::Expr(node));
+                    }
+                    Stmt::Item(Item::Use(_)) => {}
                     Stmt::Item(item) => {
                         this.error(&At::from(item.span()), "items go into the module: move it out of the function")
                     }
@@ -363,7 +391,9 @@ impl<'w, 'a> Checker<'w, 'a> {
                 None => Type::Unit,
             };
             BlockNode { statements, value, ty }
-        })
+        });
+        self.imports.pop();
+        node
     }
 
     /// Requires that a block gives `ty`; `promise` is what says so.
@@ -425,7 +455,7 @@ impl<'w, 'a> Checker<'w, 'a> {
         variant.is_some_and(|(id, _)| self.world.enums[id].variants.len() == 1)
     }
 
-    fn annotation(&mut self, ty: &syn::Type) -> Type {
+    pub fn annotation(&mut self, ty: &syn::Type) -> Type {
         match ty {
             syn::Type::Reference(reference) => self.world.reference(reference, self.owner),
             _ => self.world.ty(ty, self.owner),
@@ -440,96 +470,5 @@ impl<'w, 'a> Checker<'w, 'a> {
         let Some(ident) = self.plain_name(name) else { return };
         let local = self.local(&ident, ty, name.mutability.is_some(), Origin::LetLater);
         out.push(StatementNode::Let { local, value: None });
-    }
-
-    /// The name of a simple binding; reports what else it might be.
-    pub fn plain_name(&mut self, name: &syn::PatIdent) -> Option<Ident> {
-        if let Some(word) = &name.by_ref {
-            self.error(word, "patterns copy: remove `ref`");
-        }
-        if self.world.consts.contains(&name.ident) {
-            self.error(&name.ident, format!("`{}` is a constant: choose another name", name.ident));
-            return None;
-        }
-        if let Some((_, inner)) = &name.subpat {
-            self.error(inner, "a `let` takes a name, or a struct's fields: `let Point { x, y } = point;`");
-        }
-        Some(name.ident.clone())
-    }
-
-    /// `let pattern = value`, as one `let` for each name.
-    fn bind_irrefutable(&mut self, pattern: &Pat, ty: Type, value: Node, out: &mut Vec<StatementNode>) {
-        match pattern {
-            Pat::Ident(name) => {
-                let Some(ident) = self.plain_name(name) else { return };
-                let local = self.local(&ident, ty, name.mutability.is_some(), Origin::Let);
-                out.push(StatementNode::Let { local, value: Some(value) });
-            }
-            Pat::Wild(_) => out.push(StatementNode::Expr(value)),
-            Pat::Paren(inner) => self.bind_irrefutable(&inner.pat, ty, value, out),
-            Pat::Struct(_) | Pat::Tuple(_) => {
-                let local = self.temporary(ty.clone(), pattern.span());
-                self.locals[local.0].mutable = false;
-                out.push(StatementNode::Let { local, value: Some(value) });
-                let mut place = PlaceNode::local(local, ty.clone(), At::of(pattern));
-                if let Type::Ref(to, _) = self.vars.shallow(&ty) {
-                    (place.deref, place.ty) = (true, *to);
-                }
-                self.bind_parts(pattern, place, out);
-            }
-            other => {
-                match other {
-                    Pat::Slice(_) => self.error(other, "no slice patterns: write `let a = items[0];` for each item"),
-                    Pat::TupleStruct(of) if ["Some", "Ok", "Err"].iter().any(|name| of.path.is_ident(name)) => {
-                        self.error(other, MAY_NOT_MATCH);
-                    }
-                    Pat::TupleStruct(_) | Pat::Reference(_) | Pat::Macro(_) => {
-                        refuse::pattern(other, self.world.errors)
-                    }
-                    _ => self.error(other, MAY_NOT_MATCH),
-                }
-                self.bring_in_refused(other);
-            }
-        }
-    }
-
-    /// `let` for each name in a pattern of fields or of a tuple's items. What a reference points to is bound by reference.
-    fn bind_parts(&mut self, pattern: &Pat, place: PlaceNode, out: &mut Vec<StatementNode>) {
-        let parts: Vec<(ProjectionNode, Type, &Pat)> = match pattern {
-            Pat::Tuple(tuple) => {
-                let types = self.tuple_types(tuple, &place.ty);
-                let of = Type::Made(Made::Tuple, types.clone());
-                self.same(&of, &place.ty, tuple);
-                let items = items_of(tuple, types.len()).into_iter();
-                items
-                    .map(|(index, inner)| (ProjectionNode::Part { of: of.clone(), index }, types[index].clone(), inner))
-                    .collect()
-            }
-            Pat::Struct(fields) => {
-                let Some(id) = self.struct_named(&fields.path) else {
-                    self.error(&fields.path, MAY_NOT_MATCH);
-                    return self.bring_in_refused(pattern);
-                };
-                self.same(&Type::Struct(id), &place.ty, &fields.path);
-                let world = self.world;
-                let ty = |index: usize| world.type_of_field(&world.structs[id].fields[index].ty);
-                let fields = self.struct_pattern_fields(id, fields).into_iter();
-                fields.map(|(index, inner)| (ProjectionNode::Field { id, index }, ty(index), inner)).collect()
-            }
-            _ => return,
-        };
-        for (projection, ty, inner) in parts {
-            let mut part = PlaceNode::local(place.root, ty.clone(), At::of(inner));
-            part.deref = place.deref;
-            part.projections = place.projections.iter().map(ProjectionNode::again).chain([projection]).collect();
-            match inner {
-                Pat::Struct(_) | Pat::Tuple(_) => self.bind_parts(inner, part, out),
-                Pat::Wild(_) => {}
-                _ => {
-                    let value = if part.deref { self.reference_to(part) } else { part.read() };
-                    self.bind_irrefutable(inner, value.ty.clone(), value, out);
-                }
-            }
-        }
     }
 }

@@ -7,7 +7,6 @@ use syn::{
 
 use super::advice;
 use super::body::{Checker, Frame, Hint, Origin};
-use super::collections::Over;
 use super::errors::At;
 use super::exhaustive;
 use super::infer::{Kind, Type};
@@ -115,7 +114,7 @@ impl Checker<'_, '_> {
         let before = self.diverges;
         let mut join = self.join(if branch.else_branch.is_some() { hint } else { Hint::Is(&Type::Unit) });
         let (pattern, then, alone) = self.scoped(|this| {
-            let mut bindings = Bindings::default();
+            let mut bindings = Bindings::of(&subject);
             let pattern = this.pattern(&condition.pat, &subject.ty, &mut bindings);
             if branch.else_branch.is_some() {
                 let then = this.block(&branch.then_branch, hint_of(&join));
@@ -158,7 +157,7 @@ impl Checker<'_, '_> {
         for arm in &choice.arms {
             self.diverges = before;
             arms.push(self.scoped(|this| {
-                let mut bindings = Bindings::default();
+                let mut bindings = Bindings::of(&subject);
                 let pattern = this.pattern(&arm.pat, &subject.ty, &mut bindings);
                 let guard = arm.guard.as_ref().map(|(_, guard)| this.expect(guard, &Type::Bool));
                 this.diverges = before;
@@ -170,7 +169,9 @@ impl Checker<'_, '_> {
         }
         self.diverges = before || all_diverge;
         let at = At::from(choice.match_token.span);
-        Node::new(joined(join), At::of(e), move |f| {
+        // What `let .. else` binds comes out of a `match`.
+        let was_reference = subject.was_reference;
+        let node = Node::new(joined(join), At::of(e), move |f| {
             let subject = subject.boxed(f);
             let arms: Vec<Arm> = arms
                 .into_iter()
@@ -182,14 +183,15 @@ impl Checker<'_, '_> {
                 .collect();
             let patterns = arms.iter().filter(|arm| arm.guard.is_none()).map(|arm| &arm.pattern);
             if !f.quiet
-                && let Some(missing) = exhaustive::missing(f.world, patterns, behind(&subject.ty))
+                && let Some(missing) = exhaustive::missing(f.world, patterns, &subject.ty)
             {
                 f.world
                     .errors
                     .at(&at, format!("not every value has an arm: `{missing}` is missing; add it, or `_ => ..`"));
             }
             ExprKind::Match { subject, arms }
-        })
+        });
+        node.for_reference(was_reference)
     }
 
     /// Matching is for what patterns can tell apart.
@@ -224,7 +226,7 @@ impl Checker<'_, '_> {
     }
 
     /// Checks a loop's body, which gives no value.
-    fn loop_body(&mut self, body: &syn::Block) -> BlockNode {
+    pub fn loop_body(&mut self, body: &syn::Block) -> BlockNode {
         let node = self.block(body, Hint::Is(&Type::Unit));
         self.coerce_block(&node, body, &Type::Unit, &proc_macro2::TokenStream::new());
         node
@@ -263,17 +265,9 @@ impl Checker<'_, '_> {
         if let Some(call) = self.threads_call(&counted.expr) {
             return self.data_parallel(e, counted, call);
         }
-        let Some(over) = Over::of(&counted.expr) else {
-            let advice = "`enumerate` comes before `rev`, and each once: write `for (i, item) in items.iter().enumerate().rev()`";
-            self.error(&counted.expr, advice);
-            self.bring_in_refused(&counted.pat);
-            return Node::error(at);
-        };
-        if !over.is_range() {
-            return self.over_items(e, counted, over);
-        }
-        let reversed = over.reversed;
-        let Some((from, to, inclusive)) = self.range(over.base) else { return Node::error(at) };
+        let chain = self.iterable(&counted.expr);
+        let Some((range, reversed)) = chain.plain_range() else { return self.over_chain(counted, &chain, at) };
+        let Some((from, to, inclusive)) = self.range(range) else { return Node::error(at) };
         let (label, local, body) = self.counted_body(counted, from.ty.clone(), Origin::Let);
         Node::new(Type::Unit, at, move |f| ExprKind::For {
             label,
@@ -337,7 +331,7 @@ impl Checker<'_, '_> {
                 self.loops.iter().rposition(|frame| frame.name.as_deref() == Some(name.as_str()))
             }
         };
-        if found.is_none() {
+        if found.is_none() && !self.leaves_closure(token) {
             match label {
                 Some(label) => self.error(label, format!("no loop here is labelled `{label}`")),
                 None => self.error(token, "this stands outside of any loop: write `return`, or remove it"),
@@ -387,6 +381,9 @@ impl Checker<'_, '_> {
     }
 
     pub fn give_back(&mut self, e: &Expr, exit: &ExprReturn) -> Node {
+        if self.leaves_closure(&exit.return_token) {
+            return Node::error(At::of(e));
+        }
         let result = self.result.clone();
         let value = match &exit.expr {
             Some(value) if result == Type::Unit => {
@@ -411,11 +408,6 @@ impl Checker<'_, '_> {
             ExprKind::Return(value)
         })
     }
-}
-
-/// The type that a subject's patterns speak of.
-fn behind(ty: &Ty) -> &Ty {
-    if let Ty::Ref(to, _) = ty { to } else { ty }
 }
 
 fn hint_of(join: &Join) -> Hint<'_> {

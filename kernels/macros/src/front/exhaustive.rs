@@ -25,12 +25,12 @@ type Row<'p> = Vec<&'p Pattern>;
 
 const WILD: &Pattern = &Pattern::Wild;
 
-/// Splits or-patterns at the head of a row, and looks through bindings.
+/// Splits or-patterns at the head of a row, and looks through bindings and `&`.
 fn expand(row: Row) -> Vec<Row> {
     let Some((head, rest)) = row.split_first() else { return vec![row] };
     match head {
         Pattern::Or(cases) => cases.iter().flat_map(|case| expand([&[case], rest].concat())).collect(),
-        Pattern::Bind { inner: Some(inner), .. } => expand([&[&**inner], rest].concat()),
+        Pattern::Bind { inner: Some(inner), .. } | Pattern::Deref(inner, _) => expand([&[&**inner], rest].concat()),
         Pattern::Bind { inner: None, .. } => vec![[&[WILD], rest].concat()],
         _ => vec![row],
     }
@@ -46,6 +46,7 @@ fn useful(types: &dyn Types, rows: &[Row], tys: &[&Ty]) -> Option<Vec<String>> {
         return prefixed("_".to_owned(), useful(types, &rows, rest));
     }
     match head {
+        Ty::Ref(to, _) => useful(types, rows, &[&[&**to], rest].concat()),
         Ty::Bool => [false, true].into_iter().find_map(|value| {
             let matches = |pattern: &Pattern| matches!(pattern, Pattern::Bool(other) if *other == value);
             prefixed(value.to_string(), useful(types, &leaf_rows(rows, matches), rest))

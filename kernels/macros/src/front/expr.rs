@@ -28,7 +28,7 @@ impl Checker<'_, '_> {
             Expr::Binary(binary) => self.binary(e, binary),
             Expr::Cast(cast) => self.cast(e, cast),
             Expr::Assign(assign) => self.assign(e, assign),
-            Expr::Field(_) | Expr::Index(_) => self.place(e).read(),
+            Expr::Field(_) | Expr::Index(_) => self.named_value(e),
             Expr::Array(array) => self.array(e, array, hint),
             Expr::Repeat(repeat) => self.repeat(e, repeat, hint),
             Expr::Struct(literal) => self.struct_literal(e, literal),
@@ -86,7 +86,12 @@ impl Checker<'_, '_> {
 
     /// Checks an expression whose value is used, whatever its type. A reference is none.
     pub fn operand(&mut self, e: &Expr, hint: Hint) -> Node {
-        let mut node = self.operand_or_reference(e, hint);
+        let node = self.operand_or_reference(e, hint);
+        self.no_reference(node, e)
+    }
+
+    /// Reports a reference where a value has to be.
+    pub fn no_reference(&mut self, mut node: Node, e: &Expr) -> Node {
         if matches!(self.vars.shallow(&node.ty), Type::Ref(..)) {
             self.error(e, is_reference(e));
             node.ty = Type::Error;
@@ -250,7 +255,7 @@ impl Checker<'_, '_> {
             Some(Type::Made(Made::Tuple, types)) if types.len() == tuple.elems.len() => types,
             _ => tuple.elems.iter().map(|_| self.vars.any()).collect(),
         };
-        let items: Vec<Node> = tuple.elems.iter().zip(&wanted).map(|(e, ty)| self.item(e, ty)).collect();
+        let items: Vec<Node> = tuple.elems.iter().zip(&wanted).map(|(e, ty)| self.held(e, ty)).collect();
         let ty = Type::Made(Made::Tuple, wanted);
         let own = ty.clone();
         Node::new(ty, at, move |f| {
@@ -275,10 +280,6 @@ impl Checker<'_, '_> {
         };
         let value = value.map(|e| {
             let value = self.expr(e, Hint::Is(&types[place]));
-            if matches!(self.vars.shallow(&value.ty), Type::Ref(..)) {
-                self.error(e, format!("{}; what is in a `{name}` is a value", is_reference(e)));
-                return value.retyped(Type::Error);
-            }
             self.coerce(&value.ty, e, &types[place]);
             value
         });
@@ -337,15 +338,14 @@ impl Checker<'_, '_> {
 
     fn path(&mut self, e: &Expr, path: &Path, hint: Hint) -> Node {
         let at = At::of(e);
-        if let Some(ident) = path.get_ident() {
-            if self.find(ident).is_none() {
-                return self.global(ident, at, hint);
-            }
-            let place = self.place_or_reference(e);
-            return if place.bare { self.reference_to(place) } else { place.read() };
+        if path.get_ident().is_some_and(|ident| self.find(ident).is_some()) {
+            return self.named_value(e);
         }
         if let Some((named, variant)) = self.variant_named(path) {
             return self.unit_variant(named, variant, path, at);
+        }
+        if let Some(ident) = path.get_ident() {
+            return self.global(ident, at, hint);
         }
         if let Some((ty, value)) = self.constant_path(path) {
             let span = at.start;
@@ -353,6 +353,13 @@ impl Checker<'_, '_> {
         }
         self.unknown_path(path);
         Node::error(at)
+    }
+
+    /// What is in a local or in a part of one: a value, or a reference.
+    fn named_value(&mut self, e: &Expr) -> Node {
+        let place = self.place_or_reference(e);
+        let was_reference = self.locals[place.root.0].was_reference;
+        if place.bare { self.reference_to(place) } else { place.read() }.for_reference(was_reference)
     }
 
     /// A single name that is no local.
@@ -365,7 +372,7 @@ impl Checker<'_, '_> {
             let span = at.start;
             return Node::new(self.world.type_of(&ty), at, move |f| value.literal(f.world, &ty, span).kind);
         }
-        if self.world.generics.contains(&ident.to_string()) {
+        if self.world.is_refused(ident) {
             return Node::error(at);
         }
         let message = match ident.to_string().as_str() {
@@ -384,7 +391,12 @@ impl Checker<'_, '_> {
                 None if self.in_constant => {
                     format!("no constant `{name}`: constants and array lengths are made of numbers and other constants")
                 }
-                None => format!("nothing is named `{name}` here"),
+                None => {
+                    match self.world.enums.iter().find(|of| of.variants.iter().any(|variant| variant.ident == name)) {
+                        Some(of) => format!("write `{0}::{name}`, or `use {0}::*;` before", of.ident),
+                        None => format!("nothing is named `{name}` here"),
+                    }
+                }
             },
         };
         self.error(&at, message);
@@ -403,6 +415,8 @@ impl Checker<'_, '_> {
             format!("no variant `{last}` in `{}`: there are {}", enumeration.ident, variant_names(enumeration))
         } else if self.owner_named(first).is_some() {
             format!("`{text}` is no value: functions of a type are called, `{text}(..)`")
+        } else if self.world.is_refused(first) {
+            return;
         } else if refuse::type_name(&first.to_string()).is_some() {
             refuse::type_name(&first.to_string()).unwrap_or_default().to_owned()
         } else if primitive_named(&first.to_string()).is_some() {
@@ -429,8 +443,11 @@ impl Checker<'_, '_> {
         }
     }
 
-    /// `Enum::Variant`.
+    /// `Enum::Variant`, or `Variant` behind a `use`.
     pub fn variant_named(&self, path: &Path) -> Option<(usize, usize)> {
+        if let Some(name) = path.get_ident() {
+            return self.imported_variant(name);
+        }
         let [owner, variant] = [path.segments.first()?, path.segments.get(1)?];
         let Some(Named::Enum(id)) = self.owner_named(&owner.ident) else { return None };
         let index = self.world.enums[id].variants.iter().position(|other| other.ident == variant.ident)?;
@@ -491,6 +508,13 @@ impl Checker<'_, '_> {
         node
     }
 
+    /// Checks an item of a tuple, which may be a reference.
+    fn held(&mut self, e: &Expr, ty: &Type) -> Node {
+        let node = self.operand_or_reference(e, Hint::Is(ty));
+        self.coerce(&node.ty, e, ty);
+        node
+    }
+
     fn struct_literal(&mut self, e: &Expr, literal: &ExprStruct) -> Node {
         let at = At::of(e);
         if let Some(dots) = &literal.dot2_token {
@@ -517,6 +541,7 @@ impl Checker<'_, '_> {
                     format!("`{name}` is an enum: write one of its variants, `{name}::.. {{ .. }}`"),
                 );
             }
+            Some(name) if self.world.is_refused(name) => {}
             Some(name) => self.error(name, format!("no struct `{name}` in this module")),
             None => self.unknown_path(&literal.path),
         }

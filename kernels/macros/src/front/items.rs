@@ -2,15 +2,15 @@
 
 use std::collections::HashMap;
 
-use proc_macro2::Ident;
+use proc_macro2::{Ident, TokenStream};
 use syn::{
     Attribute, Block, Fields, GenericParam, Generics, ImplItem, Item, ItemConst, ItemEnum, ItemFn, ItemImpl, ItemMod,
     ItemStruct, ItemUse, Path, Signature, UseTree, Visibility,
 };
 
 use super::errors::Errors;
-use super::refuse;
 use super::shared::{self, Import, code_of};
+use super::{imports, refuse};
 use crate::ir::Foreign;
 
 /// The items of a module as written.
@@ -21,8 +21,10 @@ pub struct Declared<'a> {
     pub enums: Vec<&'a ItemEnum>,
     pub functions: Vec<FunctionItem<'a>>,
     pub foreign: Vec<Foreign>,
-    /// Names of generic parameters, which were refused: their uses are not errors as well.
-    pub generics: Vec<String>,
+    /// Each `use` of variants, and whether it stands in a shared module.
+    pub variants: Vec<(&'a UseTree, bool)>,
+    /// Names of generic parameters and imports that were refused: their uses are not errors as well.
+    pub refused: Vec<String>,
     /// How many of the constants, structs and enums are of shared modules: they come first.
     pub shared: (usize, usize, usize),
 }
@@ -46,6 +48,9 @@ const TAKEN: &[&str] = &[
     "u128", "u16", "u32", "u64", "u8", "usize",
 ];
 
+const USES: &str = "there is no `use` but of other actor modules, to send to (`use super::account;`), of what is in a module under \
+    `#[ringhold::shared]`, and of an enum's variants; `Context`, `ActorId` and the numbers are there without";
+
 /// The items of the module, and before them those of the shared modules that it uses.
 pub fn collect<'a>(shared: &'a [ItemMod], items: &'a [Item], uses: &[Path], errors: &Errors) -> Declared<'a> {
     let mut declared = Declared::default();
@@ -53,6 +58,7 @@ pub fn collect<'a>(shared: &'a [ItemMod], items: &'a [Item], uses: &[Path], erro
         sort(module.content.iter().flat_map(|(_, items)| items), &mut declared, &[], errors);
     }
     declared.functions.iter_mut().for_each(|function| function.shared = true);
+    declared.variants.iter_mut().for_each(|(_, shared)| *shared = true);
     declared.shared = (declared.consts.len(), declared.structs.len(), declared.enums.len());
     sort(items, &mut declared, uses, errors);
     names_are_free_and_unique(&declared, errors);
@@ -73,13 +79,26 @@ fn sort<'a>(
             Item::Enum(item) => enumeration(item, declared, errors),
             Item::Fn(item) => function(item, declared, errors),
             Item::Impl(item) => implementation(item, declared, errors),
-            Item::Use(item) => match shared::import(&item.tree, &code) {
-                Import::Items(path) | Import::Module(path) if uses.contains(&path) => {}
-                _ => import(item, declared, errors),
+            Item::Use(item) if imports::of_variants(&item.tree).is_some() => {
+                declared.variants.push((&item.tree, false))
+            }
+            Item::Use(item) if is_shared(item, &code, uses) => {}
+            Item::Use(item) => match actor_module(item, errors) {
+                Some(foreign) => declared.foreign.push(foreign),
+                None => declared.refused.extend(imports::names(&item.tree)),
             },
             other => refuse::item(other, errors),
         }
     }
+}
+
+fn is_shared(item: &ItemUse, code: &TokenStream, uses: &[Path]) -> bool {
+    matches!(shared::import(&item.tree, code), Import::Items(path) | Import::Module(path) if uses.contains(&path))
+}
+
+/// Whether this uses an actor's module, or one of the shared modules `uses`.
+pub fn is_of_module(item: &ItemUse, code: &TokenStream, uses: &[Path]) -> bool {
+    is_shared(item, code, uses) || actor_module(item, &Errors::default()).is_some()
 }
 
 /// The attributes that stay: documentation and lint levels.
@@ -172,43 +191,39 @@ fn implementation<'a>(item: &'a ItemImpl, declared: &mut Declared<'a>, errors: &
     }
 }
 
-fn import(item: &ItemUse, declared: &mut Declared, errors: &Errors) {
+/// The actor's module that this uses. Reports what else it is.
+fn actor_module(item: &ItemUse, errors: &Errors) -> Option<Foreign> {
     let mut path: Vec<&Ident> = Vec::new();
     let mut tree = &item.tree;
-    let name = loop {
-        match tree {
-            UseTree::Path(part) => {
-                path.push(&part.ident);
-                tree = &part.tree;
-            }
-            UseTree::Name(name) => break &name.ident,
-            UseTree::Rename(rename) => {
-                let plain = format!("an actor module keeps its name: write `use ..::{};`", rename.ident);
-                return errors.at(rename, plain);
-            }
-            UseTree::Glob(star) => {
-                return errors.at(star, "name the actor module that this one sends to: `use super::account;`");
-            }
-            UseTree::Group(group) => {
-                return errors.at(group, "one `use` for each actor module: `use super::account;`");
-            }
+    while let UseTree::Path(part) = tree {
+        path.push(&part.ident);
+        tree = &part.tree;
+    }
+    let is_outside = path.is_empty() || shared::is_library(&path);
+    let is_module = |name: &Ident| !is_outside && name != "self" && !name.to_string().starts_with(char::is_uppercase);
+    let message = match tree {
+        UseTree::Name(name) if is_module(&name.ident) && item.leading_colon.is_none() => {
+            let segments = path.into_iter().chain([&name.ident]).cloned().map(syn::PathSegment::from);
+            let path = syn::Path { leading_colon: None, segments: segments.collect() };
+            return Some(Foreign { ident: name.ident.clone(), path });
+        }
+        UseTree::Name(name) if is_module(&name.ident) => {
+            "write the path from here: `use super::account;` or `use crate::account;`".to_owned()
+        }
+        UseTree::Rename(rename) if is_module(&rename.ident) => {
+            format!("an actor module keeps its name: write `use ..::{};`", rename.ident)
+        }
+        UseTree::Glob(_) if !is_outside => {
+            "name the actor module that this one sends to: `use super::account;`".to_owned()
+        }
+        _ => {
+            let mut names = path.iter().map(|name| name.to_string()).chain(imports::names(tree));
+            let advice = names.find_map(|name| refuse::outside(&name));
+            advice.map_or(USES.to_owned(), |advice| format!("remove this `use`: {advice}"))
         }
     };
-    let library = path.first().is_some_and(|first| ["std", "core", "alloc"].contains(&first.to_string().as_str()));
-    let is_type = name.to_string().starts_with(|c: char| c.is_uppercase());
-    if library || is_type || path.is_empty() || name == "self" {
-        return errors.at(
-            &item.tree,
-            "there is no `use` but of other actor modules, to send to (`use super::account;`), and of what is in a module \
-             under `#[ringhold::shared]`; `Context`, `ActorId` and the numbers are there without",
-        );
-    }
-    if let Some(colons) = &item.leading_colon {
-        return errors.at(colons, "write the path from here: `use super::account;` or `use crate::account;`");
-    }
-    let segments = path.into_iter().chain([name]).cloned().map(syn::PathSegment::from);
-    let path = syn::Path { leading_colon: None, segments: segments.collect() };
-    declared.foreign.push(Foreign { ident: name.clone(), path });
+    errors.at(&item.tree, message);
+    None
 }
 
 fn no_generics(generics: &Generics, declared: &mut Declared, errors: &Errors) {
@@ -218,12 +233,12 @@ fn no_generics(generics: &Generics, declared: &mut Declared, errors: &Errors) {
                 let rule = "no generics here, but for functions over integers, `fn larger<T: Integer>(a: T, b: T) -> T`: write \
                             the type itself";
                 errors.at(param, rule);
-                declared.generics.push(param.ident.to_string());
+                declared.refused.push(param.ident.to_string());
             }
             GenericParam::Lifetime(param) => errors.at(param, "no lifetimes here: remove it"),
             GenericParam::Const(param) => {
                 errors.at(param, "no generics here: write a `const` of the module");
-                declared.generics.push(param.ident.to_string());
+                declared.refused.push(param.ident.to_string());
             }
         }
     }

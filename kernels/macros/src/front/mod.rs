@@ -3,31 +3,41 @@
 //! It reads in stages, each of which knows only what the stages before it found out:
 //! [`attribute`] and [`items`] sort what is written; [`world`] resolves types, constants and signatures
 //! (with [`layout`], [`types`] and [`consts`]); [`body`] checks each function (with [`expr`], [`operators`],
-//! [`places`], [`calls`], [`control`] and [`patterns`]) by the unification of [`infer`], giving a [`tree`]; [`order`]
+//! [`places`], [`calls`], [`methods`], [`context`], [`control`] and [`patterns`]) by the unification of [`infer`], giving a [`tree`]; [`order`]
 //! sorts the functions; and the trees are finished into the IR, the bodies of data-parallel loops held to the rules of
 //! [`threads`]. [`refuse`] holds what is outside of the
-//! subset, [`advice`] the code to write instead. Every stage goes on after an error, so that all errors of a module are reported at once.
+//! subset, [`advice`] the code to write instead. The methods of [`sequences`], [`options`] and [`chains`] are short for code, which
+//! [`inline`] checks in their place. Every stage goes on after an error, so that all errors of a module are reported at once.
 
 mod advice;
 mod attribute;
+mod bindings;
 mod body;
 mod builtins;
 mod calls;
-mod collections;
+mod chains;
 mod consts;
+mod consumers;
+mod context;
 mod control;
 mod errors;
 mod exhaustive;
 mod expr;
 mod former;
+mod imports;
 mod infer;
+mod inline;
 mod items;
+mod keys;
 mod layout;
+mod methods;
 mod operators;
+mod options;
 mod order;
 mod patterns;
 mod places;
 mod refuse;
+mod sequences;
 pub mod shared;
 mod sugar;
 mod threads;
@@ -63,11 +73,15 @@ pub fn compile(
 ) -> Result<Module, (syn::Error, Option<Box<Module>>)> {
     let mut module: ItemMod = syn::parse2(item).map_err(|error| (error, None))?;
     let formers = former::take(&mut module);
+    flatten_uses(&mut module);
     let (mut shared, mut uses) = (Vec::new(), Vec::new());
     for Used { path, module: tokens } in used {
         let Some(tokens) = tokens else { continue };
         // It has been through its own macro.
-        shared.extend(syn::parse2::<ItemMod>(tokens));
+        shared.extend(syn::parse2::<ItemMod>(tokens).map(|mut module| {
+            flatten_uses(&mut module);
+            module
+        }));
         if let Some((_, items)) = &mut module.content {
             unqualify(items, &path);
         }
@@ -83,11 +97,18 @@ pub fn compile(
 
 /// Checks the module under `#[ringhold::shared]`.
 pub fn compile_shared(item: TokenStream) -> Result<Module, (syn::Error, Option<Box<Module>>)> {
-    let module: ItemMod = syn::parse2(item).map_err(|error| (error, None))?;
+    let mut module: ItemMod = syn::parse2(item).map_err(|error| (error, None))?;
+    flatten_uses(&mut module);
     let errors = Errors::default();
     let compiled = shared_module(&module, &errors);
     errors.into_result().map_err(|errors| (errors, None))?;
     Ok(compiled.expect("without errors there is a module"))
+}
+
+fn flatten_uses(module: &mut ItemMod) {
+    if let Some((_, items)) = &mut module.content {
+        imports::flatten(items);
+    }
 }
 
 /// Takes `prices::` away where the module uses `super::prices`.
@@ -212,18 +233,28 @@ fn outline(attribute: TokenStream, module: &ItemMod, (shared, uses): (&[ItemMod]
     let errors = Errors::default();
     let name = attribute::parse(attribute, &errors).name.unwrap_or_else(|| plain_name(&module.ident));
     let (_, items) = module.content.as_ref()?;
-    let kept =
-        |item: &&Item| matches!(item, Item::Struct(_) | Item::Enum(_) | Item::Fn(_) | Item::Impl(_) | Item::Use(_));
+    // A `use` that was refused is left out, and so is what else may not stand in the module.
+    let code = code_of(items);
+    let kept = |item: &&Item| match item {
+        Item::Use(item) => items::is_of_module(item, &code, uses),
+        _ => matches!(item, Item::Const(_) | Item::Struct(_) | Item::Enum(_) | Item::Fn(_) | Item::Impl(_)),
+    };
     let items: Vec<Item> = items.iter().filter(kept).cloned().collect();
     let mut declared = items::collect(shared, &items, uses, &errors);
     if errors.count() > 0 {
         return None;
     }
+    let consts = declared.consts[declared.shared.0..].to_vec();
     let world = World::new(&mut declared, 1, false, &errors);
     let roles = Roles::find(&world, module)?;
     let functions = (0..world.functions.len()).map(|index| body::outline(&world, index)).collect();
+    let known = errors.count();
+    let consts = consts.iter().filter_map(|item| constant(&world, item)).collect();
+    // A constant with an error is left out.
+    errors.take_from(known);
     let mut whole = Module {
         name,
+        consts,
         functions,
         state: roles.state,
         message: roles.message,

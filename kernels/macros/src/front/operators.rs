@@ -3,6 +3,7 @@
 use proc_macro2::Span;
 use syn::{Expr, ExprBinary, ExprUnary, Lit, UnOp as Sign};
 
+use super::advice::under_parentheses;
 use super::body::{Checker, Hint};
 use super::errors::{At, sketch};
 use super::expr::{is_unit_only, literal_under, negative_unsigned};
@@ -26,7 +27,7 @@ impl Checker<'_, '_> {
                 _ => self.negated(unary, at, hint),
             },
             Sign::Not(_) => {
-                let operand = self.operand(&unary.expr, hint);
+                let operand = self.operand_of_operator(&unary.expr, hint);
                 let ty = self.vars.shallow(&operand.ty);
                 if !matches!(ty, Type::Bool | Type::Error) && self.vars.kind(&ty) != Kind::Integer {
                     let found = self.world.quoted(&self.vars, &ty);
@@ -38,8 +39,25 @@ impl Checker<'_, '_> {
         }
     }
 
+    /// Checks an operand. As in Rust, operators read through a shared reference.
+    pub fn operand_of_operator(&mut self, e: &Expr, hint: Hint) -> Node {
+        if let Expr::Reference(reference @ syn::ExprReference { mutability: None, .. }) = under_parentheses(e) {
+            return self.operand_of_operator(&reference.expr, hint);
+        }
+        let node = self.operand_or_reference(e, hint);
+        match self.vars.shallow(&node.ty) {
+            Type::Ref(_, false) => self.read_through(node),
+            _ => self.no_reference(node, e),
+        }
+    }
+
+    /// Whether values of this type are compared with `==`.
+    pub fn is_equatable(&self, ty: &Type) -> bool {
+        matches!(self.vars.kind(ty), Kind::Integer | Kind::Float) || self.is_comparable(&self.vars.shallow(ty))
+    }
+
     fn negated(&mut self, unary: &ExprUnary, at: At, hint: Hint) -> Node {
-        let operand = self.operand(&unary.expr, hint);
+        let operand = self.operand_of_operator(&unary.expr, hint);
         let ty = self.vars.shallow(&operand.ty);
         if !matches!(self.vars.kind(&ty), Kind::Integer | Kind::Float) && ty != Type::Error {
             let found = self.world.quoted(&self.vars, &ty);
@@ -118,9 +136,9 @@ impl Checker<'_, '_> {
     }
 
     fn arithmetic(&mut self, e: &Expr, binary: &ExprBinary, op: BinOp) -> Node {
-        let left = self.operand(&binary.left, Hint::None);
+        let left = self.operand_of_operator(&binary.left, Hint::None);
         let is_text = matches!(self.vars.shallow(&left.ty), Type::Made(Made::Text(_), _));
-        let right = self.operand(&binary.right, if is_text { Hint::Is(&left.ty) } else { Hint::None });
+        let right = self.operand_of_operator(&binary.right, if is_text { Hint::Is(&left.ty) } else { Hint::None });
         self.operator_fits(op, &left.ty, (&right, &binary.right), binary);
         let ty = if is_comparison(op) { Type::Bool } else { left.ty.clone() };
         let node = Node::new(ty, At::of(e), move |f| {
@@ -149,7 +167,7 @@ impl Checker<'_, '_> {
             BinOp::Add | BinOp::Sub | BinOp::Mul | BinOp::Div | BinOp::Rem => number,
             BinOp::BitAnd | BinOp::BitOr | BinOp::BitXor => kind == Kind::Integer || ty == Type::Bool,
             BinOp::Shl | BinOp::Shr => kind == Kind::Integer,
-            BinOp::Eq | BinOp::Ne => number || self.is_comparable(&ty),
+            BinOp::Eq | BinOp::Ne => self.is_equatable(&ty),
             BinOp::Lt | BinOp::Le | BinOp::Gt | BinOp::Ge => number,
         };
         if !fits && ty != Type::Error {

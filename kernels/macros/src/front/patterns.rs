@@ -10,7 +10,7 @@ use super::errors::{At, sketch};
 use super::expr::{field_list, variant_names};
 use super::infer::{Kind, Type, int_name, limits, primitive_named};
 use super::refuse;
-use super::tree::{Finish, PatternNode};
+use super::tree::{Finish, Node, PatternNode};
 use super::world::Named;
 use crate::ir::{Field, Local, Made, Pattern, Ty};
 
@@ -22,7 +22,18 @@ pub struct Bindings {
     again: Option<Vec<(String, Local)>>,
     /// Under a reference, whether it can change what it points to: names are bound as references then.
     by: Option<bool>,
+    /// As [`Node::was_reference`].
+    was_reference: bool,
 }
+
+impl Bindings {
+    /// None yet, for a pattern that this value is matched with.
+    pub fn of(subject: &Node) -> Bindings {
+        Bindings { was_reference: subject.was_reference, ..Bindings::default() }
+    }
+}
+
+pub const HOLDS_REFERENCE: &str = "this is a reference already: take apart what holds it, and not a reference to that";
 
 /// One end of a range.
 enum End {
@@ -34,8 +45,12 @@ impl Checker<'_, '_> {
     /// Checks a pattern for values of type `ty`, and brings its names into scope.
     pub fn pattern(&mut self, pattern: &Pat, ty: &Type, names: &mut Bindings) -> PatternNode {
         if let Type::Ref(to, mutable) = self.vars.shallow(ty)
-            && !matches!(pattern, Pat::Ident(_) | Pat::Wild(_) | Pat::Paren(_))
+            && !matches!(pattern, Pat::Ident(_) | Pat::Wild(_) | Pat::Paren(_) | Pat::Or(_))
         {
+            if let (Pat::Reference(inner), None) = (pattern, names.by) {
+                let inner = self.pattern(&inner.pat, &to, names);
+                return PatternNode::new(move |f| Pattern::Deref(Box::new(inner.finish(f)), mutable));
+            }
             let around = names.by.replace(mutable);
             let node = self.pattern(pattern, &to, names);
             names.by = around;
@@ -44,6 +59,7 @@ impl Checker<'_, '_> {
         match pattern {
             Pat::Wild(_) => wild(),
             Pat::Paren(inner) => self.pattern(&inner.pat, ty, names),
+            Pat::Reference(inner) if names.was_reference || *ty == Type::Error => self.pattern(&inner.pat, ty, names),
             Pat::Ident(name) => self.name_pattern(name, ty, names),
             Pat::Lit(literal) => self.literal_pattern(pattern, &literal.lit, ty),
             Pat::Range(range) => self.range_pattern(range, ty),
@@ -81,15 +97,14 @@ impl Checker<'_, '_> {
         }
         if name.ident == "None" {
             let of = Type::Made(Made::Option, vec![self.vars.any()]);
-            let behind = match self.vars.shallow(ty) {
-                Type::Ref(to, _) => *to,
-                ty => ty,
-            };
-            self.same(&of, &behind, name);
+            self.same(&of, &self.behind(ty), name);
             return PatternNode::new(move |f| match f.ty(&of, At::from(Span::call_site())) {
                 Ty::Enum(id) => Pattern::Variant { id, variant: 0, fields: Vec::new() },
                 _ => Pattern::Wild,
             });
+        }
+        if plain && self.imported_variant(&name.ident).is_some() {
+            return self.path_pattern(&name.ident.clone().into(), &self.behind(ty));
         }
         if self.is_misread(&name.ident, ty) {
             return wild();
@@ -101,14 +116,21 @@ impl Checker<'_, '_> {
 
     /// A variant without its enum, or a constant that is not there, would bind a new name and match everything.
     fn is_misread(&mut self, ident: &Ident, ty: &Type) -> bool {
-        let enumeration = match self.vars.shallow(ty) {
+        let is_upper = ident.to_string().starts_with(|c: char| c.is_uppercase());
+        if is_upper && self.world.is_refused(ident) {
+            return true;
+        }
+        let enumeration = match self.behind(ty) {
             Type::Enum(id) => Some(&self.world.enums[id]),
             _ => None,
         };
         let owner = enumeration.filter(|owner| owner.variants.iter().any(|variant| variant.ident == *ident));
         let message = match owner {
-            Some(owner) => format!("write `{}::{ident}`: `{ident}` alone would be a new name", owner.ident),
-            None if ident.to_string().starts_with(|c: char| c.is_uppercase()) => {
+            Some(owner) => format!(
+                "write `{0}::{ident}`, or `use {0}::*;` before: `{ident}` alone would be a new name",
+                owner.ident
+            ),
+            None if is_upper => {
                 format!("no constant or variant `{ident}` here; a name for the value begins with a small letter")
             }
             None => return false,
@@ -160,6 +182,10 @@ impl Checker<'_, '_> {
 
     fn bind(&mut self, name: &PatIdent, ty: &Type, names: &mut Bindings) -> Local {
         let ty = &match names.by {
+            Some(_) if matches!(self.vars.shallow(ty), Type::Ref(..)) => {
+                self.error(name, HOLDS_REFERENCE);
+                Type::Error
+            }
             Some(mutable) => Type::Ref(Box::new(ty.clone()), mutable),
             None => ty.clone(),
         };
@@ -186,6 +212,7 @@ impl Checker<'_, '_> {
             }
             None => self.local(&name.ident, ty.clone(), name.mutability.is_some(), Origin::Let),
         };
+        self.locals[local.0].was_reference = names.was_reference;
         names.bound.push((text, local));
         local
     }
@@ -199,7 +226,7 @@ impl Checker<'_, '_> {
         for case in cases {
             let mut again = first.clone();
             again.extend(names.again.iter().flatten().cloned());
-            let mut inner = Bindings { bound: names.bound[..before].to_vec(), again: Some(again), by: names.by };
+            let mut inner = Bindings { bound: names.bound[..before].to_vec(), again: Some(again), ..*names };
             alternatives.push(self.pattern(case, ty, &mut inner));
             for (name, _) in &first {
                 if !inner.bound.iter().any(|(other, _)| other == name) {
@@ -311,6 +338,7 @@ impl Checker<'_, '_> {
         }
         match path.get_ident() {
             Some(ident) if self.world.consts.contains(ident) => self.world.constant(ident),
+            _ if self.world.is_refused(&path.segments[0].ident) => None,
             _ => {
                 let text = sketch(path);
                 self.error(path, format!("no constant or variant `{text}` here"));
@@ -387,6 +415,7 @@ impl Checker<'_, '_> {
         }
         let Some((id, variant)) = self.variant_named(&pattern.path) else {
             self.unknown_fields_path(&pattern.path);
+            pattern.fields.iter().for_each(|field| self.bring_in_refused(&field.pat));
             return wild();
         };
         self.same(&Type::Enum(id), ty, &pattern.path);
@@ -409,6 +438,7 @@ impl Checker<'_, '_> {
                 let there_are = variant_names(&self.world.enums[id]);
                 format!("no variant `{text}`: `{}` has {there_are}", self.world.enums[id].ident)
             }
+            _ if self.world.is_refused(&path.segments[0].ident) => return,
             _ => format!("no struct or variant `{text}` in this module"),
         };
         self.error(path, message);

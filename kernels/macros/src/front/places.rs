@@ -9,6 +9,7 @@ use super::errors::{At, sketch};
 use super::infer::Type;
 use super::operators::{note_division, operator_span};
 use super::tree::{Node, PlaceNode, ProjectionNode, with_temporary};
+use super::world::parts_of;
 use crate::ir::{BinOp, ExprKind, Made, Pass};
 
 impl Checker<'_, '_> {
@@ -56,10 +57,15 @@ impl Checker<'_, '_> {
     }
 
     fn value_as_place(&mut self, e: &Expr) -> PlaceNode {
-        let at = At::of(e);
         let value = self.operand_or_reference(e, Hint::None);
-        let root = self.temporary(value.ty.clone(), at.start);
-        let mut place = self.through_reference(PlaceNode::local(root, value.ty.clone(), at));
+        PlaceNode { at: At::of(e), ..self.place_of(value) }
+    }
+
+    /// The value in a place of its own, or what it refers to.
+    pub fn place_of(&mut self, value: Node) -> PlaceNode {
+        let root = self.temporary(value.ty.clone(), value.at.start);
+        self.locals[root.0].was_reference = value.was_reference;
+        let mut place = self.through_reference(PlaceNode::local(root, value.ty.clone(), value.at));
         place.bare = place.deref;
         place.temporary = Some(Box::new(value));
         place
@@ -119,7 +125,7 @@ impl Checker<'_, '_> {
 
     fn dereferenced(&mut self, e: &Expr, inner: &Expr) -> PlaceNode {
         let mut place = self.place_or_reference(inner);
-        if !place.bare && place.ty != Type::Error {
+        if !place.bare && place.ty != Type::Error && !self.locals[place.root.0].was_reference {
             self.error(e, "this is a value and no reference: remove `*`");
             place.ty = Type::Error;
         }
@@ -158,12 +164,24 @@ impl Checker<'_, '_> {
                     Type::Error
                 }
             },
+            Type::Made(made, of) if self.inline.is_some() => {
+                let parts = parts_of(made, &of, Type::Int, |item, length| Type::Array(Box::new(item), length));
+                let name = sketch(&field.member);
+                let index = parts.iter().position(|(part, _)| *part == name).expect("our code names its parts");
+                place.projections.push(ProjectionNode::Part { of: Type::Made(made, of), index });
+                parts[index].1.clone()
+            }
             Type::Error => Type::Error,
             ty => {
                 self.refuse_field(&ty, &field.member);
                 Type::Error
             }
         };
+        // An item of a tuple may be a reference.
+        if matches!(self.vars.shallow(&place.ty), Type::Ref(..)) {
+            let was_reference = self.locals[place.root.0].was_reference;
+            return self.place_of(place.read().for_reference(was_reference));
+        }
         place
     }
 
@@ -177,6 +195,7 @@ impl Checker<'_, '_> {
             }
             Type::Var(_) => "write the type where the value is made: `let x: Point = ..`".to_owned(),
             Type::Array(..) => "write an index: `items[0]`".to_owned(),
+            Type::Made(Made::Ring(_) | Made::Map(_), _) => "write one of its methods, such as `len()`".to_owned(),
             _ => "only structs have fields".to_owned(),
         };
         self.error(member, format!("{found} has no field `{name}`: {advice}"));
@@ -187,29 +206,43 @@ impl Checker<'_, '_> {
         place.at = At::of(e);
         place.bare = false;
         if let Expr::Range(range) = &*index.index {
-            self.error(range, "no slices here: pass the whole array, and the two ends as numbers");
+            self.error(
+                range,
+                "no slices here: go over `iter().take(to).skip(from)`, or pass the array and the two ends",
+            );
             place.ty = Type::Error;
             return place;
         }
-        let counter = match &*index.index {
-            Expr::Path(path) => path.path.get_ident().and_then(|ident| self.find(ident)),
-            _ => None,
+        let is_fixed = match advice::under_parentheses(&index.index) {
+            Expr::Path(path) => {
+                let local = path.path.get_ident().and_then(|ident| self.find(ident));
+                local.is_none_or(|local| !self.locals[local.0].mutable)
+            }
+            e => matches!(e, Expr::Lit(_)),
         };
         let at = self.operand(&index.index, Hint::None);
-        self.require_integer(&at, &index.index);
+        // A key of a map gets the advice below.
+        if !matches!(self.vars.shallow(&place.ty), Type::Made(Made::Map(_), _)) {
+            self.require_integer(&at, &index.index);
+        }
         self.indexes.push(at.ty.clone());
         let ty = self.vars.shallow(&place.ty);
         place.ty = match ty {
             Type::Array(item, length) => {
                 let span = index.index.span();
-                let inside = counter.is_some_and(|local| self.locals[local.0].origin == Origin::Within(length));
-                place.projections.push(ProjectionNode::Index { index: Box::new(at), length, span, inside });
+                let inside = self.inline.as_ref().is_some_and(|inline| !inline.checks_indexes);
+                place.projections.push(ProjectionNode::Index { index: Box::new(at), is_fixed, length, span, inside });
                 *item
             }
             Type::Error => Type::Error,
             ty => {
                 let found = self.world.quoted(&self.vars, &ty);
-                self.error(&index.expr, format!("only arrays are indexed, found {found}"));
+                let advice = match ty {
+                    Type::Made(Made::Ring(_), _) => ": write `get(i)`, which counts from the oldest item",
+                    Type::Made(Made::Map(_), _) => ": write `get(&key)`",
+                    _ => "",
+                };
+                self.error(&index.expr, format!("only arrays are indexed, found {found}{advice}"));
                 Type::Error
             }
         };
@@ -226,6 +259,9 @@ impl Checker<'_, '_> {
             Origin::Temporary if place.deref => {
                 Some("this reference only reads: write `&mut` where it is made".to_owned())
             }
+            _ if place.deref && data.was_reference => {
+                Some(format!("`{name}` only reads: write `iter_mut()` or `as_mut()`"))
+            }
             _ if place.deref && is_let => Some(format!("`{name}` only reads: write `&mut` where it is made")),
             Origin::Param(Pass::RefMut) | Origin::Context => None,
             Origin::Param(Pass::Ref) if name == "self" => {
@@ -238,6 +274,9 @@ impl Checker<'_, '_> {
             }
             Origin::LetLater if place.projections.is_empty() => None,
             _ if data.mutable => None,
+            _ if data.was_reference => {
+                Some(format!("`{name}` is a copy of the item: go over `iter_mut()` to change that"))
+            }
             Origin::Param(_) => Some(format!("`{name}` is not `mut`: write `mut {name}` among the parameters")),
             _ => Some(format!("`{name}` is not `mut`: write `let mut {name}`, or `mut {name}` in the pattern")),
         };
@@ -323,10 +362,25 @@ impl Checker<'_, '_> {
             return Node::error(at);
         };
         let value = self.expect(&assign.right, &place.ty.clone());
-        Node::new(Type::Unit, at, move |f| {
-            let place = place.finish(f);
-            ExprKind::Assign(place, value.boxed(f))
+        self.value_then_place(value, place, |value, place| {
+            Node::new(Type::Unit, at, move |f| {
+                let place = place.finish(f);
+                ExprKind::Assign(place, value.boxed(f))
+            })
         })
+    }
+
+    /// Makes an assignment. Where a call gives the reference to the place, as in `*side(state) = 5`, it comes behind the value.
+    fn value_then_place(
+        &mut self,
+        value: Node,
+        mut place: PlaceNode,
+        make: impl FnOnce(Node, PlaceNode) -> Node,
+    ) -> Node {
+        let Some(reference) = place.take_temporary() else { return make(value, place) };
+        let local = self.hidden(value.ty.clone(), value.span);
+        let assignment = make(PlaceNode::local(local, value.ty.clone(), value.at).read(), place);
+        with_temporary(Some((local, value)), with_temporary(Some(reference), assignment))
     }
 
     pub fn assign_op(&mut self, e: &Expr, binary: &ExprBinary, op: BinOp) -> Node {
@@ -335,13 +389,15 @@ impl Checker<'_, '_> {
             self.expr(&binary.right, Hint::None);
             return Node::error(at);
         };
-        let value = self.operand(&binary.right, Hint::None);
+        let value = self.operand_of_operator(&binary.right, Hint::None);
         self.operator_fits(op, &place.ty.clone(), (&value, &binary.right), binary);
-        let node = Node::new(Type::Unit, at, move |f| {
-            let (place, value) = (place.finish(f), value.boxed(f));
-            note_division(f, op, &value);
-            ExprKind::AssignOp(op, place, value)
-        });
-        node.pointing_at(operator_span(binary))
+        self.value_then_place(value, place, |value, place| {
+            let node = Node::new(Type::Unit, at, move |f| {
+                let (place, value) = (place.finish(f), value.boxed(f));
+                note_division(f, op, &value);
+                ExprKind::AssignOp(op, place, value)
+            });
+            node.pointing_at(operator_span(binary))
+        })
     }
 }

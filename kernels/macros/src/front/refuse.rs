@@ -5,6 +5,7 @@ use syn::visit::Visit;
 use syn::{Attribute, Expr, Ident, Item, ItemMod, Pat, Path};
 
 use super::errors::{Errors, sketch};
+use super::sequences::Sequence;
 
 /// Reports every attribute of the module that does not stay.
 pub fn attributes(module: &ItemMod, errors: &Errors) {
@@ -92,10 +93,10 @@ pub fn type_name(name: &str) -> Option<&'static str> {
             "no memory is allocated here: write `Text<32>`, for text of up to 32 bytes"
         }
         "Vec" | "VecDeque" | "BinaryHeap" | "LinkedList" => {
-            "no memory is allocated here: write a fixed array such as `[u32; 16]` and a count"
+            "no memory is allocated here: write `Ring<u32, 16>`, a queue of up to 16 items, or an array such as `[u32; 16]`"
         }
         "HashMap" | "BTreeMap" | "HashSet" | "BTreeSet" => {
-            "no memory is allocated here: write a fixed array, or make each entry an actor of its own"
+            "no memory is allocated here: write `Map<u64, u32, 16>`, for up to 16 entries, or make each entry an actor of its own"
         }
         "Box" | "Rc" | "Arc" | "Cow" | "Cell" | "RefCell" | "Mutex" | "RwLock" => {
             "values are plain data here: write the type itself"
@@ -105,6 +106,22 @@ pub fn type_name(name: &str) -> Option<&'static str> {
         "TypeId" => "write the type's id as a `u32`",
         "Range" => "write two fields, `from` and `to`",
         _ => return None,
+    })
+}
+
+/// What to write instead of a type, a function or a crate from outside of the module.
+pub fn outside(name: &str) -> Option<&'static str> {
+    Some(match name {
+        "Instant" | "SystemTime" | "Utc" => {
+            "a device has no clock of its own: write `ctx.now_us()`, the time in microseconds"
+        }
+        "rand" | "fastrand" | "random" | "thread_rng" => {
+            "write `ctx.random()`, a `u64` that is the same if the message runs again"
+        }
+        "cmp" => "write the method or the operator: `a.min(b)`, `a.max(b)`, `a < b`",
+        "mem" => "every value here is copied: keep the old one in a `let`, and assign the new one",
+        "sleep" => "a handler never waits: write `ctx.send_after(microseconds, ctx.id(), message)`",
+        _ => return type_name(name),
     })
 }
 
@@ -167,10 +184,13 @@ pub fn expression(e: &Expr, errors: &Errors) {
         Expr::Await(e) => {
             say(&e.await_token, "a handler never waits: send a message and handle the answer as a message")
         }
-        Expr::Closure(e) => say(&closure_head(e), "no closures here: write a function and pass it what it needs"),
+        Expr::Closure(e) => say(
+            &closure_head(e),
+            "a closure is written in place, for a method such as `map` or `any`, and is not kept: write a function",
+        ),
         Expr::TryBlock(e) => say(&e.try_token, "no `try` here: write a function and a `match`"),
         Expr::Unsafe(e) => say(&e.unsafe_token, "nothing is unsafe here: remove `unsafe`"),
-        Expr::Range(e) => say(e, "a range stands in a `for` loop or a pattern only: keep its two ends"),
+        Expr::Range(e) => say(e, "a range is not kept: go over it, as in `for i in 0..10`, or keep its two ends"),
         Expr::RawAddr(e) => say(e, "no pointers here: pass `&value` or `&mut value` as an argument"),
         Expr::Const(e) => say(&e.const_token, "write a `const` of the module"),
         Expr::Infer(e) => say(e, "`_` is no value: write one"),
@@ -188,7 +208,7 @@ fn closure_head(e: &syn::ExprClosure) -> TokenStream {
 /// A pattern that is never allowed, wherever it stands.
 pub fn pattern(pattern: &Pat, errors: &Errors) {
     let message = match pattern {
-        Pat::Reference(_) => "patterns copy here: match on the value (`match *x`), and leave `&` away",
+        Pat::Reference(_) => "this is a value and no reference: leave `&` away",
         Pat::Slice(_) => "no slice patterns: compare the items, as in `if items[0] == 1`",
         Pat::Macro(_) => "no macros here: write the pattern itself",
         Pat::Type(_) => "write the type at the `let`, or in the function's parameters",
@@ -213,6 +233,36 @@ pub fn names_in(pattern: &Pat) -> Vec<&Ident> {
     names.0
 }
 
+/// What to write instead of a method that arrays, `Ring` and `Map` do not have here.
+pub fn sequence_method(sequence: Sequence, name: &str) -> Option<&'static str> {
+    use Sequence::{Array, Map, Ring};
+    Some(match (sequence, name) {
+        (
+            _,
+            "map" | "filter" | "fold" | "any" | "all" | "position" | "find" | "count" | "sum" | "min" | "max" | "zip",
+        ) => "this is a method of an iterator: write `iter()` before it",
+        (Array(_), "push" | "pop" | "insert" | "remove" | "clear" | "truncate" | "retain") => {
+            "an array's length is fixed: write a `Ring<T, N>` for a queue, or keep a count beside the array"
+        }
+        (Array(_), "sort_by" | "sort_unstable_by") => {
+            "write `sort()`, which orders floats too, or `sort_by_key(|item| ..)`; for the greatest first, `reverse()` behind it"
+        }
+        (Array(_), "windows") => "write `iter().zip(items.iter().skip(1))` for neighbours",
+        (Array(_), "chunks" | "chunks_exact") => "write `for i in (0..items.len()).step_by(size)`",
+        (Array(_), "binary_search") => "write `iter().position(|item| ..)`",
+        (Array(_), "copy_from_slice") => "arrays are copied by `=`",
+        (Ring(_), "push_back") => "write `push(item)`",
+        (Ring(_), "pop_front") => "write `pop()`, which takes the oldest item",
+        (Ring(_), "front") => "write `first()`",
+        (Ring(_), "back") => "write `last()`",
+        (Map(_), "entry") => {
+            "write `if let Some(value) = map.get_mut(&key) { .. } else if !map.insert(key, ..) { .. }`"
+        }
+        (Map(_), "contains") => "write `contains_key(&key)`",
+        _ => return None,
+    })
+}
+
 /// What to write instead of a method that numbers do not have here.
 pub fn method(name: &str) -> &'static str {
     match name {
@@ -221,16 +271,6 @@ pub fn method(name: &str) -> &'static str {
         "try_into" | "try_from" => "`as` cuts off what does not fit: compare with `MAX` and `MIN` of the type before",
         "to_string" | "as_str" | "chars" | "bytes" | "as_bytes" => {
             "no text here: keep numbers, and format them outside"
-        }
-        "iter" | "iter_mut" | "into_iter" => {
-            "an iterator is for a `for` loop, and for `iter().sum()`, `min()` and `max()`: write `for item in items.iter() { .. }`"
-        }
-        "rev" | "enumerate" | "step_by" | "map" | "filter" | "fold" | "any" | "all" | "position" | "count" | "zip" => {
-            "write a loop: `for item in items.iter() { .. }`, also with `enumerate()` and `rev()`"
-        }
-        "push" | "pop" | "insert" | "remove" | "get" | "get_mut" | "first" | "last" | "sort" | "sort_unstable" => {
-            "an array's length is fixed: keep a count beside it, and write to `items[count]`; it has `len()`, `swap(a, b)`, \
-             `fill(value)` and `contains(&value)`"
         }
         "powi" | "powf" | "exp" | "exp2" | "ln" | "log" | "log2" | "log10" | "sin" | "cos" | "tan" | "asin"
         | "acos" | "atan" | "atan2" | "sinh" | "cosh" | "tanh" | "cbrt" | "hypot" | "sin_cos" | "exp_m1" | "ln_1p" => {

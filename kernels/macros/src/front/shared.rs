@@ -30,6 +30,13 @@ pub enum Import {
     Module(Path),
 }
 
+/// Whether a path is known to lead to no module of an actor, and to no shared one.
+pub fn is_library(path: &[&Ident]) -> bool {
+    let libraries = ["std", "core", "alloc", "rand", "fastrand", "chrono"];
+    path.first()
+        .is_some_and(|first| libraries.iter().any(|name| *first == name) || path.len() == 1 && *first == "ringhold")
+}
+
 pub fn import(tree: &UseTree, code: &TokenStream) -> Import {
     let mut names: Vec<&Ident> = Vec::new();
     let mut tree = tree;
@@ -38,7 +45,7 @@ pub fn import(tree: &UseTree, code: &TokenStream) -> Import {
         tree = &part.tree;
     }
     let is_module = |name: &Ident| !["super", "crate", "self"].contains(&name.to_string().as_str());
-    let library = names.first().is_some_and(|first| ["std", "core", "alloc"].contains(&first.to_string().as_str()));
+    let library = is_library(&names);
     let within = names.last().is_some_and(|name| is_module(name)) && !library;
     let path = |names: &[&Ident]| Path {
         leading_colon: None,
@@ -68,6 +75,13 @@ pub fn import(tree: &UseTree, code: &TokenStream) -> Import {
     }
 }
 
+/// Whether the code has `name::` in it.
+pub fn is_path_start(name: &Ident, code: &TokenStream) -> bool {
+    let mut used = (Vec::new(), false);
+    uses(name, code.clone(), &mut used);
+    !used.0.is_empty()
+}
+
 /// What follows `name::`, and whether the name is called.
 fn uses(name: &Ident, code: TokenStream, found: &mut (Vec<String>, bool)) {
     let trees: Vec<TokenTree> = code.into_iter().collect();
@@ -91,10 +105,14 @@ fn uses(name: &Ident, code: TokenStream, found: &mut (Vec<String>, bool)) {
 
 /// The modules to ask for their tokens, by their paths in the module.
 pub fn wanted(item: &TokenStream) -> Vec<Path> {
-    let Ok(ItemMod { content: Some((_, items)), .. }) = syn::parse2(item.clone()) else { return Vec::new() };
+    let Ok(ItemMod { content: Some((_, mut items)), .. }) = syn::parse2(item.clone()) else { return Vec::new() };
+    super::imports::flatten(&mut items);
     let mut wanted: Vec<Path> = Vec::new();
     for item in &items {
         let Item::Use(import_item) = item else { continue };
+        if super::imports::of_variants(&import_item.tree).is_some() {
+            continue;
+        }
         match import(&import_item.tree, &code_of(&items)) {
             Import::Items(path) | Import::Module(path) if !wanted.contains(&path) => wanted.push(path),
             _ => {}

@@ -218,7 +218,7 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
     fn expr(&mut self, expr: &'b ir::Expr) {
         let at = At::from(expr.span);
         match &expr.kind {
-            ExprKind::Bool(_) | ExprKind::Int(_) | ExprKind::Float(_) => {}
+            ExprKind::Bool(_) | ExprKind::Int(_) | ExprKind::Float(_) | ExprKind::Zero => {}
             ExprKind::Place(place) | ExprKind::Borrow(place, false) => self.read(place),
             ExprKind::Borrow(place, true) => self.write(place),
             ExprKind::Array(items) | ExprKind::Builtin(_, items) => self.all(items),
@@ -346,6 +346,7 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
             Pattern::Variant { fields, .. } | Pattern::Struct { fields, .. } => {
                 fields.iter().for_each(|(_, pattern)| self.bind(pattern));
             }
+            Pattern::Deref(inner, _) => self.bind(inner),
             Pattern::Or(several) => several.iter().for_each(|pattern| self.bind(pattern)),
         }
     }
@@ -386,7 +387,8 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
     }
 
     fn capture(&mut self, place: &Place) {
-        if place.deref && place.root.0 >= self.f.params {
+        let ty = self.f.world.settle(self.f.vars, &self.locals[place.root.0].1);
+        if ty.is_ok_and(|ty| layout::has_references(self.f.world, &ty)) {
             let name = self.name(place.root);
             let advice = format!(
                 "`{name}` was made outside of the loop: write the place that it refers to, or `let {name} = ..` in here"

@@ -21,6 +21,10 @@ pub struct Node {
     pub at: At,
     /// What a fault or an error of the compiler points at.
     pub span: Span,
+    /// It is or holds a copy where Rust has a reference, such as an item of a constant: `*` and `&` in a pattern change nothing.
+    pub was_reference: bool,
+    /// The error where its value is dropped.
+    pub must_use: Option<&'static str>,
     build: Build<ExprKind>,
 }
 
@@ -54,14 +58,15 @@ pub enum ProjectionNode {
         id: usize,
         index: usize,
     },
-    /// An item of a tuple, or the bytes of a text, whose definition is made when types are final.
+    /// An item of a tuple, or a field of a `Text`, a `Ring` or a `Map`, whose definition is made when types are final.
     Part {
         of: Type,
         index: usize,
     },
-    /// `inside`: known to be in the array.
+    /// `inside`: known to be in the array. `is_fixed`: the same whenever it is computed.
     Index {
         index: Box<Node>,
+        is_fixed: bool,
         length: u32,
         span: Span,
         inside: bool,
@@ -148,7 +153,7 @@ impl<'f, 'a> Finish<'f, 'a> {
 
 impl Node {
     pub fn new(ty: Type, at: At, build: impl FnOnce(&mut Finish<'_, '_>) -> ExprKind + 'static) -> Node {
-        Node { ty, at, span: at.start, build: Box::new(build) }
+        Node { ty, at, span: at.start, was_reference: false, must_use: None, build: Box::new(build) }
     }
 
     /// What stands where an error was reported.
@@ -159,6 +164,11 @@ impl Node {
     /// The same, pointing at another token.
     pub fn pointing_at(self, span: Span) -> Node {
         Node { span, ..self }
+    }
+
+    /// The same, with [`Node::was_reference`].
+    pub fn for_reference(self, was_reference: bool) -> Node {
+        Node { was_reference, ..self }
     }
 
     /// The same, held to have this type: a mismatch inside was reported there.
@@ -239,6 +249,11 @@ impl PlaceNode {
         self.root == other.root && !self.projections.iter().zip(&other.projections).any(apart)
     }
 
+    /// Whether it is a value that the user wrote, or a part of one, and so ends with its expression.
+    pub fn is_value(&self) -> bool {
+        self.temporary.is_some() && !self.deref
+    }
+
     /// Reads the place.
     pub fn read(mut self) -> Node {
         let temporary = self.take_temporary();
@@ -277,7 +292,7 @@ impl ProjectionNode {
                 // Its error was reported.
                 _ => Projection::Field { id: 0, index: 0 },
             },
-            ProjectionNode::Index { index, length, span, inside } => {
+            ProjectionNode::Index { index, length, span, inside, .. } => {
                 let index = index.finish(f);
                 let known = faults::known_index(&index, length);
                 f.can_fault |= known.is_none() && !inside;

@@ -3,6 +3,7 @@
 use proc_macro2::Ident;
 use syn::{GenericArgument, PathArguments, TypePath};
 
+use super::expr::is_unit_only;
 use super::infer::{Type, primitive_named};
 use super::refuse;
 use super::world::{Named, World};
@@ -72,12 +73,14 @@ impl World<'_> {
         }
     }
 
-    /// `Option<T>`, `Result<T, E>` and `Text<N>`.
+    /// `Option<T>`, `Result<T, E>`, `Text<N>`, `Ring<T, N>` and `Map<K, V, N>`.
     fn generic(&self, path: &TypePath, name: &str, owner: Option<Named>) -> Option<Type> {
         let (made, example) = match name {
             "Option" => (Made::Option, "`Option<u32>`"),
             "Result" => (Made::Result, "`Result<u32, Refused>`, with an enum or a number for what went wrong"),
             "Text" => (Made::Text(0), "`Text<32>`, for text of up to 32 bytes"),
+            "Ring" => (Made::Ring(0), "`Ring<u32, 16>`, for a queue of up to 16 items"),
+            "Map" => (Made::Map(0), "`Map<u64, u32, 16>`, for up to 16 keys and their values"),
             _ => return None,
         };
         let arguments = match &path.path.segments.last()?.arguments {
@@ -91,11 +94,22 @@ impl World<'_> {
                 _ => None,
             })
             .collect();
-        let ty = match (made, &arguments[..]) {
-            (Made::Text(_), [GenericArgument::Const(length)]) => self.text(length),
+        let length = match arguments.last() {
+            Some(GenericArgument::Const(length)) => Some(length.clone()),
             // A constant's name looks like a type's.
-            (Made::Text(_), [GenericArgument::Type(syn::Type::Path(name))]) => {
-                self.text(&syn::Expr::Path(syn::ExprPath { attrs: Vec::new(), qself: None, path: name.path.clone() }))
+            Some(GenericArgument::Type(syn::Type::Path(name))) => {
+                Some(syn::Expr::Path(syn::ExprPath { attrs: Vec::new(), qself: None, path: name.path.clone() }))
+            }
+            _ => None,
+        };
+        let held = &types[..types.len().min(arguments.len().saturating_sub(1))];
+        let ty = match (made, &arguments[..]) {
+            (Made::Text(_), [_]) if let Some(length) = &length => self.text(length),
+            (Made::Ring(_), [_, _]) | (Made::Map(_), [_, _, _])
+                if let Some(length) = &length
+                    && held.len() + 1 == arguments.len() =>
+            {
+                self.bounded(made, held, length, owner)
             }
             (Made::Option, [_]) | (Made::Result, [_, _]) if types.len() == arguments.len() => {
                 self.made(made, types, owner)
@@ -106,6 +120,29 @@ impl World<'_> {
             }
         };
         Some(ty)
+    }
+
+    /// A `Ring` or a `Map` of these types.
+    fn bounded(&self, made: Made, held: &[&syn::Type], capacity: &syn::Expr, owner: Option<Named>) -> Type {
+        let of: Vec<Type> = held.iter().map(|ty| self.ty(ty, owner)).collect();
+        let Some(length) = self.length(capacity).filter(|_| !of.contains(&Type::Error)) else { return Type::Error };
+        let ty = Type::Made(if made == Made::Ring(0) { Made::Ring(length) } else { Made::Map(length) }, of.clone());
+        if items(&ty) > ITEMS_MAX {
+            self.errors.at(capacity, format!("more than {ITEMS_MAX} items: spread them over several actors"));
+            return Type::Error;
+        }
+        let is_key = match &of[0] {
+            Type::Int(_) | Type::Bool | Type::ActorId | Type::Made(Made::Text(_), _) => true,
+            // One that is not declared yet contains this map, which was reported.
+            Type::Enum(id) => self.enums.get(*id).is_none_or(is_unit_only),
+            _ => false,
+        };
+        if made == Made::Map(0) && !is_key {
+            let rule = "a key is an integer, a `bool`, a `Text`, an `ActorId` or an enum without fields: write one number for it";
+            self.errors.at(held[0], rule);
+            return Type::Error;
+        }
+        ty
     }
 
     fn text(&self, length: &syn::Expr) -> Type {
@@ -143,8 +180,8 @@ impl World<'_> {
             return Type::Asker(Some(foreign));
         }
         let plain = last.arguments == PathArguments::None;
-        if self.generics.contains(&name) {
-            // The parameter itself was refused.
+        if self.is_refused(first) {
+            // The error stands where the name comes from.
         } else if let Some(advice) = refuse::type_name(&name) {
             self.errors.at(path, advice);
         } else if name == "Context" {
@@ -189,6 +226,9 @@ impl World<'_> {
 fn items(ty: &Type) -> u64 {
     match ty {
         Type::Array(item, length) => items(item) * u64::from(*length),
+        Type::Made(Made::Ring(length) | Made::Map(length), of) => {
+            of.iter().map(items).max().unwrap_or(1) * u64::from(*length)
+        }
         _ => 1,
     }
 }

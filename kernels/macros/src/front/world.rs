@@ -9,6 +9,7 @@ use syn::{FnArg, Pat, ReturnType};
 
 use super::consts::Consts;
 use super::errors::Errors;
+use super::imports::Imported;
 use super::infer::{Kind, Type, Vars, float_name, int_name};
 use super::items::{Declared, FunctionItem, number_of};
 use super::{layout, refuse};
@@ -61,8 +62,10 @@ pub struct World<'a> {
     pub log_lines: RefCell<Vec<String>>,
     pub functions: Vec<Signature<'a>>,
     pub foreign: Vec<Foreign>,
-    /// Names of generic parameters that were refused.
-    pub generics: Vec<String>,
+    /// Variants that a `use` in the module brings in.
+    pub variants: Vec<Imported>,
+    /// Names of generic parameters and imports that were refused.
+    pub refused: RefCell<Vec<String>>,
     pub threads_per_actor: u32,
     free: HashMap<String, usize>,
     methods: HashMap<(Named, String), usize>,
@@ -142,12 +145,15 @@ impl<'a> World<'a> {
             number: RefCell::default(),
             functions: Vec::new(),
             foreign,
-            generics: declared.generics.clone(),
+            variants: Vec::new(),
+            refused: RefCell::new(declared.refused.clone()),
             threads_per_actor,
             free: HashMap::new(),
             methods: HashMap::new(),
         };
         layout::declare(&mut world, declared);
+        world.variants =
+            declared.variants.iter().flat_map(|(tree, shared)| world.variants_of(tree, None, *shared)).collect();
         for item in &declared.functions {
             match number_of(item.sig) {
                 Some(name) => {
@@ -173,6 +179,11 @@ impl<'a> World<'a> {
 
     pub fn method(&self, owner: Named, name: &Ident) -> Option<usize> {
         self.methods.get(&(owner, name.to_string())).copied()
+    }
+
+    /// Whether any type of the module has a method of this name.
+    pub fn has_method(&self, name: &Ident) -> bool {
+        self.methods.keys().any(|(_, method)| name == method)
     }
 
     /// The final type, as of [`Vars::settle`].
@@ -226,9 +237,15 @@ impl<'a> World<'a> {
             docs: Vec::new(),
             fields: holds.into_iter().filter(|ty| **ty != Ty::Unit).map(|ty| field((0, ty))).collect(),
         };
+        let parts = || {
+            let parts = parts_of(made, &of, Ty::Int, |item, length| Ty::Array(Box::new(item), length));
+            parts.into_iter().map(|(name, ty)| Field { ident: format_ident!("{name}"), ..field((0, &ty)) }).collect()
+        };
         let (fields, variants, name) = match made {
+            Made::Ring(_) => (parts(), None, "Ring"),
+            Made::Map(_) => (parts(), None, "Map"),
             Made::Tuple => (of.iter().enumerate().map(field).collect(), None, "Tuple"),
-            Made::Text(length) => (vec![field((0, &Ty::Array(Box::new(Ty::Int(Int::U8)), length)))], None, "Text"),
+            Made::Text(_) => (parts(), None, "Text"),
             Made::Option => (Vec::new(), Some(vec![variant("None", None), variant("Some", of.first())]), "Option"),
             Made::Result => (Vec::new(), Some(vec![variant("Ok", of.first()), variant("Err", of.get(1))]), "Result"),
         };
@@ -319,6 +336,8 @@ impl<'a> World<'a> {
                 match made {
                     Made::Option => format!("Option<{of}>"),
                     Made::Result => format!("Result<{of}>"),
+                    Made::Ring(capacity) => format!("Ring<{of}, {capacity}>"),
+                    Made::Map(capacity) => format!("Map<{of}, {capacity}>"),
                     _ => format!("({of})"),
                 }
             }
@@ -489,6 +508,18 @@ impl<'a> World<'a> {
             }
             _ => (Pass::Value, ParamKind::Plain, self.ty(ty, owner)),
         }
+    }
+}
+
+/// The fields of a `Text`, a `Ring` or a `Map` of these types, as their definitions in `kernels/src` have them.
+pub fn parts_of<T: Clone>(made: Made, of: &[T], int: fn(Int) -> T, array: fn(T, u32) -> T) -> Vec<(&'static str, T)> {
+    let (count, items) =
+        (|name| (name, int(Int::U32)), |name, at: usize, length| (name, array(of[at].clone(), length)));
+    match made {
+        Made::Text(length) => vec![("bytes", array(int(Int::U8), length))],
+        Made::Ring(capacity) => vec![count("head"), count("len"), items("items", 0, capacity)],
+        Made::Map(capacity) => vec![count("len"), items("keys", 0, capacity), items("values", 1, capacity)],
+        Made::Option | Made::Result | Made::Tuple => Vec::new(),
     }
 }
 

@@ -9,7 +9,7 @@ use std::cell::Cell;
 use proc_macro2::{Ident, Literal, Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 
-use super::types::{int_ident, ty};
+use super::types::{int_ident, ty, zero};
 use crate::faults;
 use crate::ir::{
     Argument, Arm, BinOp, Block, Builtin, Expr, ExprKind, Float, Function, Int, Local, Made, Module, ParamKind, Pass,
@@ -167,6 +167,7 @@ impl Emitter<'_> {
             ExprKind::Bool(value) => quote_spanned!(span=> #value),
             ExprKind::Int(value) => int_literal(*value, &expr.ty, span),
             ExprKind::Float(value) => float_literal(*value, &expr.ty, span),
+            ExprKind::Zero => zero(self.module, &expr.ty),
             // What an `Ok(())` holds is not there to be read.
             ExprKind::Place(Place { ty: Ty::Unit, .. }) => quote_spanned!(span=> ()),
             ExprKind::Place(place) => self.place(place),
@@ -414,8 +415,7 @@ impl Emitter<'_> {
         for projection in &place.projections {
             tokens = match projection {
                 Projection::Field { id, index } => match &self.module.structs[*id] {
-                    Struct { made: Some(Made::Text(_)), .. } => quote_spanned!(place.span=> #tokens.bytes),
-                    Struct { made: Some(_), .. } => {
+                    Struct { made: Some(Made::Tuple), .. } => {
                         let mut item = Literal::usize_unsuffixed(*index);
                         item.set_span(place.span);
                         quote_spanned!(place.span=> #tokens.#item)
@@ -697,6 +697,10 @@ impl Emitter<'_> {
             Pattern::Or(alternatives) => {
                 let alternatives = alternatives.iter().map(|alternative| self.pattern(alternative));
                 quote!((#(#alternatives)|*))
+            }
+            Pattern::Deref(inner, mutable) => {
+                let (inner, mutable) = (self.pattern(inner), mutable.then(|| quote!(mut)));
+                quote!(&#mutable (#inner))
             }
         }
     }

@@ -67,6 +67,14 @@ pub fn ty(module: &Module, of: &Ty) -> TokenStream {
                 let length = Literal::u32_unsuffixed(*length);
                 quote!(::ringhold::rt::Text<#length>)
             }
+            Struct { made: Some(made @ (Made::Ring(capacity) | Made::Map(capacity))), fields, .. } => {
+                let held = fields.iter().filter_map(|field| match &field.ty {
+                    Ty::Array(item, _) => Some(ty(module, item)),
+                    _ => None,
+                });
+                let (name, capacity) = (bounded(*made), Literal::u32_unsuffixed(*capacity));
+                quote!(#name<#(#held,)* #capacity>)
+            }
             Struct { made: Some(_), fields, .. } => {
                 let items = fields.iter().map(|field| ty(module, &field.ty));
                 quote!((#(#items,)*))
@@ -97,6 +105,53 @@ pub fn ty(module: &Module, of: &Ty) -> TokenStream {
             let path = &module.foreign[*foreign].path;
             quote!(#path::Message)
         }
+    }
+}
+
+fn bounded(made: Made) -> TokenStream {
+    if matches!(made, Made::Ring(_)) { quote!(::ringhold::rt::Ring) } else { quote!(::ringhold::rt::Map) }
+}
+
+/// The value that zero bytes are, without a call that allocates.
+pub fn zero(module: &Module, of: &Ty) -> TokenStream {
+    let named = |fields: &[Field]| {
+        let (names, values) =
+            (fields.iter().map(|field| &field.ident), fields.iter().map(|field| zero(module, &field.ty)));
+        quote!({ #(#names: #values),* })
+    };
+    match of {
+        Ty::Unit => quote!(()),
+        _ if layout::is_c(module, of) => {
+            let of = ty(module, of);
+            // Zero bytes are a value of every type that is laid out as C does.
+            quote!((unsafe { ::core::mem::zeroed::<#of>() }))
+        }
+        Ty::Array(item, length) => {
+            let (item, length) = (zero(module, item), Literal::u32_unsuffixed(*length));
+            quote!([#item; #length])
+        }
+        Ty::Struct(id) => match &module.structs[*id] {
+            Struct { made: Some(Made::Tuple), fields, .. } => {
+                let items = fields.iter().map(|field| zero(module, &field.ty));
+                quote!((#(#items,)*))
+            }
+            Struct { made, ident, fields, .. } => {
+                let (name, fields) = (made.map_or_else(|| ident.to_token_stream(), bounded), named(fields));
+                quote!((#name #fields))
+            }
+        },
+        Ty::Enum(id) => match &module.enums[*id] {
+            Enum { made: Some(Made::Option), .. } => quote!(::core::option::Option::None),
+            Enum { made: Some(_), variants, .. } => {
+                let held = zero(module, variants[0].fields.first().map_or(&Ty::Unit, |field| &field.ty));
+                quote!(::core::result::Result::Ok(#held))
+            }
+            Enum { ident, variants, .. } => {
+                let (variant, fields) = (&variants[0].ident, named(&variants[0].fields));
+                quote!((#ident::#variant #fields))
+            }
+        },
+        _ => unreachable!("all other types are laid out as C does"),
     }
 }
 

@@ -16,6 +16,9 @@ impl Generator {
                     return text;
                 }
             }
+            14 if matches!(ty, Type::Bool | Type::Int(_) | Type::Float(_)) && self.random.chance(20) => {
+                return format!("({})", self.through_closures(ty, depth));
+            }
             0 => return self.choice(ty, depth),
             1 => {
                 let callable: Vec<usize> =
@@ -210,6 +213,10 @@ impl Generator {
                 let of = self.enums[*id].name.clone();
                 let variants = self.enums[*id].variants.clone();
                 let (name, fields) = self.random.pick(&variants);
+                if *id == 0 && self.random.chance(50) {
+                    // The module uses the variants of this enum.
+                    return name.clone();
+                }
                 if fields.is_empty() {
                     return format!("{of}::{name}");
                 }

@@ -8,6 +8,7 @@
 
 mod drills;
 mod expressions;
+mod items;
 mod made;
 mod matches;
 mod places;
@@ -68,6 +69,7 @@ pub fn program(seed: u64) -> Program {
         budget: 0,
         wide: seed.is_multiple_of(WIDE),
         rows: Vec::new(),
+        held: items::Held::UNSET,
         parallel: None,
         features: Vec::new(),
     };
@@ -130,6 +132,7 @@ pub fn all_features() -> Vec<String> {
     );
     all.extend(threads::COMBINE.map(|by| format!("threads {by}")));
     all.extend(made::MADE.map(String::from));
+    all.extend(items::features());
     all.sort();
     all.dedup();
     all
@@ -261,6 +264,7 @@ struct Generator {
     /// Whether it is an actor of many threads, and the items of its state that their loops write, which are arrays.
     wide: bool,
     rows: Vec<(String, Type)>,
+    held: items::Held,
     /// In the body of a loop over threads: its label.
     parallel: Option<String>,
     /// How many more expressions this function may have.
@@ -283,6 +287,7 @@ impl Generator {
             self.line(&format!("const C9: Inner = {value};"));
             self.consts.push(("C9".into(), Type::Struct(0)));
         }
+        self.line("use Mode::*;");
         self.generic_function();
         for index in 0..2 + self.random.below(3) {
             self.function(index);
@@ -317,11 +322,12 @@ impl Generator {
         if self.wide {
             self.rows = self.rows();
         }
+        let held = self.held_fields();
         for index in 0..self.structs.len() {
             let Struct { name, fields } = &self.structs[index];
             let mut fields: Vec<_> = fields.iter().map(|(name, ty)| format!("pub {name}: {}", self.name(ty))).collect();
             if name == "State" {
-                fields.extend(self.row_fields());
+                fields.extend(self.row_fields().into_iter().chain(held.clone()));
             }
             let text = format!("pub struct {name} {{ {} }}", fields.join(", "));
             self.line(&text);
@@ -483,6 +489,13 @@ impl Generator {
                 self.line(line);
             }
         }
+        // They have a budget of their own.
+        let budget = std::mem::replace(&mut self.budget, 25);
+        for _ in 0..2 {
+            let statement = self.items_statement();
+            statement.lines().for_each(|line| self.line(line));
+        }
+        self.budget = budget;
         let message = Variable { name: "message".into(), ty: Type::Enum(2), mutable: false, reference: false };
         self.scope.push(message);
         let arms = self.arms("message", &Type::Enum(2), |this| {

@@ -66,10 +66,6 @@ impl Lower<'_> {
                 self.hold(value, &subject.ty)
             }
         };
-        let (matched, matched_type) = match &subject.ty {
-            Ty::Ref(to, _) => (format!("(*{})", value.text), &**to),
-            ty => (value.text.clone(), ty),
-        };
         let result = self.result(ty);
         let done = format!("matched_{}", self.number());
         let guarded = arms.iter().any(|arm| arm.guard.is_some());
@@ -78,7 +74,7 @@ impl Lower<'_> {
         let mut chain = String::new();
         for (position, arm) in arms.iter().enumerate() {
             let is_last = position + 1 == arms.len();
-            let alternatives = patterns::alternatives(self.module, &arm.pattern, &matched, matched_type);
+            let alternatives = patterns::alternatives(self.module, &arm.pattern, &value.text, &subject.ty);
             if guarded {
                 let back = self.jumping_arm(arm, &alternatives, &result, &done, is_last, &mut jumps);
                 comes_back |= back;
@@ -246,7 +242,7 @@ impl Lower<'_> {
     /// What a name is bound to: a copy, or what it refers to.
     fn bound(&self, bind: &Bind) -> String {
         match self.function.locals[bind.local.0].ty {
-            Ty::Ref(..) => format!("&{}", bind.from),
+            Ty::Ref(..) if !bind.is_reference => format!("&{}", bind.from),
             _ => bind.from.clone(),
         }
     }

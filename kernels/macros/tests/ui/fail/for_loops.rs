@@ -12,9 +12,6 @@ pub mod probe {
 
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         for item in state.total {}
-        for item in state.items.iter().rev().enumerate() {}
-        for item in state.items.iter().enumerate() {}
-        for i in (0..8).step_by(2) {}
         for i in 0.. {}
         for i in 0.0..1.0 {}
         for i in 0u8..5u32 {}

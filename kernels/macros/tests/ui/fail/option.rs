@@ -19,7 +19,7 @@ pub mod probe {
         let x = None;
         let price = state.best.unwrap();
         let price = state.best.map(5);
-        let held = Some(&state.total);
+        state.best = Some(&state.items[0]);
         let pair = Some(1, 2);
         if state.best == Some(5) {}
         if let Some(value) = state.total {}

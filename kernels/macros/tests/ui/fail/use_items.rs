@@ -13,7 +13,6 @@ pub mod probe {
     use std::collections::HashMap;
     use super::*;
     use super::other as another;
-    use super::{one, two};
     use super::Thing;
 
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {}

@@ -1,0 +1,453 @@
+//! Iterators: a source and its adapters become one loop, which a `for` or a method of [`super::consumers`] ends.
+//!
+//! Until the first closure, an adapter only changes which position an item is taken from, so `skip` and `step_by` cost nothing and
+//! `rev` can stand anywhere. From there on, each adapter is a statement in the loop.
+
+use proc_macro2::{Ident, Span, TokenStream};
+use quote::{format_ident, quote, quote_spanned};
+use syn::spanned::Spanned;
+use syn::{Expr, ExprForLoop, ExprMethodCall};
+
+use super::advice::under_parentheses;
+use super::body::{Checker, Hint};
+use super::calls::value_of;
+use super::errors::At;
+use super::infer::Type;
+use super::inline::Expansion;
+use super::sequences::Sequence;
+use super::tree::Node;
+
+const SOURCES: [&str; 6] = ["iter", "iter_mut", "into_iter", "keys", "values", "values_mut"];
+const PLAIN: [&str; 4] = ["rev", "enumerate", "copied", "cloned"];
+const COUNTED: [&str; 3] = ["skip", "take", "step_by"];
+const WITH_CLOSURE: [&str; 5] = ["map", "filter", "filter_map", "take_while", "skip_while"];
+
+/// An iterator as it is written.
+pub struct Chain<'e> {
+    /// A range, or what has items.
+    base: &'e Expr,
+    /// `iter()` or its like.
+    source: Option<&'e ExprMethodCall>,
+    adapters: Vec<&'e ExprMethodCall>,
+}
+
+impl<'e> Chain<'e> {
+    /// The range, and whether it is reversed, where the chain has nothing else.
+    pub fn plain_range(&self) -> Option<(&'e Expr, bool)> {
+        let is_plain = self.adapters.iter().all(|call| call.method == "rev" && call.args.is_empty());
+        (is_plain && self.is_range()).then_some((self.base, self.adapters.len() % 2 == 1))
+    }
+
+    fn is_range(&self) -> bool {
+        matches!(self.base, Expr::Range(_))
+    }
+
+    /// Moves each `rev` before the adapters that treat every item alike.
+    fn reversed_early(&self) -> Vec<&'e ExprMethodCall> {
+        let mut adapters = self.adapters.clone();
+        for at in 0..adapters.len() {
+            if adapters[at].method == "rev" {
+                let alike = |call: &&&ExprMethodCall| is(call, &["map", "filter", "filter_map", "copied", "cloned"]);
+                let passed = adapters[..at].iter().rev().take_while(alike).count();
+                adapters[at - passed..=at].rotate_right(1);
+            }
+        }
+        adapters
+    }
+}
+
+fn is(call: &ExprMethodCall, names: &[&str]) -> bool {
+    names.iter().any(|name| call.method == name)
+}
+
+/// Items by their positions, which are `u64`s where `Looping::is_wide` and else `u32`s.
+struct Positions {
+    count: TokenStream,
+    item: Box<dyn Fn(TokenStream) -> TokenStream>,
+}
+
+/// The loop of a chain, while it is written. Each round has an `__item`.
+pub struct Looping {
+    pub expansion: Expansion,
+    span: Span,
+    is_wide: bool,
+    /// How many names were made.
+    names: usize,
+    /// Statements before the loop, its head, and statements at the start of a round and behind its `__item`.
+    before: TokenStream,
+    head: TokenStream,
+    exits: TokenStream,
+    steps: TokenStream,
+    /// No more items come than these.
+    most: Option<u32>,
+    /// Whether items are copies where Rust has references, because their array is a value and no place.
+    pub copies: bool,
+    pub is_exclusive: bool,
+}
+
+impl Looping {
+    /// The code of the loop, with what ends each round.
+    pub fn code(&self, label: Option<&syn::Label>, end: TokenStream) -> TokenStream {
+        let Looping { before, head, exits, steps, .. } = self;
+        quote_spanned!(self.span=> #before #label #head { #exits #steps #end })
+    }
+
+    /// The code that makes an index of a position, or with `is_count` of a number of items.
+    pub fn index(&self, value: TokenStream, is_count: bool) -> TokenStream {
+        match self.most.map(|most| most - u32::from(!is_count)) {
+            Some(most) => quote_spanned!(self.span=> __index(#value, #most)),
+            None => quote_spanned!(self.span=> (#value) as u32),
+        }
+    }
+
+    fn fresh(&mut self, what: &str) -> Ident {
+        self.names += 1;
+        format_ident!("__{what}{}", self.names, span = self.span)
+    }
+
+    /// Computes this before the loop.
+    fn once(&mut self, value: TokenStream) -> TokenStream {
+        let name = self.fresh("count");
+        self.before.extend(quote_spanned!(self.span=> let #name = #value;));
+        quote!(#name)
+    }
+
+    /// Declares a variable before the loop.
+    fn variable(&mut self, value: TokenStream) -> Ident {
+        let name = self.fresh("kept");
+        self.before.extend(quote_spanned!(self.span=> let mut #name = #value;));
+        name
+    }
+}
+
+impl Checker<'_, '_> {
+    /// The iterator that this is, if it is one.
+    pub fn chain<'e>(&mut self, e: &'e Expr) -> Option<Chain<'e>> {
+        let (mut base, mut adapters) = (under_parentheses(e), Vec::new());
+        let source = loop {
+            match base {
+                Expr::Range(_) => break None,
+                Expr::MethodCall(call) => {
+                    base = under_parentheses(&call.receiver);
+                    if is(call, &SOURCES) && !matches!(base, Expr::Range(_)) {
+                        break Some(call);
+                    } else if is(call, &PLAIN) || is(call, &COUNTED) || is(call, &WITH_CLOSURE) || call.method == "zip"
+                    {
+                        adapters.insert(0, call);
+                    } else if call.method != "into_iter" {
+                        return None;
+                    }
+                }
+                _ => return None,
+            }
+        };
+        let is_own = source.is_some_and(|call| self.is_own_method(call));
+        (!is_own).then_some(Chain { base, source, adapters })
+    }
+
+    /// The same where a value with items is one too, as behind `in`.
+    pub fn iterable<'e>(&mut self, e: &'e Expr) -> Chain<'e> {
+        self.chain(e).unwrap_or_else(|| {
+            let (mut base, mut adapters) = (under_parentheses(e), Vec::new());
+            while let Expr::MethodCall(call) = base
+                && is(call, &["rev", "enumerate"])
+            {
+                adapters.insert(0, call);
+                base = under_parentheses(&call.receiver);
+            }
+            Chain { base, source: None, adapters }
+        })
+    }
+
+    /// Whether the call is of a method that the module has. Only the receiver's type tells, so it is checked, and that is undone.
+    fn is_own_method(&mut self, call: &ExprMethodCall) -> bool {
+        if !self.world.has_method(&call.method) {
+            return false;
+        }
+        let (errors, locals) = (self.world.errors.count(), self.locals.len());
+        let ty = self.place_or_reference(&call.receiver).ty;
+        self.world.errors.take_from(errors);
+        self.locals.truncate(locals);
+        matches!(self.vars.shallow(&ty), Type::Struct(_) | Type::Enum(_))
+    }
+
+    /// Checks `for item in chain`.
+    pub fn over_chain(&mut self, counted: &ExprForLoop, chain: &Chain, at: At) -> Node {
+        let Some(mut looping) = self.looping(chain, &Ident::new("for_", counted.expr.span()), at) else {
+            self.bring_in_refused(&counted.pat);
+            return Node::error(at);
+        };
+        looping.expansion.body(counted, looping.copies);
+        let code = looping.code(counted.label.as_ref(), quote_spanned!(looping.span=> __body(__item);));
+        self.expand(looping.expansion, quote_spanned!(looping.span=> { #code }))
+    }
+
+    /// Checks the values in a chain, and writes its loop. Returns `None` where errors were reported.
+    pub fn looping(&mut self, chain: &Chain, method: &Ident, at: At) -> Option<Looping> {
+        let span = method.span();
+        let adapters = chain.reversed_early();
+        let (placed, streamed) = adapters.split_at(adapters.iter().take_while(|call| !is(call, &WITH_CLOSURE)).count());
+        let mut looping = Looping {
+            expansion: Expansion::new(method, at),
+            span,
+            is_wide: chain.is_range() || placed.iter().any(|call| !is(call, &PLAIN)),
+            names: 0,
+            before: quote!(),
+            head: quote!(),
+            exits: quote!(),
+            steps: quote!(),
+            most: None,
+            copies: false,
+            is_exclusive: false,
+        };
+        let placed = Chain { adapters: placed.to_vec(), ..*chain };
+        if let Some((range, reversed)) = placed.plain_range() {
+            let (from, to, inclusive) = self.bounds(&mut looping, range)?;
+            let (dots, rev) = (if inclusive { quote!(..=) } else { quote!(..) }, reversed.then(|| quote!(.rev())));
+            looping.head = quote_spanned!(span=> for __item in (#from #dots #to) #rev);
+        } else {
+            let Positions { count, item } = self.positions(&mut looping, &placed)?;
+            let item = item(quote_spanned!(span=> __at));
+            looping.head = quote_spanned!(span=> for __at in 0..#count);
+            looping.steps = quote_spanned!(span=> let __item = #item;);
+        }
+        streamed.iter().try_for_each(|call| self.stream(&mut looping, call))?;
+        Some(looping)
+    }
+
+    fn bounds(&mut self, looping: &mut Looping, range: &Expr) -> Option<(Ident, Ident, bool)> {
+        let errors = self.world.errors.count();
+        let (from, to, inclusive) = self.range(range)?;
+        let (first, last) = (looping.fresh("from").to_string(), looping.fresh("to").to_string());
+        let bounds = (self.name(&mut looping.expansion, &first, from), self.name(&mut looping.expansion, &last, to));
+        (self.world.errors.count() == errors).then_some((bounds.0, bounds.1, inclusive))
+    }
+
+    /// Checks a chain without closures.
+    fn positions(&mut self, looping: &mut Looping, chain: &Chain) -> Option<Positions> {
+        let span = looping.span;
+        let mut adapters = &chain.adapters[..];
+        let mut positions = if chain.is_range() {
+            let (from, to, inclusive) = self.bounds(looping, chain.base)?;
+            let more = u64::from(inclusive);
+            let count = looping.once(quote_spanned! {span=>
+                if #from <= #to { (#to as u64 - #from as u64).saturating_add(#more) } else { 0u64 }
+            });
+            // The count of all `u64`s is one too small, so a range is reversed from its end and not by its count.
+            let first = match adapters.split_first().filter(|(call, _)| call.method == "rev" && call.args.is_empty()) {
+                Some((_, others)) => {
+                    adapters = others;
+                    quote_spanned!(span=> #to - __like(1 - #more, #to) -)
+                }
+                None => quote_spanned!(span=> #from +),
+            };
+            Positions { count, item: Box::new(move |at| quote_spanned!(span=> #first __like(#at, #from))) }
+        } else {
+            self.items(looping, chain)?
+        };
+        for call in adapters {
+            positions = self.place_adapter(looping, positions, call)?;
+        }
+        Some(positions)
+    }
+
+    /// Checks the source of a chain that is no range.
+    fn items(&mut self, looping: &mut Looping, chain: &Chain) -> Option<Positions> {
+        let span = looping.span;
+        if chain.source.is_some_and(|call| !self.takes(call, 0, "nothing")) {
+            return None;
+        }
+        let source = chain.source.map_or("into_iter".to_owned(), |call| call.method.to_string());
+        let value = if source == "into_iter" {
+            self.operand_or_reference(chain.base, Hint::None)
+        } else {
+            let mut place = self.place_or_reference(chain.base);
+            place.bare = false;
+            if source.ends_with("_mut") {
+                self.require_mutable(&place);
+            }
+            looping.copies |= place.is_value();
+            if place.is_value() { value_of(place) } else { self.reference(place, source.ends_with("_mut")) }
+        };
+        let (ty, shared, sign) = match self.vars.shallow(&value.ty) {
+            Type::Ref(to, mutable) => {
+                looping.is_exclusive |= mutable;
+                let mutable = mutable.then(|| quote_spanned!(span=> mut));
+                (self.vars.shallow(&to), quote_spanned!(span=> &), quote_spanned!(span=> &#mutable))
+            }
+            ty => (ty, quote!(), quote!()),
+        };
+        let sequence = self.sequence_for(&ty, &source, chain)?;
+        let name = looping.fresh("items").to_string();
+        let it = self.name(&mut looping.expansion, &name, value);
+        looping.most = Some(looping.most.unwrap_or(u32::MAX).min(sequence.capacity()));
+        let count = sequence.count(&it);
+        let count = match (looping.is_wide, sequence) {
+            (false, Sequence::Array(_)) => count,
+            (false, _) => looping.once(count),
+            (true, _) => looping.once(quote_spanned!(span=> #count as u64)),
+        };
+        let item = move |at: TokenStream| {
+            let (key, value) = (quote_spanned!(span=> #shared #it.keys[#at]), sequence.item(&it, &at));
+            match (sequence, source.as_str()) {
+                (Sequence::Map(_), "keys") => key,
+                (Sequence::Map(_), "iter" | "iter_mut" | "into_iter") => quote_spanned!(span=> (#key, #sign #value)),
+                _ => quote_spanned!(span=> #sign #value),
+            }
+        };
+        Some(Positions { count, item: Box::new(item) })
+    }
+
+    /// The sequence that a chain goes over. Reports where the type is none, or has no such source.
+    fn sequence_for(&mut self, ty: &Type, source: &str, chain: &Chain) -> Option<Sequence> {
+        let (of_maps, found) = (!source.contains("iter"), self.world.quoted(&self.vars, ty));
+        let message = match Sequence::of(ty) {
+            Some((sequence, _)) if !of_maps || matches!(sequence, Sequence::Map(_)) => return Some(sequence),
+            Some(_) => format!("`{source}` is for a `Map`, found {found}: write `iter()`"),
+            None if *ty == Type::Error => return None,
+            None if matches!(ty, Type::Made(crate::ir::Made::Option, _)) => {
+                "an `Option` has no items to go over: write `if let Some(value) = ..`".to_owned()
+            }
+            None => format!(
+                "a loop goes over integers, as in `0..10`, or over an array, a `Ring` or a `Map`, found {found}"
+            ),
+        };
+        self.error(chain.base, message);
+        None
+    }
+
+    /// Checks the argument of `skip`, `take`, `step_by` or `nth`, and returns its code as a `u64`.
+    pub fn amount(&mut self, looping: &mut Looping, call: &ExprMethodCall) -> Option<TokenStream> {
+        self.takes(call, 1, "a number").then_some(())?;
+        let (value, known) = self.count_argument(&call.args[0]);
+        if known == Some(0) && call.method == "step_by" {
+            self.error(&call.args, "a step of 0 never ends: write 1 or more");
+            return None;
+        }
+        // A division by a literal cannot fault.
+        if let Some(known) = known.and_then(|known| u64::try_from(known).ok()) {
+            return Some(quote!(#known));
+        }
+        self.amounts.push(value.ty.clone());
+        let name = looping.fresh("amount").to_string();
+        let name = self.name(&mut looping.expansion, &name, value);
+        Some(quote_spanned!(looping.span=> (#name as u64)))
+    }
+
+    /// Checks an adapter that stands before every closure.
+    fn place_adapter(&mut self, looping: &mut Looping, from: Positions, call: &ExprMethodCall) -> Option<Positions> {
+        let (Positions { count, item }, span) = (from, call.method.span());
+        if is(call, &PLAIN) && !self.takes(call, 0, "nothing") {
+            return None;
+        }
+        let amount = if is(call, &COUNTED) { self.amount(looping, call)? } else { quote!() };
+        let (count, item): (_, Box<dyn Fn(TokenStream) -> TokenStream>) = match call.method.to_string().as_str() {
+            "rev" => (count.clone(), Box::new(move |at| item(quote_spanned!(span=> (#count - 1 - #at))))),
+            "enumerate" => {
+                let most = looping.most.map(|most| most - 1);
+                let numbered = move |at: TokenStream| {
+                    let item = item(at.clone());
+                    match most {
+                        Some(most) => quote_spanned!(span=> (__index(#at, #most), #item)),
+                        None => quote_spanned!(span=> (#at as u32, #item)),
+                    }
+                };
+                (count, Box::new(numbered))
+            }
+            "skip" => {
+                let count = looping.once(quote_spanned!(span=> #count.saturating_sub(#amount)));
+                (count, Box::new(move |at| item(quote_spanned!(span=> (#at + #amount)))))
+            }
+            "take" => (looping.once(quote_spanned!(span=> #count.min(#amount))), item),
+            "step_by" => {
+                let count = looping.once(quote_spanned!(span=> #count / #amount + (#count % #amount != 0) as u64));
+                (count, Box::new(move |at| item(quote_spanned!(span=> (#at * #amount)))))
+            }
+            "zip" => {
+                self.takes(call, 1, "what to go over beside it").then_some(())?;
+                let beside = self.iterable(&call.args[0]);
+                if let Some(call) = beside.adapters.iter().find(|call| is(call, &WITH_CLOSURE)) {
+                    self.error(&call.method, format!("write `{}` behind `zip(..)`, for the pairs", call.method));
+                    return None;
+                }
+                let Positions { count: other_count, item: other } = self.positions(looping, &beside)?;
+                let pair = move |at: TokenStream| {
+                    let (a, b) = (item(at.clone()), other(at));
+                    quote_spanned!(span=> (#a, #b))
+                };
+                (looping.once(quote_spanned!(span=> #count.min(#other_count))), Box::new(pair))
+            }
+            _ => {
+                let copied = move |at| {
+                    let item = item(at);
+                    quote_spanned!(span=> __read(#item))
+                };
+                (count, Box::new(copied))
+            }
+        };
+        Some(Positions { count, item })
+    }
+
+    /// Checks an adapter that has a closure, or stands behind one.
+    fn stream(&mut self, looping: &mut Looping, call: &ExprMethodCall) -> Option<()> {
+        let (name, span) = (call.method.to_string(), call.method.span());
+        let given = if is(call, &WITH_CLOSURE) {
+            self.takes(call, 1, "a closure").then_some(())?;
+            let closure = looping.expansion.closure(call);
+            quote_spanned!(span=> __call(#closure, __item))
+        } else if is(call, &COUNTED) {
+            self.amount(looping, call)?
+        } else if name == "zip" || name == "rev" {
+            self.error(&call.method, format!("write `{name}` before the first closure, or go on in a `for` loop"));
+            return None;
+        } else {
+            self.takes(call, 0, "nothing").then_some(quote!())?
+        };
+        let step = match name.as_str() {
+            "map" => quote_spanned!(span=> let __item = #given;),
+            "filter" => quote_spanned!(span=> if #given {} else { continue; }),
+            "filter_map" => quote_spanned! {span=>
+                let mut __some = None;
+                __some = #given;
+                let __item = match __some { Some(__value) => __value, None => continue };
+            },
+            "take_while" => quote_spanned!(span=> if #given {} else { break; }),
+            "skip_while" => {
+                let skips = looping.variable(quote!(true));
+                quote_spanned!(span=> if #skips && #given { continue; } #skips = false;)
+            }
+            "skip" => {
+                let left = looping.variable(given);
+                quote_spanned!(span=> if #left > 0 { #left -= 1; continue; })
+            }
+            "take" => {
+                // No closure sees an item behind the last one.
+                let left = looping.variable(given);
+                looping.exits.extend(quote_spanned!(span=> if #left == 0 { break; }));
+                quote_spanned!(span=> #left -= 1;)
+            }
+            "step_by" => {
+                let seen = looping.variable(quote!(0u64));
+                quote_spanned!(span=> #seen += 1; if (#seen - 1) % #given != 0 { continue; })
+            }
+            "enumerate" => {
+                let seen = looping.variable(quote!(0u32));
+                let index = looping.index(quote!(#seen), false);
+                quote_spanned!(span=> let __item = (#index, __item); #seen += 1;)
+            }
+            _ => quote_spanned!(span=> let __item = __read(__item);),
+        };
+        looping.steps.extend(step);
+        Some(())
+    }
+
+    /// Whether the call makes an iterator that nothing goes over, which is reported.
+    pub fn is_kept_chain(&mut self, e: &Expr, call: &ExprMethodCall) -> bool {
+        let is_chain = self.chain(e).is_some();
+        if is_chain {
+            let advice = "write it behind `for item in`, or end it with `sum()`, `count()`, `any(..)` or their like";
+            self.error(&call.method, format!("an iterator is not kept: {advice}"));
+        }
+        is_chain
+    }
+}

@@ -1,0 +1,368 @@
+//! Methods that are short for code. The code is checked as if it stood at the call, so neither back end knows these methods.
+//!
+//! An [`Expansion`] collects the user's part: values, each computed once and in order, and closures. The user's tokens never become
+//! part of our code, which names the values and reaches the rest through functions that exist only there:
+//!
+//! | function | what it is |
+//! |---|---|
+//! | `__call(n, a, ..)` | the body of the `n`th closure, with these locals for its parameters |
+//! | `__body(item)` | the body of the user's `for` loop |
+//! | `__read(x)` | `x`, or what it refers to |
+//! | `__number(x)` | the same, which has to be a number |
+//! | `__order(x)` | an integer that is ordered as `x` is |
+//! | `__like(x, y)` | `x`, cast to the type of `y` |
+//! | `__index(x, most)` | `x`, cast to the integer that its use asks for, which has to hold `most` |
+//! | `__zero()` | the value that zero bytes are |
+//! | `__neutral(0)`, `__neutral(1)` | what a sum or a product starts from |
+//! | `__checked(x)` | `x`, with its indexes checked |
+//!
+//! Every other index in our code is inside its array, and is not checked. Our code also sees the fields of `Ring`, `Map` and `Text`.
+
+use std::rc::Rc;
+
+use proc_macro2::{Ident, TokenStream};
+use quote::{format_ident, quote_spanned};
+use syn::{Expr, ExprCall, ExprForLoop, ExprMethodCall, Lit, Pat, ReturnType};
+
+use super::advice::under_parentheses;
+use super::body::{Checker, Hint, Origin};
+use super::calls::value_of;
+use super::consts::Value;
+use super::errors::{At, sketch};
+use super::expr::{integer_literal, is_unit_only};
+use super::infer::{Kind, Type};
+use super::sugar::written;
+use super::tree::{BlockNode, Node, PlaceNode, ProjectionNode, StatementNode};
+use crate::ir::{ExprKind, Int, Local, Ty};
+use crate::layout;
+
+/// The user's part of a method that is short for code.
+pub struct Expansion {
+    at: At,
+    lets: Vec<StatementNode>,
+    names: Vec<(String, Local)>,
+    inline: Inline,
+}
+
+/// What our code can reach while it is checked.
+#[derive(Clone)]
+pub struct Inline {
+    /// Errors name it, and stand at it.
+    method: Ident,
+    /// Each with the method that it was given to.
+    closures: Vec<(Ident, Expr)>,
+    /// The loop, and whether its items are values where Rust has references.
+    body: Option<(ExprForLoop, bool)>,
+    pub checks_indexes: bool,
+}
+
+impl Expansion {
+    pub fn new(method: &Ident, at: At) -> Expansion {
+        let inline = Inline { method: method.clone(), closures: Vec::new(), body: None, checks_indexes: false };
+        Expansion { at, lets: Vec::new(), names: Vec::new(), inline }
+    }
+
+    /// Adds the last argument of the call as a closure, and returns its number for `__call`.
+    pub fn closure(&mut self, call: &ExprMethodCall) -> usize {
+        let closure = call.args.last().expect("the arguments were counted");
+        self.inline.closures.push((call.method.clone(), closure.clone()));
+        self.inline.closures.len() - 1
+    }
+
+    /// Adds the loop whose body `__body` is.
+    pub fn body(&mut self, counted: &ExprForLoop, was_reference: bool) {
+        self.inline.body = Some((counted.clone(), was_reference));
+    }
+}
+
+impl Checker<'_, '_> {
+    /// Computes the value next, and gives it this name in our code.
+    pub fn name(&mut self, expansion: &mut Expansion, name: &str, value: Node) -> Ident {
+        let ident = Ident::new(name, expansion.at.start);
+        let local = self.scoped(|this| this.local(&ident, value.ty.clone(), false, Origin::Let));
+        expansion.lets.push(StatementNode::Let { local, value: Some(value) });
+        expansion.names.push((name.to_owned(), local));
+        ident
+    }
+
+    /// Computes next what the place depends on. It is borrowed only after the arguments, which may read it.
+    pub fn pin(&mut self, expansion: &mut Expansion, mut place: PlaceNode) -> PlaceNode {
+        place.bare = false;
+        if let Some((local, value)) = place.take_temporary() {
+            expansion.lets.push(StatementNode::Let { local, value: Some(value) });
+        }
+        for projection in &mut place.projections {
+            if let ProjectionNode::Index { index, is_fixed: false, .. } = projection {
+                let (local, ty, at) = (self.hidden(index.ty.clone(), index.span), index.ty.clone(), index.at);
+                let value = std::mem::replace(&mut **index, PlaceNode::local(local, ty, at).read());
+                expansion.lets.push(StatementNode::Let { local, value: Some(value) });
+            }
+        }
+        place
+    }
+
+    /// Checks our code, behind the values that it names.
+    pub fn expand(&mut self, expansion: Expansion, code: TokenStream) -> Node {
+        let Expansion { at, lets, names, inline } = expansion;
+        let value = self.scoped(|this| {
+            names.into_iter().for_each(|(name, local)| this.bring_in(name, local));
+            this.within(Some(Rc::new(inline)), |this| this.expr(&written(code), Hint::None))
+        });
+        let ty = value.ty.clone();
+        BlockNode { statements: lets, value: Some(Box::new(value)), ty }.into_node(at)
+    }
+
+    /// Checks our code, or with `None` the user's.
+    fn within<T>(&mut self, inline: Option<Rc<Inline>>, inside: impl FnOnce(&mut Self) -> T) -> T {
+        let around = std::mem::replace(&mut self.inline, inline);
+        let result = inside(self);
+        self.inline = around;
+        result
+    }
+
+    /// Whether the call has so many arguments, which are described as `takes`. Reports it otherwise.
+    pub fn takes(&mut self, call: &ExprMethodCall, count: usize, takes: &str) -> bool {
+        let given = call.args.len();
+        if given != count {
+            self.error(&call.method, format!("`{}` takes {takes}: {given} given", call.method));
+        }
+        given == count
+    }
+
+    /// Checks an argument that counts or places items, and returns its value too where that is a constant.
+    pub fn count_argument(&mut self, e: &Expr) -> (Node, Option<i128>) {
+        let mut node = self.operand(e, Hint::None);
+        self.require_integer(&node, e);
+        if self.vars.kind(&node.ty) != Kind::Integer {
+            node.ty = Type::Error;
+        }
+        let known = match under_parentheses(e) {
+            Expr::Path(path) => match path.path.get_ident().and_then(|name| self.world.constant(name)) {
+                Some((_, Value::Int(value))) => Some(value),
+                _ => None,
+            },
+            e => number(e).map(|value| value as i128),
+        };
+        (node, known)
+    }
+
+    /// Checks an argument that Rust takes by reference, and gives its value: `&key`, or a reference to a key.
+    pub fn borrowed_argument(&mut self, e: &Expr, ty: &Type) -> Node {
+        if let Expr::Reference(reference) = under_parentheses(e) {
+            return self.expect(&reference.expr, ty);
+        }
+        let node = self.operand_or_reference(e, Hint::Is(ty));
+        let is_reference = matches!(self.vars.shallow(&node.ty), Type::Ref(..) | Type::Error);
+        if !is_reference && !node.was_reference {
+            self.error(e, format!("a reference is needed here: write `&{}`", sketch(e)));
+        }
+        let node = self.read_through(node);
+        self.coerce(&node.ty, e, ty);
+        node
+    }
+
+    /// The value, or what it refers to.
+    pub fn read_through(&mut self, node: Node) -> Node {
+        match self.vars.shallow(&node.ty) {
+            Type::Ref(..) => value_of(self.place_of(node)),
+            _ => node,
+        }
+    }
+
+    /// Checks a call of one of the functions that only our code has.
+    pub fn intrinsic(&mut self, call: &ExprCall, at: At, hint: Hint) -> Option<Node> {
+        let (inline, Expr::Path(function)) = (self.inline.clone()?, &*call.func) else { return None };
+        let arguments: Vec<&Expr> = call.args.iter().collect();
+        let known = |e: &Expr| number(e).expect("our code has a number here");
+        Some(match (function.path.get_ident()?.to_string().as_str(), &arguments[..]) {
+            ("__call", [which, given @ ..]) => {
+                let (method, closure) = &inline.closures[known(which) as usize];
+                self.within(None, |this| this.apply(method, closure, given, hint))
+            }
+            ("__body", [item]) => {
+                let (counted, was_reference) = inline.body.as_ref().expect("only a loop has a body");
+                self.within(None, |this| this.loop_over(counted, item, *was_reference))
+            }
+            ("__read", [value]) => self.value(value),
+            ("__number", [value]) => self.number_for(&inline.method, value),
+            ("__order", [value]) => self.order_for(&inline.method, value),
+            ("__like", [value, other]) => {
+                let (value, ty) = (self.value(value), self.value(other).ty);
+                Node::new(ty, at, |f| ExprKind::Cast(value.boxed(f)))
+            }
+            ("__index", [value, most]) => {
+                let (value, ty) = (self.value(value), self.vars.integer());
+                self.indexes.push(ty.clone());
+                let most = integer_literal(ty.clone(), at, Some(known(most).into()));
+                Node::new(ty, at, |f| {
+                    // It reports a type that is too narrow.
+                    most.finish(f);
+                    ExprKind::Cast(value.boxed(f))
+                })
+            }
+            ("__zero", []) => {
+                let ty = hint.required().cloned().unwrap_or_else(|| self.vars.any());
+                zero(ty, at)
+            }
+            ("__neutral", [value]) => {
+                let (value, ty) = (known(value), self.vars.any());
+                Node::new(ty.clone(), at, move |f| match f.ty(&ty, at) {
+                    // As in Rust: a sum of negative zeros is one.
+                    Ty::Float(_) => ExprKind::Float(if value == 0 { -0.0 } else { 1.0 }),
+                    _ => ExprKind::Int(value.into()),
+                })
+            }
+            ("__checked", [value]) => {
+                let checking = Inline { checks_indexes: true, ..Inline::clone(&inline) };
+                self.within(Some(Rc::new(checking)), |this| this.expr(value, hint))
+            }
+            _ => return None,
+        })
+    }
+
+    fn value(&mut self, e: &Expr) -> Node {
+        let node = self.operand_or_reference(e, Hint::None);
+        self.read_through(node)
+    }
+
+    fn number_for(&mut self, method: &Ident, e: &Expr) -> Node {
+        let value = self.value(e);
+        if matches!(self.vars.kind(&value.ty), Kind::Integer | Kind::Float) || value.ty == Type::Error {
+            return value;
+        }
+        let found = self.world.quoted(&self.vars, &value.ty);
+        let advice = match self.vars.shallow(&value.ty) {
+            Type::Bool => "write `filter(|flag| **flag).count()` to count them",
+            _ => "write `map(|item| ..)` before it",
+        };
+        self.error(method, format!("`{method}` is for numbers, found {found}: {advice}"));
+        Node::error(value.at)
+    }
+
+    fn order_for(&mut self, method: &Ident, e: &Expr) -> Node {
+        let (value, span) = (self.value(e), method.span());
+        let code = match (self.vars.kind(&value.ty), self.vars.shallow(&value.ty)) {
+            (Kind::Integer, _) | (_, Type::Error) => return value,
+            // As `total_cmp`. Every NaN has one pattern, which is above all numbers.
+            (Kind::Float, _) => quote_spanned! {span=> {
+                let __bits = (__value as f64).to_bits();
+                if __bits >> 63 == 0 { __bits | 1 << 63 } else { !__bits }
+            }},
+            (_, Type::Bool) => quote_spanned!(span=> __value as u32),
+            (_, Type::Enum(id)) if is_unit_only(&self.world.enums[id]) => quote_spanned!(span=> __value as u32),
+            (_, ty) => {
+                let (found, name) = (self.world.quoted(&self.vars, &ty), method.to_string());
+                let advice = match name.ends_with("_by_key") {
+                    true => "have the closure give one number".to_owned(),
+                    false => format!("write `{name}_by_key(|item| ..)`, with the number to go by"),
+                };
+                self.error(method, format!("`{name}` orders numbers, found {found}: {advice}"));
+                return Node::error(value.at);
+            }
+        };
+        let mut expansion = Expansion::new(method, value.at);
+        self.name(&mut expansion, "__value", value);
+        self.expand(expansion, code)
+    }
+
+    /// Binds a pattern of the user's to a local of our code.
+    fn bind_given(&mut self, pattern: &Pat, given: &Expr, was_reference: bool, out: &mut Vec<StatementNode>) {
+        let Expr::Path(path) = given else { unreachable!("our code passes locals") };
+        let local = self.find(&path.path.segments[0].ident).expect("our code passes locals");
+        let place = PlaceNode::local(local, self.locals[local.0].ty.clone(), At::of(pattern));
+        self.bind_place(pattern, place, was_reference, out);
+    }
+
+    /// Checks the body of a closure where it is called.
+    fn apply(&mut self, method: &Ident, e: &Expr, given: &[&Expr], hint: Hint) -> Node {
+        let names = ["", "item", "a, b"][given.len()];
+        let closure = match under_parentheses(e) {
+            Expr::Closure(closure) if closure.inputs.len() == given.len() => closure,
+            other => {
+                let body = if let Expr::Path(_) = other { format!("{}({names})", sketch(other)) } else { "..".into() };
+                self.error(e, format!("`{method}` takes a closure, written in place: write `|{names}| {body}`"));
+                return Node::error(At::of(e));
+            }
+        };
+        if let Some(word) = &closure.asyncness {
+            self.error(word, "a handler never waits: remove `async`");
+        }
+        let (loops, diverges) = (std::mem::take(&mut self.loops), self.diverges);
+        let was_in_closure = std::mem::replace(&mut self.in_closure, true);
+        let node = self.scoped(|this| {
+            let mut statements = Vec::new();
+            for (pattern, given) in closure.inputs.iter().zip(given) {
+                this.bind_given(pattern, given, true, &mut statements);
+            }
+            let ty = match &closure.output {
+                ReturnType::Type(_, ty) => Some(this.annotation(ty)),
+                ReturnType::Default => hint.required().cloned(),
+            };
+            let value = match ty {
+                Some(ty) => {
+                    let value = this.expect(&closure.body, &ty);
+                    // A mismatch was reported at the body.
+                    let fits = this.vars.unify(&value.ty, &ty);
+                    if fits { value } else { value.retyped(Type::Error) }
+                }
+                None => this.expr(&closure.body, Hint::None),
+            };
+            let ty = value.ty.clone();
+            BlockNode { statements, value: Some(Box::new(value)), ty }.into_node(At::of(&closure.body))
+        });
+        (self.loops, self.diverges, self.in_closure) = (loops, diverges, was_in_closure);
+        node
+    }
+
+    /// Checks the body of the user's loop for one item.
+    fn loop_over(&mut self, counted: &ExprForLoop, item: &Expr, was_reference: bool) -> Node {
+        self.scoped(|this| {
+            let mut statements = Vec::new();
+            this.bind_given(&counted.pat, item, was_reference, &mut statements);
+            let body = this.loop_body(&counted.body).into_node(At::of(&counted.body));
+            let ty = if body.ty == Type::Never { Type::Never } else { Type::Unit };
+            statements.push(StatementNode::Expr(body));
+            BlockNode { statements, value: None, ty }.into_node(At::of(&counted.body))
+        })
+    }
+
+    /// Whether this way out of a function or a loop stands in a closure, which is reported.
+    pub fn leaves_closure(&mut self, token: &impl quote::ToTokens) -> bool {
+        if self.in_closure {
+            self.error(token, "a closure gives the value at its end: write `if` and `else`, or call a function in it");
+            self.diverges = true;
+        }
+        self.in_closure
+    }
+
+    /// A local that the user did not write, with a name of its own.
+    pub fn hidden(&mut self, ty: Type, span: proc_macro2::Span) -> Local {
+        let ident = format_ident!("__{}", self.locals.len(), span = span);
+        self.scoped(|this| this.local(&ident, ty, false, Origin::Let))
+    }
+
+    /// Checks an argument of type `u32`, and names it.
+    pub fn name_u32(&mut self, expansion: &mut Expansion, name: &str, e: &Expr) {
+        let value = self.expect(e, &Type::Int(Int::U32));
+        self.name(expansion, name, value);
+    }
+}
+
+/// The value of this type that zero bytes are.
+pub fn zero(ty: Type, at: At) -> Node {
+    Node::new(ty.clone(), at, move |f| {
+        let ty = f.ty(&ty, at);
+        if layout::has_references(f.world, &ty) {
+            f.world.errors.at(&at, "a reference has no default: write `copied()` before this");
+        }
+        ExprKind::Zero
+    })
+}
+
+/// The value of a whole number as it is written.
+fn number(e: &Expr) -> Option<u64> {
+    match e {
+        Expr::Lit(syn::ExprLit { lit: Lit::Int(number), .. }) => number.base10_parse().ok(),
+        _ => None,
+    }
+}
