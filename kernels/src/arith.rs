@@ -1,15 +1,15 @@
-//! Arithmetic with the same bits on every device.
+//! Arithmetic that gives the same bits on every device.
 //!
-//! What the code made by `#[ringhold::actor]` calls where Rust's own operators would panic, differ between
-//! debug and release, or leave a bit open. `kernels/cuda/arith.cuh` is the same for the other target; a
-//! change here is a change there, and the differential tests compare the two.
+//! The code that `#[ringhold::actor]` generates calls these functions where Rust's own operators would panic, differ between
+//! debug and release, or leave a bit unspecified. `kernels/cuda/arith.cuh` is the counterpart for the other target. Change both
+//! together; the differential tests compare them.
 
 use crate::actor::{Fault, FaultKind};
 
 /// The integers of the subset.
 pub trait Integer: Copy + Ord {
     const ZERO: Self;
-    /// The value as an index: what is negative becomes larger than any array.
+    /// Converts the value to an index. A negative value becomes larger than any array.
     fn as_index(self) -> u64;
     fn wrapping_div(self, divisor: Self) -> Self;
     fn wrapping_rem(self, divisor: Self) -> Self;
@@ -46,7 +46,7 @@ macro_rules! integer {
 }
 integer!(i8 via i64, i16 via i64, i32 via i64, i64 via i64, u8 via u64, u16 via u64, u32 via u64, u64 via u64);
 
-/// `index` as a place in an array of `length`.
+/// Checks that `index` is within an array of `length`, and returns it as a `usize`.
 #[inline(always)]
 pub fn index<I: Integer>(index: I, length: u32, line: u32) -> Result<usize, Fault> {
     let wide = index.as_index();
@@ -58,49 +58,49 @@ fn divisor<I: Integer>(divisor: I, line: u32) -> Result<I, Fault> {
     if divisor == I::ZERO { Err(Fault { kind: FaultKind::DivisionByZero, line }) } else { Ok(divisor) }
 }
 
-/// `a / b`; `MIN / -1` is `MIN`.
+/// Returns `a / b`; `MIN / -1` is `MIN`.
 #[inline(always)]
 pub fn div<I: Integer>(a: I, b: I, line: u32) -> Result<I, Fault> {
     divisor(b, line).map(|b| a.wrapping_div(b))
 }
 
-/// `a % b`; `MIN % -1` is 0.
+/// Returns `a % b`; `MIN % -1` is 0.
 #[inline(always)]
 pub fn rem<I: Integer>(a: I, b: I, line: u32) -> Result<I, Fault> {
     divisor(b, line).map(|b| a.wrapping_rem(b))
 }
 
-/// The quotient whose remainder is not negative.
+/// Returns the quotient that leaves a non-negative remainder.
 #[inline(always)]
 pub fn div_euclid<I: Integer>(a: I, b: I, line: u32) -> Result<I, Fault> {
     divisor(b, line).map(|b| a.wrapping_div_euclid(b))
 }
 
-/// The remainder that is not negative.
+/// Returns the non-negative remainder.
 #[inline(always)]
 pub fn rem_euclid<I: Integer>(a: I, b: I, line: u32) -> Result<I, Fault> {
     divisor(b, line).map(|b| a.wrapping_rem_euclid(b))
 }
 
-/// What `clamp` takes: integers, and floats that are compared by IEEE (a NaN stays one).
+/// The types that `clamp` accepts: integers, and floats, which compare by IEEE rules (a NaN stays a NaN).
 pub trait Clamp: Copy + PartialOrd {}
 macro_rules! clamp {
     ($($type:ident)*) => {$(impl Clamp for $type {})*};
 }
 clamp!(i8 i16 i32 i64 u8 u16 u32 u64 f32 f64);
 
-/// `value` moved into `low..=high`; a fault if there is nothing in between.
+/// Clamps `value` to `low..=high`. Returns a fault if the range is empty.
 #[inline(always)]
 pub fn clamp<T: Clamp>(value: T, low: T, high: T, line: u32) -> Result<T, Fault> {
     if low <= high {
         Ok(clamp_ordered(value, low, high))
     } else {
-        // Also where a bound is NaN, which compares with nothing.
+        // This includes a bound that is NaN, because every comparison with NaN is false.
         Err(Fault { kind: FaultKind::ClampBounds, line })
     }
 }
 
-/// The same with `low <= high` known.
+/// Clamps `value` when `low <= high` is already known.
 #[inline(always)]
 pub fn clamp_ordered<T: Clamp>(value: T, low: T, high: T) -> T {
     if value < low {
@@ -115,11 +115,11 @@ pub fn clamp_ordered<T: Clamp>(value: T, low: T, high: T) -> T {
 /// The floats of the subset.
 pub trait Float: Copy + PartialOrd {
     type Bits;
-    /// The bits, those of every NaN alike.
+    /// Returns the bits. All NaNs give the same bits.
     fn canonical_bits(self) -> Self::Bits;
-    /// The smaller one; a NaN loses to a number, and -0.0 is below 0.0.
+    /// Returns the smaller value. A number is preferred to a NaN, and -0.0 is below 0.0.
     fn least(self, other: Self) -> Self;
-    /// The larger one; a NaN loses to a number, and 0.0 is above -0.0.
+    /// Returns the larger value. A number is preferred to a NaN, and 0.0 is above -0.0.
     fn greatest(self, other: Self) -> Self;
 }
 
@@ -144,7 +144,7 @@ macro_rules! float {
 }
 float!(f32 u32 0x7fc0_0000, f64 u64 0x7ff8_0000_0000_0000);
 
-/// Whether two texts are the same, where only constants may be asked.
+/// Compares two strings for equality in a const context.
 pub const fn same_text(a: &str, b: &str) -> bool {
     let (a, b) = (a.as_bytes(), b.as_bytes());
     if a.len() != b.len() {

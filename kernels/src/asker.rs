@@ -1,9 +1,9 @@
-//! The right to answer an ask, which the actor that was asked can hand on, or keep for later.
+//! The right to answer an ask. The actor that was asked can hand it on, or keep it for later.
 //!
-//! An ask that was handed on is a tell with the asker behind its message. The answer goes to the gateway of the device that has the
-//! actor that was asked first, because the client waits there: it is a tell to an actor of the type [`ANSWERS`], which there is none
-//! of, in that actor's shard. What is answered to whom is behind the reply. So both travel as all messages between actors do, with
-//! the same order, through the same failures.
+//! An ask that was handed on is a tell with the asker appended to its message. The answer goes to the gateway of the device that
+//! has the actor that was asked first, because the client waits there. It is a tell to the type [`ANSWERS`], which has no actors,
+//! in that actor's shard. A trailer after the reply holds the kind of answer and its recipient. So both travel like any other
+//! message between actors, with the same ordering and the same behaviour on failures.
 
 use std::marker::PhantomData;
 
@@ -15,8 +15,8 @@ use crate::outbox::{SHARDS, shard_of};
 use crate::plain::Plain;
 use crate::schema;
 
-/// The right to answer an ask with a reply of the actor type `A`; zeros are nobody's. Plain data, like an [`ActorId`]: its key is that
-/// of the asker, its type the number of a shard plus one.
+/// The right to answer an ask with a reply of the actor type `A`. All zeros mean that there is no asker. It is plain data, like
+/// an [`ActorId`]: its key is the asker's key, and its type is a shard number plus one.
 #[repr(transparent)]
 pub struct Asker<A>(ActorId, PhantomData<fn() -> A>);
 
@@ -29,7 +29,7 @@ impl<A> Asker<A> {
         self.0
     }
 
-    /// Whether it is somebody's.
+    /// Returns whether it stands for an asker.
     #[inline(always)]
     pub fn is_waiting(self) -> bool {
         is_waiting(self.0)
@@ -58,7 +58,7 @@ impl<A> std::fmt::Debug for Asker<A> {
     }
 }
 
-// SAFETY: as an `ActorId`.
+// SAFETY: it has the representation of an `ActorId`.
 unsafe impl<A: Actor> Plain for Asker<A> {
     const SIZE: usize = ActorId::SIZE;
     const ALIGN: usize = ActorId::ALIGN;
@@ -71,23 +71,23 @@ unsafe impl<A: Actor> Plain for Asker<A> {
     }
     #[inline(always)]
     unsafe fn write(&self, to: *mut u8) {
-        // SAFETY: the caller's.
+        // SAFETY: guaranteed by the caller.
         unsafe { self.0.write(to) }
     }
     #[inline(always)]
     unsafe fn read(from: *const u8) -> Option<Self> {
-        // SAFETY: the caller's.
+        // SAFETY: guaranteed by the caller.
         unsafe { ActorId::read(from) }.map(Asker::new)
     }
 }
 
-/// The type of no actor: what is sent to it is for a gateway.
+/// A type that no actor has. Messages to it are for a gateway.
 pub const ANSWERS: TypeId = TypeId(u32::MAX);
 
-/// What is behind the message of an ask that was handed on, and behind the reply in an answer.
+/// The size of the trailer that follows the message of an ask that was handed on, and the reply in an answer.
 pub const BEHIND_BYTES: usize = 12;
 
-/// Who waits for the answer to this client's ask.
+/// Returns the asker that waits for the answer to this client's ask.
 pub(crate) fn of_client(asked: &Header) -> ActorId {
     ActorId::new(TypeId(shard_of(asked.to().key) as u32 + 1), asked.from().key)
 }
@@ -96,7 +96,7 @@ pub(crate) fn is_waiting(asker: ActorId) -> bool {
     (1..=SHARDS as u32).contains(&asker.type_id.0)
 }
 
-/// What to put behind a message to hand an ask on.
+/// Returns the trailer to append to a message in order to hand an ask on.
 pub(crate) fn behind_message(asker: ActorId) -> [u8; BEHIND_BYTES] {
     let mut behind = [0; BEHIND_BYTES];
     behind[..8].copy_from_slice(&asker.key.0.to_le_bytes());
@@ -104,7 +104,7 @@ pub(crate) fn behind_message(asker: ActorId) -> [u8; BEHIND_BYTES] {
     behind
 }
 
-/// The asker behind a message.
+/// Decodes the asker from a message's trailer.
 pub(crate) fn read_behind(behind: &[u8; BEHIND_BYTES]) -> ActorId {
     let [k0, k1, k2, k3, k4, k5, k6, k7, t0, t1, t2, t3] = *behind;
     ActorId::new(
@@ -113,7 +113,7 @@ pub(crate) fn read_behind(behind: &[u8; BEHIND_BYTES]) -> ActorId {
     )
 }
 
-/// The message that carries an answer to its gateway.
+/// Builds the message that carries an answer to its gateway.
 pub(crate) fn answer(
     from: ActorId,
     asker: ActorId,
@@ -128,8 +128,8 @@ pub(crate) fn answer(
     (Header::new(Kind::Tell, to, from, payload.len(), stamp), payload)
 }
 
-/// Marks the reply in such a message as [`Header::of_version`] does, or with `None` takes the mark away. Returns false if there is no
-/// reply.
+/// Marks the reply in an answer message as [`Header::of_version`] does; `None` removes the mark. Returns false if the message
+/// holds no reply.
 pub fn mark_answer(payload: &mut [u8], version: Option<u32>) -> bool {
     let Some([kind, reason, _, _]) = payload.last_chunk_mut() else { return false };
     let is_reply = *kind == Kind::Reply as u8;
@@ -139,7 +139,7 @@ pub fn mark_answer(payload: &mut [u8], version: Option<u32>) -> bool {
     is_reply
 }
 
-/// Has an error in place of the reply in such a message.
+/// Replaces the reply in an answer message with an error.
 pub fn fail_answer(payload: &[u8], why: Reason) -> Vec<u8> {
     let mut behind = payload[payload.len().saturating_sub(BEHIND_BYTES)..].to_vec();
     if let Some([kind, reason, _, _]) = behind.last_chunk_mut() {
@@ -148,7 +148,8 @@ pub fn fail_answer(payload: &[u8], why: Reason) -> Vec<u8> {
     behind
 }
 
-/// Reads such a message, as the client's answer. It comes as if from the actor that was asked first, but for its type.
+/// Decodes an answer message into the client's answer. Except for its type, the sender appears to be the actor that was asked
+/// first.
 pub fn read_answer<'a>(header: &Header, payload: &'a [u8]) -> Option<(Header, &'a [u8])> {
     let (reply, behind) = payload.split_last_chunk::<BEHIND_BYTES>()?;
     let [.., kind, reason, _, _] = *behind;
@@ -164,12 +165,12 @@ pub fn read_answer<'a>(header: &Header, payload: &'a [u8]) -> Option<(Header, &'
 }
 
 impl Header {
-    /// Whether this is for the gateway of the device that has the shard, and not for an actor: see [`read_answer`].
+    /// Returns whether this is for the gateway of the device that has the shard, rather than for an actor: see [`read_answer`].
     pub fn is_for_gateway(&self) -> bool {
         self.to().type_id == ANSWERS
     }
 
-    /// Tells the gateway that the answer to a client's ask may come later, and from anybody.
+    /// Builds the notice that tells the gateway that the answer to a client's ask may come later, and from any actor.
     pub(crate) fn handed_on(asked: &Header, stamp: Hlc) -> Header {
         Header::new(Kind::Reply, asked.from(), asked.to(), 0, stamp).with_reason(Reason::NoReply)
     }

@@ -1,4 +1,4 @@
-//! Waking the other side: a word that says "I wait", and a bell to ring then.
+//! Wakes the other side: a word says that it is parked, and a bell wakes it.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
@@ -7,21 +7,21 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
 use crate::atomic::{AtomicU32, Ordering, fence};
 
-/// Wakes whoever waits. Rung from any thread, and for another process too.
+/// Wakes a waiting thread. It can be rung from any thread, also for another process.
 pub trait Bell: Send + Sync {
     fn ring(&self);
 }
 
-/// Rings `bell` if its owner has said in `parked` that it waits. Call it after publishing what it waits for.
+/// Rings `bell` if `parked` says that its owner is waiting. Call it after publishing what the owner waits for.
 #[inline(always)]
 pub fn wake(parked: &AtomicU32, bell: &dyn Bell) {
     wake_for(parked, bell, || u32::MAX);
 }
 
-/// The same for an owner that may wait for several messages: `waiting` returns how many there are.
+/// Works like [`wake`], for an owner that may wait for several messages. `waiting` returns how many are ready.
 #[inline(always)]
 pub fn wake_for(parked: &AtomicU32, bell: &dyn Bell, waiting: impl FnOnce() -> u32) {
-    // Pairs with the fence in `park`: either we see the word, or the owner's last look sees what we published.
+    // Pairs with the fence in `park`: either we see the word, or the owner's last check sees what we published.
     fence(Ordering::SeqCst);
     let wanted = parked.load(Ordering::Relaxed);
     if wanted != 0 && (wanted == 1 || waiting() >= wanted) && parked.swap(0, Ordering::Relaxed) != 0 {
@@ -29,7 +29,7 @@ pub fn wake_for(parked: &AtomicU32, bell: &dyn Bell, waiting: impl FnOnce() -> u
     }
 }
 
-/// Says in `parked` that the caller waits for a message, or for so many. It must look once more for them before it does.
+/// Records in `parked` that the caller is about to wait for this many messages. It must check for them once more before it waits.
 #[inline(always)]
 pub fn park(parked: &AtomicU32, messages: u32) {
     parked.store(messages, Ordering::Relaxed);
@@ -44,7 +44,7 @@ impl EventBell {
         Ok(EventBell(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?))
     }
 
-    /// The bell behind a descriptor that was handed over.
+    /// Wraps the descriptor of a bell that was handed over.
     pub fn from_fd(fd: OwnedFd) -> EventBell {
         EventBell(fd)
     }
@@ -53,7 +53,7 @@ impl EventBell {
         &self.0
     }
 
-    /// Waits until the bell has been rung since the last wait, or the time is over.
+    /// Waits until the bell has been rung since the last wait, or until the timeout expires.
     pub fn wait(&self, timeout: Option<Duration>) {
         let timeout = timeout.map(|t| Timespec { tv_sec: t.as_secs() as i64, tv_nsec: t.subsec_nanos().into() });
         // An interrupted or failed wait only means that the caller looks for work once more.
@@ -61,7 +61,7 @@ impl EventBell {
         self.clear();
     }
 
-    /// Forgets rings so far.
+    /// Discards any pending rings.
     pub fn clear(&self) {
         let _ = rustix::io::read(&self.0, &mut [0u8; 8]);
     }

@@ -1,4 +1,5 @@
-//! The records a checkpoint is made of: the same bytes on every kind of device, in staging rings, on disks, in exports.
+//! The records that make up a checkpoint. They are the same bytes on every kind of device, in staging rings, on disks and in
+//! exports.
 //!
 //! A checkpoint is a stream of records. Each is a head of 8 bytes, a body, and zeros up to the next multiple of eight;
 //! all numbers are little-endian:
@@ -8,23 +9,23 @@
 //! | 0 | 1 | `kind` |
 //! | 1 | 1 | `phase`: of `Queued`, 0 goes first and 1 after all of phase 0; 0 elsewhere |
 //! | 2 | 2 | zero |
-//! | 4 | 4 | `len`: bytes of the body, without the zeros behind it |
+//! | 4 | 4 | `len`: bytes of the body, without the padding |
 //! | 8 | `len` | the body |
 //!
 //! | kind | | body |
 //! |---|---|---|
 //! | 1 | `Actor` | key u64, type id u32, faults u32, handled u64; the state |
-//! | 2 | `Removed` | key u64, type id u32, zero u32: the actor was there at the base and is not any more |
-//! | 3 | `Queued` | a message that an actor of this device has still to handle; the order within a phase counts |
+//! | 2 | `Removed` | key u64, type id u32, zero u32: the actor existed in the base and no longer does |
+//! | 3 | `Queued` | a message that an actor of this device has yet to handle; the order within a phase matters |
 //! | 4 | `Timer` | due u64 (wall time, µs since the Unix epoch); a message to be sent then |
-//! | 5 | `Out` | a message that was not in the egress ring yet; the order counts |
+//! | 5 | `Out` | a message that was not in the egress ring yet; the order matters |
 //! | 6 | `Cut` | epoch u64, lane u32, zero u32, ingress u64, egress u64, hlc u64: the last record of a lane's part |
-//! | 7 to 15 | | the node's own |
+//! | 7 to 16 | | defined by the node |
 //!
-//! A message is its header, `lap` zero, and `header.len` bytes of payload. `Actor` and `Removed` may be incremental:
-//! only what changed since an earlier checkpoint, the *base*. Everything else is whole in every checkpoint.
+//! A message is its header, with `lap` zero, and `header.len` bytes of payload. `Actor` and `Removed` may be incremental: they
+//! then hold only what changed since an earlier checkpoint, the *base*. Everything else is complete in every checkpoint.
 //!
-//! Every byte has one meaning, and one that has none is an error: what reads back is what was written.
+//! Every byte has exactly one meaning, and a meaningless byte is an error. So what is read back is what was written.
 
 use std::ops::RangeInclusive;
 
@@ -32,7 +33,7 @@ use crate::hlc::Hlc;
 use crate::id::{ActorId, Key, TypeId};
 use crate::message::{HEADER_BYTES, Header, Kind as MessageKind, Reason};
 
-/// What a record says; the node's own kinds ([`NODE_KINDS`]) are beside these.
+/// The kind of a record. The node has further kinds of its own: [`NODE_KINDS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -44,7 +45,7 @@ pub enum Kind {
     Cut = 6,
 }
 
-/// Kinds whose bodies only the node knows.
+/// Kinds whose bodies only the node understands.
 pub const NODE_KINDS: RangeInclusive<u8> = 7..=16;
 
 /// Bytes of a record before its body.
@@ -60,12 +61,12 @@ pub const BODY_BYTES_MAX: usize = 1 << 30;
 
 const _: () = assert!(ACTOR_BYTES.is_multiple_of(8) && TIMER_BYTES.is_multiple_of(8) && HEADER_BYTES.is_multiple_of(8));
 
-/// A record, read.
+/// A decoded record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Record<'a> {
-    /// An actor: what it has handled, faults included, and its state.
+    /// An actor: how many messages it has handled, faults included, and its state.
     Actor { id: ActorId, handled: u64, faults: u32, state: &'a [u8] },
-    /// An actor that is not there any more.
+    /// An actor that no longer exists.
     Removed { id: ActorId },
     /// A message to be handled.
     Queued { phase: u8, header: Header, payload: &'a [u8] },
@@ -75,13 +76,14 @@ pub enum Record<'a> {
     Out { header: Header, payload: &'a [u8] },
     /// The end of a lane's part.
     Cut(Cut),
-    /// One of the node's own: see [`NODE_KINDS`].
+    /// A record that the node defines: see [`NODE_KINDS`].
     Node { kind: u8, body: &'a [u8] },
 }
 
 impl<'a> Record<'a> {
-    /// What leaves a device in place of a message whose payload is larger than this, so that its slots do not take it: an error for
-    /// whoever asked, otherwise a dead letter with as much of it as fits. `None` for every other record.
+    /// Returns what leaves a device in place of a message whose payload exceeds `payload_bytes_max` and so does not fit its
+    /// slots. That is an error for the asker if there is one, and otherwise a dead letter with as much of the payload as fits.
+    /// Returns `None` for every other record.
     pub fn too_large(&self, payload_bytes_max: usize) -> Option<(Header, &'a [u8])> {
         let (Record::Queued { header, payload, .. }
         | Record::Timer { header, payload, .. }
@@ -108,7 +110,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Where a lane stood at the cut.
+/// A lane's position at the cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cut {
     pub epoch: u64,
@@ -117,11 +119,11 @@ pub struct Cut {
     pub ingress: u64,
     /// Messages put into the lane's egress ring since the ring's beginning.
     pub egress: u64,
-    /// The largest stamp given out or seen.
+    /// The largest stamp issued or seen.
     pub hlc: u64,
 }
 
-/// Bytes that are no record, and where they stand: counted from the beginning of what was read.
+/// An invalid record and its offset from the start of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the record at byte {at} {problem}")]
 pub struct Error {
@@ -148,10 +150,10 @@ pub enum Problem {
     CutShort,
 }
 
-/// Appends an actor with a state of so many zeros, and returns the state for the caller to write.
+/// Appends an actor with a zeroed state of `state_bytes`, and returns the state for the caller to fill.
 ///
 /// # Panics
-/// Where the state is larger than [`BODY_BYTES_MAX`] allows.
+/// If the state is larger than [`BODY_BYTES_MAX`] allows.
 pub fn push_actor(out: &mut Vec<u8>, id: ActorId, handled: u64, faults: u32, state_bytes: usize) -> &mut [u8] {
     let at = out.len() + ACTOR_BYTES;
     let len = ACTOR_BYTES - HEAD_BYTES + state_bytes;
@@ -165,17 +167,17 @@ pub fn push_actor(out: &mut Vec<u8>, id: ActorId, handled: u64, faults: u32, sta
     &mut out[at..at + state_bytes]
 }
 
-/// Appends that an actor is not there any more.
+/// Appends the removal of an actor.
 pub fn push_removed(out: &mut Vec<u8>, id: ActorId) {
     push_head(out, Kind::Removed as u8, 0, REMOVED_BYTES - HEAD_BYTES);
     out.extend(id.key.0.to_le_bytes());
     out.extend((id.type_id.0 as u64).to_le_bytes());
 }
 
-/// Appends a message that is `Queued`, in its phase, or `Out`, in phase 0.
+/// Appends a `Queued` message in the given phase, or an `Out` message in phase 0.
 ///
 /// # Panics
-/// Where the kind is another, or has no such phase.
+/// If the kind is neither of these, or has no such phase.
 pub fn push_message(out: &mut Vec<u8>, kind: Kind, phase: u8, header: &Header, payload: &[u8]) {
     assert!(kind == Kind::Queued && phase <= 1 || kind == Kind::Out && phase == 0, "{kind:?} in phase {phase}");
     push_head(out, kind as u8, phase, HEADER_BYTES + payload.len());
@@ -197,10 +199,10 @@ pub fn push_cut(out: &mut Vec<u8>, cut: &Cut) {
     }
 }
 
-/// Appends a record of the node's own.
+/// Appends a record that the node defines.
 ///
 /// # Panics
-/// Where the kind is none of [`NODE_KINDS`], or the body is larger than [`BODY_BYTES_MAX`].
+/// If the kind is not in [`NODE_KINDS`], or the body is larger than [`BODY_BYTES_MAX`].
 pub fn push_node(out: &mut Vec<u8>, kind: u8, body: &[u8]) {
     assert!(NODE_KINDS.contains(&kind), "{kind} is no kind of the node's");
     push_head(out, kind, 0, body.len());
@@ -215,14 +217,14 @@ fn push_head(out: &mut Vec<u8>, kind: u8, phase: u8, len: usize) {
     out.extend((len as u32).to_le_bytes());
 }
 
-/// The message as it is outside rings, padded.
+/// Appends the message as it is stored outside rings: with a lap of zero, and padded.
 fn message(out: &mut Vec<u8>, header: &Header, payload: &[u8]) {
     let mut outside = *header;
     outside.lap = 0;
     crate::message::append(out, &outside, payload);
 }
 
-/// The records of a whole stream, in order. An error is the last item.
+/// Iterates over the records of a complete stream, in order. The iteration ends after an error.
 pub fn records(bytes: &[u8]) -> Records<'_> {
     Records { bytes, at: 0 }
 }
@@ -230,7 +232,7 @@ pub fn records(bytes: &[u8]) -> Records<'_> {
 /// See [`records`].
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
-    /// What is left.
+    /// The bytes that are still to be read.
     bytes: &'a [u8],
     at: u64,
 }
@@ -253,22 +255,22 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
-/// Cuts a stream that comes in slices of any lengths into its records.
+/// Splits a stream into records as it arrives in slices of any length.
 ///
-/// It keeps no more than one record that is not whole yet. After an error it is of no use any more.
+/// It buffers at most one incomplete record. It must not be used after an error.
 #[derive(Clone, Debug, Default)]
 pub struct Splitter {
-    /// The beginning of a record whose end has not come yet.
+    /// The beginning of an incomplete record.
     begun: Vec<u8>,
-    /// Bytes of the records passed on.
+    /// The size of the records passed on so far.
     passed: u64,
 }
 
 impl Splitter {
-    /// Takes the next bytes, and passes each record on that is whole now, with all its bytes.
+    /// Consumes the next bytes, and calls `each` with every record that is now complete and with that record's bytes.
     ///
     /// # Errors
-    /// [`Error`], counted from the first byte ever fed, or what `each` returned.
+    /// An [`Error`], with its offset counted from the first byte ever fed, or the error that `each` returned.
     pub fn feed<E: From<Error>>(
         &mut self,
         mut bytes: &[u8],
@@ -294,10 +296,10 @@ impl Splitter {
         Ok(())
     }
 
-    /// Whether the stream may end here.
+    /// Checks that the stream may end here.
     ///
     /// # Errors
-    /// Where the last record is not whole.
+    /// If the last record is incomplete.
     pub fn finish(&self) -> Result<(), Error> {
         if self.begun.is_empty() { Ok(()) } else { Err(self.error(Problem::CutShort)) }
     }
@@ -307,7 +309,7 @@ impl Splitter {
     }
 }
 
-/// How many bytes the record that begins here has at least, and once its head is there, has.
+/// Returns the size of the record that begins here, or a lower bound while its head is incomplete.
 fn bytes_wanted(bytes: &[u8]) -> Result<usize, Problem> {
     let Some(head) = bytes.first_chunk::<HEAD_BYTES>() else { return Ok(HEAD_BYTES) };
     let len = u32_at(head, 4);
@@ -317,7 +319,7 @@ fn bytes_wanted(bytes: &[u8]) -> Result<usize, Problem> {
     Ok(HEAD_BYTES + (len as usize).next_multiple_of(8))
 }
 
-/// The first record and its bytes in all, or `None` where it is not whole yet.
+/// Returns the first record and its total size, or `None` if it is still incomplete.
 fn split_first(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Problem> {
     let whole = bytes_wanted(bytes)?;
     let Some((head, rest)) = bytes.get(..whole).and_then(|record| record.split_first_chunk::<HEAD_BYTES>()) else {
@@ -371,7 +373,7 @@ fn read(kind: u8, phase: u8, body: &[u8]) -> Result<Record<'_>, Problem> {
     }
 }
 
-/// The id that `Actor` and `Removed` begin with.
+/// Decodes the id that `Actor` and `Removed` begin with.
 fn actor_id(body: &[u8]) -> Result<ActorId, Problem> {
     let id = ActorId::new(TypeId(u32_at(body, 8)), Key(u64_at(body, 0)));
     if id.is_client() { Err(Problem::NoType) } else { Ok(id) }
@@ -419,7 +421,7 @@ mod tests {
         (Header::new(kind, to, ActorId::default(), payload.len(), Hlc(random.next_u64())), payload)
     }
 
-    /// Appends a random record, and returns what it reads as, with `Debug`.
+    /// Appends a random record, and returns the `Debug` text of what it should decode to.
     fn push_random(random: &mut ChaCha8Rng, out: &mut Vec<u8>) -> String {
         let id = ActorId::new(TypeId(random.next_u32() | 1), Key(random.next_u64()));
         let (header, payload) = random_message(random);
@@ -445,7 +447,7 @@ mod tests {
                 format!("{:?}", Record::Timer { due_us, header, payload: &payload })
             }
             4 => {
-                // As it lay in a ring: the lap stays there.
+                // The message comes from a ring, and its lap must not reach the record.
                 let mut in_a_ring = header;
                 in_a_ring.lap = 77;
                 push_message(out, Kind::Out, 0, &in_a_ring, &payload);
@@ -529,7 +531,7 @@ mod tests {
             let (mut bytes, _) = random_stream(random);
             match seed % 3 {
                 0 => random.fill_bytes(&mut bytes),
-                // Small numbers, so that kinds and lengths are often good.
+                // Small numbers, so that kinds and lengths are often valid.
                 1 => bytes.iter_mut().for_each(|byte| *byte = (random.next_u32() % 50).saturating_sub(40) as u8),
                 _ if bytes.is_empty() => {}
                 _ => {

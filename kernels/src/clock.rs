@@ -5,33 +5,33 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Tells the time. It may jump, backwards too: stamps made with [`crate::hlc`] do not follow it there.
+/// A source of time. It may jump, even backwards, but stamps made with [`crate::hlc`] never follow it backwards.
 pub trait Clock: Send + Sync {
     /// Microseconds since the Unix epoch.
     fn now_us(&self) -> u64;
 }
 
-/// Tells a time that does not jump.
+/// A source of time that does not jump.
 pub trait SteadyClock: Send {
-    /// Nanoseconds since the Unix epoch, as the machine knew it when this clock was made.
+    /// Returns nanoseconds since the Unix epoch, based on the machine's wall time when this clock was created.
     fn now_ns(&self) -> u64;
 }
 
 /// The machine's monotonic clock, counted from the Unix epoch.
 #[derive(Clone, Copy, Debug)]
 pub struct MonotonicClock {
-    /// What to add to the machine's own count.
+    /// The offset to add to the machine's monotonic count.
     pub offset_ns: u64,
 }
 
 impl MonotonicClock {
-    /// A clock that starts at the wall time of now.
+    /// Creates a clock that starts at the current wall time.
     pub fn start() -> MonotonicClock {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64);
         MonotonicClock { offset_ns: since.wrapping_sub(monotonic_ns()) }
     }
 
-    /// The one of this process, started when it was first asked for. Who shares a segment with the process goes by it too.
+    /// Returns this process's clock, which starts on first use. Processes that share a segment with this one use it too.
     pub fn of_this_process() -> MonotonicClock {
         static STARTED: OnceLock<MonotonicClock> = OnceLock::new();
         *STARTED.get_or_init(MonotonicClock::start)

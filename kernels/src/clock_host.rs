@@ -1,8 +1,8 @@
-//! The host's end of a device's clock: asks for its time, and publishes what [`crate::clock_map`] makes of it.
+//! The host's end of a device's clock. It samples the device's time and publishes the mapping that [`crate::clock_map`] derives.
 //!
-//! Both go through the segment's [`ClockLine`]. Its words from `reference_ns` on are one value: the host makes
-//! `version` odd, stores them, and makes it even again (a sequence lock with one writer); a reader that saw `version`
-//! odd or changed reads once more.
+//! Samples and mappings both go through the segment's [`ClockLine`]. Its words from `reference_ns` on form one value, guarded by
+//! a sequence lock with one writer: the host makes `version` odd, stores the words, and makes it even again. A reader retries if
+//! `version` was odd or has changed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -12,13 +12,13 @@ use crate::clock::SteadyClock;
 use crate::clock_map::{ClockMap, Effect, Figures, Mapping, Options, Sample};
 use crate::segment::{ClockLine, Segment};
 
-/// How long [`ClockHost::step`] looks at the line for the reply to what it has just asked. A device answers in a few
-/// microseconds; a reply that is later is taken by the next step, and its sample says less.
+/// How long [`ClockHost::step`] spins for the reply to the request that it has just made. A device answers in a few microseconds.
+/// The next step picks up a later reply, whose sample is less precise.
 const REPLY_SPIN_NS: u64 = 20_000;
-/// How often it is looked whether such a late reply has come.
+/// The polling interval for such a late reply.
 const LATE_LOOK_NS: u64 = 50_000;
-/// A reply that has not come for so long is waited for no more. A device that is paused waits for these replies too, so even
-/// one that is slow to answer is heard.
+/// How long the host waits for a reply before it gives up. A paused device depends on these replies too, so the deadline allows
+/// even for a device that is slow to answer.
 const REPLY_DEADLINE_NS: u64 = 1_000_000_000;
 
 /// What is known of a device's clock.
@@ -27,36 +27,36 @@ pub struct Known {
     pub mapping: Mapping,
     pub samples: u64,
     pub pauses: u64,
-    /// How long the device has been paused since its clock was first known.
+    /// The total time that the device has been paused since its clock was first mapped.
     pub paused_ns: u64,
-    /// The device may not tell time now.
+    /// The device must not report the time now.
     pub paused: bool,
 }
 
-/// See the module's documentation. One thread of the device host has it, and calls [`ClockHost::step`] now and then.
+/// See the module's documentation. One thread of the device host owns it, and calls [`ClockHost::step`] periodically.
 pub struct ClockHost {
     segment: Arc<Segment>,
     clock: Box<dyn SteadyClock>,
     map: ClockMap,
-    /// The number of the last request, and when it was made, as long as its reply is waited for.
+    /// The number of the last request and, while its reply is outstanding, when it was made.
     asked: u64,
     waits: Option<u64>,
     due_ns: u64,
-    /// When the device was paused, as long as it is.
+    /// When the device was paused, if it still is.
     paused_ns: Option<u64>,
 }
 
 impl ClockHost {
-    /// Takes up the host's end. The device may tell no time until the first [`Effect::Resume`].
+    /// Attaches to the host's end. The device must not report the time until the first [`Effect::Resume`].
     pub fn new(segment: Arc<Segment>, clock: Box<dyn SteadyClock>, options: Options) -> ClockHost {
         segment.clock().paused.store(1, Relaxed);
         ClockHost { segment, clock, map: ClockMap::new(options), asked: 0, waits: None, due_ns: 0, paused_ns: None }
     }
 
-    /// Asks the device for its time, if that is due, and takes the reply, if it is there. It takes at most 20 µs. While
-    /// the clock is calibrated it is always due: call it again at once, or between other work.
+    /// Asks the device for its time if a sample is due, and processes the reply if it has arrived. It takes at most 20 µs. During
+    /// calibration a sample is always due: call it again at once, or between other work.
     ///
-    /// A pause or a new mapping is published already when it is returned.
+    /// A pause or a new mapping has already been published when this returns it.
     pub fn step(&mut self) -> Option<Effect> {
         if self.waits.is_none() {
             let now_ns = self.clock.now_ns();
@@ -65,7 +65,7 @@ impl ClockHost {
             }
             self.asked += 1;
             self.waits = Some(now_ns);
-            // Pairs with the device's acquire load: whatever was published, a pause above all, is seen with it.
+            // Pairs with the device's acquire load: with the request, the device sees all that was published, especially a pause.
             self.segment.clock().request.store(self.asked, Release);
         }
         let effect = self.reply().and_then(|sample| self.map.step(sample));
@@ -87,7 +87,7 @@ impl ClockHost {
         effect
     }
 
-    /// How long [`ClockHost::step`] need not be called.
+    /// Returns how long the caller can wait before it calls [`ClockHost::step`] again.
     pub fn idle_ns(&self) -> u64 {
         match self.waits {
             Some(_) => LATE_LOOK_NS,
@@ -104,7 +104,7 @@ impl ClockHost {
         let line = self.segment.clock();
         let from_ns = self.clock.now_ns();
         loop {
-            // Pairs with the device's release store: `device_ns` is that of this reply.
+            // Pairs with the device's release store: `device_ns` belongs to this reply.
             let replied = line.reply.load(Acquire) == self.asked;
             let now_ns = self.clock.now_ns();
             if replied {
@@ -123,12 +123,12 @@ impl ClockHost {
     }
 }
 
-/// How often a reader tries again while the host publishes.
+/// How many attempts a reader makes while the host is publishing.
 const READ_TRIES: usize = 64;
 
 impl ClockLine {
-    /// What the host has published. `None` while there is no mapping, which is always where a device has no clock of
-    /// its own; also if the host died while it published.
+    /// Returns what the host has published. Returns `None` while there is no mapping, which is always the case for a device
+    /// without a clock of its own. Also returns `None` if the host died while publishing.
     pub fn read(&self) -> Option<Known> {
         (0..READ_TRIES)
             .find_map(|_| {
@@ -149,7 +149,7 @@ impl ClockLine {
                     paused_ns: self.paused_ns.load(Relaxed),
                     paused: self.paused.load(Relaxed) != 0,
                 };
-                // Pairs with the fence in `publish`: who has read a word stored after it sees the odd version.
+                // Pairs with the fence in `publish`: a reader that has read a word stored after that fence sees the odd version.
                 fence(Acquire);
                 let whole = version.is_multiple_of(2) && self.version.load(Relaxed) == version;
                 whole.then_some(known)
@@ -159,7 +159,7 @@ impl ClockLine {
 
     fn publish(&self, effect: &Effect, figures: Figures) {
         if matches!(effect, Effect::Pause { .. }) {
-            // Before the next request, which is stored with release.
+            // This is ordered before the next request, which is stored with release.
             self.paused.store(1, Relaxed);
         }
         let version = self.version.load(Relaxed);
@@ -179,7 +179,7 @@ impl ClockLine {
         self.pauses.store(figures.pauses, Relaxed);
         self.version.store(version + 2, Release);
         if matches!(effect, Effect::Resume(_)) {
-            // Pairs with the device's acquire load: it sees the mapping by which it goes on.
+            // Pairs with the device's acquire load: the device sees the mapping that it resumes with.
             self.paused.store(0, Release);
         }
     }
@@ -205,14 +205,14 @@ mod tests {
         start_ns: u64,
         ahead_ns: AtomicI64,
         over: AtomicBool,
-        /// Requests that it saw while it was told to pause.
+        /// How many requests it saw while it was paused.
         paused: AtomicU64,
     }
 
     const DRIFT_PPB: i64 = 150_000;
 
     impl Device {
-        /// What its clock says at a time of the host: it runs fast.
+        /// Returns its clock's reading at a host time. The clock runs fast.
         fn at(&self, host_ns: u64) -> u64 {
             let fast_ns = (host_ns - self.start_ns) as i128 * DRIFT_PPB as i128 / 1_000_000_000;
             (host_ns as i128 + fast_ns + self.ahead_ns.load(Relaxed) as i128) as u64
@@ -302,7 +302,7 @@ mod tests {
         }
     }
 
-    /// Goes on by a microsecond with every look at it.
+    /// A clock that advances by a microsecond each time it is read.
     #[derive(Clone)]
     struct Ticking(Arc<AtomicU64>);
 
@@ -322,7 +322,7 @@ mod tests {
         assert_eq!(host.step(), None);
         assert!(clock.now_ns() - from < 40_000, "a step looks for a reply for 20 µs");
         assert_eq!(line.request.load(Relaxed), 1);
-        // Past the deadline another is asked for, and the answer to the first is none to it.
+        // After the deadline the host makes a new request, and ignores the reply to the first.
         clock.0.fetch_add(REPLY_DEADLINE_NS, Relaxed);
         host.step();
         host.step();
@@ -330,7 +330,7 @@ mod tests {
         line.reply.store(1, Relaxed);
         host.step();
         assert_eq!(host.figures(), Figures::default());
-        // One that is late, but not too late, is a sample with a long round trip.
+        // A reply that is late but within the deadline gives a sample with a long round trip.
         line.device_ns.store(5, Relaxed);
         line.reply.store(2, Relaxed);
         host.step();

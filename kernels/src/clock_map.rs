@@ -1,58 +1,57 @@
-//! What a device's own clock says in the host's time: decisions only.
+//! Maps a device's own clock to the host's time. This module only makes the decisions.
 //!
-//! A state machine with no clock, thread or device in it. Its driver ([`crate::clock_host`]) asks the device for its
-//! time and gives what came of it to [`ClockMap::step`], which now and then hands out a new [`Mapping`].
+//! It is a state machine with no clock, thread or device in it. Its driver ([`crate::clock_host`]) asks the device for its time
+//! and passes the sample to [`ClockMap::step`], which occasionally returns a new [`Mapping`].
 //!
-//! **One sample** is a time of the host, one of the device, and one of the host again. The device read its clock
-//! somewhere between the host's two, so the offset is that to the middle, and wrong by at most half the round trip,
-//! however lopsided the ways there and back were (Cristian, "Probabilistic clock synchronization", 1989). Of each few
-//! samples the one with the shortest round trip is kept, as NTP's clock filter does (RFC 5905, section 10).
+//! **One sample** is a host time, a device time, and a host time again. The device read its clock somewhere between the two host
+//! times. So the offset is measured from their midpoint, and is wrong by at most half the round trip, however asymmetric the two
+//! directions were (Cristian, "Probabilistic clock synchronization", 1989). Out of every few samples, the one with the shortest
+//! round trip is kept, as in NTP's clock filter (RFC 5905, section 10).
 //!
-//! **The fit** is a line through the kept samples by least squares, weighted by how tight they are,
-//! over values centred on their mean. Its error is
-//! not an estimate but a bound. At a sample, the line is off by at most the sample's half round trip and its distance
-//! from the line (for the sample with the shortest round trip: half of that, and the fit's residual). The slope is a
-//! weighted sum of the samples' offsets, so it is off by at most that sum of their half round trips. All of it holds
-//! while the device's clock runs evenly, within [`Options::drift_max_ppb`] of the host's.
+//! **The fit** is a least-squares line through the kept samples, which are weighted by how tight they are and centred on their
+//! mean. Its error is a bound, not an estimate. At a sample, the line is off by at most half the sample's round trip plus the
+//! sample's distance from the line. For the tightest sample, that is half the shortest round trip plus the fit's residual. The
+//! slope is a weighted sum of the samples' offsets, so it is off by at most the same sum of their half round trips. All this
+//! holds while the device's clock runs at a steady rate, within [`Options::drift_max_ppb`] of the host's.
 //!
-//! **A sample that contradicts the fit** proves that it does not: a clock was stepped, or changed its pace. Then
-//! everything known is forgotten. Where the mapping in use is off by more than [`Options::pause_ns`] for certain, the
-//! device must tell no time ([`Effect::Pause`]) until a new mapping is there ([`Effect::Resume`]).
+//! **A sample that contradicts the fit** disproves that assumption: a clock was stepped, or changed its rate. All earlier samples
+//! are then discarded. If the mapping in use is certainly off by more than [`Options::pause_ns`], the device must stop reporting
+//! the time ([`Effect::Pause`]) until there is a new mapping ([`Effect::Resume`]).
 //!
-//! **Mapped time never runs backwards** while the device's clock does not. A mapping that is a little off is not set
-//! right but bent towards the truth (it is *slewed*). One that was far off is set right at once if that leads forward,
-//! and otherwise stands still until time has caught up with what it told before ([`Mapping::floor_ns`]). If the
-//! device's clock itself runs backwards, time may follow it until the next sample, and is then past everything told.
+//! **Mapped time never runs backwards** unless the device's clock does. A mapping that is slightly off is *slewed* rather than
+//! stepped: it converges on the true time gradually. A mapping that was far off is corrected at once if that moves time forward.
+//! Otherwise it stands still until time has caught up with what it reported before ([`Mapping::floor_ns`]). If the device's clock
+//! itself runs backwards, mapped time may follow it until the next sample. After that it is later than any time reported before.
 
 use std::collections::VecDeque;
 
 /// One second, in nanoseconds; also one, in parts per billion.
 const BILLION: i128 = 1_000_000_000;
-/// No clock tells a time from here on before the year 2116: a sample that does is refused.
+/// No clock reaches this time before the year 2116. A sample that does is refused.
 const TIME_MAX_NS: u64 = 1 << 62;
 
-/// By what a mapping is made and judged.
+/// The parameters for computing and checking a mapping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// A sample whose round trip takes longer is not used, but while there is no mapping: then any is better than none.
+    /// A sample with a longer round trip is discarded, except while there is no mapping: then any sample is better than none.
     pub round_trip_max_ns: u64,
-    /// Of so many samples the tightest is kept.
+    /// Out of this many samples, the tightest is kept.
     pub filter_samples: u32,
-    /// So many kept samples are fitted.
+    /// How many kept samples the fit uses.
     pub window: usize,
-    /// How far apart the paces of two clocks that work can be.
+    /// The largest difference between the rates of two working clocks.
     pub drift_max_ppb: u64,
-    /// How far a mapping may be off, for certain, before the device is paused.
+    /// The device is paused when its mapping is certainly off by more than this.
     pub pause_ns: u64,
-    /// How fast a mapping may be bent.
+    /// The fastest rate at which a mapping is slewed.
     pub slew_max_ppb: u64,
-    /// In which time a mapping that is off is to be right again, if [`Options::slew_max_ppb`] allows.
+    /// The time over which a mapping's error is slewed away, if [`Options::slew_max_ppb`] allows.
     pub slew_over_ns: u64,
-    /// In which time a device takes up a mapping that was handed out.
+    /// The longest time that a device takes to adopt a new mapping.
     pub adopt_ns: u64,
-    /// How far the device's clock goes at a time.
+    /// The resolution of the device's clock.
     pub device_tick_ns: u64,
-    /// The longest time between two samples; it is shorter at first.
+    /// The longest interval between two samples. The first intervals are shorter.
     pub sample_every_ns: u64,
 }
 
@@ -73,10 +72,10 @@ impl Default for Options {
     }
 }
 
-/// The first wait between two samples; it doubles with every one that is kept.
+/// The first interval between two samples. It doubles with every sample that is kept.
 const SAMPLE_EVERY_MIN_NS: u64 = 1_000_000;
 
-/// The device's time between two times of the host. The host's may jump, but do not run back in one sample.
+/// A device time that was read between two host times. The host's clock may jump, but not backwards within one sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
     pub before_ns: u64,
@@ -84,58 +83,58 @@ pub struct Sample {
     pub after_ns: u64,
 }
 
-/// What became of a sample.
+/// The outcome of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// The device may tell time, by this mapping.
+    /// The device may report the time, using this mapping.
     Resume(Mapping),
-    /// The device goes on by this mapping, which it takes up within [`Options::adopt_ns`].
+    /// The device continues with this mapping, which it adopts within [`Options::adopt_ns`].
     Update(Mapping),
-    /// The device may tell no time: its mapping is off by at least so much.
+    /// The device must not report the time: its mapping is off by at least this much.
     Pause { off_by_ns: u64 },
 }
 
 /// A line from device time to host time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mapping {
-    /// The device's time at which it was made.
+    /// The device time at which the mapping was made.
     pub reference_ns: u64,
-    /// Host time less device time at the reference.
+    /// Host time minus device time at the reference.
     pub offset_ns: i64,
-    /// By how much the offset grows; positive where the device's clock is made to go faster.
+    /// The rate at which the offset grows. It is positive if the mapping speeds the device's clock up.
     pub rate_ppb: i64,
-    /// It tells no time before this.
+    /// The mapping never reports a time before this.
     pub floor_ns: u64,
     /// How far the line may be off at the reference.
     pub error_ns: u64,
-    /// How fast that grows with the distance from the reference.
+    /// How fast that error grows with the distance from the reference.
     pub error_ppb: u64,
-    /// By how much the true offset is estimated to grow: `rate_ppb` but for slewing.
+    /// The estimated rate at which the true offset grows: `rate_ppb` without slewing.
     pub drift_ppb: i64,
 }
 
 impl Mapping {
-    /// The host's time at a time of the device.
+    /// Converts a device time to host time.
     pub fn host_ns(&self, device_ns: u64) -> u64 {
         self.line_ns(device_ns).clamp(self.floor_ns as i128, u64::MAX as i128) as u64
     }
 
-    /// How far [`Mapping::host_ns`] may be off there.
+    /// Returns how far [`Mapping::host_ns`] may be off at a device time.
     pub fn error_at_ns(&self, device_ns: u64) -> u64 {
         let line = self.line_ns(device_ns);
         let distance = device_ns.abs_diff(self.reference_ns) as i128;
         let grown = (distance * self.error_ppb as i128).unsigned_abs().div_ceil(BILLION as u128) as i128;
         let held = (self.floor_ns as i128 - line).max(0);
-        // One for the rounding of the line.
+        // The extra nanosecond covers the rounding of the line.
         (self.error_ns as i128 + grown + held + 1).clamp(0, u64::MAX as i128) as u64
     }
 
-    /// Host time less device time at a time of the host.
+    /// Returns host time minus device time at a host time.
     pub fn offset_at_ns(&self, host_ns: u64) -> i64 {
         self.offset_ns.saturating_add(self.grown(self.device_ns(host_ns)) as i64)
     }
 
-    /// About which time of the device a time of the host is: exact but for what the clocks drift.
+    /// Converts a host time to device time. The result is exact except for the clocks' drift.
     pub fn device_ns(&self, host_ns: u64) -> u64 {
         (host_ns as i128 - self.offset_ns as i128).clamp(0, u64::MAX as i128) as u64
     }
@@ -154,37 +153,37 @@ impl Mapping {
 pub struct ClockMap {
     options: Options,
     state: State,
-    /// The tightest sample since one was last kept, and out of how many.
+    /// The tightest sample since one was last kept, and how many samples were taken since then.
     tightest: Option<Point>,
     taken: u32,
     kept: VecDeque<Point>,
     fit: Fit,
-    /// The one that was handed out last.
+    /// The mapping that was returned last.
     mapping: Option<Mapping>,
-    /// The last sample that made sense.
+    /// The last valid sample.
     last: Option<Sample>,
-    /// No mapping may tell a time before this: an earlier one may have told it already.
+    /// No mapping may report a time before this, because an earlier mapping may already have reported it.
     told_ns: u64,
     figures: Figures,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// There is no mapping, or none that may be used.
+    /// There is no usable mapping.
     Calibrating,
     Running,
 }
 
-/// Counted since the beginning.
+/// Counters since the map was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     /// Samples taken into account.
     pub samples: u64,
-    /// Samples that were not used: their round trip was too long, or their times made no sense.
+    /// Samples that were discarded because their round trip was too long or their times were invalid.
     pub refused: u64,
-    /// How often everything known was forgotten, because a sample contradicted it.
+    /// How often all earlier samples were discarded because a new one contradicted them.
     pub contradictions: u64,
-    /// How often the device was paused for that.
+    /// How often the device was paused for that reason.
     pub pauses: u64,
 }
 
@@ -193,12 +192,12 @@ pub struct Figures {
 struct Point {
     device_ns: i64,
     offset_ns: i64,
-    /// The true offset is nearer than this.
+    /// The true offset is within this distance of `offset_ns`.
     radius_ns: i64,
 }
 
 impl Point {
-    /// How far apart the two would be even if each were off as far as it can.
+    /// Returns how far the two offsets differ beyond what their errors and the maximum drift can explain.
     fn excess(&self, other: &Point, drift_max: f64) -> f64 {
         let apart = (self.offset_ns - other.offset_ns).unsigned_abs() as f64;
         let drifted = (self.device_ns - other.device_ns).unsigned_abs() as f64 * drift_max;
@@ -208,7 +207,7 @@ impl Point {
 
 impl ClockMap {
     /// # Panics
-    /// If the mapping could bend by more than 1,000 ppm: devices compute with 64 bits.
+    /// If drift and slew together could exceed 1,000 ppm. The limit exists because devices compute with 64 bits.
     pub fn new(options: Options) -> ClockMap {
         assert!(options.drift_max_ppb + options.slew_max_ppb <= 1_000_000, "a mapping bends by at most 1,000 ppm");
         assert!(options.filter_samples > 0 && options.window > 1 && options.slew_over_ns > 0);
@@ -230,7 +229,7 @@ impl ClockMap {
         self.figures
     }
 
-    /// How long to wait before the next sample.
+    /// Returns how long to wait before the next sample.
     pub fn sample_after_ns(&self) -> u64 {
         match self.state {
             State::Calibrating => 0,
@@ -238,7 +237,7 @@ impl ClockMap {
         }
     }
 
-    /// Takes a sample in, and says what follows from it.
+    /// Processes a sample, and returns its effect.
     pub fn step(&mut self, sample: Sample) -> Option<Effect> {
         let Some(point) = self.point(&sample) else {
             self.figures.refused += 1;
@@ -267,7 +266,7 @@ impl ClockMap {
         })
     }
 
-    /// Keeps the tightest of a few samples; `Some` once there were enough.
+    /// Keeps the tightest of a few samples, and returns it once there have been enough.
     fn filter(&mut self, point: Point) -> Option<Point> {
         let tightest = self.tightest.get_or_insert(point);
         if point.radius_ns < tightest.radius_ns {
@@ -284,7 +283,7 @@ impl ClockMap {
     fn calibrate(&mut self, sample: &Sample, point: Point) -> Option<Effect> {
         self.note_told(sample);
         if self.tightest.is_some_and(|other| point.excess(&other, self.drift_max()) > 0.0) {
-            // A clock was stepped meanwhile: what came before says nothing any more.
+            // A clock was stepped in the meantime, so the earlier samples are useless.
             (self.tightest, self.taken) = (None, 0);
         }
         let kept = self.filter(point)?;
@@ -313,7 +312,7 @@ impl ClockMap {
         if pause {
             self.figures.pauses += 1;
             self.state = State::Calibrating;
-            // The first of the new samples.
+            // This is the first of the new samples.
             (self.tightest, self.taken) = (Some(point), 1);
             return Some(Effect::Pause { off_by_ns });
         }
@@ -330,7 +329,7 @@ impl ClockMap {
         self.fit = Fit::new(&self.kept, &self.fit, self.drift_max());
     }
 
-    /// Bends the mapping in use towards the truth.
+    /// Slews the mapping in use towards the true time.
     fn slew(&mut self, sample: &Sample, old: &Mapping) -> Mapping {
         let Options { slew_max_ppb, slew_over_ns, adopt_ns, .. } = self.options;
         let at = sample.device_ns;
@@ -339,8 +338,8 @@ impl ClockMap {
         let slew_ppb = behind_ns as i128 * BILLION / slew_over_ns as i128;
         let slew_ppb = slew_ppb.clamp(-(slew_max_ppb as i128), slew_max_ppb as i128) as i64;
         let rate_ppb = self.fit.drift_ppb() + slew_ppb;
-        // A flatter line starts so much higher that it is above the old one until the device has taken it up: that
-        // long after the sample's end, in which the device's clock may go 1,000 ppm faster. The last two are for the
+        // A flatter line starts high enough to stay above the old one until the device has adopted it. That is at most `adopt_ns`
+        // after the sample's end, and meanwhile the device's clock may run 1,000 ppm faster. The extra two nanoseconds cover the
         // rounding of both lines.
         let until_ns = (sample.after_ns - sample.before_ns + adopt_ns) as i128 * 1_001 / 1_000;
         let flatter_ppb = (old.rate_ppb - rate_ppb).max(0) as i128;
@@ -365,12 +364,12 @@ impl ClockMap {
         })
     }
 
-    /// Notes what the mapping in use may have told until the end of a sample, though a clock was stepped since the
-    /// one before.
+    /// Records the latest time that the mapping in use may have reported by the end of a sample, even if a clock was stepped
+    /// since the previous sample.
     fn note_told(&mut self, sample: &Sample) {
         let (Some(mapping), Some(last)) = (&self.mapping, &self.last) else { return };
-        // As if the device's clock had run on as fast as it can, until it was set back just now. Its drift and the
-        // mapping's bend are each below 1,000 ppm.
+        // Assume that the device's clock ran as fast as it can until it was set back just now. Its drift and the mapping's rate
+        // are each below 1,000 ppm.
         let passed_ns = sample.after_ns.saturating_sub(last.before_ns);
         self.told_ns = self.told_ns.max(mapping.host_ns(last.device_ns) + passed_ns + passed_ns / 400);
     }
@@ -380,8 +379,7 @@ impl ClockMap {
     }
 }
 
-/// A line through the kept samples, and how far it may be off. Values are distances from one of the samples, so that
-/// they fit a float.
+/// A line through the kept samples, with its error bound. Values are relative to one of the samples, so that they fit in a float.
 #[derive(Clone, Copy, Debug, Default)]
 struct Fit {
     origin: (i64, i64),
@@ -389,17 +387,17 @@ struct Fit {
     /// Nanoseconds of offset per nanosecond.
     slope: f64,
     slope_error: f64,
-    /// Where the line is known best, and how far it may be off there.
+    /// The point where the line is most accurate, and how far it may be off there.
     anchor: (f64, f64),
 }
 
 impl Fit {
-    /// `prior` is the fit before, of which the slope is kept where the points do not tell it better.
+    /// Fits a line to the points. It keeps the slope of `prior`, the previous fit, unless the points give a more accurate one.
     fn new(points: &VecDeque<Point>, prior: &Fit, slope_max: f64) -> Fit {
         let newest = points.back().expect("a fit is made of what was just kept");
         let origin = (newest.device_ns, newest.offset_ns);
         let centred = |p: &Point| ((p.device_ns - origin.0) as f64, (p.offset_ns - origin.1) as f64);
-        // A loose sample says less than a tight one, and counts less.
+        // A loose sample is less precise than a tight one, so it gets less weight.
         let weight = |p: &Point| 1.0 / (p.radius_ns as f64 * p.radius_ns as f64);
         let mut sum = (0.0, 0.0, 0.0);
         for point in points {
@@ -415,11 +413,11 @@ impl Fit {
             xy += w * (x - mean.0) * (y - mean.1);
             xr += w * (x - mean.0).abs() * point.radius_ns as f64;
         }
-        // What is known without any point: that the true slope is not beyond the most.
+        // Even without any points, the true slope is known to be within `slope_max`.
         let slope = prior.slope;
         let slope_error = slope.abs() + slope_max;
         let (slope, slope_error) = match xr / xx {
-            // The truth is not beyond the most either, so moving the slope there moves it towards the truth.
+            // The true slope is within the limit too, so clamping can only bring the slope closer to it.
             error if xx > 0.0 && error < slope_error => ((xy / xx).clamp(-slope_max, slope_max), error),
             _ => (slope, slope_error),
         };
@@ -428,13 +426,13 @@ impl Fit {
             let (x, y) = centred(p);
             (x, p.radius_ns as f64 + (y - mean.1 - slope * (x - mean.0)).abs())
         };
-        // The newest is at zero, and that is about where the line will be asked for.
+        // The newest point is at zero, and the line will be evaluated near it.
         let at_newest = |&(x, error): &(f64, f64)| error + slope_error * x.abs();
         let anchor = points.iter().map(off).min_by(|a, b| at_newest(a).total_cmp(&at_newest(b)));
         Fit { origin, mean, slope, slope_error, anchor: anchor.expect("there is the newest") }
     }
 
-    /// The points are no longer worth anything; their slope is still the best guess.
+    /// Discards the points, but keeps their slope, which is still the best guess.
     fn forget(&mut self) {
         *self = Fit { slope: self.slope, ..Fit::default() };
     }
@@ -446,7 +444,7 @@ impl Fit {
 
     fn error_at(&self, device_ns: i64) -> f64 {
         let x = (device_ns - self.origin.0) as f64;
-        // One for the rounding of offsets to nanoseconds.
+        // The extra nanosecond covers the rounding of offsets.
         self.anchor.1 + self.slope_error * (x - self.anchor.0).abs() + 1.0
     }
 
@@ -473,7 +471,7 @@ mod tests {
         device_origin: i128,
         device_ppb: i128,
         device_tick: i128,
-        /// Round trips are shorter than this, but for the odd one.
+        /// Round trips are shorter than this, except for occasional outliers.
         trip_max: u64,
         map: ClockMap,
         reader: Reader,
@@ -482,12 +480,12 @@ mod tests {
     #[derive(Default)]
     struct Reader {
         mapping: Option<Mapping>,
-        /// Handed out and not taken up yet, and when it will be.
+        /// A mapping that the device has not adopted yet, and when it will.
         next: Option<(Mapping, i128)>,
         told: u64,
-        /// A clock was stepped, and no mapping was made since that knows it: errors are not what they seem.
+        /// A clock was stepped and no mapping accounts for that yet, so the error bounds do not hold.
         stepped: bool,
-        /// It was the device's, backwards.
+        /// The stepped clock was the device's, and it went backwards.
         ran_back: bool,
     }
 
@@ -496,7 +494,7 @@ mod tests {
             let mut random = ChaCha8Rng::seed_from_u64(seed);
             let mut below = |n: u64| random.next_u64() % n;
             let host_origin = 1_600_000_000 * SECOND + below(1 << 58) as i128;
-            // Since the epoch, since the device was switched on, or from anywhere.
+            // The device counts from the epoch, from when it was switched on, or from an arbitrary origin.
             let device_origin = match below(3) {
                 0 => host_origin + below(2_000_000_000) as i128 - SECOND,
                 1 => below(1 << 50) as i128 + 10_000 * SECOND,
@@ -523,13 +521,13 @@ mod tests {
             (exact / self.device_tick * self.device_tick) as u64
         }
 
-        /// One way there or back: mostly short, sometimes long.
+        /// Returns a one-way delay: mostly short, sometimes long.
         fn trip(&mut self) -> i128 {
             let max = if self.below(20) == 0 { self.trip_max * 100 } else { self.trip_max };
             200 + self.below(max) as i128
         }
 
-        /// Lets time pass, in which the device reads its mapped time.
+        /// Advances time, during which the device reads its mapped time.
         fn pass(&mut self, ns: i128) {
             let until = self.now + ns;
             for looks_left in (0..4).rev() {
@@ -540,7 +538,7 @@ mod tests {
                 if let Some((mapping, at)) = self.reader.next
                     && at <= then
                 {
-                    // Right before and right after it takes up another mapping.
+                    // Read right before and right after the device adopts another mapping.
                     self.now = self.now.max(at);
                     self.read();
                     (self.reader.mapping, self.reader.next) = (Some(mapping), None);
@@ -571,7 +569,7 @@ mod tests {
             let there = self.trip();
             self.pass(there);
             if self.map.state == State::Calibrating {
-                // What the device does before it replies.
+                // The device does this before it replies.
                 (self.reader.mapping, self.reader.next) = (None, None);
             }
             let device_ns = self.device();
@@ -583,7 +581,7 @@ mod tests {
                     self.reader = Reader { mapping: Some(mapping), told: self.reader.told, ..Reader::default() }
                 }
                 Some(Effect::Update(mapping)) => {
-                    // It may come late, so that the device skips some.
+                    // The device may adopt it late, and so skip some mappings.
                     let adopt = self.below(self.map.options.adopt_ns) as i128;
                     self.reader.next = Some((mapping, self.now + adopt));
                 }
@@ -593,7 +591,7 @@ mod tests {
             effect
         }
 
-        /// Samples for so long, as far apart as the map wants them.
+        /// Takes samples for `ns`, at the intervals that the map asks for.
         fn run(&mut self, ns: i128) {
             let until = self.now + ns;
             while self.now < until {
@@ -604,7 +602,7 @@ mod tests {
             }
         }
 
-        /// Something that no working clock does; the size leaves no doubt about it.
+        /// Steps a clock, which never happens to a working one. The step is too large to be mistaken for anything else.
         fn step_a_clock(&mut self) {
             let size = 5_000_000 << self.below(20);
             let size = size + self.below(size as u64) as i128;
@@ -652,7 +650,7 @@ mod tests {
             world.run(SECOND);
             for _ in 0..4 {
                 world.step_a_clock();
-                // Found by the next samples, and right again soon: so `run` checks the errors from there on.
+                // The next samples detect the step and soon correct the mapping, so `run` checks the errors from then on.
                 world.run(2 * SECOND);
                 assert!(!world.reader.stepped, "seed {seed}: the step was not found");
             }
@@ -668,7 +666,7 @@ mod tests {
             world.run(SECOND / 10);
             for _ in 0..20 {
                 world.step_a_clock();
-                // Two at once cannot be told from none.
+                // Two steps at once can be indistinguishable from none.
                 let samples = world.map.figures().samples + 1 + world.below(12);
                 while world.map.figures().samples < samples {
                     world.sample();
@@ -688,7 +686,7 @@ mod tests {
             world.reader.stepped = true;
             world.device_origin += [-60_000, 60_000][world.below(2) as usize];
             world.reader.ran_back = true;
-            // Nothing runs back once the step is known.
+            // Time does not run backwards once the step is detected.
             while world.map.figures().contradictions == 0 {
                 world.sample();
                 world.pass(1_000_000);
@@ -713,7 +711,7 @@ mod tests {
             (world.reader.stepped, world.reader.ran_back) = (true, true);
             world.device_origin += [-60_000, 60_000][world.below(2) as usize];
             world.run(SECOND);
-            // It is still bent towards the truth, and goes past it.
+            // The mapping is still slewing towards the true time, and overshoots it.
             (world.reader.stepped, world.reader.ran_back) = (false, false);
             world.pass(20 * SECOND);
         }
@@ -725,7 +723,7 @@ mod tests {
             let mut world = World::new(seed);
             world.trip_max = 2_000;
             world.run(5 * SECOND);
-            // The clock goes on from where it is, at another pace.
+            // The clock continues from its current reading at another rate.
             let device = world.device() as i128;
             world.device_ppb = -world.device_ppb;
             world.device_origin += device - world.device() as i128;

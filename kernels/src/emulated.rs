@@ -1,7 +1,7 @@
 //! The emulated device: the ring kernel of a GPU, compiled by the host's C++ compiler and run by threads of this process.
 //!
-//! It runs what a GPU would run, warps and barriers included, and is slow. It is there to try and to test the device
-//! runtime where there is no GPU; the CPU device is the one to use for work.
+//! It runs what a GPU would run, warps and barriers included, and is slow. Use it to try out and test the device runtime without
+//! a GPU. For real work, use the CPU device.
 
 use std::ffi::OsString;
 use std::io;
@@ -21,7 +21,7 @@ use crate::pump::Pump;
 use crate::ring_kernel;
 use crate::segment::Segment;
 
-/// Why there is no emulated device.
+/// Why an emulated device could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("no C++ compiler `{compiler}` ({error}): install one, or name one in the environment variable CXX")]
@@ -34,7 +34,7 @@ pub enum Error {
     Load { path: PathBuf, error: libloading::Error },
 }
 
-/// How a device ended that did not end in order.
+/// Why a device did not end cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     #[error(
@@ -50,39 +50,39 @@ pub enum Failure {
 }
 
 type Kernel = unsafe extern "C" fn(segment: *mut u8, epoch_offset_ns: u64) -> i32;
-/// The name of a word of the emulated device: see [`Program::set_clock_ahead_ns`].
+/// The symbol of a word in the emulated device: see [`Program::set_clock_ahead_ns`].
 const CLOCK_AHEAD: &str = "rh_clock_ahead_ns";
 
-/// At rest an emulated device looks for requests once a millisecond, or when its processor has time for it. So its clock is
-/// known no better, and a mapping that turns out to be off by less is none to be paused for.
+/// An idle emulated device polls for requests once a millisecond, or whenever it gets processor time. That limits how precisely
+/// its clock is known, so a mapping that is off by less than this is no reason to pause.
 const CLOCK_ROUND_TRIP_MAX_NS: u64 = 5_000_000;
 
 /// A compiled ring kernel.
 pub struct Program {
     kernel: Kernel,
     clock_ahead_ns: *const AtomicU64,
-    // Last, so that it is unloaded after what points into it is gone.
+    // Declared last, so that it is unloaded after the fields that point into it are dropped.
     _library: libloading::Library,
 }
 
-// SAFETY: what it points at is code, and a word that is only accessed as an atomic.
+// SAFETY: it points only at code, and at a word that is only accessed as an atomic.
 unsafe impl Send for Program {}
 // SAFETY: as above.
 unsafe impl Sync for Program {}
 
 impl Program {
-    /// Compiles the text of [`ring_kernel::source`] in a folder, or takes what was compiled there from the same text.
-    /// `options` go to the compiler besides those that give the right bits.
+    /// Compiles the text of [`ring_kernel::source`] in a folder, or reuses a library that was compiled there from the same text.
+    /// The compiler gets `options` in addition to the options that make results bit-exact.
     ///
     /// # Errors
-    /// Where there is no compiler, or it refuses the text, or the folder cannot be written to.
+    /// If there is no compiler, the compiler rejects the text, or the folder is not writable.
     pub fn compile(source: &str, options: &[&str], folder: &Path) -> Result<Program, Error> {
         let hash = fnv1a(format!("{options:?}{source}").as_bytes());
         let library = folder.join(format!("ring-kernel-{hash:016x}.so"));
         if !library.exists() {
             compile(source, options, folder, &library, hash)?;
         }
-        // SAFETY: the library was made from our own text; nothing runs when it is loaded.
+        // SAFETY: the library was built from our own source, and loading it runs no code.
         let loaded = unsafe { libloading::Library::new(&library) }
             .map_err(|error| Error::Load { path: library.clone(), error })?;
         // SAFETY: `kernel.cuh` defines it with this type.
@@ -94,21 +94,21 @@ impl Program {
         Ok(Program { kernel, clock_ahead_ns, _library: loaded })
     }
 
-    /// Sets the clock of this program's devices so far ahead of the host's, or behind it: what a device does whose clock
-    /// was set, or runs wrong.
+    /// Sets the clock of this program's devices ahead of the host's by `ahead_ns`, or behind it if that is negative. This
+    /// imitates a device whose clock was stepped or runs wrong.
     pub fn set_clock_ahead_ns(&self, ahead_ns: i64) {
-        // SAFETY: it lies in the library, which is unloaded after this.
+        // SAFETY: the word is in the library, which stays loaded as long as `self` lives.
         unsafe { (*self.clock_ahead_ns).store(ahead_ns as u64, Relaxed) }
     }
 
-    /// Starts a device that serves the segment, and returns at once. The node is told by the segment and its bell.
+    /// Starts a device that serves the segment, and returns at once. The node is notified through the segment and its bell.
     ///
     /// # Errors
-    /// Where there is no thread for it.
+    /// If a thread cannot be started.
     pub fn start(self: &Arc<Program>, segment: &Arc<Segment>, node: Arc<dyn Bell>) -> Result<Host, Error> {
         let (program, served) = (self.clone(), segment.clone());
         let thread = |error| Error::Io { what: "cannot start a thread for", path: "the device".into(), error };
-        // Before the kernel, which is to tell no time of its own from the start.
+        // Create the pump before the kernel starts, so that the kernel never reports unmapped time.
         let options = Options {
             round_trip_max_ns: CLOCK_ROUND_TRIP_MAX_NS,
             pause_ns: CLOCK_ROUND_TRIP_MAX_NS,
@@ -139,12 +139,12 @@ impl Program {
     }
 }
 
-/// The C++ compiler that makes programs.
+/// Returns the C++ compiler to use.
 fn compiler() -> OsString {
     std::env::var_os("CXX").unwrap_or_else(|| OsString::from("c++"))
 }
 
-/// Whether there is a C++ compiler.
+/// Checks that there is a C++ compiler.
 pub fn find_compiler() -> Result<(), Error> {
     let compiler = compiler();
     let found = Command::new(&compiler).arg("--version").output().map(drop);
@@ -152,7 +152,7 @@ pub fn find_compiler() -> Result<(), Error> {
 }
 
 fn compile(source: &str, options: &[&str], folder: &Path, library: &Path, hash: u64) -> Result<(), Error> {
-    // Others may compile the same at once: each under a name of its own, and the last one renamed stays.
+    // Several callers may compile the same text at once. Each uses a file name of its own, and the last rename wins.
     static MADE: AtomicU64 = AtomicU64::new(0);
     let own = format!("ring-kernel-{hash:016x}-{}-{}", std::process::id(), MADE.fetch_add(1, Relaxed));
     let (file, made) = (folder.join(format!("{own}.cpp")), folder.join(format!("{own}.so")));
@@ -182,7 +182,7 @@ fn compile(source: &str, options: &[&str], folder: &Path, library: &Path, hash: 
     Ok(())
 }
 
-/// What to add to the device's clock, which is the system's monotonic one, for the time since the Unix epoch.
+/// Returns the offset from the device's clock, which is the system's monotonic clock, to the time since the Unix epoch.
 fn epoch_offset_ns() -> u64 {
     let monotonic = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     let since_boot = Duration::new(monotonic.tv_sec as u64, monotonic.tv_nsec as u32);
@@ -190,7 +190,7 @@ fn epoch_offset_ns() -> u64 {
     since_epoch.saturating_sub(since_boot).as_nanos() as u64
 }
 
-/// A device that runs. Dropping it does not stop it: the segment's stop word does.
+/// A running device. Dropping it does not stop it: the segment's stop word does.
 pub struct Host {
     pumped: JoinHandle<Result<(), String>>,
     segment: Arc<Segment>,
@@ -201,7 +201,7 @@ impl Host {
         self.pumped.is_finished()
     }
 
-    /// Waits until the kernel has ended. An error says why it did not end in order.
+    /// Waits until the kernel has ended. An error says why it did not end cleanly.
     pub fn join(self) -> Result<(), Failure> {
         let pumped = self.pumped.join().unwrap_or_else(|_| Err("the pump of the emulated device panicked".into()));
         pumped.map_err(Failure::Host)?;

@@ -1,8 +1,8 @@
-//! Messages in 16-byte flits: 12 bytes of the message and the lap of the ring, where a GPU is at one end.
+//! Messages in 16-byte flits, for rings with a GPU at one end. A flit holds 12 bytes of the message and the ring's lap.
 //!
-//! A GPU loads and stores a flit at once, so each flit proves its own arrival and a message crosses PCIe in one trip.
-//! `kernels/cuda/flit.cuh` is the device's end of the same framing. On this side a flit is stored as its 12 bytes and then,
-//! with release, its lap: whoever sees the lap in one access with the bytes sees the bytes.
+//! A GPU loads and stores a flit in one access, so each flit proves its own arrival and a message crosses PCIe in one trip.
+//! `kernels/cuda/flit.cuh` is the device's end of the same framing. This side stores a flit's 12 bytes first and then its lap,
+//! with release. So a reader that loads the whole flit in one access and sees the lap also sees the bytes.
 
 use std::mem::MaybeUninit;
 use std::ptr::NonNull;
@@ -13,32 +13,33 @@ use crate::message::{HEADER_BYTES, Header};
 pub const FLIT_BYTES: usize = 16;
 /// Bytes of a message in one flit.
 const CARRIED: usize = 12;
-/// The header without its lap word, which the flits carry.
+/// The part of the header that flits carry: all but its lap word.
 const HEAD: usize = HEADER_BYTES - 4;
-/// The largest slot's messages, header included.
+/// An upper bound on the size of a message in the largest slot, header included.
 const MESSAGE_BYTES_MAX: usize = 4096 / FLIT_BYTES * CARRIED + 4 + CARRIED;
 
-/// Flits of a message with so many payload bytes.
+/// Returns the number of flits in a message with `len` payload bytes.
 fn flits(len: usize) -> usize {
     (HEAD + len).div_ceil(CARRIED)
 }
 
-/// The lap word of a slot's flit.
+/// Returns the lap word of a slot's flit.
 ///
 /// # Safety
-/// `slot` has more than `flit` flits, aligned to 16 bytes, and nobody writes to their lap words but as atomics.
+/// `slot` has more than `flit` flits, aligned to 16 bytes, and their lap words are only written as atomics.
 unsafe fn lap<'a>(slot: NonNull<u8>, flit: usize) -> &'a AtomicU32 {
-    // SAFETY: the caller's.
+    // SAFETY: guaranteed by the caller.
     unsafe { slot.add(flit * FLIT_BYTES + CARRIED).cast().as_ref() }
 }
 
 /// Writes a message into a slot and publishes it with the given lap.
 ///
 /// # Safety
-/// The slot is the caller's alone until then, aligned to 16 bytes, and large enough for the message.
+/// The caller has exclusive access to the slot until it is published. The slot is aligned to 16 bytes, and large enough for the
+/// message.
 pub(crate) unsafe fn write(slot: NonNull<u8>, mark: u32, header: &Header, payload: &[u8]) {
     let head = &header.as_bytes()[4..];
-    // The first flit last: a reader that finds it mostly finds the others too.
+    // Write the first flit last, so that a reader that finds it usually finds the others too.
     for flit in (0..flits(payload.len())).rev() {
         let mut carried = [0; CARRIED];
         let from = flit * CARRIED;
@@ -48,7 +49,7 @@ pub(crate) unsafe fn write(slot: NonNull<u8>, mark: u32, header: &Header, payloa
             let rest = &payload[from - HEAD..payload.len().min(from - HEAD + CARRIED)];
             carried[..rest.len()].copy_from_slice(rest);
         }
-        // SAFETY: the flit is inside the slot, which is the caller's. Release pairs with the device's load of the whole flit.
+        // SAFETY: the flit is inside the slot, which the caller owns. Release pairs with the device's load of the whole flit.
         unsafe {
             slot.add(flit * FLIT_BYTES).cast::<[u8; CARRIED]>().write(carried);
             lap(slot, flit).store(mark, Ordering::Release);
@@ -57,7 +58,7 @@ pub(crate) unsafe fn write(slot: NonNull<u8>, mark: u32, header: &Header, payloa
 }
 const _: () = assert!(HEAD.is_multiple_of(CARRIED));
 
-/// Whether a slot holds a whole message with this lap. A writer that died in the middle of one leaves none.
+/// Returns whether a slot holds a complete message with this lap. It does not if the writer died in the middle of the message.
 ///
 /// # Safety
 /// The slot is `slot_bytes` long and aligned to 16 bytes.
@@ -66,7 +67,7 @@ pub(crate) unsafe fn present(slot: NonNull<u8>, slot_bytes: usize, mark: u32) ->
     if unsafe { lap(slot, 0) }.load(Ordering::Acquire) != mark {
         return false;
     }
-    // SAFETY: the flit is there, and its writer is done with it. `len` is the first half of the header's second word.
+    // SAFETY: the flit has arrived, and its writer is done with it. `len` is the first half of the header's second word.
     let len = unsafe { slot.cast::<u16>().read() } as usize;
     let count = flits(len);
     // SAFETY: those flits are inside the slot.
@@ -74,10 +75,10 @@ pub(crate) unsafe fn present(slot: NonNull<u8>, slot_bytes: usize, mark: u32) ->
         && (1..count).all(|flit| unsafe { lap(slot, flit) }.load(Ordering::Acquire) == mark)
 }
 
-/// Runs `f` on the message of a slot, put together in a place of its own.
+/// Reassembles a slot's message in a separate buffer, and runs `f` on it.
 ///
 /// # Safety
-/// The slot holds a whole message, which nobody writes to meanwhile.
+/// The slot holds a complete message, and nothing writes to it meanwhile.
 pub(crate) unsafe fn with<R>(slot: NonNull<u8>, f: impl FnOnce(NonNull<Header>) -> R) -> R {
     #[repr(C, align(8))]
     struct Whole([MaybeUninit<u8>; MESSAGE_BYTES_MAX]);
@@ -135,7 +136,7 @@ mod tests {
                 assert!(!present(at, 256, 5));
             }
         }
-        // A length that no slot holds is no message either.
+        // A length that does not fit the slot is not a message either.
         unsafe {
             write(at, 5, &header, &[1; 60]);
             at.cast::<u16>().write(u16::MAX);

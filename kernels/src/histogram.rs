@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// Bucket `n` counts durations below 2^n / 2^30 seconds: from a nanosecond to 32 seconds, and the last one whatever is longer. These
-/// bounds are those of Prometheus' native histograms of schema 0, and never change. Ring kernels have the same buckets: see
-/// `kernels/cuda/telemetry.cuh`.
+/// Bucket `n` counts durations below 2^n / 2^30 seconds. The bounds range from a nanosecond to 32 seconds, and the last bucket
+/// counts everything longer. They are the bounds of Prometheus' native histograms of schema 0, and never change. Ring kernels
+/// have the same buckets: see `kernels/cuda/telemetry.cuh`.
 pub const BUCKETS: usize = 37;
 
 /// How often durations of each size have occurred.
@@ -35,7 +35,7 @@ impl Histogram {
         self.sum_ns.fetch_add(ns, Relaxed);
     }
 
-    /// Counts a duration so many times. Only one thread may do so: it costs no atomic addition.
+    /// Counts a duration `times` times. It avoids atomic additions, so only one thread may record.
     pub(crate) fn record_alone(&self, ns: u64, times: u64) {
         let add = |word: &AtomicU64, by: u64| word.store(word.load(Relaxed).wrapping_add(by), Relaxed);
         add(&self.buckets[bucket(ns)], times);
@@ -86,7 +86,8 @@ impl Counts {
         if bucket == BUCKETS - 1 { f64::INFINITY } else { 2f64.powi(bucket as i32 - 30) }
     }
 
-    /// Returns a duration that this share of all were shorter than, as closely as the buckets tell; `None` if there are none.
+    /// Estimates the duration that this share of all durations stays below, as closely as the buckets allow. Returns `None` if
+    /// nothing was counted.
     pub fn quantile(&self, share: f64) -> Option<Duration> {
         let mut left = (self.count() as f64 * share).max(1.0);
         if self.count() == 0 {

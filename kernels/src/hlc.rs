@@ -7,13 +7,13 @@
 /// Bits of the logical counter.
 pub const LOGICAL_BITS: u32 = 12;
 
-/// One stamp. Ordering is causality's: if a stamp was seen when another was made, it is smaller.
+/// One stamp. The order respects causality: a stamp that had been seen when another was made is the smaller one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, serde::Serialize, serde::Deserialize)]
 #[repr(transparent)]
 pub struct Hlc(pub u64);
 
 impl Hlc {
-    /// The smallest stamp of a microsecond.
+    /// Returns the smallest stamp of a microsecond.
     #[inline(always)]
     pub const fn at_us(us: u64) -> Hlc {
         Hlc(us << LOGICAL_BITS)
@@ -27,14 +27,14 @@ impl Hlc {
         self.0 & ((1 << LOGICAL_BITS) - 1)
     }
 
-    /// The next stamp of a clock that stands at `self`: later than it, and not before `now`.
+    /// Returns the next stamp of a clock that is at `self`: later than `self`, and not before `now`.
     #[inline(always)]
     #[must_use]
     pub fn tick(self, now: Hlc) -> Hlc {
         Hlc(self.0 + 1).max(now)
     }
 
-    /// The clock's stamp after it has seen a message stamped `seen`.
+    /// Returns the clock's stamp after it has seen a message stamped `seen`.
     #[inline(always)]
     #[must_use]
     pub fn merge(self, seen: Hlc) -> Hlc {

@@ -1,4 +1,4 @@
-//! The node's end of a device: pushes messages in, takes answers out, reads the device's words.
+//! The node's end of a device. It pushes messages in, collects what the device sends, and reads the device's words.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
@@ -25,17 +25,17 @@ pub struct Link {
     egress: Vec<Consumer<SegmentRing>>,
     /// Lanes that were pushed to since the last [`Link::ring`].
     pushed: Vec<bool>,
-    /// For each lane, the way down to the device and the way up from it, by which checkpoints travel.
+    /// Each lane's staging rings, which carry checkpoints: one down to the device and one up from it.
     staging: Vec<(Writer, Reader)>,
-    /// How far each way up was written when [`Link::park`] last looked.
+    /// How far each upward ring had been written when [`Link::park`] last checked.
     staged: Vec<u64>,
-    /// Where another carries the workers' counters: the pass in which they were last such that nothing was under way, and
-    /// what they were.
+    /// Used when a ring kernel copies the workers' counters to the segment: the pass in which they last showed nothing in flight,
+    /// and their values.
     quiet: Option<(u64, Vec<Reading>)>,
     payload_bytes_max: usize,
 }
 
-/// Which lane of a device leads where.
+/// Maps actors to the lanes of a device.
 pub struct Router {
     owners: Owners,
     lanes: usize,
@@ -48,17 +48,18 @@ fn lane_of(owners: &Owners, lanes: usize, key: Key) -> Option<usize> {
 }
 
 impl Router {
-    /// The lane that a record of a checkpoint is to come down; `None` for those that do not, and those of other devices' actors.
+    /// Returns the lane on which to send a checkpoint record down. Returns `None` for records that are not sent down, and for
+    /// those of other devices' actors.
     pub fn lane_of_record(&self, record: &Record<'_>) -> Option<usize> {
         let lane = |key| lane_of(&self.owners, self.lanes, key);
         match record {
             Record::Actor { id, .. } => lane(id.key),
             Record::Queued { header, .. } if header.is_for_gateway() => None,
             Record::Queued { header, .. } => lane(header.to().key),
-            // By who sent it, whose worker had it: it goes where that goes.
+            // A timer is kept by its sender's worker, so it follows its sender.
             Record::Timer { header, .. } => lane(header.from().key),
             Record::Out { header, .. } if header.is(Kind::Tell) => lane(header.from().key),
-            // An answer is this device's to give, wherever its actor is by now.
+            // This device still has to deliver the answer, even if its actor has moved.
             Record::Out { header, .. } => Some(lane(header.from().key).unwrap_or(0)),
             Record::Removed { .. } | Record::Cut(_) | Record::Node { .. } => None,
         }
@@ -70,28 +71,28 @@ impl Router {
 pub enum Refused {
     /// The worker's ingress ring is full.
     Full,
-    /// The payload is larger than a slot takes.
+    /// The payload does not fit in a slot.
     TooLarge,
     /// The actor's shard is not on this device.
     NotHere,
 }
 
-/// What waits in a lane, at one moment.
+/// A snapshot of a lane's queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LaneQueue {
-    /// Messages that went in and were not begun, those in a ring kernel's inboxes included; and how many there may be.
+    /// Messages that were pushed but not begun, including those in a ring kernel's inboxes; and the capacity for them.
     pub waiting: u64,
     pub room: u64,
-    /// Messages that went into the ring, and that the device has taken from it, counted from its beginning.
+    /// Messages pushed into the ring, and messages that the device has taken from it, since the ring's beginning.
     pub pushed: u64,
     pub taken: u64,
     /// How many messages the lane's workers may run at the same time.
     pub at_once: u64,
-    /// A worker of the lane takes nothing new, because its own queue is past the high-water mark.
+    /// A worker of the lane accepts nothing new, because its own queue is past the high-water mark.
     pub is_throttled: bool,
 }
 
-/// What was done for an actor type; see [`TypeCounts`](crate::telemetry::TypeCounts).
+/// The counters of an actor type; see [`TypeCounts`](crate::telemetry::TypeCounts).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TypeFigures {
     pub actors: u64,
@@ -123,7 +124,7 @@ impl TimingCounts {
     }
 }
 
-/// A consistent-enough look at one worker; see [`Telemetry`] for the meanings.
+/// An approximately consistent snapshot of one worker; see [`Telemetry`] for the meanings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
     pub pulse: Pulse,
@@ -161,7 +162,7 @@ pub struct Reading {
 }
 
 impl Link {
-    /// Takes up the node's end. `workers` are the bells of the device's workers.
+    /// Attaches to the node's end. `workers` are the bells of the device's workers.
     pub fn new(segment: Arc<Segment>, workers: Arc<Vec<Arc<dyn Bell>>>) -> Link {
         let count = segment.shape().workers as usize;
         assert_eq!(count, workers.len(), "each worker has one bell");
@@ -184,7 +185,7 @@ impl Link {
         &self.segment
     }
 
-    /// Whether the rings have slots for a payload of this size.
+    /// Returns whether the payload fits in the rings' slots.
     #[inline]
     pub fn holds(&self, payload: &[u8]) -> bool {
         payload.len() <= self.payload_bytes_max
@@ -197,7 +198,7 @@ impl Link {
         self.push_to(lane, header, payload)
     }
 
-    /// The same where the caller knows the [lane](Link::lane_of).
+    /// Works like [`Link::push`], for a caller that knows the [lane](Link::lane_of).
     #[inline]
     pub fn push_to(&mut self, lane: usize, header: &Header, payload: &[u8]) -> Result<(), Refused> {
         if !self.holds(payload) {
@@ -212,7 +213,7 @@ impl Link {
         Ok(())
     }
 
-    /// The lane that leads to an actor, if its shard is on this device.
+    /// Returns the lane that leads to an actor, if its shard is on this device.
     #[inline]
     pub fn lane_of(&self, key: Key) -> Option<usize> {
         lane_of(&self.owners, self.ingress.len(), key)
@@ -222,33 +223,33 @@ impl Link {
         self.ingress.len()
     }
 
-    /// Which worker owns each shard: what the next host begins with.
+    /// Returns which worker owns each shard. The next host starts with this table.
     pub fn owners(&self) -> &Owners {
         &self.owners
     }
 
-    /// Has messages go by another table from now on, and the next host begin with it. The present one goes on with its own until
-    /// it is asked to [switch](Link::ask_switch).
+    /// Routes messages by another table from now on, and makes the next host start with it. The current host keeps its own table
+    /// until it is asked to [switch](Link::ask_switch).
     pub fn set_owners(&mut self, owners: Owners) {
         self.owners = owners;
     }
 
-    /// Messages of a lane's ingress ring that the device has done with, counted from the ring's beginning.
+    /// Returns how many messages of a lane's ingress ring the device has consumed since the ring's beginning.
     pub fn done(&self, lane: usize) -> u64 {
         self.ingress[lane].consumed()
     }
 
-    /// Messages ever pushed into a lane's ingress ring.
+    /// Returns how many messages were ever pushed into a lane's ingress ring.
     pub fn pushed(&self, lane: usize) -> u64 {
         self.ingress[lane].pushed()
     }
 
-    /// Messages ever taken from a lane's egress ring.
+    /// Returns how many messages were ever taken from a lane's egress ring.
     pub fn taken(&self, lane: usize) -> u64 {
         self.egress[lane].taken()
     }
 
-    /// Wakes the workers that were pushed to, where they sleep.
+    /// Wakes the workers that were pushed to, if they are parked.
     pub fn ring(&mut self) {
         for (worker, pushed) in self.pushed.iter_mut().enumerate() {
             if std::mem::take(pushed) {
@@ -257,20 +258,20 @@ impl Link {
         }
     }
 
-    /// Asks for the node's bell once a worker has made room for about so many messages, or all. Try to push once more after this,
-    /// then wait.
+    /// Asks for the node's bell to be rung once a worker has made room for about this many messages, or has emptied its ring.
+    /// After this, try to push once more before waiting.
     pub fn want_room(&self, messages: u32) {
         self.segment.node().wants_room.store(messages.max(1), Relaxed);
         fence(SeqCst);
     }
 
-    /// Whether any worker takes nothing new, because its own queue is past the high-water mark.
+    /// Returns whether any worker accepts nothing new, because its own queue is past the high-water mark.
     #[inline]
     pub fn is_throttled(&self) -> bool {
         self.segment.device().throttled.load(Relaxed) != 0
     }
 
-    /// What waits in a lane.
+    /// Returns a snapshot of a lane's queue.
     pub fn queue(&self, lane: usize) -> LaneQueue {
         let (shape, ring) = (self.segment.shape(), &self.ingress[lane]);
         let (pushed, taken, room) = (ring.pushed(), ring.consumed(), ring.capacity());
@@ -288,29 +289,29 @@ impl Link {
         queue
     }
 
-    /// Looks at some of the `last` messages that went into a lane, evenly spread: at most `most`.
+    /// Calls `f` on an evenly spread sample of at most `most` of the `last` messages that were pushed into a lane.
     pub fn recall(&self, lane: usize, last: u64, most: u64, mut f: impl FnMut(&Header)) {
         let ring = &self.ingress[lane];
         let last = last.min(ring.pushed()).min(ring.capacity());
         for back in (1..=last).step_by(last.div_ceil(most).max(1) as usize) {
-            // SAFETY: a whole message lies there, and its writer, who is the caller, leaves it alone meanwhile.
+            // SAFETY: the slot holds a complete message. Its writer is the caller, which does not write meanwhile.
             ring.recall(back, |at| f(unsafe { at.as_ref() }));
         }
     }
 
-    /// Looks at the messages in the ingress rings that no worker has begun. The host must be dead.
+    /// Calls `f` on each message in the ingress rings that no worker has begun. The host must be dead.
     pub fn for_each_waiting(&self, mut f: impl FnMut(&Header, &[u8])) {
         for (worker, ring) in self.ingress.iter().enumerate() {
             let begun = self.segment.worker(worker).ingress.0.begun.load(Acquire);
             ring.for_each_from(begun, |at| {
-                // SAFETY: it was pushed by us and stays until a host takes it; there is none.
+                // SAFETY: we pushed the message, and it stays until a host takes it. No host is running.
                 let (header, payload) = unsafe { parts(at) };
                 f(header, payload)
             });
         }
     }
 
-    /// What the workers have done for each actor type, in the registry's order.
+    /// Sums the workers' counters for each actor type, in the registry's order.
     pub fn type_counts(&self) -> Vec<TypeFigures> {
         let mut sums = vec![TypeFigures::default(); self.segment.shape().types as usize];
         for worker in 0..self.workers.len() {
@@ -326,7 +327,7 @@ impl Link {
         sums
     }
 
-    /// How long messages have waited and taken since the host's start.
+    /// Returns how long messages have waited and how long their handlers have run, since the host started.
     pub fn timings(&self) -> TimingCounts {
         let mut sum = TimingCounts::default();
         for worker in 0..self.workers.len() {
@@ -336,12 +337,12 @@ impl Link {
         sum
     }
 
-    /// Takes what the device has sent, at most `most` messages a worker, and says how many there were.
+    /// Collects what the device has sent, at most `most` messages per worker, and returns how many there were.
     pub fn drain(&mut self, most: usize, mut f: impl FnMut(&Header, &[u8])) -> usize {
         self.drain_lanes(most, |_, _, header, payload| f(header, payload))
     }
 
-    /// The same, with each message's lane and its number there, counted from the ring's beginning.
+    /// Works like [`Link::drain`], and also passes each message's lane and its number there, counted from the ring's beginning.
     pub fn drain_lanes(&mut self, most: usize, mut f: impl FnMut(usize, u64, &Header, &[u8])) -> usize {
         let mut drained = 0;
         for (lane, ring) in self.egress.iter_mut().enumerate() {
@@ -366,8 +367,8 @@ impl Link {
         drained
     }
 
-    /// Says that the node is about to wait for its bell, until so many messages of a worker have come. False if they, or a part of a
-    /// cut, came just now.
+    /// Announces that the node is about to wait for its bell until a worker has sent this many messages. Returns false if they,
+    /// or a part of a cut, have just arrived.
     pub fn park(&mut self, messages: u32) -> bool {
         let segment = self.segment.clone();
         let parked = &segment.node().parked;
@@ -381,12 +382,12 @@ impl Link {
         false
     }
 
-    /// Whether more of a cut has come up since this was last asked.
+    /// Returns whether more of a cut has come up since the last call.
     fn has_staged(&mut self) -> bool {
         let mut more = false;
         for (lane, seen) in self.staged.iter_mut().enumerate() {
             let words = &self.segment.staging(lane).host.0;
-            // The epoch too, which may follow the last byte.
+            // Include the epoch, which may be stored after the last byte.
             let written = words.written.load(Relaxed) + words.epoch.load(Relaxed);
             more |= written != *seen;
             *seen = written;
@@ -394,23 +395,23 @@ impl Link {
         more
     }
 
-    /// Whether the host of the newest term is up.
+    /// Returns whether the host of the newest term is up.
     pub fn is_running(&self) -> bool {
         let term = self.segment.node().term.load(Relaxed) as u32;
         term != 0 && self.segment.device().running_term.load(Acquire) == term
     }
 
-    /// How many hosts there have been, the present one counted.
+    /// Returns how many hosts there have been, including the current one.
     pub fn term(&self) -> u64 {
         self.segment.node().term.load(Relaxed)
     }
 
-    /// Has the next term be the one after this. There is no host yet.
+    /// Sets the term, so that the next host gets the one after it. Call it before there is a host.
     pub fn set_term(&mut self, term: u64) {
         self.segment.node().term.store(term, Relaxed);
     }
 
-    /// Whether all workers have come so far that they wait for what they begin with, or further.
+    /// Returns whether every worker has started, at least far enough to wait for its initial state.
     pub fn is_there(&self) -> bool {
         self.read().iter().all(|worker| worker.pulse != Pulse::Starting)
     }
@@ -419,15 +420,15 @@ impl Link {
         self.segment.device().pid.load(Relaxed)
     }
 
-    /// Begins the term of a new host. The last one must be dead: its counters are cleared here.
+    /// Begins the term of a new host. The previous host must be dead, because this clears its counters.
     pub fn begin_term(&mut self) -> u64 {
         self.segment.node().restores.store(0, Relaxed);
         self.begin()
     }
 
-    /// The same for a host that begins with the actors of a checkpoint, of which the caller sends each lane its part with
-    /// [`Link::send_down`], ended by a cut's record. What lies in the ingress rings is thrown away: it is the caller's to
-    /// push again from where the checkpoint has it.
+    /// Begins the term of a host that restores the actors of a checkpoint. The caller sends each lane its part with
+    /// [`Link::send_down`], and ends it with a cut record. Messages in the ingress rings are discarded: the caller has to push
+    /// them again, from the position in the checkpoint.
     pub fn begin_restored_term(&mut self, epoch: u64) -> u64 {
         let node = self.segment.node();
         node.restores.store(1, Relaxed);
@@ -447,12 +448,12 @@ impl Link {
         self.quiet = None;
         self.staged.fill(0);
         self.segment.node().stop.store(0, Relaxed);
-        // Release: a host that sees its term sees what it begins with.
+        // Release: a host that sees its term also sees its initial state.
         self.segment.node().term.fetch_add(1, Release) + 1
     }
 
-    /// Asks for a cut. The last one must have been collected whole, and the term be one that checkpoints are made of.
-    /// `whole`: it is to have all actors, and not only those changed since the last cut.
+    /// Asks for a cut. The previous cut must have been collected completely, and checkpoints must be on in this term. With
+    /// `whole`, the cut contains all actors, not only those that changed since the previous cut.
     pub fn ask_cut(&mut self, epoch: u64, whole: bool) {
         self.segment.node().whole.store(whole.into(), Relaxed);
         self.segment.node().epoch.store(epoch, Release);
@@ -461,39 +462,40 @@ impl Link {
         }
     }
 
-    /// Asks for a cut at which the workers also go on with another shard table. Actors of shards that it gives to another device
-    /// are all in the cut, and gone from this one after it. To each lane the caller then sends down, with [`Link::send_down`],
-    /// the records of what arrives, ended by a cut's record; until a worker has them it runs on.
+    /// Asks for a cut at which the workers also switch to another shard table. The cut contains all actors of the shards that the
+    /// table gives to another device, and afterwards they are gone from this one. The caller then sends each lane the records of
+    /// the arriving shards with [`Link::send_down`], and ends them with a cut record. A worker keeps running until it has them.
     ///
-    /// A shard does not go from one worker of the device to another.
+    /// A shard never moves between two workers of the device.
     pub fn ask_switch(&mut self, epoch: u64, whole: bool, owners: &Owners) {
         self.segment.set_owners(owners);
         self.segment.node().switch.store(epoch, Relaxed);
         self.ask_cut(epoch, whole);
     }
 
-    /// Appends to `into` what has come up of a lane's part of a cut, at most `most` bytes. True once that is all of it.
+    /// Appends to `into` what has come up of a lane's part of a cut, at most `most` bytes. Returns true once the part is
+    /// complete.
     pub fn collect_cut(&mut self, lane: usize, epoch: u64, into: &mut Vec<u8>, most: usize) -> bool {
         let words = &self.segment.staging(lane).host.0;
-        // Acquire: the end is that of this epoch, and all bytes before it are there.
+        // Acquire: `end` belongs to this epoch, and all bytes before it are visible.
         let whole = words.epoch.load(Acquire) == epoch;
         let reader = &mut self.staging[lane].1;
         reader.read(into, most);
         whole && reader.position() == words.end.load(Relaxed)
     }
 
-    /// Which lane leads where.
+    /// Returns the current mapping from actors to lanes.
     pub fn router(&self) -> Router {
         Router { owners: self.owners.clone(), lanes: self.lanes() }
     }
 
-    /// How long the device stood still for its last cut, in nanoseconds.
+    /// Returns how long the device paused for its last cut, in nanoseconds.
     pub fn pause_ns(&self) -> u64 {
         let pause = |lane| self.segment.staging(lane).host.0.pause_ns.load(Relaxed);
         (0..self.lanes()).map(pause).max().unwrap_or(0)
     }
 
-    /// Sends a lane's workers more of what they begin with, as far as there is room, and says how many bytes.
+    /// Sends records down to a lane's workers, as far as there is room, and returns how many bytes it sent.
     pub fn send_down(&mut self, lane: usize, bytes: &[u8]) -> usize {
         self.staging[lane].0.write(bytes)
     }
@@ -504,8 +506,8 @@ impl Link {
         self.workers.iter().for_each(|bell| bell.ring());
     }
 
-    /// Asks the workers to end as soon as they can, whatever they have in hand: that is lost, as if the host were killed. One that does
-    /// not come back from a handler keeps the host from ending.
+    /// Asks the workers to end as soon as they can. Their unfinished work is lost, as if the host were killed. A worker that
+    /// never returns from a handler keeps the host from ending.
     pub fn stop_at_once(&mut self) {
         self.segment.node().stop.store(STOP_AT_ONCE, Release);
         self.workers.iter().for_each(|bell| bell.ring());
@@ -517,9 +519,9 @@ impl Link {
 
     fn read_worker(&self, worker: usize) -> Reading {
         let t: &Telemetry = &self.segment.worker(worker).telemetry;
-        // A lane's messages are those of its first worker, where it has several.
+        // If a lane has several workers, its messages are attributed to the first.
         let ring = self.ingress.get(worker);
-        // The pulse first: with acquire, an idle pulse makes the counters stored before it visible.
+        // Load the pulse first: with acquire, an idle pulse makes the counters stored before it visible.
         let pulse = Pulse::from_u32(t.pulse.load(Acquire));
         Reading {
             pulse,
@@ -556,8 +558,8 @@ impl Link {
         }
     }
 
-    /// Whether the device had nothing to do at one moment: no message in a ring, in a queue or in hand. Timers that
-    /// wait for their time are not counted. Nobody may push meanwhile, which `&mut` sees to.
+    /// Returns whether the device was idle at one moment, with no message in a ring, in a queue or being handled. Timers that are
+    /// not due yet do not count. Nothing may be pushed meanwhile, which `&mut` ensures.
     pub fn is_quiet(&mut self) -> bool {
         let quiet = |readings: &[Reading]| {
             let idle = |r: &Reading| r.pulse == Pulse::Idle && r.queued == 0 && r.ingress_waiting == 0;
@@ -568,7 +570,7 @@ impl Link {
         let counters = |readings: &[Reading]| -> Vec<_> {
             readings.iter().map(|r| (r.accepted, r.sent, r.finished, r.moved)).collect()
         };
-        // Acquire pairs with the ring kernel's release: the counters are at least of this pass.
+        // Acquire pairs with the ring kernel's release: the counters are from this pass or a later one.
         let pass = self.segment.kernel().passes.load(Acquire);
         let first = self.read();
         let leaving = self.segment.kernel().leaving.load(Relaxed);
@@ -576,20 +578,21 @@ impl Link {
             self.quiet = None;
             return false;
         }
-        // Two equal looks: a worker that woke for a sibling's message between them has moved a counter.
+        // Require two equal readings: a worker that woke for a sibling's message between them has changed a counter.
         if self.segment.shape().framing == Framing::Slots as u32 {
             let second = self.read();
             return quiet(&second) && counters(&first) == counters(&second);
         }
-        // Counters that are carried here may be of different moments of one pass. Those of two passes with a whole one
-        // between them, if equal, are those of one moment.
+        // A ring kernel copies the counters here in passes, so they may be from different moments of one pass. If they are equal
+        // in two passes with a full pass between them, they describe a single moment.
         match &self.quiet {
-            // The first pass is not over.
+            // The first pass has not finished.
             _ if pass == 0 => false,
             Some((before, then)) if counters(then) == counters(&first) => *before + 2 <= pass,
             _ => {
-                // Acquire: it is not read before the rings. A message that has just left one is counted in the pass after the
-                // next, for that begins later; by the number from before the look, it might not be.
+                // Acquire keeps this load from happening before the rings are read. A message that has just left a ring is
+                // counted in the pass after the next, because that pass begins later. That might not hold for the number that was
+                // loaded earlier.
                 self.quiet = Some((self.segment.kernel().passes.load(Acquire), first));
                 false
             }

@@ -1,28 +1,28 @@
 //! Lines that handlers log: `ctx.log("sold {} at {}", quantity, price)`.
 //!
-//! A device writes which line it is, and the values in it; the node takes the text from the actor's type. They go the way of
-//! [traces](crate::trace), which never waits.
+//! A device writes only the line's index and its values. The node takes the text from the actor's type. Lines travel the same way
+//! as [traces](crate::trace), so logging never waits.
 
 use crate::plain::Plain;
 
-/// Values in a line.
+/// The most values in a line.
 pub const VALUES_MAX: usize = 3;
-/// Lines that one run of a handler can log, and a worker in a millisecond. The rest is left out.
+/// The most lines that one run of a handler can log, and that a worker can log in a millisecond. Further lines are dropped.
 pub const LINES_PER_RUN: usize = 4;
 pub const LINES_PER_MS: u32 = 16;
 
 /// A line without its text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogLine {
-    /// Its place among those of the actor's type, and behind that, three bits for each value, what that is.
+    /// The line's index among those of the actor's type. Above that, three bits for each value give the value's kind.
     pub which: u32,
     pub values: [u64; VALUES_MAX],
 }
 
-/// Bits of [`LogLine::which`] for the place.
+/// The bits of [`LogLine::which`] that hold the index.
 const PLACE_BITS: u32 = 12;
 
-/// What can be in a line, as `word_of` of `kernels/cuda/log_line.cuh` has it.
+/// A value that can be logged. It is encoded as in `word_of` of `kernels/cuda/log_line.cuh`.
 pub trait Logged {
     const KIND: u32;
     fn word(self) -> u64;
@@ -61,14 +61,14 @@ impl LogLine {
         LogLine { which: place, ..LogLine::default() }
     }
 
-    /// With one more value, the `index`th.
+    /// Adds the value at `index`.
     pub fn with<T: Logged>(mut self, index: usize, value: T) -> LogLine {
         self.which |= T::KIND << (PLACE_BITS + 3 * index as u32);
         self.values[index] = value.word();
         self
     }
 
-    /// The line as a person reads it, by the texts of the actor's type.
+    /// Formats the line, using the texts of the actor's type.
     pub fn text(&self, texts: &[&str]) -> String {
         let place = self.which & ((1 << PLACE_BITS) - 1);
         let Some(text) = texts.get(place as usize) else { return "a line that this program does not know".into() };

@@ -1,4 +1,4 @@
-//! The message: one header and at most a slot's worth of payload, the same bytes in rings and on disks.
+//! A message is one header and at most a slot's worth of payload. It has the same bytes in rings and on disks.
 
 use crate::hlc::Hlc;
 use crate::id::{ActorId, Key, TypeId};
@@ -7,7 +7,7 @@ use crate::id::{ActorId, Key, TypeId};
 ///
 /// | offset | bytes | field |
 /// |---|---|---|
-/// | 0 | 4 | `lap`: the ring's own; zero outside rings |
+/// | 0 | 4 | `lap`: used by the ring; zero outside rings |
 /// | 4 | 2 | `len`: payload bytes |
 /// | 6 | 1 | `kind` |
 /// | 7 | 1 | `reason` |
@@ -48,24 +48,23 @@ const _: () = assert!(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// A message for an actor; nobody waits for a reply.
+    /// A message for an actor that expects no reply.
     Tell = 1,
     /// A message for an actor; `from` waits for exactly one `Reply` or `Error`.
     Ask = 2,
     /// The answer to an ask; the payload is the actor's `Reply`.
     Reply = 3,
-    /// The answer to an ask or inspect that has no other; `reason` says why, the payload is UTF-8 text or empty.
+    /// The answer to an ask or inspect that failed. `reason` says why, and the payload is UTF-8 text or empty.
     Error = 4,
-    /// A message that nobody handled, on its way to the dead-letter queue; `reason` says why.
+    /// A message that was not handled, on its way to the dead-letter queue; `reason` says why.
     DeadLetter = 5,
     /// Asks for an actor's state; the payload is the u32 offset of the first byte wanted. With [`Reason::Stopped`], which no client can
     /// send, it [stops the actor](Header::stops) instead.
     Inspect = 6,
-    /// The answer: [`Inspected`], then state bytes from the offset on, as many as fit. Of an actor that was stopped: a u64, how many of
-    /// its messages to itself were not run.
+    /// The answer to an inspect: [`Inspected`], then as many state bytes from the offset on as fit. The answer to a stop is a u64
+    /// instead: how many of the actor's messages to itself were not run.
     Inspected = 7,
-    /// From a client to its node: the next message of the client is traced. The payload is the context that it is sent in; no device
-    /// sees it.
+    /// Tells a node that its client's next message is traced. The payload is that message's trace context. No device sees it.
     Trace = 8,
 }
 
@@ -164,7 +163,7 @@ impl Reason {
         Reason::OverQuota,
     ];
 
-    /// Whether a handler ended in a fault.
+    /// Returns whether this reason is a handler's fault.
     pub fn is_fault(self) -> bool {
         matches!(self, Reason::FaultDivisionByZero | Reason::FaultIndexOutOfBounds | Reason::FaultClampBounds)
     }
@@ -174,10 +173,10 @@ impl Reason {
     }
 }
 
-/// In the `reason` of a reply: the other bits are the version that made it.
+/// A flag in the `reason` of a reply: the other bits hold the version that made the reply.
 const OF_VERSION: u8 = 0x80;
 
-/// The largest version that fits stands for all later ones.
+/// Encodes a version for the `reason` byte. The largest version that fits stands for all later ones.
 pub(crate) fn version_byte(version: u32) -> u8 {
     OF_VERSION | version.min(u32::from(!OF_VERSION)) as u8
 }
@@ -186,7 +185,8 @@ pub(crate) fn version_of(reason: u8) -> Option<u32> {
     (reason & OF_VERSION != 0).then_some((reason & !OF_VERSION).into())
 }
 
-/// In the `reason` of a tell or an ask: it is traced, and the bits of [`HOPS_MAX`] say after how many others.
+/// A flag in the `reason` of a tell or an ask: the message is traced, and the bits of [`HOPS_MAX`] count the messages that led to
+/// it.
 const TRACED: u8 = 0x80;
 pub const HOPS_MAX: u8 = 0x1f;
 const _: () = assert!(Reason::ALL.len() < TRACED as usize);
@@ -199,7 +199,7 @@ pub struct Inspected {
     pub state_bytes: u32,
     /// Offset of the first byte that follows.
     pub offset: u32,
-    /// Messages this actor has handled: the same number in two answers means that they are of one state.
+    /// How many messages this actor has handled. Two answers with the same number show the same state.
     pub handled: u64,
     /// Of those, how many ended in a fault.
     pub faults: u32,
@@ -208,7 +208,7 @@ pub struct Inspected {
 const _: () = assert!(size_of::<Inspected>() == 24);
 
 impl Inspected {
-    /// What an `Inspected` payload says of the actor, and the state bytes behind it.
+    /// Splits an `Inspected` payload into its description of the actor and the state bytes that follow.
     pub fn split(payload: &[u8]) -> Option<(Inspected, &[u8])> {
         let (about, bytes) = payload.split_first_chunk::<{ size_of::<Inspected>() }>()?;
         // SAFETY: every field is an integer, so any 24 bytes are an `Inspected`.
@@ -232,7 +232,7 @@ impl Header {
         }
     }
 
-    /// `None` for a number that is no kind: only bytes from outside can hold one.
+    /// Returns the kind, or `None` if its number is invalid, which only happens with bytes from outside.
     #[inline(always)]
     pub fn kind(&self) -> Option<Kind> {
         Kind::from_u8(self.kind)
@@ -257,7 +257,7 @@ impl Header {
         Header { reason: reason as u8, ..self }
     }
 
-    /// A tell or an ask for an actor that exists: where it does not, it is not made, and the message is refused as overloaded.
+    /// Restricts a tell or an ask to an existing actor. A missing actor is not created, and the message is refused as overloaded.
     #[must_use]
     pub fn creating_nothing(self) -> Header {
         self.with_reason(Reason::Overloaded)
@@ -267,35 +267,35 @@ impl Header {
         self.reason == Reason::Overloaded as u8
     }
 
-    /// Of a message that is traced: how many others led to it since the trace began. Its `reason` says so, which a tell or an ask has
-    /// no other use for but those above.
+    /// Returns, for a traced message, how many others led to it since the trace began. The count is in `reason`, which a tell or
+    /// an ask otherwise uses only for the marks above.
     pub fn hops(&self) -> Option<u8> {
         (self.reason & TRACED != 0).then_some(self.reason & HOPS_MAX)
     }
 
-    /// Has the message be traced. One that says something else with its `reason` is not; nor is one that too many led to, for some
-    /// messages go on for ever.
+    /// Marks the message as traced, unless its `reason` is already in use or too many messages led to it. The limit exists
+    /// because some chains of messages never end.
     #[must_use]
     pub fn traced(self, hops: u8) -> Header {
         let marked = self.reason == 0 && hops <= HOPS_MAX;
         Header { reason: if marked { TRACED | hops } else { self.reason }, ..self }
     }
 
-    /// Length and `reason` at once: for a message without a `reason`, its length.
+    /// Returns the length and `reason` in one word. For a message without a `reason`, that equals its length.
     #[inline(always)]
     pub(crate) fn len_and_reason(&self) -> u32 {
         let [_, _, _, _, low, high, _, reason, ..] = *self.as_bytes();
         u32::from_le_bytes([low, high, 0, reason])
     }
 
-    /// Marks a reply as made by this version of its actor's type, which is a former one by now. The version takes the place of the
-    /// reason, which a reply does not have.
+    /// Marks a reply as made by this former version of its actor's type. The version takes the place of the reason, which a reply
+    /// does not have.
     #[must_use]
     pub fn of_version(self, version: u32) -> Header {
         Header { reason: version_byte(version), ..self }
     }
 
-    /// The former version that made a reply, if it is marked with one.
+    /// Returns the former version that made a reply, if the reply is marked with one.
     pub fn version(&self) -> Option<u32> {
         version_of(self.reason).filter(|_| self.is(Kind::Reply))
     }
@@ -305,18 +305,18 @@ impl Header {
         Header { reason: 0, ..self }
     }
 
-    /// Tells the node that a tell ended in a fault, beside the dead letter: an error that no ask waits for.
-    /// Its payload is the line of the actor's source, a u32.
+    /// Builds the report that tells the node that a tell ended in a fault. It accompanies the dead letter, and is an error that
+    /// no ask waits for. Its payload is the line in the actor's source, a u32.
     pub fn fault_report(actor: ActorId, reason: Reason, hlc: Hlc) -> Header {
         Header::new(Kind::Error, ActorId::default(), actor, size_of::<u32>(), hlc).with_reason(reason)
     }
 
-    /// Whether it is a [fault report](Header::fault_report).
+    /// Returns whether this is a [fault report](Header::fault_report).
     pub fn is_fault_report(&self) -> bool {
         self.is(Kind::Error) && self.to() == ActorId::default() && self.reason().is_some_and(Reason::is_fault)
     }
 
-    /// A tell that had been put aside as poison, and that somebody has sent again.
+    /// Marks the message as a tell that had been put aside as poison and is now being resent.
     #[must_use]
     pub fn sent_again(self) -> Header {
         self.with_kind(Kind::Tell).with_reason(Reason::Poison)
@@ -326,13 +326,14 @@ impl Header {
         self.is(Kind::Tell) && self.reason == Reason::Poison as u8
     }
 
-    /// Whether this has an actor stop: what it has sent itself is not run, be it queued or a timer. The payload is a u32, not zero where
-    /// its state is freed too.
+    /// Returns whether this is an order to stop an actor. The actor's messages to itself, whether queued or timers, are then not
+    /// run. The payload is a u32, which is non-zero if the actor's state is to be freed too.
     pub fn stops(&self) -> bool {
         self.is(Kind::Inspect) && self.reason == Reason::Stopped as u8
     }
 
-    /// Whether an actor had sent this to itself when it was stopped: it is not run. Ring kernels mark such messages where they wait.
+    /// Returns whether this is an actor's message to itself that was pending when the actor was stopped. Such a message is not
+    /// run. Ring kernels mark them in place.
     pub fn is_stopped(&self) -> bool {
         self.is(Kind::Tell) && self.reason == Reason::Stopped as u8
     }
@@ -357,7 +358,7 @@ impl Header {
         Header { from_key: from.key.0, from_type: from.type_id.0, ..self }
     }
 
-    /// The bytes that follow this header in a batch: the payload, padded to eight.
+    /// Returns how many bytes follow this header in a batch: the payload, padded to a multiple of eight.
     #[inline(always)]
     pub fn padded_len(&self) -> usize {
         (self.len as usize + 7) & !7
@@ -375,15 +376,15 @@ impl Header {
     }
 }
 
-/// The payload a message may have in slots of `slot_bytes`: the same on every device, so it is what fits the
-/// tightest framing there is (12 of each 16 bytes, where a GPU is at one end).
+/// Returns the largest payload for slots of `slot_bytes`. The limit is the same on every device, so it is what fits the tightest
+/// framing: 12 of each 16 bytes, with a GPU at one end.
 ///
-/// 64-byte slots take 12 bytes, 128 take 60, 256 take 156, 4096 take 3036.
+/// Slots of 64 bytes hold 12 bytes of payload, 128 hold 60, 256 hold 156, and 4096 hold 3036.
 pub const fn payload_bytes_max(slot_bytes: usize) -> usize {
     slot_bytes / 16 * 12 - (HEADER_BYTES - size_of::<u32>())
 }
 
-/// The smallest slots that take so many payload bytes, if any do.
+/// Returns the smallest slot size that holds this many payload bytes, if there is one.
 pub fn slot_bytes_for(payload_bytes: usize) -> Option<usize> {
     (6..=12).map(|log2| 1 << log2).find(|slot_bytes| payload_bytes_max(*slot_bytes) >= payload_bytes)
 }
@@ -391,11 +392,11 @@ pub fn slot_bytes_for(payload_bytes: usize) -> Option<usize> {
 /// Copies a payload. Most are a few words long, for which a call of `memcpy` takes longer than the copy.
 ///
 /// # Safety
-/// There is room at `to`, and the two do not overlap.
+/// `to` has room for the payload, and the two do not overlap.
 #[inline(always)]
 pub unsafe fn copy_payload(to: *mut u8, payload: &[u8]) {
     let (from, len) = (payload.as_ptr(), payload.len());
-    // SAFETY: the room is the caller's; each word lies in both.
+    // SAFETY: the caller guarantees the room, and each word lies within both buffers.
     unsafe {
         let word = |at: usize| to.add(at).cast::<u64>().write_unaligned(from.add(at).cast::<u64>().read_unaligned());
         let wide = |at: usize| to.add(at).cast::<u128>().write_unaligned(from.add(at).cast::<u128>().read_unaligned());
@@ -412,14 +413,14 @@ pub unsafe fn copy_payload(to: *mut u8, payload: &[u8]) {
 /// Appends a message to a batch: header, payload, zeros up to the next multiple of eight.
 ///
 /// # Panics
-/// If the header is of another length than the payload.
+/// If the length in the header differs from the payload's.
 #[inline]
 pub fn append(batch: &mut Vec<u8>, header: &Header, payload: &[u8]) {
     assert_eq!(header.len as usize, payload.len());
     let (start, padded) = (batch.len(), header.padded_len());
     batch.reserve(HEADER_BYTES + padded);
-    // SAFETY: there is room for header and padded payload behind `start`, and all of it is written before the length covers it: the
-    // last eight bytes as zeros at first, the payload then up to fewer than eight from their end.
+    // SAFETY: there is room for the header and the padded payload after `start`, and all of it is written before `set_len`. The
+    // last eight bytes are zeroed first. The payload then ends fewer than eight bytes before their end.
     unsafe {
         let to = batch.as_mut_ptr().add(start);
         to.cast::<Header>().write_unaligned(*header);
@@ -432,7 +433,7 @@ pub fn append(batch: &mut Vec<u8>, header: &Header, payload: &[u8]) {
     }
 }
 
-/// The first message of a batch and the bytes after it, or `None` where no whole message is left.
+/// Splits a batch into its first message and the bytes after it. Returns `None` if no complete message is left.
 #[inline]
 pub fn split_first(batch: &[u8]) -> Option<(Header, &[u8], &[u8])> {
     let (head, rest) = batch.split_first_chunk::<HEADER_BYTES>()?;

@@ -1,10 +1,10 @@
 //! A growable queue of messages that never moves what it holds.
 //!
-//! Messages lie packed (header, payload, padding to eight bytes) in chunks; a full queue takes another
-//! chunk, an emptied chunk is used again at once, so that a short queue stays in the first-level cache.
-//! Because nothing moves, a handler reads its message in place while it pushes new ones behind it.
+//! Messages are packed (header, payload, padding to eight bytes) into chunks. A full queue takes another chunk. An emptied chunk
+//! is reused at once, so that a short queue stays in the first-level cache. Because nothing moves, a handler reads its message in
+//! place while it pushes new ones behind it.
 //!
-//! It is a worker's run queue, and its spill lists: what had no credit waits here, in order.
+//! A worker uses it for its run queue and for its spill lists, where messages without a credit wait in order.
 
 use std::collections::VecDeque;
 use std::ptr::NonNull;
@@ -15,13 +15,13 @@ use crate::table::prefetch;
 
 /// Room for the largest message several times over, and two chunks fit the first-level cache.
 const CHUNK_BYTES: usize = 4 * 1024;
-/// How much of the next chunk is fetched ahead; then the processor sees the pattern.
+/// How much of the next chunk is prefetched. After that, the processor detects the pattern.
 const PREFETCHED_BYTES: usize = 256;
-/// Empty chunks kept for later, 64 MiB of them; the rest go back to the allocator. Getting a page from the system costs
-/// more than the messages in it.
+/// The most empty chunks that are kept for reuse: 64 MiB. The rest go back to the allocator. Getting a page from the system costs
+/// more than handling the messages in it.
 const SPARE_CHUNKS_MAX: usize = 16_384;
 
-/// How far [`Queue::far_ahead`] looks: as long as memory takes to answer, in messages.
+/// How many messages [`Queue::far_ahead`] looks ahead: enough to cover the latency of memory.
 const PLACES_AHEAD: usize = 8;
 
 #[repr(C, align(64))]
@@ -34,15 +34,15 @@ pub struct Queue {
     /// Every chunk but the last is read up to its recorded end; the last, up to `write`.
     chunks: VecDeque<(NonNull<Chunk>, usize)>,
     spare: Vec<NonNull<Chunk>>,
-    /// The next message to read, in the first chunk, and where that chunk's messages end; for the only chunk, any
-    /// place that `read` does not reach before the queue is empty. Null when there is no chunk yet.
+    /// The next message to read, in the first chunk, and the end of that chunk's messages. If there is only one chunk, the end
+    /// may be any place that `read` does not reach before the queue is empty. Null when there is no chunk yet.
     read: *mut u8,
     read_end: *mut u8,
     /// The next free byte of the last chunk, and its end. Null when there is no chunk yet.
     write: *mut u8,
     write_end: *mut u8,
-    /// Messages ever pushed and not truncated, and messages ever popped: each a word of its own, so that a push
-    /// does not wait for a pop's store, or a pop for a push's.
+    /// Messages ever pushed and not truncated, and messages ever popped. They are separate words, so that a push does not wait
+    /// for a pop's store, or a pop for a push's.
     pushed: u64,
     popped: u64,
 }
@@ -53,11 +53,11 @@ unsafe impl Send for Queue {}
 /// The first message of a queue: see [`Queue::front`].
 pub struct Front {
     pub message: NonNull<Header>,
-    /// One past it.
+    /// One past the message's end.
     end: *mut u8,
 }
 
-/// A place in a queue to cut back to: see [`Queue::truncate`].
+/// A position to truncate a queue to: see [`Queue::truncate`].
 #[derive(Clone, Copy)]
 pub struct Mark {
     chunks: usize,
@@ -84,7 +84,7 @@ impl Default for Queue {
 }
 
 impl Queue {
-    /// Messages in the queue.
+    /// Returns the number of messages in the queue.
     #[inline(always)]
     pub fn len(&self) -> usize {
         (self.pushed - self.popped) as usize
@@ -95,18 +95,19 @@ impl Queue {
         self.read == self.write
     }
 
-    /// Messages ever pushed, less those truncated.
+    /// Returns how many messages were ever pushed, minus those truncated.
     pub fn pushed(&self) -> u64 {
         self.pushed
     }
 
-    /// Messages ever popped.
+    /// Returns how many messages were ever popped.
     pub fn popped(&self) -> u64 {
         self.popped
     }
 
-    /// Room for one message of `payload_bytes` if the last chunk has it: 8-aligned and not yet initialised. It is in
-    /// the queue when this returns, so the caller writes the header and all of the padded payload before anything else.
+    /// Reserves room for one message of `payload_bytes`, if the last chunk has enough. The room is 8-aligned and uninitialised.
+    /// The message already counts as queued, so the caller must write the header and the whole padded payload before anything
+    /// else.
     #[inline(always)]
     pub fn reserve_here(&mut self, payload_bytes: usize) -> Option<*mut u8> {
         let bytes = HEADER_BYTES + ((payload_bytes + 7) & !7);
@@ -120,7 +121,7 @@ impl Queue {
         Some(at)
     }
 
-    /// As [`Queue::reserve_here`], in another chunk if need be.
+    /// Works like [`Queue::reserve_here`], but takes another chunk if necessary.
     pub fn reserve(&mut self, payload_bytes: usize) -> *mut u8 {
         if let Some(at) = self.reserve_here(payload_bytes) {
             return at;
@@ -139,7 +140,7 @@ impl Queue {
             }
         }
         let chunk = self.spare.pop().unwrap_or_else(|| {
-            // Zeroed, so that what `far_ahead` reads is always something.
+            // Zeroed, so that `far_ahead` never reads uninitialised memory.
             // SAFETY: any bytes are a chunk.
             NonNull::from(Box::leak(unsafe { Box::<Chunk>::new_zeroed().assume_init() }))
         });
@@ -168,7 +169,7 @@ impl Queue {
         }
     }
 
-    /// The oldest message. It stays valid until [`Queue::pop`], also while more is pushed.
+    /// Returns the oldest message. It stays valid until [`Queue::pop`], even while more are pushed.
     #[inline(always)]
     pub fn front(&mut self) -> Option<Front> {
         if self.is_empty() {
@@ -177,7 +178,7 @@ impl Queue {
         if self.read == self.read_end {
             self.next_chunk();
         }
-        // SAFETY: a message is left, so there is a chunk, and `read` points to the message in it, which is whole.
+        // SAFETY: the queue is not empty, so there is a chunk, and `read` points to a complete message in it.
         unsafe {
             let message = NonNull::new_unchecked(self.read).cast::<Header>();
             Some(Front { message, end: self.read.add(HEADER_BYTES + message.as_ref().padded_len()) })
@@ -189,7 +190,7 @@ impl Queue {
         let (done, _) = self.chunks.pop_front().expect("the message is in a later chunk");
         self.recycle(done);
         let (chunk, end) = *self.chunks.front().expect("the message is in a later chunk");
-        // The processor does not foresee where the next one lies.
+        // The processor cannot predict where the next chunk is.
         if let Some((after, _)) = self.chunks.get(1) {
             (0..PREFETCHED_BYTES).step_by(64).for_each(|at| prefetch(after.as_ptr().cast::<i8>().wrapping_add(at)));
         }
@@ -198,26 +199,26 @@ impl Queue {
         self.read_end = unsafe { self.read.add(end) };
     }
 
-    /// The message behind `front`, if it is there and in the same chunk.
+    /// Returns the message after `front`, if there is one in the same chunk.
     #[inline(always)]
     pub fn second(&self, front: &Front) -> Option<NonNull<Header>> {
         let there = front.end != self.write && front.end != self.read_end;
-        // SAFETY: not null: it is behind a message.
+        // SAFETY: the pointer is the end of a message, so it is not null.
         there.then(|| unsafe { NonNull::new_unchecked(front.end) }.cast())
     }
 
-    /// What is likely to be the receiver of a message some places behind `front`: it is, where the messages between them
-    /// are as long as that one. Good for nothing but a prefetch.
+    /// Guesses the receiver of a message several places after `front`. The guess is right if the messages in between are as long
+    /// as `front`. Use it only for a prefetch.
     #[inline(always)]
     pub fn far_ahead(&self, front: &Front) -> Option<ActorId> {
         let at = front.end.wrapping_add(PLACES_AHEAD * (front.end as usize - front.message.as_ptr() as usize));
         let inside = (at as usize) + HEADER_BYTES <= self.read_end as usize;
-        // SAFETY: `at` is behind `front` and before an end that is inside its chunk, all of whose bytes are initialised;
-        // messages and their lengths are multiples of eight bytes, so it is aligned. Any bytes are a header.
+        // SAFETY: `at` is after `front` and before an end that is inside its chunk, all of whose bytes are initialised. It is
+        // aligned, because messages and their lengths are multiples of eight bytes. Any bytes are a valid header.
         inside.then(|| unsafe { &*at.cast::<Header>() }.to())
     }
 
-    /// Removes the message that [`Queue::front`] gave.
+    /// Removes the message that [`Queue::front`] returned.
     #[inline(always)]
     pub fn pop(&mut self, front: Front) {
         debug_assert_eq!(front.message.as_ptr().cast(), self.read);
@@ -228,7 +229,7 @@ impl Queue {
         }
     }
 
-    /// An empty queue starts over at the head of its last chunk, where the cache is warm.
+    /// Restarts an empty queue at the head of its last chunk, where the cache is warm.
     #[inline(always)]
     fn rewind(&mut self) {
         debug_assert_eq!(self.chunks.len(), 1, "a later chunk is made for a message, and goes with its last");
@@ -246,13 +247,13 @@ impl Queue {
         }
     }
 
-    /// Where the queue ends now. It is good until the next `pop` of this queue.
+    /// Returns the current end of the queue. The mark is valid until the next `pop` of this queue.
     #[inline(always)]
     pub fn mark(&self) -> Mark {
         Mark { chunks: self.chunks.len(), write: self.write, pushed: self.pushed }
     }
 
-    /// Forgets everything pushed since `mark`.
+    /// Discards everything pushed since `mark`.
     pub fn truncate(&mut self, mark: Mark) {
         while self.chunks.len() > mark.chunks {
             let (chunk, _) = self.chunks.pop_back().expect("there are more chunks than at the mark");
@@ -273,7 +274,7 @@ impl Queue {
         }
     }
 
-    /// Takes messages from the front while `take` says that it took them.
+    /// Removes messages from the front for as long as `take` returns true.
     pub fn drain(&mut self, mut take: impl FnMut(&Header, &[u8]) -> bool) {
         while let Some(front) = self.front() {
             // SAFETY: a whole message lies at `front` until it is popped.
@@ -285,7 +286,7 @@ impl Queue {
         }
     }
 
-    /// Looks at every message, oldest first.
+    /// Calls `f` on every message, oldest first.
     pub fn for_each(&self, mut f: impl FnMut(&Header, &[u8])) {
         let (mut at, mut left) = (self.read, self.len());
         for (number, (chunk, end)) in self.chunks.iter().enumerate() {
@@ -294,7 +295,7 @@ impl Queue {
             }
             let end = chunk.as_ptr() as usize + end;
             while left > 0 && (at as usize) < end {
-                // SAFETY: as long as messages are left, one starts here or the chunk's messages are at their end.
+                // SAFETY: messages are left and this chunk's end is not reached, so a message starts here.
                 unsafe {
                     let (header, payload) = parts(NonNull::new_unchecked(at).cast());
                     f(header, payload);
@@ -306,13 +307,13 @@ impl Queue {
     }
 }
 
-/// Header and payload of a message in place.
+/// Returns the header and the payload of a message in place.
 ///
 /// # Safety
-/// `at` points to a header with its payload behind it, and both stay unchanged as long as the result lives.
+/// `at` points to a header that is followed by its payload, and both stay unchanged as long as the result lives.
 #[inline(always)]
 pub unsafe fn parts<'a>(at: NonNull<Header>) -> (&'a Header, &'a [u8]) {
-    // SAFETY: the caller's.
+    // SAFETY: guaranteed by the caller.
     unsafe {
         let header = at.as_ref();
         let payload = std::slice::from_raw_parts(at.as_ptr().add(1).cast::<u8>(), header.len as usize);

@@ -1,14 +1,15 @@
 //! Random numbers for handlers, which are the same when a message is run again.
 //!
-//! After a crash a message may get another stamp and another ticket, and its handler another time. What stays is the actor's id, the
-//! number of messages that it has had (checkpoints hold it) and the bytes of the message, so these are the seed. The generator is
-//! SplitMix64 (Steele, Lea and Flood, 2014). `kernels/cuda/random.cuh` is the same for ring kernels.
+//! After a crash, a message may get another stamp and another ticket, and its handler may see another time. Three things stay the
+//! same, and form the seed: the actor's id, the number of messages that it has had (checkpoints hold it), and the bytes of the
+//! message. The generator is SplitMix64 (Steele, Lea and Flood, 2014). `kernels/cuda/random.cuh` is the counterpart for ring
+//! kernels.
 
 use crate::id::ActorId;
 
 const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The numbers of one run of a handler. The seed is worked out when the first one is drawn.
+/// The generator for one run of a handler. The seed is computed when the first number is drawn.
 pub(crate) struct Dice<'a> {
     /// Which of the actor's messages this is, from 1.
     number: u64,

@@ -1,13 +1,13 @@
 //! Rings of slots between threads and processes.
 //!
-//! A slot's first word is its *lap*: a slot with index `n` of a ring of `c` slots holds a message once its lap is
-//! `n / c + 1`. The writer stores the lap last, with release; the reader loads it with acquire, so that seeing
-//! the lap is seeing the message, and no other word need be read to know that one has come. Laps wrap after 2³² rounds of the
-//! ring, which is harmless: every round stores every slot's lap, so a stale one is behind by 1 and not by 2³².
+//! A slot's first word is its *lap*. In a ring of `c` slots, message `n` is present once its slot's lap is `n / c + 1`. The
+//! writer stores the lap last, with release, and the reader loads it with acquire. So a reader that sees the lap sees the
+//! message, and needs no other word to detect it. Laps wrap after 2³² rounds of the ring. That is harmless: every round stores
+//! every slot's lap, so a stale one is behind by 1 and not by 2³².
 //!
-//! Two shapes share these slots:
-//! - [`Producer`] and [`Consumer`]: one writer, one reader (node to worker, worker to node). The reader publishes
-//!   how far it got once a batch, and the writer looks at that only when the ring seems full.
+//! Two kinds of ring use these slots:
+//! - [`Producer`] and [`Consumer`]: one writer, one reader (node to worker, worker to node). The reader publishes its position
+//!   once per batch, and the writer reads it only when the ring seems full.
 //! - [`Inbox`]: many writers (the other workers of a device), one reader. A writer takes *credits* before it
 //!   takes tickets, so a ticket always has a free slot behind it and no writer ever waits for another.
 //!
@@ -19,15 +19,15 @@ use crate::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use crate::message::{HEADER_BYTES, Header, copy_payload};
 use crate::queue::{Queue, parts};
 
-/// Slots of one ring, and the word by which its reader says how far it got.
+/// The slots of one ring, and the word in which its reader publishes its position.
 pub trait Memory {
-    /// Slots; a power of two.
+    /// Returns the number of slots, a power of two.
     fn capacity(&self) -> u64;
     fn lap(&self, slot: u64) -> &AtomicU32;
-    /// Messages the reader is done with, counted from the ring's beginning.
+    /// Returns the count of messages that the reader is done with, since the ring's beginning.
     fn consumed(&self) -> &AtomicU64;
-    /// Runs `f` on the message in a slot that only the caller may touch now. It lies there no longer than `f` runs, where
-    /// the memory has a framing of its own.
+    /// Runs `f` on the message in a slot to which the caller has exclusive access. If the memory has a framing of its own, the
+    /// pointer is valid only while `f` runs.
     fn with<R>(&self, slot: u64, f: impl FnOnce(NonNull<Header>) -> R) -> R;
 
     /// Writes a message into the slot of `index` and publishes it.
@@ -39,7 +39,7 @@ pub trait Memory {
         publish(self, index, header, payload);
     }
 
-    /// Whether message `index` has been published.
+    /// Returns whether message `index` has been published.
     #[inline(always)]
     fn present(&self, index: u64) -> bool
     where
@@ -49,7 +49,7 @@ pub trait Memory {
     }
 }
 
-/// The lap that marks message `index` as present.
+/// Returns the lap that marks message `index` as present.
 #[inline(always)]
 pub(crate) fn lap_of(index: u64, capacity: u64) -> u32 {
     ((index >> capacity.trailing_zeros()) as u32).wrapping_add(1)
@@ -60,9 +60,9 @@ pub(crate) fn lap_of(index: u64, capacity: u64) -> u32 {
 pub(crate) fn publish(memory: &impl Memory, index: u64, header: &Header, payload: &[u8]) {
     let slot = index & (memory.capacity() - 1);
     memory.with(slot, |at| {
-        // SAFETY: the slot is the caller's until its lap is stored; slots are larger than any message. The lap
-        // word itself is left alone: it is written by the atomic store below. The pieces are those in which headers are
-        // copied and stamped: a load that spans two stores has to wait until both are in the cache.
+        // SAFETY: the caller owns the slot until its lap is stored, and slots are larger than any message. The lap word is
+        // skipped here: the atomic store below writes it. The header is copied in the same pieces in which headers are copied and
+        // stamped elsewhere, because a load that spans two stores has to wait until both are in the cache.
         unsafe {
             let (at, from) = (at.as_ptr().cast::<u32>(), std::ptr::from_ref(header).cast::<u32>());
             at.add(1).write(from.add(1).read());
@@ -72,12 +72,12 @@ pub(crate) fn publish(memory: &impl Memory, index: u64, header: &Header, payload
             copy_payload(at.cast::<u8>().add(HEADER_BYTES), payload);
         }
     });
-    // Pairs with the acquire load in `present`: who sees the lap sees the message written above.
+    // Pairs with the acquire load in `present`: a reader that sees the lap sees the message written above.
     memory.lap(slot).store(lap_of(index, memory.capacity()), Ordering::Release);
 }
 const _: () = assert!(HEADER_BYTES == 40);
 
-/// Whether message `index` has been published.
+/// Returns whether message `index` has been published.
 #[inline(always)]
 pub(crate) fn present(memory: &impl Memory, index: u64) -> bool {
     let slot = index & (memory.capacity() - 1);
@@ -94,9 +94,9 @@ pub struct Producer<M> {
 }
 
 impl<M: Memory> Producer<M> {
-    /// Takes up the writing end, wherever the last writer left it: it may have died at any instruction.
+    /// Attaches to the writing end where the previous writer left it. That writer may have died at any instruction.
     ///
-    /// A slot that it wrote but did not publish is written again; one that it published is not.
+    /// A slot that it wrote but did not publish is overwritten. A slot that it published is kept.
     pub fn attach(memory: M) -> Producer<M> {
         let consumed = memory.consumed().load(Ordering::Acquire);
         let mut tail = consumed;
@@ -106,7 +106,7 @@ impl<M: Memory> Producer<M> {
         Producer { memory, tail, consumed }
     }
 
-    /// How many messages can be pushed now, if at most `wanted` are of interest.
+    /// Returns how many messages can be pushed now. It reloads the reader's position only if fewer than `wanted` seem to fit.
     #[inline(always)]
     pub fn room(&mut self, wanted: u64) -> u64 {
         let free = self.memory.capacity() - (self.tail - self.consumed);
@@ -130,22 +130,22 @@ impl<M: Memory> Producer<M> {
         true
     }
 
-    /// Looks at the messages from `first` on, counted from the ring's beginning. The reader must be dead, or it may take
-    /// them meanwhile, and must not have freed `first`.
+    /// Calls `f` on the messages from `first` on, counted from the ring's beginning. The reader must be dead, because it could
+    /// otherwise take them meanwhile. It must not have freed `first`.
     pub fn for_each_from(&self, first: u64, mut f: impl FnMut(NonNull<Header>)) {
         for index in first.max(self.consumed())..self.tail {
             self.memory.with(index & (self.memory.capacity() - 1), &mut f);
         }
     }
 
-    /// Looks at the message that was pushed so many before the next one, whether it has been taken or not: its slot still holds it.
-    /// There must have been so many, and no more than there are slots.
+    /// Calls `f` on the message `back` places before the next one to be pushed. Its slot still holds it, even if it has been
+    /// taken. `back` must not exceed the number of messages pushed or the number of slots.
     pub fn recall<R>(&self, back: u64, f: impl FnOnce(NonNull<Header>) -> R) -> R {
         debug_assert!((1..=self.memory.capacity().min(self.tail)).contains(&back));
         self.memory.with((self.tail - back) & (self.memory.capacity() - 1), f)
     }
 
-    /// Messages pushed since the ring's beginning.
+    /// Returns how many messages were pushed since the ring's beginning.
     pub fn pushed(&self) -> u64 {
         self.tail
     }
@@ -154,7 +154,7 @@ impl<M: Memory> Producer<M> {
         self.memory.capacity()
     }
 
-    /// Messages that the reader has taken, as published by it.
+    /// Returns how many messages the reader has published as taken.
     pub fn consumed(&self) -> u64 {
         self.memory.consumed().load(Ordering::Acquire)
     }
@@ -167,19 +167,19 @@ pub struct Consumer<M> {
 }
 
 impl<M: Memory> Consumer<M> {
-    /// Takes up the reading end where the last reader published that it was.
+    /// Attaches to the reading end at the position that the previous reader published.
     pub fn attach(memory: M) -> Consumer<M> {
         let head = memory.consumed().load(Ordering::Acquire);
         Consumer { memory, head }
     }
 
-    /// Leaves out what comes before message `first`, counted from the ring's beginning.
+    /// Skips everything before message `first`, counted from the ring's beginning.
     pub fn skip_to(&mut self, first: u64) {
         self.head = self.head.max(first);
         self.publish();
     }
 
-    /// Runs `f` on the next message in place, if one has come. Its slot is freed by the next [`Consumer::publish`].
+    /// Runs `f` on the next message in place, if one has arrived. The next [`Consumer::publish`] frees its slot.
     #[inline(always)]
     pub fn next<R>(&mut self, f: impl FnOnce(NonNull<Header>) -> R) -> Option<R> {
         if !self.memory.present(self.head) {
@@ -190,7 +190,7 @@ impl<M: Memory> Consumer<M> {
         Some(self.memory.with(slot, f))
     }
 
-    /// Runs `f` on a message some places behind the next one, if it has come.
+    /// Runs `f` on the message `places` after the next one, if it has arrived.
     #[inline(always)]
     pub fn ahead<R>(&self, places: u64, f: impl FnOnce(NonNull<Header>) -> R) -> Option<R> {
         let index = self.head + places;
@@ -202,20 +202,20 @@ impl<M: Memory> Consumer<M> {
         !self.has(0)
     }
 
-    /// Whether the message so many places behind the next one has come.
+    /// Returns whether the message `places` after the next one has arrived.
     #[inline(always)]
     pub fn has(&self, places: u64) -> bool {
         self.memory.present(self.head + places)
     }
 
-    /// Gives the slots of all messages taken back to the writer.
+    /// Gives the slots of all consumed messages back to the writer.
     #[inline(always)]
     pub fn publish(&mut self) {
-        // Pairs with the acquire loads in `Producer`: our reads of the slots come before.
+        // Pairs with the acquire loads in `Producer`: our reads of the slots happen before this store.
         self.memory.consumed().store(self.head, Ordering::Release);
     }
 
-    /// Messages taken since the ring's beginning.
+    /// Returns how many messages were taken since the ring's beginning.
     pub fn taken(&self) -> u64 {
         self.head
     }
@@ -229,21 +229,21 @@ pub struct Line<T>(pub T);
 /// A worker's inbox for the other workers of its device: many writers, one reader.
 pub struct Inbox<M> {
     memory: M,
-    /// Slots that nobody holds. A writer takes some before it takes tickets; the reader gives them back.
+    /// Unclaimed slots. A writer takes credits before it takes tickets, and the reader gives them back.
     credits: Line<AtomicI64>,
     /// The next ticket: the index of the next message.
     tail: Line<AtomicU64>,
 }
 
 impl<M: Memory> Inbox<M> {
-    /// An empty inbox over fresh (zeroed) memory.
+    /// Creates an empty inbox over fresh (zeroed) memory.
     pub fn new(memory: M) -> Inbox<M> {
         let credits = Line(AtomicI64::new(memory.capacity() as i64));
         Inbox { memory, credits, tail: Line(AtomicU64::new(0)) }
     }
 
-    /// Moves messages from the front of `queue` into the inbox, as many as there are credits for, and says
-    /// how many. What is left must go first next time, which is what keeps order.
+    /// Moves as many messages from the front of `queue` into the inbox as there are credits for, and returns how many. The rest
+    /// must be sent first next time, to preserve the order.
     pub fn send_from(&self, queue: &mut Queue) -> usize {
         let taken = self.take_credits(queue.len() as i64);
         if taken == 0 {
@@ -261,7 +261,7 @@ impl<M: Memory> Inbox<M> {
         taken as usize
     }
 
-    /// Messages ever sent here. All of them are there to be read while no writer runs.
+    /// Returns how many messages were ever sent here. All of them are readable while no writer is running.
     pub fn sent(&self) -> u64 {
         self.tail.0.load(Ordering::Acquire)
     }
@@ -281,7 +281,7 @@ impl<M: Memory> Inbox<M> {
 pub struct InboxEnd<M, P: std::ops::Deref<Target = Inbox<M>>> {
     inbox: P,
     head: u64,
-    /// Taken, and not yet given back as credits.
+    /// Messages that were taken, and whose credits have not been given back yet.
     owed: i64,
 }
 
@@ -290,7 +290,7 @@ impl<M: Memory, P: std::ops::Deref<Target = Inbox<M>>> InboxEnd<M, P> {
         InboxEnd { inbox, head: 0, owed: 0 }
     }
 
-    /// Runs `f` on the next message in place, if it has come.
+    /// Runs `f` on the next message in place, if it has arrived.
     #[inline(always)]
     pub fn next<R>(&mut self, f: impl FnOnce(NonNull<Header>) -> R) -> Option<R> {
         if self.is_empty() {
@@ -308,7 +308,7 @@ impl<M: Memory, P: std::ops::Deref<Target = Inbox<M>>> InboxEnd<M, P> {
         !self.inbox.memory.present(self.head)
     }
 
-    /// Looks at the messages that have not been taken, up to the `end`-th ever sent; all of them must be there.
+    /// Calls `f` on the messages that have not been taken, up to the `end`-th ever sent. All of them must have arrived.
     pub fn for_each_until(&self, end: u64, mut f: impl FnMut(NonNull<Header>)) {
         let memory = &self.inbox.memory;
         for index in self.head..end {
@@ -317,7 +317,7 @@ impl<M: Memory, P: std::ops::Deref<Target = Inbox<M>>> InboxEnd<M, P> {
         }
     }
 
-    /// Gives the credits of all messages taken back to the writers.
+    /// Gives the credits of all consumed messages back to the writers.
     #[inline(always)]
     pub fn give_credits(&mut self) {
         if self.owed > 0 {

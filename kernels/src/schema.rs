@@ -1,11 +1,11 @@
-//! What actor types are made of, as data: for printing, checking and refusing.
+//! Describes actor types as data, for printing and checking values and for refusing invalid ones.
 
 use serde::{Deserialize, Serialize};
 
 use crate::id::{TypeId, fnv1a};
 
-/// An actor type's names, layouts and hash. A node sends it to clients, so that the CLI can take and print
-/// messages of types it was not built with.
+/// An actor type's names, layouts and hash. A node sends it to clients, so that the CLI can parse and print messages of types
+/// that it was not built with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schema {
     /// The registered name.
@@ -21,7 +21,7 @@ pub struct Schema {
     pub reply: Type,
 }
 
-/// A type of the subset. Offsets and sizes are bytes.
+/// A type of the subset. Offsets and sizes are in bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Type {
     Bool,
@@ -57,7 +57,7 @@ pub struct Field {
     pub ty: Type,
 }
 
-/// An enum: a u32 tag at 0 (the variant's index), the fields behind it.
+/// An enum: a u32 tag (the variant's index) at offset 0, followed by the fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Enum {
     pub name: String,
@@ -77,21 +77,21 @@ impl Schema {
         TypeId::of(&self.name)
     }
 
-    /// A hash of every name, type, size and offset: equal on two builds exactly when they can talk.
+    /// Hashes every name, type, size and offset. Two builds have the same hash exactly when they can communicate.
     pub fn layout_hash(&self) -> u64 {
-        // Debug output names everything there is and is stable for these types; docs are left out.
+        // The `Debug` output is complete, and stable for these types. Docs are left out.
         fnv1a(format!("{} {:?} {:?} {:?}", self.name, self.state, self.message, self.reply).as_bytes())
     }
 }
 
-/// A field as the macro's output names it: its name, its offset, and what describes its type.
+/// A field in the macro's output: its name, its offset, and the function that describes its type.
 #[doc(hidden)]
 pub type FieldOf = (&'static str, u32, fn() -> Type);
 
-/// The name of the only field of `Some`, `Ok` and `Err`, and of a text's bytes: one that no field of a user's has.
+/// The name of the only field of `Some`, `Ok` and `Err`, and of a text's bytes. No user-defined field has this name.
 pub const HELD: &str = "0";
 
-/// A variant as the macro's output names it.
+/// A variant in the macro's output.
 #[doc(hidden)]
 pub type VariantOf = (&'static str, &'static [FieldOf]);
 
@@ -101,13 +101,13 @@ fn fields_of(fields: &[FieldOf]) -> Vec<Field> {
 }
 
 impl Type {
-    /// A struct from tables that cost no code.
+    /// Builds a struct from static tables, which need no generated code.
     #[doc(hidden)]
     pub fn structure(name: &str, size: u32, align: u32, fields: &[FieldOf]) -> Type {
         Type::Struct(Struct { name: name.into(), size, align, fields: fields_of(fields) })
     }
 
-    /// An enum from tables that cost no code.
+    /// Builds an enum from static tables, which need no generated code.
     #[doc(hidden)]
     pub fn enumeration(name: &str, size: u32, align: u32, variants: &[VariantOf]) -> Type {
         let variants =
@@ -115,7 +115,7 @@ impl Type {
         Type::Enum(Enum { name: name.into(), size, align, variants: variants.collect() })
     }
 
-    /// The type as Rust writes it.
+    /// Returns the type's name in Rust syntax.
     pub fn name(&self) -> String {
         match self {
             Type::Array(item, length) => format!("[{}; {length}]", item.name()),
@@ -139,7 +139,7 @@ impl Type {
         }
     }
 
-    /// Whether these bytes are a value: bools are 0 or 1, tags are of variants.
+    /// Returns whether these bytes are a valid value: every bool is 0 or 1, and every tag names a variant.
     pub fn accepts(&self, bytes: &[u8]) -> bool {
         if bytes.len() < self.size() {
             return false;
@@ -160,7 +160,7 @@ impl Type {
 }
 
 impl Struct {
-    /// How many bytes a text has, if this is one.
+    /// Returns the capacity in bytes, if this is a `Text`.
     pub fn text_bytes(&self) -> Option<usize> {
         self.name.starts_with("Text<").then_some(self.size as usize)
     }
@@ -171,14 +171,14 @@ impl Struct {
 }
 
 impl Enum {
-    /// What an `Option` holds, if this is one.
+    /// Returns the field of `Some`, if this is an `Option`.
     pub fn optional(&self) -> Option<&Field> {
         self.name.starts_with("Option<").then(|| self.variants.get(1)?.fields.first()).flatten()
     }
 }
 
 impl Variant {
-    /// What it holds, if that has no name.
+    /// Returns the variant's only field, if that is unnamed.
     pub fn held(&self) -> Option<&Field> {
         match self.fields.as_slice() {
             [field] if field.name == HELD => Some(field),

@@ -1,27 +1,27 @@
-//! The shared memory through which a node and a device host speak, and nothing else.
+//! The shared memory through which a node and a device host communicate. They share nothing else.
 //!
-//! It is a memfd, so it has no name, outlives the device host, and is gone with the node. Everything in it has
-//! one writer; every word that both sides look at while running is atomic and on a line of its own.
+//! It is a memfd, so it has no name, outlives the device host, and disappears with the node. Everything in it has one writer.
+//! Every word that both sides access while running is atomic and on a cache line of its own.
 //!
 //! | offset | what |
 //! |---|---|
 //! | 0 | the head: written once, by the node, before the host starts |
 //! | 256 | [`NodeLine`]: the node's words |
 //! | 384 | [`DeviceLine`]: the device host's words |
-//! | 512 | [`ClockLine`]: samples of the device's clock, and what its host makes of them |
+//! | 512 | [`ClockLine`]: samples of the device's clock, and the mapping that its host derives |
 //! | 640 | [`KernelLine`]: a ring kernel's words |
-//! | 768 | [`GpuLine`]: what the GPU does |
+//! | 768 | [`GpuLine`]: the GPU's usage |
 //! | 1024 | [`Suspects`]: messages that ended a host, written by the node before the next one starts |
-//! | 2048 | [`Tenants`]: what they may do, and what they have |
+//! | 2048 | [`Tenants`]: their limits and their usage |
 //! | 12288 | the shard table: 4096 × u16, each the owning worker, or [`AWAY`](crate::outbox::AWAY), or [`PARKED`](crate::outbox::PARKED); the node rewrites it for a cut that is a switch |
 //! | 20480 | a [`WorkerBlock`] for each worker |
 //! | then | for each worker, a [`TypeCounts`] for each actor type |
-//! | then, 4096-aligned | [`Traces`]: what became of the messages that are traced |
-//! | then, 4096-aligned | ingress rings, one a lane, then egress rings, one a lane |
+//! | then, 4096-aligned | [`Traces`]: the events of traced messages |
+//! | then, 4096-aligned | ingress rings, one per lane, then egress rings, one per lane |
 //! | then, 4096-aligned | for each lane [`StagingWords`], then for each lane a staging ring up and one down |
 //!
-//! A *lane* here is a pair of rings. On a CPU each worker has its own; a GPU's many workers share a few, a worker's being
-//! its number modulo their count.
+//! A *lane* here is a pair of rings. On a CPU, each worker has its own lane. A GPU's many workers share a few: a worker's lane is
+//! its number modulo the number of lanes.
 
 mod rings;
 mod words;
@@ -52,7 +52,7 @@ pub use words::{
 };
 
 const MAGIC: u64 = u64::from_le_bytes(*b"ringhold");
-/// Grows with every change of the layout: both ends must be of one build.
+/// Incremented with every change of the layout. Both ends must come from the same build.
 const VERSION: u32 = 9;
 
 const NODE_LINE: usize = 256;
@@ -66,17 +66,17 @@ const SHARD_TABLE: usize = 12288;
 const WORKER_BLOCKS: usize = SHARD_TABLE + SHARDS * size_of::<Owner>();
 const PAGE: usize = 4096;
 
-/// Workers one device may have.
+/// The most workers that one device may have.
 pub const WORKERS_MAX: usize = 1024;
-/// Slots one ring may have.
+/// The most slots that one ring may have.
 pub const RING_SLOTS_MAX: usize = 1 << 20;
 
-/// What a segment is made for.
+/// The dimensions of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct Shape {
     pub workers: u32,
-    /// Pairs of rings, at most as many as there are workers; 0 is one for each worker.
+    /// Pairs of rings, at most as many as there are workers. 0 means one for each worker.
     pub lanes: u32,
     /// [`Framing`] as a number.
     pub framing: u32,
@@ -87,19 +87,19 @@ pub struct Shape {
     /// A power of two, at most [`RING_SLOTS_MAX`]; the same for `egress_slots` and `inbox_slots`.
     pub ingress_slots: u32,
     pub egress_slots: u32,
-    /// Slots of a worker's inbox for the device's other workers; also what its run queue is measured against.
+    /// Slots of a worker's inbox for the device's other workers. The water marks of its run queue are relative to this too.
     pub inbox_slots: u32,
-    /// Messages a worker runs before it looks around.
+    /// How many messages a worker runs before it checks for other work.
     pub batch: u32,
-    /// Percent of `inbox_slots` queued at which a worker takes no more from its ingress ring.
+    /// The queue length, in percent of `inbox_slots`, at which a worker stops taking messages from its ingress ring.
     pub high_water_percent: u32,
-    /// Percent below which it takes again.
+    /// The percentage below which it resumes.
     pub low_water_percent: u32,
-    /// Messages that may wait in a worker of a CPU device: sent and not handled, or for later. Beyond that it handles none, and they
-    /// become dead letters.
+    /// The most messages that may wait in a worker of a CPU device, whether queued or delayed. Beyond that the worker handles
+    /// none, and they become dead letters.
     pub waiting_max: u32,
-    /// Bytes of each of a lane's two staging rings, by which checkpoints leave the device and come back: a power of two of at
-    /// least 4096. Memory that is not used is not taken.
+    /// The size of each of a lane's two staging rings, which carry checkpoints out of the device and back. It is a power of two
+    /// of at least 4096. Memory is allocated only when it is used.
     pub staging_bytes: u32,
 }
 
@@ -123,13 +123,13 @@ impl Default for Shape {
     }
 }
 
-/// How messages lie in the slots of the segment's rings.
+/// How messages are laid out in the slots of the segment's rings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Framing {
-    /// As they are, the lap in the header's first word: between CPU threads.
+    /// Unchanged, with the lap in the header's first word. Used between CPU threads.
     Slots = 0,
-    /// In 16-byte flits, each with its own lap: where a GPU is at one end. See `flit.rs`.
+    /// In 16-byte flits, each with its own lap. Used when a GPU is at one end. See `flit.rs`.
     Flits = 1,
 }
 
@@ -151,7 +151,7 @@ pub enum Error {
 }
 
 impl Shape {
-    /// Payload bytes a message may have here.
+    /// Returns the largest payload that a message may have here.
     pub fn payload_bytes_max(&self) -> usize {
         payload_bytes_max(self.slot_bytes as usize)
     }
@@ -194,7 +194,7 @@ impl Shape {
         Ok(())
     }
 
-    /// Pairs of rings.
+    /// Returns the number of ring pairs.
     pub fn lanes(&self) -> usize {
         if self.lanes == 0 { self.workers as usize } else { self.lanes as usize }
     }
@@ -207,7 +207,7 @@ impl Shape {
         WORKER_BLOCKS + self.workers as usize * size_of::<WorkerBlock>()
     }
 
-    /// A worker's type counters: whole lines, so that no two workers write to one.
+    /// Returns the size of a worker's type counters, in whole cache lines, so that no two workers write to the same line.
     fn types_bytes(&self) -> usize {
         (self.types as usize * size_of::<TypeCounts>()).next_multiple_of(128)
     }
@@ -228,7 +228,7 @@ impl Shape {
         self.ingress_offset(self.lanes()) + lane * self.ring_bytes(self.egress_slots)
     }
 
-    /// Where things lie, for a ring kernel.
+    /// Returns the offsets that a ring kernel needs.
     pub(crate) fn offsets(&self) -> Offsets {
         Offsets {
             node: NODE_LINE,
@@ -259,13 +259,13 @@ impl Shape {
         (self.staging_offset() + self.lanes() * size_of::<StagingWords>()).next_multiple_of(PAGE)
     }
 
-    /// Bytes of the whole segment.
+    /// Returns the size of the whole segment.
     pub fn bytes(&self) -> usize {
         self.staging_rings_offset() + 2 * self.lanes() * self.staging_bytes as usize
     }
 }
 
-/// Offsets in a segment, and the distance from one worker's or lane's to the next.
+/// Offsets in a segment, and the strides from one worker or lane to the next.
 pub(crate) struct Offsets {
     pub node: usize,
     pub device: usize,
@@ -299,7 +299,7 @@ struct Head {
 }
 const _: () = assert!(size_of::<Head>() == 80 && size_of::<Head>() <= NODE_LINE);
 
-/// A mapped segment. Cheap to share; unmapped with its last user.
+/// A mapped segment. It is cheap to share, and is unmapped when its last user drops it.
 pub struct Segment {
     base: NonNull<u8>,
     shape: Shape,
@@ -312,7 +312,7 @@ unsafe impl Send for Segment {}
 unsafe impl Sync for Segment {}
 
 impl Segment {
-    /// A new segment, zero but for its head, its shard table, and tenants without limits.
+    /// Creates a segment that is all zeros except for its head, its shard table, and tenants without limits.
     pub fn create(shape: Shape, registry_hash: u64, owners: &Owners) -> Result<Arc<Segment>, Error> {
         shape.check()?;
         let bytes = shape.bytes();
@@ -320,11 +320,11 @@ impl Segment {
         let fd = rustix::fs::memfd_create("ringhold-device", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)
             .map_err(fail("create"))?;
         rustix::fs::ftruncate(&fd, bytes as u64).map_err(fail("size"))?;
-        // A host that shrank the file would kill the node with SIGBUS; sealed, it cannot.
+        // A host that shrank the file would kill the node with SIGBUS. The seals prevent that.
         rustix::fs::fcntl_add_seals(&fd, SealFlags::SHRINK | SealFlags::GROW | SealFlags::SEAL)
             .map_err(fail("seal"))?;
         let segment = Segment { base: map(&fd, bytes)?, shape, fd };
-        // SAFETY: nobody else has the segment yet, and the head lies in its first page.
+        // SAFETY: the segment is not shared yet, and the head lies in its first page.
         unsafe {
             let head = Head { magic: MAGIC, version: VERSION, _zero: 0, shape, _spare: 0, registry_hash };
             segment.base.cast::<Head>().write(head);
@@ -350,7 +350,7 @@ impl Segment {
         let segment = Segment { base, shape: head.shape, fd };
         if head.magic != MAGIC || head.version != VERSION || head.shape.check().is_err() || head.shape.bytes() != bytes
         {
-            // The mapping's true length is `bytes`; forget the shape that lies about it.
+            // The mapping's true length is `bytes`. Skip the drop, which would trust the invalid shape.
             std::mem::forget(segment);
             return Err(Error::Foreign);
         }
@@ -368,7 +368,7 @@ impl Segment {
         self.fd.as_fd()
     }
 
-    /// The clock by which hosts of this segment tell the time: it does not jump while the node runs.
+    /// Returns the clock that hosts of this segment use. It does not jump while the node runs.
     pub fn host_clock(&self) -> MonotonicClock {
         MonotonicClock { offset_ns: self.node().clock_offset_ns.load(Ordering::Relaxed) }
     }
@@ -396,7 +396,7 @@ impl Segment {
         unsafe { self.base.add(WORKER_BLOCKS + worker * size_of::<WorkerBlock>()).cast().as_ref() }
     }
 
-    /// A worker's counters for each actor type, in the registry's order.
+    /// Returns a worker's counters for each actor type, in the registry's order.
     ///
     /// # Panics
     /// If there is no such worker.
@@ -407,18 +407,18 @@ impl Segment {
         unsafe { std::slice::from_raw_parts(self.base.add(offset).as_ptr().cast(), self.shape.types as usize) }
     }
 
-    /// What becomes of the messages that are traced.
+    /// Returns the ring of trace events.
     pub fn traces(&self) -> &Traces {
         // SAFETY: as for `type_counts`.
         unsafe { self.base.add(self.shape.traces_offset()).cast().as_ref() }
     }
 
-    /// The shard table. Workers read it when they begin, and at a switch.
+    /// Reads the shard table. Workers read it when they start, and at a switch.
     pub fn owners(&self) -> Owners {
         Owners::from_fn(|shard| self.owner(shard).load(Ordering::Relaxed))
     }
 
-    /// Writes the shard table. Whoever has a host read it stores, with release, what makes it read.
+    /// Writes the shard table. The caller must then use a release store for the word that makes a host read it.
     pub(crate) fn set_owners(&self, owners: &Owners) {
         owners.iter().enumerate().for_each(|(shard, owner)| self.owner(shard).store(owner, Ordering::Relaxed));
     }
@@ -429,13 +429,13 @@ impl Segment {
         unsafe { self.base.add(SHARD_TABLE).cast::<AtomicU16>().add(shard).as_ref() }
     }
 
-    /// A ring kernel's words.
+    /// Returns a ring kernel's words.
     pub fn kernel(&self) -> &KernelLine {
         // SAFETY: as for `node`.
         unsafe { self.base.add(KERNEL_LINE).cast().as_ref() }
     }
 
-    /// What the GPU does that runs the device.
+    /// Returns the usage of the GPU that runs the device.
     pub fn gpu(&self) -> &GpuLine {
         // SAFETY: as for `node`.
         unsafe { self.base.add(GPU_LINE).cast().as_ref() }
@@ -451,7 +451,7 @@ impl Segment {
         unsafe { self.base.add(TENANTS).cast().as_ref() }
     }
 
-    /// Says how many actors a tenant may have from now on, and how much memory they may take.
+    /// Sets how many actors a tenant may have from now on, and how much memory they may use.
     pub fn limit_tenant(&self, Tenant(number): Tenant, actors_max: u64, bytes_max: u64) {
         let of = &self.tenants().of[usize::from(number)];
         of.actors_max.store(actors_max, Ordering::Relaxed);
@@ -459,33 +459,33 @@ impl Segment {
         self.tenants().any.0.store(1, Ordering::Relaxed);
     }
 
-    /// The types of which all tenants have the same actors.
+    /// Returns the types whose actors all tenants share.
     pub fn shared_types(&self) -> Vec<TypeId> {
         let types = self.tenants().shared_types.iter().map(|of| TypeId(of.load(Ordering::Relaxed)));
         types.take_while(|of| *of != TypeId::default()).collect()
     }
 
-    /// Says which those are. No host has started yet.
+    /// Sets the types whose actors all tenants share. Call it before any host starts.
     ///
     /// # Panics
-    /// If they are more than a registry has.
+    /// If there are more types than a registry can have.
     pub fn share_types(&self, types: &[TypeId]) {
         assert!(types.len() <= TYPES_MAX);
         types.iter().zip(&self.tenants().shared_types).for_each(|(of, word)| word.store(of.0, Ordering::Relaxed));
     }
 
-    /// The mapping's first byte. It is [`Shape::bytes`] long and aligned to a page.
+    /// Returns the start of the mapping, which is [`Shape::bytes`] long and aligned to a page.
     pub fn base(&self) -> NonNull<u8> {
         self.base
     }
 
-    /// Node to device.
+    /// Returns a lane's ring from node to device.
     pub fn ingress(self: &Arc<Segment>, lane: usize) -> SegmentRing {
         let consumed = NonNull::from(&self.worker(lane).ingress.0.consumed);
         self.ring(self.shape.ingress_offset(lane), self.shape.ingress_slots, consumed)
     }
 
-    /// Device to node.
+    /// Returns a lane's ring from device to node.
     pub fn egress(self: &Arc<Segment>, lane: usize) -> SegmentRing {
         let consumed = NonNull::from(&self.worker(lane).egress_consumed.0);
         self.ring(self.shape.egress_offset(lane), self.shape.egress_slots, consumed)
@@ -499,7 +499,7 @@ impl Segment {
         SegmentRing { slots, consumed, flits, _segment: self.clone() }
     }
 
-    /// A lane's words of the staging rings.
+    /// Returns the counters of a lane's staging rings.
     ///
     /// # Panics
     /// If there is no such lane.
@@ -510,20 +510,20 @@ impl Segment {
         unsafe { self.base.add(offset).cast().as_ref() }
     }
 
-    /// The first byte of a lane's staging ring from device to node.
+    /// Returns the start of a lane's staging ring from device to node.
     pub(crate) fn staging_up(&self, lane: usize) -> NonNull<u8> {
         assert!(lane < self.shape.lanes());
         // SAFETY: mapped: the shape was checked against the length.
         unsafe { self.base.add(self.shape.staging_rings_offset() + 2 * lane * self.shape.staging_bytes as usize) }
     }
 
-    /// The first byte of a lane's staging ring from node to device.
+    /// Returns the start of a lane's staging ring from node to device.
     pub(crate) fn staging_down(&self, lane: usize) -> NonNull<u8> {
-        // SAFETY: as for `staging_up`, behind which it lies.
+        // SAFETY: as for `staging_up`, which this ring follows.
         unsafe { self.staging_up(lane).add(self.shape.staging_bytes as usize) }
     }
 
-    /// Makes the staging rings empty. Nobody may serve the segment.
+    /// Empties the staging rings. No host may be serving the segment.
     pub(crate) fn reset_staging(&self) {
         for lane in 0..self.shape.lanes() {
             // SAFETY: integers, all of which may be stored to as atomics.
@@ -531,7 +531,7 @@ impl Segment {
         }
     }
 
-    /// Makes the counters of all workers and the clock line start over, for a new host.
+    /// Resets the counters of all workers and the clock line, for a new host.
     pub fn reset_telemetry(&self) {
         let kernel = self.kernel();
         kernel.up.store(0, Ordering::Relaxed);
@@ -562,14 +562,14 @@ impl Segment {
     }
 }
 
-/// Makes all words zero.
+/// Sets all words of the block to zero.
 ///
 /// # Safety
-/// The block consists of integers alone, aligned to 8 bytes, of which nobody else needs two of one moment.
+/// The block consists only of integers and is aligned to 8 bytes. No other user relies on two of them being consistent.
 unsafe fn clear<T>(block: &T) {
     let words = std::ptr::from_ref(block).cast::<AtomicU64>();
     for word in 0..size_of::<T>() / 8 {
-        // SAFETY: as the caller says.
+        // SAFETY: guaranteed by the caller.
         unsafe { (*words.add(word)).store(0, Ordering::Relaxed) };
     }
 }

@@ -1,9 +1,9 @@
-//! The road of a checkpoint between a device and its node: for each lane two rings of bytes, one each way.
+//! Carries checkpoints between a device and its node. Each lane has two rings of bytes, one for each direction.
 //!
-//! Up: what a lane's part of a cut captured, as [records](crate::checkpoint). Down: what a new host begins with. Each way has
-//! one writer and one reader, and a counter of each, which only it writes; bytes lie at the counter's place modulo the ring's
-//! length. Nothing is framed: records frame themselves, and a host that dies leaves nothing that anybody reads, for the
-//! node clears all counters before there is another.
+//! The ring *up* carries a lane's part of a cut, as [records](crate::checkpoint). The ring *down* carries a new host's initial
+//! state. Each ring has one writer and one reader, and each of them has a counter that only it writes. A byte's position is its
+//! count modulo the ring's length. There is no framing, because records frame themselves. What a dead host leaves behind is never
+//! read, because the node clears all counters before it starts another.
 
 use std::ptr::NonNull;
 use std::sync::Arc;
@@ -24,14 +24,14 @@ pub struct StagingWords {
 #[repr(C)]
 #[derive(Default)]
 pub struct HostWords {
-    /// Bytes written up.
+    /// Bytes written to the upward ring.
     pub written: AtomicU64,
-    /// Bytes taken of what came down.
+    /// Bytes read from the downward ring.
     pub taken: AtomicU64,
-    /// The newest epoch of which this lane's part is written whole, and how many bytes had been written up at its end.
+    /// The newest epoch for which this lane's part is completely written, and the value of `written` at the end of that part.
     pub epoch: AtomicU64,
     pub end: AtomicU64,
-    /// How long the lane's workers stood still for that cut, in nanoseconds: the longest of them.
+    /// The longest time that a worker of the lane paused for that cut, in nanoseconds.
     pub pause_ns: AtomicU64,
 }
 
@@ -39,9 +39,9 @@ pub struct HostWords {
 #[repr(C)]
 #[derive(Default)]
 pub struct NodeWords {
-    /// Bytes written down.
+    /// Bytes written to the downward ring.
     pub written: AtomicU64,
-    /// Bytes taken of what came up.
+    /// Bytes read from the upward ring.
     pub taken: AtomicU64,
 }
 const _: () = assert!(size_of::<StagingWords>() == 256 && size_of::<Line<HostWords>>() == 128);
@@ -54,7 +54,7 @@ const _: () = {
     assert!(offset_of!(NodeWords, written) == 0 && offset_of!(NodeWords, taken) == 8);
 };
 
-/// One end of one way.
+/// One end of one ring.
 struct Way {
     _segment: Arc<Segment>,
     base: NonNull<u8>,
@@ -62,7 +62,7 @@ struct Way {
 }
 
 impl Way {
-    /// The bytes from `at` on that lie in one piece, at most `bytes`.
+    /// Returns the contiguous bytes from `at` on, at most `bytes`.
     fn piece(&self, at: u64, bytes: u64) -> (*mut u8, usize) {
         let offset = at & (self.capacity - 1);
         let bytes = bytes.min(self.capacity - offset);
@@ -71,26 +71,26 @@ impl Way {
     }
 }
 
-/// The writing end of a way.
+/// The writing end of a staging ring.
 pub struct Writer {
     way: Way,
     written: NonNull<AtomicU64>,
     taken: NonNull<AtomicU64>,
 }
 
-/// The reading end of a way.
+/// The reading end of a staging ring.
 pub struct Reader {
     way: Way,
     written: NonNull<AtomicU64>,
     taken: NonNull<AtomicU64>,
 }
 
-// SAFETY: the words lie in the segment, which each end keeps mapped; bytes are touched as the counters say.
+// SAFETY: the words lie in the segment, which each end keeps mapped. The counters decide which end may access which bytes.
 unsafe impl Send for Writer {}
 // SAFETY: as above.
 unsafe impl Send for Reader {}
 
-/// The host's ends of a lane.
+/// Returns the host's ends of a lane.
 pub fn host(segment: &Arc<Segment>, lane: usize) -> (Writer, Reader) {
     let words = segment.staging(lane);
     (writer(segment, segment.staging_up(lane), &words.host.0.written, &words.node.0.taken), {
@@ -98,7 +98,7 @@ pub fn host(segment: &Arc<Segment>, lane: usize) -> (Writer, Reader) {
     })
 }
 
-/// The node's ends of a lane.
+/// Returns the node's ends of a lane.
 pub fn node(segment: &Arc<Segment>, lane: usize) -> (Writer, Reader) {
     let words = segment.staging(lane);
     (writer(segment, segment.staging_down(lane), &words.node.0.written, &words.host.0.taken), {
@@ -118,11 +118,11 @@ fn reader(segment: &Arc<Segment>, base: NonNull<u8>, written: &AtomicU64, taken:
 
 impl Writer {
     fn written(&self) -> &AtomicU64 {
-        // SAFETY: in the segment, which the way keeps mapped.
+        // SAFETY: the word is in the segment, which `way` keeps mapped.
         unsafe { self.written.as_ref() }
     }
 
-    /// Writes as many of the bytes as there is room for, and says how many.
+    /// Writes as many of the bytes as there is room for, and returns how many.
     pub fn write(&mut self, bytes: &[u8]) -> usize {
         let at = self.written().load(Relaxed);
         // SAFETY: as for `written`. Acquire pairs with the release in `Reader::read`: it is done with those bytes.
@@ -132,16 +132,16 @@ impl Writer {
         while done < bytes.len() && (done as u64) < room {
             let wanted = (bytes.len() - done) as u64;
             let (to, piece) = self.way.piece(at + done as u64, wanted.min(room - done as u64));
-            // SAFETY: the piece is inside the ring, and the reader does not look at it before `written` says so.
+            // SAFETY: the piece is inside the ring, and the reader does not access it before `written` covers it.
             unsafe { to.copy_from_nonoverlapping(bytes[done..].as_ptr(), piece) };
             done += piece;
         }
-        // Release pairs with the acquire in `Reader::read`: whoever sees the count sees the bytes.
+        // Release pairs with the acquire in `Reader::read`: a reader that sees the count sees the bytes.
         self.written().store(at + done as u64, Release);
         done
     }
 
-    /// Bytes ever written.
+    /// Returns how many bytes were ever written.
     pub fn position(&self) -> u64 {
         self.written().load(Relaxed)
     }
@@ -149,11 +149,11 @@ impl Writer {
 
 impl Reader {
     fn taken(&self) -> &AtomicU64 {
-        // SAFETY: in the segment, which the way keeps mapped.
+        // SAFETY: the word is in the segment, which `way` keeps mapped.
         unsafe { self.taken.as_ref() }
     }
 
-    /// Appends to `into` what has come, at most `most` bytes, and says how many there were.
+    /// Appends the bytes that have arrived to `into`, at most `most`, and returns how many there were.
     pub fn read(&mut self, into: &mut Vec<u8>, most: usize) -> usize {
         let at = self.taken().load(Relaxed);
         // SAFETY: as for `taken`. Acquire pairs with the release in `Writer::write`.
@@ -166,12 +166,12 @@ impl Reader {
             into.extend_from_slice(unsafe { std::slice::from_raw_parts(from, piece) });
             done += piece as u64;
         }
-        // Release pairs with the acquire in `Writer::write`: our reads come before.
+        // Release pairs with the acquire in `Writer::write`: our reads happen before this store.
         self.taken().store(at + done, Release);
         done as usize
     }
 
-    /// Bytes ever taken.
+    /// Returns how many bytes were ever read.
     pub fn position(&self) -> u64 {
         self.taken().load(Relaxed)
     }

@@ -1,6 +1,6 @@
-//! "Did you mean": the known word nearest to one that is not known.
+//! "Did you mean": finds the known word that is nearest to an unknown one.
 
-/// The candidate that someone who wrote `word` most likely meant, or `None` if none is near.
+/// Returns the candidate that `word` most likely stands for, or `None` if none is close.
 pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase();
     candidates
@@ -11,12 +11,12 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
         .map(|(_, candidate)| candidate)
 }
 
-/// Jaro-Winkler favours a right beginning; in short words it misses two letters that changed places.
+/// Combines two measures. Jaro-Winkler favours a matching prefix, but misses transposed letters in short words.
 fn similarity(a: &str, b: &str) -> f64 {
     strsim::jaro_winkler(a, b).max(strsim::normalized_damerau_levenshtein(a, b) + 0.1)
 }
 
-/// `did you mean …?` where a candidate is near, else the list of all of them.
+/// Returns `did you mean …?` if a candidate is close, and otherwise the list of all candidates.
 pub fn hint<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str> + Clone) -> String {
     match nearest(word, candidates.clone()) {
         Some(candidate) => format!("did you mean `{candidate}`?"),
@@ -24,7 +24,7 @@ pub fn hint<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str> + Clon
     }
 }
 
-/// `a, b, c`, or `none`.
+/// Formats the words as `a, b, c`, or as `none`.
 pub fn list<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     let words: Vec<&str> = words.into_iter().collect();
     if words.is_empty() { "none".into() } else { words.join(", ") }

@@ -1,8 +1,8 @@
-//! Messages that may have ended their host, and how one of them is known again.
+//! Messages that may have ended their host, and how they are recognised again.
 //!
-//! A host that stalls or crashes leaves in its workers' words which message each had in hand. The next one is told for which actors
-//! those were, and says of each message to them what it is, before it runs it. What ends a host twice is *condemned*: the
-//! host after that does not run it.
+//! When a host stalls or crashes, its workers' words show which message each was handling. The next host is told which actors
+//! those messages were for, and records the identity of each message to them before it runs it. A message that ends a host twice
+//! is *condemned*: the host after that does not run it.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
@@ -10,28 +10,28 @@ use crate::id::{ActorId, Key, TypeId, fnv1a};
 use crate::message::Header;
 use crate::segment::{CAREFUL, SUSPECTS_MAX, Segment};
 
-/// A message that was in hand when its host ended. Zero is unknown.
+/// A message that was being handled when its host ended. Zero means unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suspect {
     pub actor: ActorId,
-    /// Its stamp: the same when it is sent again by the node, another when it is made again by an actor.
+    /// Its stamp. The stamp stays the same if the node resends the message, and changes if an actor produces it again.
     pub hlc: u64,
-    /// [`hash_of`] it.
+    /// Its hash: see [`hash_of`].
     pub hash: u64,
-    /// It is not to be run.
+    /// It must not be run.
     pub condemned: bool,
 }
 
 impl Suspect {
-    /// Whether the two are one message.
+    /// Returns whether the two are the same message.
     pub fn is(&self, other: &Suspect) -> bool {
         let same = |one: u64, other: u64| one != 0 && one == other;
         self.actor == other.actor && (same(self.hlc, other.hlc) || same(self.hash, other.hash))
     }
 }
 
-/// What a message is, but for its stamp. Zero for one that is [sent again](Header::is_sent_again): such a one is known by its stamp
-/// alone, so that it is run though others like it are not.
+/// Hashes a message without its stamp. Returns zero for a message that is [sent again](Header::is_sent_again). Such a message is
+/// identified by its stamp alone, so that it runs even though others like it do not.
 pub fn hash_of(header: &Header, payload: &[u8]) -> u64 {
     if header.is_sent_again() {
         return 0;
@@ -41,8 +41,8 @@ pub fn hash_of(header: &Header, payload: &[u8]) -> u64 {
     fnv1a(&[&about.concat(), payload].concat()).max(1)
 }
 
-/// Says what the next host is to look out for: the last of them, where they are too many; and whether it is to be [`CAREFUL`].
-/// Nobody may serve the segment.
+/// Writes the suspects for the next host to watch for, and whether that host must be [`CAREFUL`]. If there are too many suspects,
+/// it keeps the last ones. No host may be serving the segment.
 pub fn write(segment: &Segment, suspects: &[Suspect], careful: bool) {
     let words = segment.suspects();
     let last = &suspects[suspects.len().saturating_sub(SUSPECTS_MAX)..];
@@ -56,7 +56,7 @@ pub fn write(segment: &Segment, suspects: &[Suspect], careful: bool) {
     words.count.store(last.len() as u64 | if careful { CAREFUL } else { 0 }, Release);
 }
 
-/// What a host is to look out for.
+/// Reads the suspects that a host has to watch for.
 pub fn read(segment: &Segment) -> Vec<Suspect> {
     let words = segment.suspects();
     let count = ((words.count.load(Acquire) & !CAREFUL) as usize).min(SUSPECTS_MAX);

@@ -1,8 +1,8 @@
-//! A worker's actors: from an id to a state, by one probe and one load.
+//! A worker's actors. It finds the state for an id with one probe and one load.
 //!
-//! An open-addressed index of 8-byte entries (a pointer and 16 bits of the hash) leads to slots in slabs, one
-//! slab list a type. A slot is a 32-byte header with the state behind it; it never moves, so a handler may run
-//! on the state in place while the index grows.
+//! An open-addressed index of 8-byte entries (a pointer and 16 bits of the hash) leads to slots in slabs, with one slab list per
+//! type. A slot is a 32-byte header followed by the state. Growing the index never moves a slot, so a handler may run on the
+//! state in place meanwhile.
 
 use std::alloc::{Layout, alloc_zeroed, dealloc};
 use std::ptr::NonNull;
@@ -10,17 +10,17 @@ use std::ptr::NonNull;
 use crate::id::{ActorId, Key, TypeId};
 use crate::registry::{Begin, Registry};
 
-/// What lies before an actor's state. 32 bytes.
+/// The header before an actor's state. 32 bytes.
 #[repr(C)]
 pub struct Slot {
     pub key: Key,
     pub type_id: TypeId,
-    /// The type's place in the registry.
+    /// The type's index in the registry.
     pub type_index: u32,
     /// Messages handled, faults included.
     pub handled: u64,
     pub faults: u32,
-    /// The cut after which a message last came to it, counted from the start of the worker: which is how changes are found.
+    /// The cut after which the actor last received a message, counted from the worker's start. Changes are detected by this.
     pub touched: u32,
 }
 
@@ -33,7 +33,7 @@ impl Slot {
     }
 }
 
-/// The state of the actor in `slot`.
+/// Returns the state of the actor in `slot`.
 ///
 /// # Safety
 /// `slot` came from a [`Table`] that still holds it.
@@ -54,11 +54,11 @@ pub struct Guess(*const Slot);
 /// See the module's documentation.
 pub struct Table {
     index: Vec<Entry>,
-    /// 64 less the bits of an index into `index`.
+    /// 64 minus the number of bits in a position in `index`.
     shift: u32,
     len: usize,
     slabs: Vec<Slab>,
-    /// Actors removed since the slabs were tidied, or enough of them where more is to be tidied.
+    /// Actors removed since the slabs were tidied. If tidying is unfinished, it is set high enough to trigger more.
     removed: usize,
 }
 
@@ -71,32 +71,33 @@ struct Slab {
     chunks: Vec<NonNull<Chunk>>,
     /// The chunk that new slots are taken from, if any are left there.
     newest: Option<NonNull<Chunk>>,
-    /// Chunks with free slots, the first of a list.
+    /// The head of the list of chunks with free slots.
     open: Option<NonNull<Chunk>>,
-    /// Free slots in all chunks, and chunks that have none but free ones.
+    /// Free slots in all chunks, and chunks that have only free slots.
     free: usize,
     empty: usize,
     begin: Option<Begin>,
 }
 
-/// What a chunk begins with; its slots lie behind. Chunks are aligned to their size, so a slot leads to its chunk.
+/// A chunk's header, which its slots follow. Chunks are aligned to their size, so a slot's address gives its chunk.
 #[repr(C, align(64))]
 struct Chunk {
     /// Slots that were ever handed out, and those of them that have an actor.
     used: usize,
     live: usize,
-    /// The first free slot. Each has the next one in `handled`.
+    /// The first free slot. Each free slot stores the address of the next in `handled`.
     free: Option<NonNull<Slot>>,
     /// The next chunk with free slots, if this one is on the list.
     next: Option<NonNull<Chunk>>,
     is_open: bool,
 }
 
-/// With a state of some words each, such a number of actors fills the cache that a core has for itself.
+/// This many actors, with a few words of state each, fill a core's private cache.
 const LARGE: usize = 8_192;
-/// Chunks are this large, or as large as one slot needs: few calls of the allocator, little waste for a rare type. A power of two.
+/// The size of a chunk, unless one slot needs more. It is a power of two that needs few allocations and wastes little on a rare
+/// type.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// So many actors are moved at a time to empty chunks: that takes less than a millisecond.
+/// How many actors are moved at a time in order to empty chunks. That takes less than a millisecond.
 const MOVED_MAX: usize = 4_096;
 
 impl Table {
@@ -113,12 +114,12 @@ impl Table {
         self.len == 0
     }
 
-    /// Whether there are so many actors that most are not in the cache.
+    /// Returns whether there are so many actors that most are not in the cache.
     pub fn is_large(&self) -> bool {
         self.len > LARGE
     }
 
-    /// The slot of an actor, if it exists.
+    /// Returns the slot of an actor, if it exists.
     pub fn find(&self, id: ActorId) -> Option<NonNull<Slot>> {
         let hash = hash(id);
         let (tag, mask) = (tag(hash), self.index.len() - 1);
@@ -141,8 +142,8 @@ impl Table {
         }
     }
 
-    /// Where an actor's slot is, if it exists and no other's hash is in its way: a guess that [`Table::find_from`]
-    /// checks. It brings the slot towards the cache. It is of no use after [`Table::tidy`].
+    /// Guesses an actor's slot, and prefetches it. The guess is right if the actor exists and no other entry occupies its home
+    /// position; [`Table::find_from`] checks it. [`Table::tidy`] invalidates it.
     #[inline(always)]
     pub fn guess(&self, id: ActorId) -> Guess {
         // SAFETY: the shift makes it less than the index's length.
@@ -152,14 +153,14 @@ impl Table {
         Guess(slot)
     }
 
-    /// Brings what [`Table::guess`] will read towards the cache.
+    /// Prefetches the entry that [`Table::guess`] will read.
     #[inline(always)]
     pub fn expect(&self, id: ActorId) {
         prefetch(self.index.as_ptr().wrapping_add(self.home(hash(id))).cast());
     }
 
-    /// The slot of an actor, if it exists, looked for first where it was guessed to be. The table may have changed since:
-    /// slots are given back to the system by [`Table::tidy`] alone, and a free one has the type of no actor.
+    /// Returns the slot of an actor, if it exists, and tries the guess first. The table may have changed since the guess: only
+    /// [`Table::tidy`] returns slots to the system, and a free slot has a type that no actor has.
     #[inline(always)]
     pub fn find_from(&self, guess: Guess, id: ActorId) -> Option<NonNull<Slot>> {
         debug_assert!(!id.is_client());
@@ -170,14 +171,15 @@ impl Table {
         }
     }
 
-    /// Where the search for a hash starts.
+    /// Returns the position at which the search for a hash starts.
     #[inline(always)]
     fn home(&self, hash: u64) -> usize {
         // The high bits of the product depend on every bit of the key; the low ones are kept in the entry.
         (hash >> self.shift) as usize
     }
 
-    /// Makes an actor that does not exist yet, its state zero. `None` when there is no memory for it.
+    /// Creates an actor that does not exist yet, with a state of zeros or its type's initial state. Returns `None` if there is no
+    /// memory for it.
     pub fn create(&mut self, id: ActorId, type_index: usize) -> Option<NonNull<Slot>> {
         debug_assert!(self.find(id).is_none());
         if (self.len + 1) * 2 > self.index.len() {
@@ -214,7 +216,7 @@ impl Table {
         index.resize(len, 0);
         self.shift -= 1;
         self.index = index;
-        // In the order of the slabs, which reads memory in one sweep; the old index's order would miss the cache twice
+        // Reinsert in the order of the slabs, which reads memory in one sweep. The old index's order would miss the cache twice
         // for every actor.
         for number in 0..self.slabs.len() {
             for chunk in 0..self.slabs[number].chunks.len() {
@@ -227,9 +229,9 @@ impl Table {
         Some(())
     }
 
-    /// The place of a live slot's entry.
+    /// Returns the position of a live slot's entry.
     fn place_of(&self, slot: NonNull<Slot>) -> usize {
-        // SAFETY: the caller has it from this table.
+        // SAFETY: the caller got the slot from this table.
         let mut at = self.home(hash(unsafe { slot.as_ref() }.id()));
         while self.index[at] == 0 || pointer(self.index[at]) != slot {
             at = (at + 1) & (self.index.len() - 1);
@@ -237,8 +239,8 @@ impl Table {
         at
     }
 
-    /// Gives chunks back to the system that no actor lies in. Where more than half of a type's slots are free, it first moves some
-    /// actors together. Nothing may hold a slot or a [guess](Table::guess) meanwhile.
+    /// Returns chunks without actors to the system. If more than half of a type's slots are free, it first compacts some of the
+    /// actors. Nothing may hold a slot or a [guess](Table::guess) meanwhile.
     pub fn tidy(&mut self) {
         self.removed = 0;
         for number in 0..self.slabs.len() {
@@ -255,7 +257,7 @@ impl Table {
         }
     }
 
-    /// Whether so many actors were removed that [`Table::tidy`] is worth it.
+    /// Returns whether enough actors were removed to make [`Table::tidy`] worthwhile.
     #[inline]
     pub fn is_untidy(&self) -> bool {
         self.removed >= MOVED_MAX
@@ -275,7 +277,7 @@ impl Table {
         {
             (moved, emptied) = (moved + live, emptied + 1);
         }
-        // The fullest first, so that what is moved fills them; those that are emptied get nothing.
+        // The fullest chunks come first, so that the moved actors fill them. The chunks that are being emptied get none.
         slab.open_all_from(emptied);
         let sparse: Vec<NonNull<Chunk>> = slab.chunks[..emptied].to_vec();
         for chunk in sparse {
@@ -291,9 +293,9 @@ impl Table {
         }
     }
 
-    /// Frees an actor's slot. What follows it in its run of entries moves up, so no tombstone is left.
+    /// Frees an actor's slot. The entries after it in its run move up, so no tombstone is left.
     pub fn remove(&mut self, slot: NonNull<Slot>) {
-        // SAFETY: the caller has the slot from this table.
+        // SAFETY: the caller got the slot from this table.
         let type_index = unsafe { slot.as_ref().type_index as usize };
         let mask = self.index.len() - 1;
         let mut hole = self.place_of(slot);
@@ -318,23 +320,24 @@ impl Table {
         self.slabs[type_index].give_back(slot);
     }
 
-    /// Every actor, in the order in which they lie in memory: one sweep, where that of the index would miss the cache for each.
+    /// Iterates over all actors in memory order. That is one sweep, whereas the index's order would miss the cache for each
+    /// actor.
     pub fn sweep(&self) -> impl Iterator<Item = NonNull<Slot>> + '_ {
         self.slabs.iter().flat_map(|slab| slab.chunks.iter().flat_map(|chunk| slab.live_slots(*chunk)))
     }
 
-    /// Bytes of memory held: index, slots in use and slots free.
+    /// Returns the bytes of memory held: the index, used slots and free slots.
     pub fn memory_bytes(&self) -> usize {
         self.index.capacity() * size_of::<Entry>() + self.slabs.iter().map(Slab::bytes).sum::<usize>()
     }
 
-    /// Bytes of that which no actor uses, though one did.
+    /// Returns the bytes in slots that once held an actor and are now free.
     pub fn free_bytes(&self) -> usize {
         self.slabs.iter().map(|slab| slab.free * slab.slot_bytes).sum()
     }
 }
 
-/// Has the processor fetch a slot and what a cut copies of it, up to a few lines: what follows is fetched by itself.
+/// Prefetches the first few cache lines of a slot and of the state that a cut copies. The processor fetches the rest by itself.
 #[inline(always)]
 pub fn prefetch_slot(slot: NonNull<Slot>) {
     for line in 0..5 {
@@ -345,7 +348,7 @@ pub fn prefetch_slot(slot: NonNull<Slot>) {
 #[inline(always)]
 pub(crate) fn prefetch(at: *const i8) {
     #[cfg(target_arch = "x86_64")]
-    // SAFETY: a prefetch of any address is no access.
+    // SAFETY: a prefetch does not access memory, whatever the address.
     unsafe {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
         _mm_prefetch::<_MM_HINT_T0>(at);
@@ -361,13 +364,13 @@ fn pointer(entry: Entry) -> NonNull<Slot> {
     unsafe { NonNull::new_unchecked((entry & POINTER) as *mut Slot) }
 }
 
-/// Multiplicative hashing (Knuth, TAOCP 3, 6.4): one multiplication, and only its high bits are looked at for a place.
+/// Hashes by multiplication (Knuth, TAOCP 3, 6.4). It takes one multiplication, and only the high bits determine the position.
 #[inline(always)]
 fn hash(id: ActorId) -> u64 {
     (id.key.0 ^ (id.type_id.0 as u64) << 32).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-/// What an entry keeps of the hash: 16 bits that the place in a small index does not tell.
+/// Returns the 16 bits of the hash that an entry stores. The position in a small index does not imply them.
 #[inline(always)]
 fn tag(hash: u64) -> u64 {
     hash << 24 & !POINTER
@@ -397,17 +400,17 @@ impl Slab {
         unsafe { chunk.add(1).cast::<u8>().add(number * self.slot_bytes) }.cast()
     }
 
-    /// The actors' slots in a chunk, in their order in memory.
+    /// Iterates over the actors' slots in a chunk, in memory order.
     fn live_slots(&self, chunk: NonNull<Chunk>) -> impl Iterator<Item = NonNull<Slot>> + use<> {
         // SAFETY: a slab's chunks are initialised.
         let (used, first, bytes) = (unsafe { chunk.as_ref() }.used, self.slot(chunk, 0), self.slot_bytes);
-        // SAFETY: so many slots of the chunk are initialised; a free one has the type of no actor.
+        // SAFETY: `used` slots of the chunk are initialised. A free slot has a type that no actor has.
         (0..used)
             .map(move |number| unsafe { first.cast::<u8>().add(number * bytes) }.cast::<Slot>())
             .filter(|slot| unsafe { slot.as_ref() }.type_id != TypeId::default())
     }
 
-    /// A zeroed slot, or `None` when there is no memory.
+    /// Takes a zeroed slot. Returns `None` if there is no memory.
     fn take(&mut self) -> Option<NonNull<Slot>> {
         while let Some(mut open) = self.open {
             // SAFETY: chunks and their slots are the slab's own.
@@ -416,7 +419,7 @@ impl Slab {
                 (self.open, chunk.is_open) = (chunk.next, false);
                 continue;
             };
-            // SAFETY: as above; a free slot has in `handled` what `give_back` wrote.
+            // SAFETY: as above. A free slot's `handled` holds what `give_back` wrote.
             let held = unsafe { slot.as_mut() };
             chunk.free = NonNull::new(std::mem::take(&mut held.handled) as *mut Slot);
             self.empty -= usize::from(chunk.live == 0);
@@ -436,7 +439,7 @@ impl Slab {
         let mut newest = self.newest.expect("there is a chunk with a new slot");
         // SAFETY: as above.
         let chunk = unsafe { newest.as_mut() };
-        // All that were handed out may be free, and off the list of a chunk that is being emptied.
+        // All slots that were handed out may be free, and yet not on the list, if the chunk is being emptied.
         self.empty -= usize::from(chunk.live == 0 && chunk.used > 0);
         chunk.used += 1;
         chunk.live += 1;
@@ -445,7 +448,7 @@ impl Slab {
     }
 
     fn chunk_of(&self, slot: NonNull<Slot>) -> NonNull<Chunk> {
-        // Never null: a slot lies behind its chunk's first bytes.
+        // Never null: a slot lies after its chunk's header.
         let chunk = slot.as_ptr().map_addr(|at| at & !(self.layout().size() - 1));
         NonNull::new(chunk.cast()).expect("a chunk is not at address zero")
     }
@@ -468,7 +471,7 @@ impl Slab {
         self.free += 1;
     }
 
-    /// Whether so many slots are free that it is worth moving actors together.
+    /// Returns whether enough slots are free to make compaction worthwhile.
     fn is_sparse(&self) -> bool {
         // SAFETY: chunks are the slab's own.
         let new = self.newest.map_or(0, |chunk| self.slots_per_chunk() - unsafe { chunk.as_ref() }.used);
@@ -476,8 +479,8 @@ impl Slab {
         self.free > 4 * self.slots_per_chunk() && 2 * self.free > slots
     }
 
-    /// Rebuilds the list of chunks with free slots, of those from this one on: the last of them first. Those before it do not get
-    /// there when a slot of theirs is freed.
+    /// Rebuilds the list of chunks with free slots from the chunks at `first` and after, in reverse order. Earlier chunks do not
+    /// join the list when one of their slots is freed.
     fn open_all_from(&mut self, first: usize) {
         self.open = None;
         for (number, chunk) in self.chunks.iter_mut().enumerate() {
@@ -492,7 +495,7 @@ impl Slab {
         }
     }
 
-    /// Gives the chunks back to the system in which no actor lies.
+    /// Returns the chunks without actors to the system.
     fn give_back_empty(&mut self) {
         let (layout, newest) = (self.layout(), self.newest);
         let mut freed = 0;
@@ -502,7 +505,8 @@ impl Slab {
             let stays = about.live > 0 || Some(*chunk) == newest;
             if !stays {
                 freed += about.used;
-                // SAFETY: allocated in `take` with the same layout; no actor lies there, and the list that may lead there is rebuilt.
+                // SAFETY: allocated in `take` with the same layout. It holds no actor, and the list that may point to it is
+                // rebuilt below.
                 unsafe { dealloc(chunk.as_ptr().cast(), layout) };
             }
             stays
@@ -517,9 +521,9 @@ impl Slab {
         self.open_all_from(0);
     }
 
-    /// Makes a chunk without actors as it was when it was new.
+    /// Resets a chunk without actors to its initial state.
     fn renew(&mut self, mut chunk: NonNull<Chunk>) {
-        // SAFETY: chunks are the slab's own, and their free slots are zero but for `handled`.
+        // SAFETY: chunks are the slab's own, and their free slots are zero except for `handled`.
         let used = std::mem::take(&mut unsafe { chunk.as_mut() }.used);
         for number in 0..used {
             // SAFETY: as above.
@@ -604,7 +608,7 @@ mod tests {
                 unsafe { *state_of(slot).cast::<u64>() = key };
             }
             most.push(table.memory_bytes());
-            // Nine of ten, from all over the chunks.
+            // Remove nine in ten, from all over the chunks.
             for key in (0..ACTORS).filter(|key| key % 10 != 3) {
                 let slot = table.find(ActorId::new(type_id, Key(key))).unwrap();
                 table.remove(slot);

@@ -1,4 +1,4 @@
-//! What a device says of itself while it runs, as it lies in the segment that it shares with the node.
+//! What a device reports about itself while it runs, as laid out in the segment that it shares with the node.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU32, AtomicU64};
@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use crate::gpu::nvml::Usage;
 use crate::histogram::Histogram;
 
-/// What a worker says of itself, from inside its loop; the heartbeat is here.
+/// What a worker reports about itself from inside its loop, including its heartbeat.
 #[repr(C, align(128))]
 pub struct Telemetry {
     /// [`Pulse`] as a number.
     pub pulse: AtomicU32,
-    /// The type of the message in hand; the key is in `hand_key`.
+    /// The type for the message being handled; the key is in `hand_key`.
     pub hand_type: AtomicU32,
     pub hand_key: AtomicU64,
-    /// Messages finished, each counted before the next is begun: this is what moves while a worker is healthy.
+    /// Messages finished, each counted before the next is begun. This counter advances while a worker is healthy.
     pub finished: AtomicU64,
     /// When the worker last began a batch or parked, in microseconds since the Unix epoch.
     pub beat_us: AtomicU64,
@@ -28,7 +28,7 @@ pub struct Telemetry {
     pub dead: AtomicU64,
     /// Replies and errors sent to askers.
     pub replies: AtomicU64,
-    /// Replies to messages that were no asks.
+    /// Replies to messages that were not asks.
     pub replies_unasked: AtomicU64,
     /// Actors that exist now.
     pub actors: AtomicU64,
@@ -36,37 +36,37 @@ pub struct Telemetry {
     pub stopped: AtomicU64,
     /// Messages in the run queue and in spill lists now.
     pub queued: AtomicU64,
-    /// Messages that found no credit or no room when they were first to leave, and waited in a spill list.
+    /// Messages that found no credit or no room on their first attempt to leave, and waited in a spill list.
     pub spilled: AtomicU64,
     /// Messages in spill lists now.
     pub spilled_now: AtomicU64,
-    /// Messages waiting for their time now.
+    /// Delayed messages that are waiting now.
     pub timers: AtomicU64,
-    /// Bytes of memory the actor table holds, and those of them that actors had and have no more.
+    /// Bytes of memory that the actor table holds, and how many of them actors once used and have freed.
     pub table_bytes: AtomicU64,
     pub free_bytes: AtomicU64,
-    /// Not zero while the worker takes nothing from its ingress ring because its queue is past high water.
+    /// Non-zero while the worker takes nothing from its ingress ring because its queue is past the high-water mark.
     pub throttled: AtomicU64,
-    /// `finished` when the counters here were last published together: what was begun since then is lost with the
-    /// worker, whether it was finished or not.
+    /// The value of `finished` when these counters were last published together. Messages begun since then are lost with the
+    /// worker, whether they were finished or not.
     pub finished_published: AtomicU64,
     /// Messages for other devices and dead letters that wait to leave.
     pub away_waiting: AtomicU64,
-    /// The stamp of the message in hand; zero between two steps.
+    /// The stamp of the message being handled; zero between two steps.
     pub hand_hlc: AtomicU64,
-    /// Of a message in hand for a suspect actor, [`hash_of`](crate::suspects::hash_of) it; otherwise zero.
+    /// The [`hash_of`](crate::suspects::hash_of) the message being handled, if it is for a suspect actor; otherwise zero.
     pub hand_hash: AtomicU64,
-    /// Messages that were taken out of this worker's queues, by switches and where an actor was stopped: of those, the ones that stayed
-    /// were sent again.
+    /// Messages that were taken out of this worker's queues by a switch, or because an actor was stopped. Those that stayed on
+    /// the device were sent again.
     pub moved: AtomicU64,
     /// Nanoseconds in which the worker had something to do.
     pub busy_ns: AtomicU64,
-    /// How often it came to take nothing from its ingress ring.
+    /// How often the worker stopped taking messages from its ingress ring.
     pub throttles: AtomicU64,
-    /// Where its logical clock stands, in microseconds since the Unix epoch: ahead of the time if others' clocks are, or if it has
-    /// stamped more than 4096 messages in one.
+    /// The worker's logical clock, in microseconds since the Unix epoch. It is ahead of real time if other clocks are, or if the
+    /// worker has stamped more than 4096 messages in one microsecond.
     pub clock_us: AtomicU64,
-    /// Of the messages that were timed, those that were stamped later than the time at which they were handled.
+    /// Timed messages whose stamp was later than the time at which they were handled.
     pub from_future: AtomicU64,
 }
 
@@ -81,18 +81,18 @@ pub struct TypeCounts {
     pub busy_ns: AtomicU64,
 }
 
-/// How long messages took. A ring kernel has all of it in its first worker's.
+/// How long messages took. A ring kernel records all timings in its first worker's block.
 #[derive(Default)]
 #[repr(C, align(128))]
 pub struct Timings {
-    /// From when a message was sent, or came to the node, to its handler. One message in a while is timed, and counts for those since
-    /// the last one too.
+    /// The time from when a message was sent, or reached the node, until its handler started. Only some messages are timed, and
+    /// each also stands for those since the previous one.
     pub waits: Histogram,
     /// How long those handlers ran.
     pub handlers: Histogram,
 }
 
-/// What a worker is doing. A parked worker is healthy; a busy one is, as long as `finished` moves.
+/// What a worker is doing. A parked worker is healthy. A busy one is healthy as long as `finished` advances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Pulse {
@@ -101,7 +101,7 @@ pub enum Pulse {
     Idle = 1,
     Busy = 2,
     Stopped = 3,
-    /// Standing still for a cut until all workers do: healthy, and not idle.
+    /// Paused for a cut until all workers have paused. The worker is healthy, but not idle.
     Waiting = 4,
 }
 
@@ -117,16 +117,16 @@ impl Pulse {
     }
 }
 
-/// What the GPU that runs the device does: its host writes it about once a second.
+/// The usage of the GPU that runs the device. The device's host writes it about once a second.
 #[derive(Default)]
 #[repr(C, align(128))]
 pub struct GpuLine {
-    /// Not zero once there is anything.
+    /// Non-zero once anything has been written.
     known: AtomicU64,
     uuid: [AtomicU64; 2],
     /// Errors that the GPU has reported since the host's start.
     xids: AtomicU64,
-    /// Each one more than it is; zero for what is not known.
+    /// Each value is stored plus one. Zero means unknown.
     values: [AtomicU64; 6],
 }
 
@@ -149,7 +149,7 @@ impl GpuLine {
         self.known.store(1, Release);
     }
 
-    /// Forgets what the GPU does, and not which errors it has reported: those often end the process that would write more.
+    /// Clears the GPU's usage, but keeps its error count, because errors often end the process that would report more.
     pub fn forget(&self) {
         self.values.iter().for_each(|word| word.store(0, Relaxed));
     }
@@ -158,7 +158,7 @@ impl GpuLine {
         self.xids.fetch_add(1, Relaxed);
     }
 
-    /// Returns what the GPU did last, and how many errors it has reported; `None` where nothing is known of one.
+    /// Returns the GPU's latest usage and how many errors it has reported, or `None` if nothing is known about a GPU.
     pub fn read(&self) -> Option<(Usage, u64)> {
         if self.known.load(Acquire) == 0 {
             return None;

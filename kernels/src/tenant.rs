@@ -1,9 +1,9 @@
-//! Tenants, who share a cluster: each has actors of its own.
+//! Tenants share a cluster, and each has actors of its own.
 //!
-//! Whose an actor is, is in its type id: inside the cluster, that of a tenant's actor is its type's id with a mark of the tenant. So two
-//! tenants' actors with one type and key are two actors, everywhere, and no message needs to say more. Clients and handlers know
-//! nothing of it. Their ids are without a mark; the node adds that of the client's tenant, and a worker that of the actor which
-//! sends. The default tenant has none.
+//! An actor's type id encodes its tenant: inside the cluster, it is the type's id combined with the tenant's mark. So two
+//! tenants' actors with the same type and key are distinct everywhere, and messages need no further field. Clients and handlers
+//! never see this, and use unmarked ids. The node adds the mark of the client's tenant, and a worker adds that of the sending
+//! actor. The default tenant has no mark.
 
 use crate::id::TypeId;
 
@@ -11,7 +11,7 @@ use crate::id::TypeId;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tenant(pub u8);
 
-/// Tenants that a cluster may have, the default one included.
+/// The most tenants that a cluster may have, including the default one.
 pub const TENANTS_MAX: usize = 63;
 
 /// Odd, so that all marks differ. Ring kernels have the same one.
@@ -20,7 +20,7 @@ pub(crate) const MARK: u32 = 0x9e37_79b1;
 impl Tenant {
     pub const DEFAULT: Tenant = Tenant(0);
 
-    /// All that there can be, the default one first.
+    /// Iterates over all possible tenants, starting with the default one.
     pub fn all() -> impl Iterator<Item = Tenant> {
         (0..TENANTS_MAX as u8).map(Tenant)
     }
@@ -39,12 +39,12 @@ const INVERSE: u32 = {
 const _: () = assert!(MARK.wrapping_mul(INVERSE) == 1);
 
 impl TypeId {
-    /// Whether an id is that of this type for some tenant's actors.
+    /// Returns whether `id` is this type's id for some tenant.
     pub const fn is_type_of(self, id: TypeId) -> bool {
         (((self.0 ^ id.0).wrapping_mul(INVERSE)) as usize) < TENANTS_MAX
     }
 
-    /// The id that the type has for a tenant's actors; of such an id, that of the type.
+    /// Returns the type's id for a tenant's actors. Applied to such an id, it returns the type's own id.
     #[must_use]
     pub const fn of_tenant(self, Tenant(number): Tenant) -> TypeId {
         TypeId(self.0 ^ (number as u32).wrapping_mul(MARK))

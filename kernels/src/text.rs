@@ -1,4 +1,4 @@
-//! Text that actors can hold: as much as fits, as plain data.
+//! Text that actors can hold: plain data with a fixed capacity.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,12 +12,12 @@ use crate::schema;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(transparent)]
 pub struct Text<const N: usize> {
-    /// Zeros are behind the text.
+    /// The text, padded with zeros.
     #[doc(hidden)]
     pub bytes: [u8; N],
 }
 
-/// Why a text is no [`Text`].
+/// Why a string cannot become a [`Text`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("the text has {0} bytes, and {1} is the most here: shorten it")]
@@ -35,7 +35,7 @@ impl<const N: usize> Text<N> {
         if text.contains('\0') { Err(Error::Zero) } else { Ok(Text { bytes }) }
     }
 
-    /// The text. Bytes that are no UTF-8 end it: only a message that no client of ours made has any.
+    /// Returns the text up to the first invalid UTF-8. Only a message that none of our clients made can contain any.
     pub fn as_str(&self) -> &str {
         let end = self.bytes.iter().position(|byte| *byte == 0).unwrap_or(N);
         let text = &self.bytes[..end];
@@ -43,7 +43,7 @@ impl<const N: usize> Text<N> {
             .unwrap_or_else(|e| std::str::from_utf8(&text[..e.valid_up_to()]).expect("it is valid up to there"))
     }
 
-    /// For the macro's output, which has checked them.
+    /// Wraps bytes that the macro has checked. It is meant for the macro's output.
     #[doc(hidden)]
     pub const fn of_bytes(bytes: [u8; N]) -> Text<N> {
         Text { bytes }
@@ -67,7 +67,7 @@ impl<const N: usize> FromStr for Text<N> {
 }
 
 impl<const N: usize> Default for Text<N> {
-    /// No text.
+    /// Returns the empty text.
     fn default() -> Text<N> {
         Text { bytes: [0; N] }
     }
@@ -107,12 +107,12 @@ unsafe impl<const N: usize> Plain for Text<N> {
     }
     #[inline(always)]
     unsafe fn write(&self, to: *mut u8) {
-        // SAFETY: the caller's.
+        // SAFETY: guaranteed by the caller.
         unsafe { self.bytes.write(to) }
     }
     #[inline(always)]
     unsafe fn read(from: *const u8) -> Option<Self> {
-        // SAFETY: the caller's.
+        // SAFETY: guaranteed by the caller.
         unsafe { <[u8; N]>::read(from) }.map(Text::of_bytes)
     }
 }

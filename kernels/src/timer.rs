@@ -1,8 +1,8 @@
 //! Timers that can be cancelled.
 //!
-//! A timer is a number that no other timer of the actor has. The actor keeps it in its state, and sends it along with a delayed message:
-//! the handler runs only if the timer is still in the state when the message arrives. So a timer is cancelled for certain, wherever
-//! its message is by then, and there is nothing to look for and to remove.
+//! A timer is a number that is unique among the actor's timers. The actor keeps it in its state, and sends it along with a
+//! delayed message. The handler runs only if the timer is still in the state when the message arrives. So cancelling is reliable
+//! wherever the message is by then, and nothing has to be found and removed.
 
 use crate::actor::Context;
 use crate::hlc::Hlc;
@@ -10,19 +10,20 @@ use crate::id::{ActorId, Key, TypeId};
 use crate::plain::Plain;
 use crate::schema;
 
-/// A timer; zeros are none. Plain data, like an [`ActorId`], so that whatever looks for the [askers](crate::asker) in a value finds it too.
+/// A timer; all zeros mean none. It is plain data, like an [`ActorId`], so the search for the [askers](crate::asker) in a value
+/// finds it too.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 #[repr(transparent)]
 pub struct Timer(ActorId);
 
-/// The type of no actor.
+/// A type that no actor has.
 const TIMERS: TypeId = TypeId(u32::MAX - 1);
 
-/// Timers that one run of a handler can make, each with a number of its own.
+/// How many timers with distinct numbers one run of a handler can make.
 const TIMERS_MAX: u64 = 64;
 
 impl Timer {
-    /// Whether it is one, and has not been cancelled here.
+    /// Returns whether this value holds a timer, and has not been cleared to cancel it.
     pub fn is_set(self) -> bool {
         is_timer(self.0)
     }
@@ -38,7 +39,7 @@ impl std::fmt::Debug for Timer {
     }
 }
 
-// SAFETY: as an `ActorId`.
+// SAFETY: it has the representation of an `ActorId`.
 unsafe impl Plain for Timer {
     const SIZE: usize = ActorId::SIZE;
     const ALIGN: usize = ActorId::ALIGN;
@@ -51,19 +52,19 @@ unsafe impl Plain for Timer {
     }
     #[inline(always)]
     unsafe fn write(&self, to: *mut u8) {
-        // SAFETY: the caller's.
+        // SAFETY: guaranteed by the caller.
         unsafe { self.0.write(to) }
     }
     #[inline(always)]
     unsafe fn read(from: *const u8) -> Option<Self> {
-        // SAFETY: the caller's.
+        // SAFETY: guaranteed by the caller.
         unsafe { ActorId::read(from) }.map(Timer)
     }
 }
 
 impl Context<'_> {
-    /// Makes a timer. Keep it in the state, and send it in a message with a delay: if it is not in the state any more by then, the
-    /// message is dropped.
+    /// Makes a timer. Keep it in the state, and send it in a delayed message. The message is dropped if the timer is no longer in
+    /// the state when it arrives.
     pub fn timer(&mut self) -> Timer {
         let Hlc(now) = Hlc(self.now());
         let number = self.timers % TIMERS_MAX;
@@ -72,7 +73,7 @@ impl Context<'_> {
     }
 }
 
-/// Whether a message has a timer in it that the state does not.
+/// Returns whether a message contains a timer that the state does not.
 pub fn is_cancelled<S: Plain, M: Plain>(state: &S, message: &M) -> bool {
     let mut cancelled = false;
     message.each_asker(&mut |timer| {

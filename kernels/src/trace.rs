@@ -1,8 +1,8 @@
-//! What becomes of messages that are traced: the device writes it down while it runs, and the node makes spans of it.
+//! The events of traced messages. The device records them while it runs, and the node turns them into spans.
 //!
-//! A traced message bears a mark in its header: see [`Header::hops`]. A device that runs one says when it began and ended, marks what
-//! the handler sends in turn, and says which message led to which. It writes into a ring without ever waiting: what the node does not
-//! read in time is overwritten, and counted. The lines that handlers log go the same way.
+//! A traced message has a mark in its header: see [`Header::hops`]. A device that runs one records when it began and ended, marks
+//! the messages that the handler sends, and records which message led to which. It writes into a ring and never waits: records
+//! that the node does not read in time are overwritten, and counted as lost. The lines that handlers log take the same path.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU64, fence};
@@ -16,11 +16,10 @@ use crate::segment::Segment;
 
 /// Records in a device's ring.
 pub const RECORDS: usize = 4096;
-/// How many traced messages a worker follows in a millisecond, and how many of those that one handler sends. Above that it leaves
-/// messages untraced: one that many others follow from must not slow the device down.
+/// How many messages a worker traces in a millisecond, and how many of those that one handler sends. Further messages stay
+/// untraced, so that a message with a large fan-out cannot slow the device down.
 pub const TRACED_PER_MS: u32 = 64;
-/// Of the messages that traced handlers send themselves or others after a delay, one in so many is traced: such messages often go on
-/// for ever.
+/// Only one in this many of the delayed messages that traced handlers send is traced, because such chains often never end.
 pub const LATER_ONE_IN: u64 = 128;
 
 /// The ring. `kernels/cuda/telemetry.cuh` writes it too.
@@ -34,20 +33,20 @@ pub struct Traces {
 #[repr(C)]
 #[derive(Default)]
 struct Words {
-    /// The record's number, from 1; zero while it is written.
+    /// The record's number, from 1; zero while it is being written.
     number: AtomicU64,
     about: [AtomicU64; 7],
 }
 const _: () = assert!(size_of::<Words>() == 64 && std::mem::offset_of!(Traces, records) == 128);
 
-/// What a device says of a traced message. Messages are known by their [span](Header::span).
+/// What a device reports about a traced message. Messages are identified by their [span](Header::span).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A handler has run.
     Handled(Handled),
-    /// The handler of `cause` has sent another message; `later`: with a delay.
+    /// The handler of `cause` has sent another message, with a delay if `later` is set.
     Sent { span: u64, cause: u64, later: bool },
-    /// The time of the message `was` has come: it goes on under another stamp.
+    /// The delayed message `was` is due, and continues under another stamp.
     Due { span: u64, was: u64 },
     /// A handler has logged a line, in the run with this stamp.
     Logged { actor: ActorId, stamp: Hlc, line: LogLine },
@@ -60,7 +59,7 @@ pub struct Handled {
     pub asked: bool,
     pub fault: bool,
     pub worker: u32,
-    /// The message's stamp: it has the time at which it was sent, or came to the node.
+    /// The message's stamp, which holds the time at which it was sent or reached the node.
     pub sent: Hlc,
     /// Nanoseconds since the Unix epoch.
     pub begun_ns: u64,
@@ -121,7 +120,7 @@ impl Traces {
         let number = self.begun.0.fetch_add(1, Relaxed);
         let record = &self.records[number as usize % RECORDS];
         record.number.store(0, Relaxed);
-        // Who sees a word of this record does not take it for the last one's.
+        // A reader that sees a word of this record must not mistake it for a word of the previous one.
         fence(Release);
         record.about.iter().zip(event.to_words()).for_each(|(word, value)| word.store(value, Relaxed));
         record.number.store(number + 1, Release);
@@ -138,7 +137,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Passes on what has been written since the last time.
+    /// Calls `f` on every event that was written since the last call.
     pub fn read(&mut self, segment: &Segment, mut f: impl FnMut(Event)) {
         // Each host numbers its records from 1.
         let term = segment.node().term.load(Acquire);
@@ -154,7 +153,7 @@ impl Reader {
                 return;
             }
             if number > self.next + 1 {
-                // The writers have gone round. The next place has the oldest record that may be left.
+                // The writers have wrapped around. The next slot has the oldest record that may be left.
                 let gone = number - RECORDS as u64;
                 self.lost += gone - self.next;
                 self.next = gone;
@@ -172,8 +171,8 @@ impl Reader {
 }
 
 impl Header {
-    /// Identifies the message among those of one time: by who sent it to whom, and its stamp. As `span_of` of
-    /// `kernels/cuda/telemetry.cuh`. Never zero.
+    /// Identifies the message among concurrent ones, by its sender, its receiver and its stamp. It matches `span_of` in
+    /// `kernels/cuda/telemetry.cuh`, and is never zero.
     pub fn span(&self) -> u64 {
         let mix = |hash: u64, word: u64| {
             let hash = (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);

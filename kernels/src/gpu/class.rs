@@ -1,19 +1,19 @@
-//! What an error of a GPU is about, and so who can do something about it. Numbers in, a word out.
+//! Classifies a GPU's error codes by their cause, which determines what can be done about them.
 
 use std::fmt;
 
 use cudarc::driver::sys::CUresult::{self, *};
 
-/// The kinds of errors that call for different things.
+/// The classes of errors. Each calls for a different response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// It need not happen again: another process may well succeed.
+    /// The error may not recur: another process may well succeed.
     Transient,
-    /// Something that is needed is not there, or not enough of it. Later, or with less, it may be.
+    /// A resource is missing or insufficient. A later or smaller request may succeed.
     Resource,
-    /// What was asked of the GPU is wrong, and will be wrong again.
+    /// The request to the GPU is wrong, and will fail again.
     Programmer,
-    /// The GPU, or its driver on this machine, cannot be trusted until somebody has seen to it.
+    /// The GPU, or its driver on this machine, cannot be trusted until an operator has attended to it.
     Fatal,
 }
 
@@ -30,7 +30,7 @@ const RESOURCE: [CUresult; 10] = [
     CUDA_ERROR_MPS_MAX_CONNECTIONS_REACHED,
 ];
 
-/// Of those that the calls of [`super`] can give.
+/// Lists only the codes that the calls of [`super`] can return.
 const PROGRAMMER: [CUresult; 26] = [
     CUDA_ERROR_INVALID_VALUE,
     CUDA_ERROR_NOT_INITIALIZED,
@@ -72,7 +72,8 @@ const FATAL: [CUresult; 8] = [
 ];
 
 impl Class {
-    /// Of a driver's code (`CUresult`). One that is not known here may be anything: to try again is what harms least.
+    /// Classifies a driver's code (`CUresult`). An unknown code may mean anything, and counts as transient: a retry does the
+    /// least harm.
     pub fn of(code: i32) -> Class {
         let among = |codes: &[CUresult]| codes.iter().any(|known| *known as i32 == code);
         if among(&FATAL) {
@@ -121,7 +122,7 @@ mod tests {
         assert!(of(&[700, 710, 715, 719], Class::Programmer));
         // No GPU, uncorrectable errors of memory and of NVLink.
         assert!(of(&[100, 214, 220], Class::Fatal));
-        // Contained in its process, a server that is not ready, unknown, and codes of tomorrow.
+        // An error contained in its process, a server that is not ready, an unknown error, and future codes.
         assert!(of(&[226, 807, 999, 12_345, -1], Class::Transient));
     }
 }

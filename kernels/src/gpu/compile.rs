@@ -1,6 +1,6 @@
-//! NVIDIA's run-time compiler, NVRTC: from a [`Program`] to machine code for one architecture.
+//! NVIDIA's run-time compiler, NVRTC, which compiles a [`Program`] to machine code for one architecture.
 //!
-//! It needs no GPU. It makes machine code and not PTX, which a driver that is older than the compiler refuses.
+//! It needs no GPU. It produces machine code rather than PTX, because a driver that is older than the compiler rejects its PTX.
 
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::fmt;
@@ -16,17 +16,17 @@ use super::needs::{COMPILER_MIN, Toolchain};
 use super::program::{Place, Program};
 use crate::cuda::NVRTC_OPTIONS;
 
-/// The variable that names the folder to take the compiler from.
+/// The environment variable that names the folder to load the compiler from.
 pub const FOLDER_VARIABLE: &str = "RINGHOLD_NVRTC";
 
 /// How to get the compiler.
 pub const HOW_TO_GET_IT: &str = "install the CUDA toolkit, or the compiler alone (`pip install --target FOLDER \
     'nvidia-cuda-nvrtc-cu12==12.9.*'`), and set RINGHOLD_NVRTC to the folder that holds libnvrtc.so.12";
 
-/// The oldest first: what it makes runs on the most drivers.
+/// Oldest first, because its output runs on the most drivers.
 const LIBRARIES: [&str; 3] = ["libnvrtc.so.12", "libnvrtc.so.13", "libnvrtc.so"];
 
-/// What the compiler calls the program in what it says.
+/// The program's name in the compiler's diagnostics.
 const PROGRAM_NAME: &CStr = c"actors.cu";
 
 symbols! {
@@ -58,7 +58,7 @@ pub struct Compiler {
 #[derive(Clone, Debug)]
 pub struct Compiled {
     pub cubin: Vec<u8>,
-    /// What the compiler had to say nevertheless: warnings.
+    /// The compiler's warnings.
     pub log: String,
 }
 
@@ -77,17 +77,17 @@ pub enum Absent {
     Silent { library: PathBuf, error: Failed },
 }
 
-/// A call of the compiler that went wrong for another reason than the program.
+/// A compiler call that failed for a reason other than the program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failed {
     pub call: &'static str,
     /// `nvrtcResult`
     pub code: i32,
-    /// What the compiler had said by then.
+    /// The compiler's log up to the failure.
     pub log: String,
 }
 
-/// Why there is no machine code.
+/// Why compilation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -97,7 +97,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the same compiler would say the same again: of the program, of an option, of the file that it lacks.
+    /// Returns whether the same compiler would fail again: because of the program, an option, or a file that it lacks.
     pub fn is_final(&self) -> bool {
         match self {
             Error::Refused(_) => true,
@@ -106,20 +106,20 @@ impl Error {
     }
 }
 
-/// The compiler refuses the program. As the macro has accepted the actors, it is a fault of Ringhold.
+/// The compiler rejects the program. The macro has accepted the actors, so this is a bug in Ringhold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
     pub architecture: u32,
     /// In the compiler's order.
     pub complaints: Vec<Complaint>,
-    /// All that the compiler said.
+    /// The compiler's complete log.
     pub log: String,
 }
 
-/// One error of the compiler.
+/// One compiler error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Complaint {
-    /// Where it comes from; `None` if it is in the device's own code.
+    /// The origin of the line, or `None` if it is in the device's own code.
     pub place: Option<Place>,
     /// The line of the program's text, from 1.
     pub line: usize,
@@ -127,9 +127,9 @@ pub struct Complaint {
 }
 
 impl Compiler {
-    /// The compiler in the folder that `RINGHOLD_NVRTC` names; where it is not set, the one that the loader finds
-    /// (`LD_LIBRARY_PATH`, what the system has installed), or that of a CUDA toolkit in its usual place. One that is too old for the
-    /// ring kernel is taken only where there is no other.
+    /// Loads the compiler from the folder that `RINGHOLD_NVRTC` names. If that is not set, it uses the compiler that the loader
+    /// finds (in `LD_LIBRARY_PATH` or the system's libraries), or that of a CUDA toolkit in its usual place. It picks a compiler
+    /// that is too old for the ring kernel only if there is no other.
     pub fn find() -> Result<Compiler, Absent> {
         let names = LIBRARIES.map(PathBuf::from);
         let Some(folder) = std::env::var_os(FOLDER_VARIABLE).map(PathBuf::from) else {
@@ -143,7 +143,8 @@ impl Compiler {
         Compiler::first(files, |looked| Absent::NotInFolder { folder, looked })
     }
 
-    /// The first of these files that is a compiler for the ring kernel; or else what is most like one.
+    /// Loads the first of these files that can compile the ring kernel. Otherwise it returns an older compiler, or the most
+    /// relevant error.
     fn first(
         files: impl IntoIterator<Item = PathBuf>,
         none: impl FnOnce(NotFound) -> Absent,
@@ -175,7 +176,7 @@ impl Compiler {
         &self.toolchain
     }
 
-    /// What it was loaded from: a path, or a name that the loader found.
+    /// Returns the file that it was loaded from: a path, or a name that the loader resolved.
     pub fn file(&self) -> &Path {
         &self.file
     }
@@ -194,7 +195,7 @@ impl Compiler {
             nvrtcCreateProgram(&mut handle, source.as_ptr(), PROGRAM_NAME.as_ptr(), 0, none, none)
         );
         failed("nvrtcCreateProgram", create).map_err(Error::Failed)?;
-        // From here on the handle is a program, until it is destroyed.
+        // The handle refers to a program from here until it is destroyed.
         let status = number_of!(sys, self.calls, nvrtcCompileProgram(handle, options.len() as c_int, options.as_ptr()));
         let log = take(
             "nvrtcGetProgramLog",
@@ -210,7 +211,7 @@ impl Compiler {
             ),
             _ => Ok(Vec::new()),
         };
-        // It can fail only for one that is no program.
+        // This can fail only if the handle is not a program.
         number_of!(sys, self.calls, nvrtcDestroyProgram(&mut handle));
         let log = log.unwrap_or_default();
         match status {
@@ -224,7 +225,7 @@ impl Compiler {
     }
 }
 
-/// Bytes of a program, whose number is asked for first.
+/// Fetches an output of the compiler, after asking for its size.
 fn take(
     call: &'static str,
     size: impl FnOnce(&mut usize) -> c_int,
@@ -232,13 +233,13 @@ fn take(
 ) -> Result<Vec<u8>, Failed> {
     let mut bytes = 0;
     failed(call, size(&mut bytes))?;
-    // As many are written as were announced.
+    // `get` writes as many bytes as `size` reported.
     let mut taken = vec![0u8; bytes];
     failed(call, get(taken.as_mut_ptr().cast()))?;
     Ok(taken)
 }
 
-/// All that the compiler is told, besides the program.
+/// Returns all the options that the compiler is given.
 pub fn options(architecture: u32) -> Vec<String> {
     NVRTC_OPTIONS.into_iter().map(str::to_string).chain([format!("--gpu-architecture=sm_{architecture}")]).collect()
 }
@@ -248,7 +249,7 @@ fn toolchain(calls: &Calls) -> Result<Toolchain, Failed> {
     failed("nvrtcVersion", number_of!(sys, calls, nvrtcVersion(&mut major, &mut minor)))?;
     failed("nvrtcGetNumSupportedArchs", number_of!(sys, calls, nvrtcGetNumSupportedArchs(&mut count)))?;
     let mut architectures: Vec<c_int> = vec![0; count.max(0) as usize];
-    // As many numbers are written as were announced.
+    // The call writes `count` numbers.
     let got = number_of!(sys, calls, nvrtcGetSupportedArchs(architectures.as_mut_ptr()));
     failed("nvrtcGetSupportedArchs", got)?;
     Ok(Toolchain {
@@ -261,7 +262,7 @@ fn failed(call: &'static str, code: c_int) -> Result<(), Failed> {
     if code == SUCCESS { Ok(()) } else { Err(Failed { call, code, log: String::new() }) }
 }
 
-/// The errors in a log, as in `actors.cu(123): error: identifier "x" is undefined`.
+/// Parses the errors in a log, such as `actors.cu(123): error: identifier "x" is undefined`.
 fn complaints(program: &Program, log: &str) -> Vec<Complaint> {
     let name = PROGRAM_NAME.to_str().expect("it is plain");
     let complaint = |line: &str| {
@@ -291,7 +292,7 @@ impl std::error::Error for Failed {}
 impl fmt::Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the device's program does not compile for sm_{}", self.architecture)?;
-        // The first that points at an actor is worth more than one in code that its user has not written.
+        // Prefer the first error that points at an actor to one in code that the user did not write.
         let first = self.complaints.iter().find(|complaint| complaint.place.is_some()).or(self.complaints.first());
         match first {
             Some(Complaint { place: Some(place), text, .. }) => write!(f, ": {place}: {text}")?,
@@ -320,7 +321,7 @@ mod tests {
     }
 
     /// # Panics
-    /// If `RINGHOLD_NVRTC` is set and is of no use: whoever sets it wants the checks.
+    /// If `RINGHOLD_NVRTC` is set but unusable, because setting it asks for these checks to run.
     fn compiler() -> Option<Compiler> {
         match Compiler::find() {
             Ok(compiler) => Some(compiler),

@@ -1,7 +1,7 @@
-//! A GPU in use: its memory, code and streams, each given back when it is dropped.
+//! A GPU in use: its memory, code and streams. Each is released when it is dropped.
 //!
-//! One thread has all of it. While a kernel runs that does not end by itself, only [`Stream::is_done`] may be called:
-//! freeing memory waits for the kernel.
+//! One thread owns all of it. While a kernel that does not end by itself is running, only [`Stream::is_done`] may be called,
+//! because freeing memory waits for the kernel.
 
 use std::ffi::{CString, c_int, c_void};
 use std::ptr::NonNull;
@@ -13,7 +13,7 @@ use super::driver::{Absent, Driver, Error, SUCCESS, call};
 use super::library::symbols;
 
 symbols! {
-    /// What is asked of a driver to run something.
+    /// The driver functions that are needed to run a kernel.
     struct Calls {
         cuDevicePrimaryCtxRetain,
         cuDevicePrimaryCtxRelease_v2,
@@ -41,7 +41,7 @@ symbols! {
 
 const NOT_READY: c_int = CUresult::CUDA_ERROR_NOT_READY as c_int;
 
-/// This process's hold of one GPU.
+/// This process's context on one GPU.
 pub struct Context {
     driver: Driver,
     calls: Calls,
@@ -51,15 +51,15 @@ pub struct Context {
 /// Device memory.
 pub struct Memory {
     context: Rc<Context>,
-    /// Where it is, for the GPU.
+    /// Its address on the GPU.
     pub address: u64,
 }
 
-/// Memory of this process that the GPU may reach, and that stays where it is.
+/// Pinned memory of this process, which the GPU may access.
 pub struct Pinned {
     context: Rc<Context>,
     base: NonNull<u8>,
-    /// Where it is, for the GPU.
+    /// Its address on the GPU.
     pub address: u64,
 }
 
@@ -75,13 +75,13 @@ pub struct Kernel<'a> {
     handle: CUfunction,
 }
 
-/// Work for the GPU, one piece after the other.
+/// A queue of work that the GPU runs in order.
 pub struct Stream {
     context: Rc<Context>,
     handle: CUstream,
 }
 
-/// How large a launch is.
+/// The size of a launch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grid {
     pub blocks: u32,
@@ -89,40 +89,40 @@ pub struct Grid {
 }
 
 impl Context {
-    /// Takes hold of a GPU, for this thread.
+    /// Acquires a GPU's context, and makes it current on this thread.
     ///
     /// # Errors
-    /// [`Absent::Broken`] for a driver that cannot run anything, [`Absent::NotStarted`] for one that refuses.
+    /// [`Absent::Broken`] if the driver lacks the functions to run a kernel, and [`Absent::NotStarted`] if it refuses.
     pub fn new(driver: Driver, number: u32) -> Result<Rc<Context>, Absent> {
         let calls = driver.more(Calls::load)?;
         let device = driver.device(number as c_int).map_err(Absent::NotStarted)?;
         let mut handle = std::ptr::null_mut();
         call!(driver, calls, cuDevicePrimaryCtxRetain(&mut handle, device)).map_err(Absent::NotStarted)?;
-        // From here on it is given back when dropped.
+        // From here on, dropping the context releases it.
         let context = Context { driver, calls, device };
         call!(context.driver, context.calls, cuCtxSetCurrent(handle)).map_err(Absent::NotStarted)?;
         Ok(Rc::new(context))
     }
 
-    /// Device memory that nobody uses, and all there is, in bytes.
+    /// Returns the free and the total device memory, in bytes.
     pub fn memory_bytes(&self) -> Result<(u64, u64), Error> {
         let (mut free, mut total) = (0, 0);
         call!(self.driver, self.calls, cuMemGetInfo_v2(&mut free, &mut total))?;
         Ok((free as u64, total as u64))
     }
 
-    /// Device memory, with anything in it.
+    /// Allocates uninitialised device memory.
     pub fn allocate(self: &Rc<Context>, bytes: u64) -> Result<Memory, Error> {
         let mut address = 0;
         call!(self.driver, self.calls, cuMemAlloc_v2(&mut address, bytes as usize))?;
         Ok(Memory { context: self.clone(), address })
     }
 
-    /// Lets the GPU reach memory of this process.
+    /// Pins memory of this process, and lets the GPU access it.
     ///
     /// # Safety
-    /// The memory starts at a page, is so long, and stays mapped until what is returned is dropped. Whatever the GPU
-    /// does with it is as if another process did it.
+    /// The memory is page-aligned, is `bytes` long, and stays mapped until the result is dropped. Treat the GPU's accesses to it
+    /// like those of another process.
     pub unsafe fn pin(self: &Rc<Context>, base: NonNull<u8>, bytes: usize) -> Result<Pinned, Error> {
         let at = base.as_ptr().cast();
         let flags = sys::CU_MEMHOSTREGISTER_PORTABLE | sys::CU_MEMHOSTREGISTER_DEVICEMAP;
@@ -135,7 +135,7 @@ impl Context {
     /// Loads machine code.
     ///
     /// # Safety
-    /// The code is a whole cubin: the driver believes the lengths in it.
+    /// The code is a complete cubin: the driver trusts the lengths in it.
     pub unsafe fn module(self: &Rc<Context>, code: &[u8]) -> Result<Module, Error> {
         let mut handle = std::ptr::null_mut();
         call!(self.driver, self.calls, cuModuleLoadData(&mut handle, code.as_ptr().cast()))?;
@@ -144,7 +144,7 @@ impl Context {
 
     pub fn stream(self: &Rc<Context>) -> Result<Stream, Error> {
         let mut handle = std::ptr::null_mut();
-        // It never waits for the legacy stream, nor that for it.
+        // This stream and the legacy stream never wait for each other.
         let flags = CUstream_flags::CU_STREAM_NON_BLOCKING as u32;
         call!(self.driver, self.calls, cuStreamCreate(&mut handle, flags))?;
         Ok(Stream { context: self.clone(), handle })
@@ -152,7 +152,7 @@ impl Context {
 }
 
 impl Memory {
-    /// Its first 8 bytes, once everything before has ended.
+    /// Reads the first 8 bytes, once all earlier work has ended.
     pub fn first_word(&self) -> Result<u64, Error> {
         let Context { driver, calls, .. } = &*self.context;
         let mut word = 0u64;
@@ -169,10 +169,10 @@ impl Module {
         Ok(Kernel { module: self, handle })
     }
 
-    /// The value of a constant of 8 bytes.
+    /// Reads the value of an 8-byte constant.
     ///
     /// # Errors
-    /// Also if the constant has another length.
+    /// If the driver fails, or the constant has another length.
     pub fn constant(&self, name: &str) -> Result<u64, Error> {
         let Context { driver, calls, .. } = &*self.context;
         let (mut address, mut bytes, mut value) = (0, 0, 0u64);
@@ -187,7 +187,7 @@ impl Module {
 }
 
 impl Kernel<'_> {
-    /// How many blocks of so many threads one multiprocessor runs at once.
+    /// Returns how many blocks of `threads` threads one multiprocessor runs at once.
     pub fn blocks_per_multiprocessor(&self, threads: u32) -> Result<u32, Error> {
         let Context { driver, calls, .. } = &*self.module.context;
         let mut blocks = 0;
@@ -204,16 +204,16 @@ impl Stream {
     /// Sets memory to zero.
     ///
     /// # Safety
-    /// The memory has so many bytes, and lives until the stream is done.
+    /// The memory is at least `bytes` long, and lives until the stream is done.
     pub unsafe fn zero(&self, memory: &Memory, bytes: u64) -> Result<(), Error> {
         let Context { driver, calls, .. } = &*self.context;
         call!(driver, calls, cuMemsetD8Async(memory.address, 0, bytes as usize, self.handle))
     }
 
-    /// Starts a kernel whose blocks wait for each other: all run at once, or it is refused.
+    /// Launches a kernel whose blocks wait for each other. Either all blocks run at once, or the launch is refused.
     ///
     /// # Safety
-    /// The kernel takes these arguments, and what they name lives until the stream is done.
+    /// The kernel takes these arguments, and what they point at lives until the stream is done.
     pub unsafe fn launch_cooperative(&self, kernel: &Kernel, grid: Grid, arguments: &[u64]) -> Result<(), Error> {
         let Context { driver, calls, .. } = &*self.context;
         let mut values = arguments.to_vec();
@@ -227,10 +227,10 @@ impl Stream {
         )
     }
 
-    /// Whether all that was put into the stream has ended.
+    /// Returns whether all work in the stream has ended.
     ///
     /// # Errors
-    /// If it ended in an error: then nothing works in this process any more.
+    /// If the work failed. After that, no call to the GPU works in this process.
     pub fn is_done(&self) -> Result<bool, Error> {
         let Context { driver, calls, .. } = &*self.context;
         match call!(driver, calls, cuStreamQuery(self.handle)) {
@@ -240,14 +240,14 @@ impl Stream {
         }
     }
 
-    /// Waits until all that was put into the stream has ended. See [`Stream::is_done`] for errors.
+    /// Waits until all work in the stream has ended. See [`Stream::is_done`] for errors.
     pub fn wait(&self) -> Result<(), Error> {
         let Context { driver, calls, .. } = &*self.context;
         call!(driver, calls, cuStreamSynchronize(self.handle))
     }
 }
 
-// What cannot be given back is lost with the process: there is nobody to tell.
+// A drop has no way to report an error. A resource that cannot be released is freed when the process ends.
 
 impl Drop for Context {
     fn drop(&mut self) {

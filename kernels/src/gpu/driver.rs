@@ -11,14 +11,14 @@ use serde::Serialize;
 
 use super::library::{self, NotFound, Symbol, symbols};
 
-/// What the loader is asked for, in this order.
+/// The library names to try, in this order.
 pub const LIBRARIES: [&str; 2] = ["libcuda.so.1", "libcuda.so"];
 
 /// The oldest driver that Ringhold has been written for.
 pub const OLDEST: Version = Version { major: 12, minor: 0 };
 
 symbols! {
-    /// What is asked of a driver before anything runs on it.
+    /// The driver functions that are needed before any kernel runs.
     struct Calls {
         cuInit,
         cuDriverGetVersion,
@@ -42,25 +42,25 @@ pub(super) const SUCCESS: c_int = CUresult::CUDA_SUCCESS as c_int;
 pub(super) const OUT_OF_MEMORY: c_int = CUresult::CUDA_ERROR_OUT_OF_MEMORY as c_int;
 const NO_DEVICE: c_int = CUresult::CUDA_ERROR_NO_DEVICE as c_int;
 
-/// A loaded driver that is ready to be asked.
+/// A loaded driver that is ready for queries.
 pub struct Driver {
     calls: Calls,
     library: ManuallyDrop<Library>,
     file: PathBuf,
-    /// The newest CUDA it runs code of.
+    /// The newest CUDA version that it supports.
     pub version: Version,
-    /// Its own release, such as 580.65.06, where the system tells.
+    /// The driver's own release, such as 580.65.06, if the system reports it.
     pub release: Option<String>,
 }
 
-/// A release of CUDA: of what a driver runs, or of what a compiler is part of.
+/// A CUDA version: one that a driver supports, or that a compiler belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Version {
     pub major: u32,
     pub minor: u32,
 }
 
-/// What a GPU can do; `sm_90` is 9.0.
+/// A GPU's compute capability; `sm_90` is 9.0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Capability {
     pub major: u32,
@@ -79,20 +79,20 @@ pub struct Gpu {
     pub multiprocessors: u32,
     /// `0000:3b:00.0`
     pub pci_bus_id: String,
-    /// The newest CUDA that its driver runs code of.
+    /// The newest CUDA version that its driver supports.
     pub driver: Version,
     /// Whether all blocks of a kernel can be made to run at once.
     pub cooperative_launch: bool,
-    /// Whether the driver ends kernels that run for long, because the GPU drives a display.
+    /// Whether the driver kills long-running kernels, because the GPU drives a display.
     pub kernel_timeout: bool,
-    /// Whether the machine's owner lets nobody compute on it.
+    /// Whether the machine's owner has prohibited computing on it.
     pub compute_prohibited: bool,
-    /// Whether kernels of several processes run on it side by side, by NVIDIA's Multi-Process Service; without that they take
-    /// turns. `None` where the driver is too old to tell.
+    /// Whether kernels of several processes run on it side by side, through NVIDIA's Multi-Process Service. Otherwise they take
+    /// turns. `None` if the driver is too old to report it.
     pub mps: Option<bool>,
 }
 
-/// Why there is no GPU to be had.
+/// Why no GPU is available.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Absent {
     #[error(
@@ -115,19 +115,19 @@ pub enum Absent {
     NoGpu(Option<String>),
 }
 
-/// What the driver answered to a call.
+/// An error that a driver call returned.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{call} failed with {code}{}", if .said.is_empty() { String::new() } else { format!(" ({said})") })]
 pub struct Error {
     pub call: &'static str,
     /// `CUresult`
     pub code: i32,
-    /// The code in the driver's own words, if it has any for it.
+    /// The driver's description of the code, if it has one.
     pub said: String,
 }
 
 impl Error {
-    /// Whether nothing works in this process any more: a kernel's error is every later call's.
+    /// Returns whether the error is sticky: after a kernel's error, every later call in this process returns that error too.
     pub fn is_sticky(&self) -> bool {
         matches!(self.code, 214 | 220 | 226 | 700 | 702 | 709 | 710 | 714..=719)
     }
@@ -146,13 +146,13 @@ impl fmt::Display for Capability {
 }
 
 impl Capability {
-    /// 90 for `sm_90`.
+    /// Returns the architecture's number: 90 for `sm_90`.
     pub fn architecture(self) -> u32 {
         self.major * 10 + self.minor
     }
 }
 
-/// Calls a function of a driver, by its name, out of a table.
+/// Calls a driver function from a table, by name.
 macro_rules! call {
     ($driver:expr, $calls:expr, $name:ident($($argument:expr),* $(,)?)) => {
         $driver.result(stringify!($name), $crate::gpu::library::number_of!(sys, $calls, $name($($argument),*)))
@@ -166,7 +166,7 @@ impl Driver {
         Driver::load(LIBRARIES.map(PathBuf::from))
     }
 
-    /// The same of the first of these files that loads, which must be NVIDIA's driver.
+    /// Loads and starts the first of these files that loads, which must be NVIDIA's driver.
     pub fn load(files: impl IntoIterator<Item = PathBuf>) -> Result<Driver, Absent> {
         let (library, file) = library::open(files).map_err(Absent::NoLibrary)?;
         let calls = match Calls::load(&library) {
@@ -176,7 +176,7 @@ impl Driver {
         let release = std::fs::read_to_string("/sys/module/nvidia/version").ok();
         let release = release.map(|text| text.trim().to_string()).filter(|text| !text.is_empty());
         let mut driver = Driver { calls, library, file, version: Version { major: 0, minor: 0 }, release };
-        // It tells its version before it is started, and a driver that is too old may fail to start.
+        // Check the version first: the driver reports it before it is started, and one that is too old may fail to start.
         let mut version = 0;
         call!(driver, driver.calls, cuDriverGetVersion(&mut version)).map_err(Absent::NotStarted)?;
         driver.version = version_of(version);
@@ -190,7 +190,7 @@ impl Driver {
         }
     }
 
-    /// Every GPU that this process may see, in the driver's order. One that does not answer costs none of the others.
+    /// Lists every GPU that this process may see, in the driver's order. A GPU that does not answer does not affect the others.
     ///
     /// # Errors
     /// If there are none.
@@ -206,7 +206,7 @@ impl Driver {
     fn gpu(&self, number: c_int) -> Result<Gpu, Error> {
         let device = self.device(number)?;
         let (mut name, mut bus_id) = ([0u8; 256], [0u8; 64]);
-        // One less: the last byte stays zero, whatever the driver writes.
+        // Pass one byte less than the buffer's size, so that the last byte stays zero whatever the driver writes.
         call!(self, self.calls, cuDeviceGetName(name.as_mut_ptr().cast(), 255, device))?;
         call!(self, self.calls, cuDeviceGetPCIBusId(bus_id.as_mut_ptr().cast(), 63, device))?;
         let mut memory_bytes = 0;
@@ -235,8 +235,8 @@ impl Driver {
         })
     }
 
-    /// The memory of a GPU that nobody uses now, in bytes. It takes some tenths of a second, and while it is asked
-    /// some memory of the GPU: this process becomes one that uses it.
+    /// Returns a GPU's free memory, in bytes. The query takes some tenths of a second. Meanwhile it occupies some of that memory,
+    /// because this process becomes a user of the GPU.
     pub fn memory_free_bytes(&self, gpu: &Gpu) -> Result<u64, Error> {
         let device = self.device(gpu.number as c_int)?;
         let mut context = std::ptr::null_mut();
@@ -250,7 +250,7 @@ impl Driver {
         Ok(free as u64)
     }
 
-    /// The functions of a table that are not needed to ask what there is.
+    /// Loads a further table of functions, which discovering the GPUs does not need.
     pub(super) fn more<T>(&self, load: fn(&Library) -> Result<T, Vec<&'static str>>) -> Result<T, Absent> {
         load(&self.library).map_err(|missing| Absent::Broken { library: self.file.clone(), missing })
     }
@@ -266,8 +266,8 @@ impl Driver {
         }
         let say = |ask: Symbol| {
             let mut said = std::ptr::null();
-            // SAFETY: these are the arguments of both functions, with the code as a number here too. The driver writes
-            // where a text of its own lies, which ends in zero, or nothing.
+            // SAFETY: both functions have this signature, with the code passed as a number here too. The driver writes either a
+            // pointer to a zero-terminated string of its own, or nothing.
             unsafe {
                 let ask = transmute::<Symbol, unsafe extern "C" fn(c_int, *mut *const c_char) -> c_int>(ask);
                 (ask(code, &mut said) == SUCCESS && !said.is_null())
@@ -283,13 +283,13 @@ fn no_gpu() -> Absent {
     Absent::NoGpu(std::env::var("CUDA_VISIBLE_DEVICES").ok())
 }
 
-/// 12090 is 12.9.
+/// Decodes a version number: 12090 is 12.9.
 pub(super) fn version_of(number: c_int) -> Version {
     let number = number.max(0) as u32;
     Version { major: number / 1000, minor: number % 1000 / 10 }
 }
 
-/// What stands before the first zero.
+/// Returns the text before the first zero byte.
 fn text(bytes: &[u8]) -> String {
     let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
     String::from_utf8_lossy(&bytes[..end]).trim().to_string()

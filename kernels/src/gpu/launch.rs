@@ -1,4 +1,4 @@
-//! A ring kernel on a GPU: from machine code and a segment to a device that runs, and to its end.
+//! Runs a ring kernel on a GPU: starts a device from machine code and a segment, and watches it until it ends.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use crate::registry::Registry;
 use crate::ring_kernel::{self, ARENA_BYTES, KERNEL, Plan};
 use crate::segment::{Segment, Shape};
 
-/// Why there is no device, or no more.
+/// Why a device did not start, or has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
     Absent(#[from] Absent),
-    /// A call that harms nothing but this start.
+    /// A call failed, which affects only this attempt to start.
     #[error("{0}")]
     Driver(driver::Error),
     #[error(
@@ -37,7 +37,7 @@ pub enum Error {
          (`ulimit -l`, LimitMEMLOCK), or make the queues shorter", bytes >> 10
     )]
     Pin { bytes: usize, error: driver::Error },
-    /// The kernel is over, and nothing works in this process any more.
+    /// The kernel has ended, and no call to the GPU works in this process any more.
     #[error("the ring kernel ended in an error: {0}")]
     Sticky(driver::Error),
     #[error(
@@ -53,9 +53,9 @@ pub enum Error {
     KernelFailed(u32),
 }
 
-/// Tells the GPU's time, so that the host can tell how far it is from its own.
+/// The kernel that reads the GPU's clock, so that the host can measure the offset from its own.
 const CLOCK: &str = "rh_clock";
-/// Tells how far the GPU's clock goes at a time: 32 ns to 1 µs, by the GPU.
+/// The kernel that measures the resolution of the GPU's clock: 32 ns to 1 µs, depending on the GPU.
 const CLOCK_TICK: &str = "rh_clock_tick";
 const CLOCK_TEXT: &str = "
 #ifdef __CUDACC__
@@ -78,7 +78,7 @@ extern \"C\" __global__ void rh_clock_tick(unsigned long long* to) {
 #endif
 ";
 
-/// The program of a device that serves segments of this shape.
+/// Generates the program of a device that serves segments of this shape.
 ///
 /// # Errors
 /// As [`ring_kernel::source`].
@@ -90,12 +90,11 @@ pub fn program(registry: &Registry, shape: &Shape, plan: &Plan) -> Result<Progra
     Ok(Program::new(text, &actors))
 }
 
-/// A device that runs on a GPU. One thread has it.
+/// A device that runs on a GPU. One thread owns it.
 ///
-/// It must be over before it is dropped: the memory that its kernel uses goes with it, and giving that back waits for the
-/// kernel.
+/// It must have ended before it is dropped. Dropping it frees the memory that its kernel uses, and that waits for the kernel.
 pub struct Device {
-    // Dropped in this order: what uses before what is used.
+    // The fields are dropped in this order: each before the ones that it uses.
     stream: Stream,
     _module: Module,
     arena: Memory,
@@ -105,21 +104,21 @@ pub struct Device {
     segment: Arc<Segment>,
 }
 
-/// What a look at a device found.
+/// The result of polling a device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Look {
-    /// It runs; look again after so long.
+    /// It is running. Poll again after this time.
     Runs(Duration),
-    /// Its kernel has ended in order: the node had asked it to.
+    /// Its kernel has ended cleanly, at the node's request.
     Ended,
 }
 
 impl Device {
-    /// Starts the kernel of this machine code for the segment. `plan` is the one that it was made for. The node is told
-    /// by the segment and its bell once the kernel is up, by [`Device::look`].
+    /// Launches the kernel in this machine code to serve the segment. `plan` is the plan that the code was compiled for. Once the
+    /// kernel is up, [`Device::look`] notifies the node through the segment and its bell.
     ///
     /// # Safety
-    /// The code is a whole cubin of [`program`] for this segment's shape and this plan.
+    /// The code is a complete cubin of [`program`] for this segment's shape and this plan.
     pub unsafe fn start(
         driver: Driver,
         gpu: &Gpu,
@@ -129,7 +128,7 @@ impl Device {
         node: Arc<dyn Bell>,
     ) -> Result<Device, Error> {
         let context = Context::new(driver, gpu.number)?;
-        // SAFETY: the caller's.
+        // SAFETY: guaranteed by the caller.
         let module = unsafe { context.module(code) }.map_err(of_a_call)?;
         let kernel = module.kernel(KERNEL).map_err(of_a_call)?;
         let name = || format!("cuda:{} ({})", gpu.number, gpu.name);
@@ -148,18 +147,18 @@ impl Device {
             _ => of_a_call(error),
         })?;
         let bytes = segment.shape().bytes();
-        // SAFETY: the mapping starts at a page and stays for as long as the segment, which outlives the device. What
-        // both sides write is atomic, or a slot that the ring protocol gives to one of them.
+        // SAFETY: the mapping is page-aligned and lives as long as the segment, which outlives the device. Everything that both
+        // sides write is atomic, or a slot that the ring protocol gives to one of them.
         let pinned = unsafe { context.pin(segment.base(), bytes) }.map_err(|error| match error.code {
             OUT_OF_MEMORY => Error::Pin { bytes, error },
             _ => of_a_call(error),
         })?;
         let stream = context.stream().map_err(of_a_call)?;
-        // SAFETY: the memory is as long as that, and the stream is done before anything else happens.
+        // SAFETY: the arena is `needs_bytes` long, and the stream is done before anything else happens.
         unsafe { stream.zero(&arena, needs_bytes) }.and_then(|()| stream.wait()).map_err(of_a_call)?;
         let epoch_offset_ns = epoch_offset_ns(&module, &stream, &arena).map_err(of_a_call)?;
         let device_tick_ns = device_tick_ns(&module, &stream, &arena).map_err(of_a_call)?;
-        // SAFETY: the clock's word is the arena's first, which is zero again with this.
+        // SAFETY: the clock kernels wrote the arena's first word, which this sets to zero again.
         unsafe { stream.zero(&arena, 8) }.and_then(|()| stream.wait()).map_err(of_a_call)?;
         let arguments = [arena.address, pinned.address, epoch_offset_ns];
         // SAFETY: these are the arguments of `kernel.cuh`; arena and segment live as long as the device.
@@ -176,19 +175,19 @@ impl Device {
         })
     }
 
-    /// Looks whether the kernel still runs, and does for it what it cannot do for itself: see [`Pump`].
+    /// Checks whether the kernel is still running, and does the work that the kernel cannot do itself: see [`Pump`].
     ///
     /// # Errors
-    /// How the kernel ended, if not in order.
+    /// If the kernel did not end cleanly. The error says how it ended.
     pub fn look(&mut self) -> Result<Look, Error> {
         let done = self.stream.is_done().map_err(Error::Sticky)?;
-        // After the question: what the kernel said last is seen.
+        // Pump after querying the stream, so that the kernel's last writes are seen.
         let pause = self.pump.look();
         match (done, self.segment.kernel().failed.load(Acquire)) {
             (false, _) => Ok(Look::Runs(pause)),
             (true, 0) => {
-                // Whichever program gets this memory next finds none of the actors' states.
-                // SAFETY: the kernel has ended, and the memory is as long as that.
+                // Wipe the actors' states, so that the next program to get this memory cannot read them.
+                // SAFETY: the kernel has ended, and the arena is `arena_bytes` long.
                 unsafe { self.stream.zero(&self.arena, self.arena_bytes) }.map_err(Error::Sticky)?;
                 self.stream.wait().map_err(Error::Sticky)?;
                 Ok(Look::Ended)
@@ -200,18 +199,19 @@ impl Device {
     }
 }
 
-/// Blocks of the ring kernel, as `kernel.cuh` counts them: the workers, one for control, two for each lane.
+/// Returns the ring kernel's number of blocks, as `kernel.cuh` counts them: the workers, one for control, and two for each lane.
 pub fn blocks(shape: &Shape) -> u32 {
     shape.workers + 1 + 2 * shape.lanes() as u32
 }
 
-/// A call that failed, before the kernel runs: either harmless, or the error that everything ends in by now.
+/// Classifies a call that failed before the kernel runs. Its error is either harmless, or sticky: every later call returns it
+/// too.
 fn of_a_call(error: driver::Error) -> Error {
     if error.is_sticky() { Error::Sticky(error) } else { Error::Driver(error) }
 }
 
-/// What to add to the GPU's clock for nanoseconds since the Unix epoch. Each sample is taken between two looks at the
-/// host's clock; the one with the least between them says most.
+/// Measures the offset from the GPU's clock to nanoseconds since the Unix epoch. Each sample is taken between two readings of the
+/// host's clock, and the one with the shortest round trip is the most precise.
 fn epoch_offset_ns(module: &Module, stream: &Stream, arena: &Memory) -> Result<u64, driver::Error> {
     const SAMPLES: u32 = 16;
     let clock = module.kernel(CLOCK)?;
@@ -234,9 +234,9 @@ fn device_tick_ns(module: &Module, stream: &Stream, arena: &Memory) -> Result<u6
     arena.first_word()
 }
 
-/// Runs a small kernel that leaves what it tells in the arena's first word.
+/// Runs a small kernel that leaves its result in the arena's first word.
 fn have_told(kernel: &Kernel<'_>, stream: &Stream, arena: &Memory) -> Result<(), driver::Error> {
-    // SAFETY: it takes an address of 8 bytes, and has ended before the arena is used for anything else.
+    // SAFETY: the kernel takes the address of 8 bytes, and has ended before the arena is used for anything else.
     unsafe { stream.launch_cooperative(kernel, Grid { blocks: 1, threads: 1 }, &[arena.address]) }?;
     stream.wait()
 }

@@ -7,14 +7,14 @@ use std::path::PathBuf;
 
 use libloading::Library;
 
-/// No file of these loads: each, with what the system's loader says of it.
+/// None of these files could be loaded. Each is listed with the error from the system's loader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotFound(pub Vec<(PathBuf, String)>);
 
 impl std::fmt::Display for NotFound {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let absent = |said: &str| said.contains("No such file or directory");
-        // Where nothing lies there is nothing to explain; a file that does not load is what its user wants to see.
+        // A missing file needs no explanation. The user wants to see the files that exist but do not load.
         for (file, said) in self.0.iter().filter(|(_, said)| !absent(said)) {
             write!(f, "{} does not load ({said}); ", file.display())?;
         }
@@ -23,10 +23,10 @@ impl std::fmt::Display for NotFound {
     }
 }
 
-/// The first of the files that loads, and its name. A name without a folder is found by the loader's own rules:
-/// `LD_LIBRARY_PATH`, then what the system has installed.
+/// Opens the first of the files that loads, and returns it with its name. The loader resolves a name without a folder by its own
+/// rules: `LD_LIBRARY_PATH`, then the system's libraries.
 ///
-/// It stays loaded for as long as the process runs: NVIDIA's libraries start threads, which must not lose their code.
+/// The library is never unloaded, because NVIDIA's libraries start threads that keep running their code.
 pub fn open(files: impl IntoIterator<Item = PathBuf>) -> Result<(ManuallyDrop<Library>, PathBuf), NotFound> {
     let mut failed = Vec::new();
     for file in files {
@@ -39,16 +39,16 @@ pub fn open(files: impl IntoIterator<Item = PathBuf>) -> Result<(ManuallyDrop<Li
     Err(NotFound(failed))
 }
 
-/// The loader's own words in an error.
+/// Returns the loader's own message from an error.
 pub fn said(error: &dyn Error) -> String {
     error.source().map_or_else(|| error.to_string(), |said| said.to_string())
 }
 
-/// A function of a library by its name alone.
+/// A library function that was looked up by name, without its signature.
 pub type Symbol = unsafe extern "C" fn();
 
-/// Names functions that are called of a library, all of which `cudarc` declares. `load` looks up all of them, or says which
-/// are missing.
+/// Defines a table of the library functions that are called, all of which `cudarc` declares. `load` looks up all of them, or
+/// reports which are missing.
 macro_rules! symbols {
     ($(#[$doc:meta])* $vis:vis struct $table:ident { $($name:ident),* $(,)? }) => {
         $(#[$doc])*
@@ -60,7 +60,7 @@ macro_rules! symbols {
             $vis fn load(library: &libloading::Library) -> Result<$table, Vec<&'static str>> {
                 let mut missing = Vec::new();
                 $(
-                    // SAFETY: any address is a symbol; only to call it takes more. One that is null is missing.
+                    // SAFETY: any address is a valid `Symbol`; only calling it requires more. A null address counts as missing.
                     let $name = unsafe { library.get::<Option<$crate::gpu::library::Symbol>>(stringify!($name)) };
                     let $name = $name.ok().and_then(|found| *found);
                     if $name.is_none() {
@@ -77,8 +77,8 @@ macro_rules! symbols {
 }
 pub(crate) use symbols;
 
-/// Calls a function of a table, of those that `cudarc` declares in a module; only its arguments compile. What it returns is
-/// a number. Whoever writes a call vouches for what its pointers point at, as NVIDIA's header asks.
+/// Calls a function from a table, and returns its result as a number. The call compiles only if the arguments match `cudarc`'s
+/// declaration in the module `$sys`. The caller guarantees that the pointers are valid, as NVIDIA's header requires.
 macro_rules! number_of {
     (@any $argument:expr) => { _ };
     ($sys:ident, $table:expr, $name:ident($($argument:expr),* $(,)?)) => {{
@@ -89,8 +89,8 @@ macro_rules! number_of {
 }
 pub(crate) use number_of;
 
-/// `CUresult` and `nvrtcResult`: C's enums, of which a library may return values that their declaration lacks. In Rust such a
-/// value is undefined behaviour, so none is ever made of what a library returns.
+/// `CUresult` and `nvrtcResult`. These are C enums, so a library may return values that their declarations lack. Such a value is
+/// undefined behaviour in Rust, so a library's result is never converted to one of these types.
 pub trait Code {}
 impl Code for cudarc::driver::sys::CUresult {}
 impl Code for cudarc::nvrtc::sys::nvrtcResult {}
@@ -99,11 +99,11 @@ const _: () = assert!(size_of::<cudarc::nvrtc::sys::nvrtcResult>() == size_of::<
 
 /// A function as `cudarc` declares it.
 pub trait Declared {
-    /// The same as the library has it, but for a number in the place of the [`Code`].
+    /// The same function as the library exports it, except that it returns a number instead of the [`Code`].
     type InC;
 
     /// # Safety
-    /// The symbol is the function that is declared.
+    /// The symbol is the declared function.
     unsafe fn in_c(self, symbol: Symbol) -> Self::InC;
 }
 
@@ -113,7 +113,7 @@ macro_rules! declared {
             type InC = unsafe extern "C" fn($($argument),*) -> c_int;
 
             unsafe fn in_c(self, symbol: Symbol) -> Self::InC {
-                // SAFETY: the caller's; C passes an enum as it passes its number.
+                // SAFETY: guaranteed by the caller. C passes an enum in the same way as its number.
                 unsafe { std::mem::transmute::<Symbol, Self::InC>(symbol) }
             }
         }

@@ -1,15 +1,15 @@
 //! NVIDIA's libraries, as far as Ringhold uses them, on machines that may have none.
 //!
-//! [`driver`] says which GPUs there are, or why there are none; [`needs`] says what keeps a GPU from running a device;
-//! [`compile`] makes a device's [`program`] into machine code; [`launch`] runs that; [`class`] says what its errors are about;
-//! [`nvml`] tells what the GPU itself reports; [`pci`] is how all of them say where it is.
+//! [`driver`] lists the GPUs, or says why there are none. [`needs`] says what keeps a GPU from running a device. [`compile`]
+//! turns a device's [`program`] into machine code, and [`launch`] runs it. [`class`] classifies a GPU's errors. [`nvml`] reads
+//! what the GPU itself reports. [`pci`] gives all of them one form for a GPU's address.
 //!
-//! The libraries are loaded when they are asked for, so one binary runs with and without them. What is called of them, with
-//! which arguments, types and constants, `cudarc` says, which is generated from NVIDIA's headers. Two things are ours
-//! (`library.rs`), where its own calls do not hold for a library that is not of this build. They panic where no library or no
-//! such function is found: here it is opened under the names, or in the folder, that its user can read about, and every
-//! function is looked up before the first is called. And they give results as Rust enums, which a code that no header of
-//! today has makes undefined behaviour: here a call is made through the same pointer, and its result is a plain number.
+//! The libraries are loaded on demand, so one binary runs with and without them. The functions, arguments, types and constants
+//! come from `cudarc`, which is generated from NVIDIA's headers. `library.rs` replaces `cudarc`'s own calls, which have two
+//! problems with a library that does not match this build. First, they panic if the library or a function is missing. Here the
+//! library is opened by documented names or from a documented folder, and every function is looked up before the first call.
+//! Second, they return Rust enums, so a code that today's headers lack is undefined behaviour. Here a call goes through the same
+//! function pointer, but returns a plain number.
 
 pub mod class;
 pub mod compile;

@@ -1,4 +1,4 @@
-//! What a GPU must be to run a device, and what one lacks.
+//! The requirements that a GPU must meet to run a device, and which of them it fails.
 
 use std::fmt;
 
@@ -10,13 +10,13 @@ use super::driver::{Capability, Gpu, Version};
 /// The oldest GPUs that can run the ring kernel: Volta's.
 pub const CAPABILITY_MIN: Capability = Capability { major: 7, minor: 0 };
 
-/// The oldest compiler that takes the ring kernel, whose 16-byte accesses (`.b128`) are of PTX 8.3.
+/// The oldest compiler that accepts the ring kernel, whose 16-byte accesses (`.b128`) need PTX 8.3.
 pub const COMPILER_MIN: Version = Version { major: 12, minor: 3 };
 
-/// Memory that any device takes: its tables, queues and the first actors.
+/// The memory that every device needs for its tables, its queues and the first actors.
 pub const MEMORY_BYTES_MIN: u64 = 1 << 30;
 
-/// What is needed of a GPU here.
+/// What a GPU is checked against on this machine.
 #[derive(Clone, Debug)]
 pub struct Needs {
     pub memory_bytes: u64,
@@ -32,7 +32,7 @@ pub struct Toolchain {
     pub architectures: Vec<u32>,
 }
 
-/// Something that a GPU is to be and is not.
+/// A requirement that a GPU does not meet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unmet {
     Capability { has: Capability },
@@ -46,7 +46,7 @@ pub enum Unmet {
     ComputeProhibited,
 }
 
-/// Everything that keeps the GPU from running a device.
+/// Lists everything that keeps the GPU from running a device.
 pub fn check(gpu: &Gpu, needs: &Needs) -> Vec<Unmet> {
     let mut unmet = Vec::new();
     let has = gpu.capability;
@@ -68,7 +68,7 @@ pub fn check(gpu: &Gpu, needs: &Needs) -> Vec<Unmet> {
             if gpu.driver.major < compiler.version.major {
                 unmet.push(Unmet::Driver { runs: gpu.driver, compiler: compiler.version });
             }
-            // An old GPU is one reason, and not two.
+            // Report an old GPU only once.
             if has >= CAPABILITY_MIN && architecture(has, &compiler.architectures).is_none() {
                 unmet.push(Unmet::Architecture { has, compiler: compiler.clone() });
             }
@@ -86,9 +86,9 @@ pub fn check(gpu: &Gpu, needs: &Needs) -> Vec<Unmet> {
 /// Architectures of GPUs that are part of a Tegra processor (Jetson, DRIVE).
 const TEGRA: [u32; 7] = [32, 53, 62, 72, 87, 101, 110];
 
-/// The architecture to compile for: the newest whose machine code the GPU runs. Code runs on GPUs of its own major
-/// version that are as new or newer, but for Tegra's, which run their own alone ("Binary Compatibility" in the CUDA C++ Programming
-/// Guide).
+/// Returns the architecture to compile for: the newest whose machine code the GPU runs. Code runs on GPUs of the same major
+/// version and the same or a newer minor version. Tegra GPUs are the exception: they run only their own code ("Binary
+/// Compatibility" in the CUDA C++ Programming Guide).
 pub fn architecture(has: Capability, known: &[u32]) -> Option<u32> {
     let runs = |number: &u32| match TEGRA.contains(number) || TEGRA.contains(&has.architecture()) {
         true => *number == has.architecture(),
@@ -98,7 +98,7 @@ pub fn architecture(has: Capability, known: &[u32]) -> Option<u32> {
 }
 
 impl Unmet {
-    /// In a word, for programs.
+    /// Returns a one-word name for machine-readable output.
     pub fn kind(&self) -> &'static str {
         match self {
             Unmet::Capability { .. } => "capability",
@@ -279,7 +279,7 @@ mod tests {
         let of = |major, minor| architecture(Capability { major, minor }, &known);
         assert_eq!([of(9, 0), of(8, 8), of(8, 9), of(12, 1)], [Some(90), Some(86), Some(89), Some(120)]);
         assert_eq!([of(6, 1), of(13, 0)], [None, None]);
-        // Of Tegra processors: their GPUs and others run no code of each other.
+        // Tegra GPUs and other GPUs cannot run each other's code.
         assert_eq!([of(7, 2), of(8, 7), of(11, 0)], [None, None, None]);
         assert_eq!(architecture(Capability { major: 8, minor: 7 }, &[80, 86, 87, 89]), Some(87));
         assert_eq!(architecture(Capability { major: 8, minor: 8 }, &[80, 86, 87, 89]), Some(86));

@@ -1,7 +1,7 @@
-//! NVIDIA's management library, NVML: how a GPU's memory does, what it is linked to, and what the driver reports of it.
+//! NVIDIA's management library, NVML. It reports the health of a GPU's memory, the GPU's links, and the driver's events for it.
 //!
-//! A device runs without it. Declarations are those of `nvml-wrapper-sys`, whose results are plain numbers and in which
-//! each function is there or is not; so no library makes a call of it panic.
+//! A device can run without it. The declarations come from `nvml-wrapper-sys`, where results are plain numbers and every function
+//! is optional. So no version of the library makes a call panic.
 
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString, c_uint};
@@ -17,16 +17,16 @@ use super::library::{NotFound, said};
 use super::pci;
 use super::xid::Xid;
 
-/// What the loader is asked for: the driver's installer puts it beside libcuda.so.1.
+/// The name of the library. The driver's installer puts it beside libcuda.so.1.
 const LIBRARY: &str = "libnvidia-ml.so.1";
 
-/// The library, started.
+/// The loaded and initialised library.
 pub struct Nvml {
     /// Never unloaded: see [`super::library::open`].
     library: ManuallyDrop<NvmlLib>,
 }
 
-/// Why there is none.
+/// Why NVML is not available.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Absent {
     #[error("there is no NVML, NVIDIA's management library, here: {0}; the driver brings it")]
@@ -35,29 +35,29 @@ pub enum Absent {
     NotStarted(Error),
 }
 
-/// What the library answered to a call.
+/// An error that a library call returned.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{call} failed with {code}{}", if .said.is_empty() { String::new() } else { format!(" ({said})") })]
 pub struct Error {
     pub call: &'static str,
     /// `nvmlReturn_t`
     pub code: u32,
-    /// The code in the library's own words, if it has any for it.
+    /// The library's description of the code, if it has one.
     pub said: String,
 }
 
-/// How the memory of a GPU does. What it cannot tell, because it has no such thing or it is switched off, is `None`.
+/// The health of a GPU's memory. A field is `None` if the GPU lacks that feature or has it switched off.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
-    /// Errors since the driver was loaded that could not be corrected.
+    /// Uncorrectable errors since the driver was loaded.
     pub ecc_uncorrected: Option<u64>,
-    /// Whether a faulty part waits for a reset, to be replaced by a spare one.
+    /// Whether a faulty part will be replaced by a spare at the next reset.
     pub repair_pending: Option<bool>,
     /// Whether a faulty part could not be replaced.
     pub repair_failed: Option<bool>,
 }
 
-/// What a GPU does now, and what it has met with. What it cannot tell is `None`.
+/// A GPU's current load, and the errors that it has had. A field is `None` if the GPU cannot report it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     pub uuid: u128,
@@ -70,27 +70,27 @@ pub struct Usage {
     pub ecc_uncorrected: Option<u64>,
 }
 
-/// What the driver asks for before a GPU is as it should be (`nvmlDeviceGpuRecoveryAction_t`).
+/// The action that the driver requests to recover a GPU (`nvmlDeviceGpuRecoveryAction_t`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recovery {
     Nothing,
     /// A reset of the GPU, or a restart of the machine.
     Reset,
-    /// Something that concerns its links to others, which no device uses.
+    /// An action that concerns its links to other GPUs, which no device uses.
     OfLinks,
 }
 
-/// What the driver reports of one GPU, from when this was made.
+/// The events that the driver reports for one GPU after this value is created.
 pub struct Events {
     nvml: Nvml,
     device: sys::nvmlDevice_t,
     set: sys::nvmlEventSet_t,
 }
 
-// SAFETY: a set may be waited on by any thread, one at a time, which `&mut` sees to.
+// SAFETY: any thread may wait on an event set, one at a time, which `&mut` ensures.
 unsafe impl Send for Events {}
 
-/// Calls a function of the library, if it has it.
+/// Calls a library function. Returns an error if the library lacks it.
 macro_rules! call {
     ($nvml:expr, $name:ident($($argument:expr),* $(,)?)) => {
         match &$nvml.library.$name {
@@ -112,18 +112,18 @@ impl Nvml {
         let library = unsafe { NvmlLib::new(LIBRARY) };
         let library = library.map_err(|e| Absent::NoLibrary(NotFound(vec![(PathBuf::from(LIBRARY), said(&e))])))?;
         let nvml = Nvml { library: ManuallyDrop::new(library) };
-        // Before it has started there is nothing to shut down, which harms nothing.
+        // If this fails, the drop shuts down a library that has not started, which is harmless.
         call!(nvml, nvmlInit_v2()).map_err(Absent::NotStarted)?;
         Ok(nvml)
     }
 
-    /// How the memory of the GPU with this PCI bus id does.
+    /// Returns the health of the memory of the GPU with this PCI bus id.
     pub fn health(&self, pci_bus_id: &str) -> Result<Health, Error> {
         let device = self.device(pci_bus_id)?;
         let mut count = 0;
         let counted = self.ecc_uncorrected(device, &mut count);
         let mut health = Health { ecc_uncorrected: supported(counted)?.then_some(count), ..Health::default() };
-        // Ampere and later replace rows of memory; those before give up pages.
+        // Ampere and later GPUs remap rows of memory. Earlier ones retire pages.
         let (mut corrected, mut uncorrected, mut pending, mut failed) = (0, 0, 0, 0);
         let rows =
             call!(self, nvmlDeviceGetRemappedRows(device, &mut corrected, &mut uncorrected, &mut pending, &mut failed));
@@ -137,22 +137,22 @@ impl Nvml {
         Ok(health)
     }
 
-    /// Where on the PCI bus the GPU with this PCI bus id is, as this library has it and the system writes it.
+    /// Returns the PCI address that this library reports for the GPU with this PCI bus id, in the system's notation.
     pub fn address(&self, pci_bus_id: &str) -> Result<Option<String>, Error> {
         let device = self.device(pci_bus_id)?;
         let mut info = no_info();
         call!(self, nvmlDeviceGetPciInfo_v3(device, &mut info)).map(|()| address(&info))
     }
 
-    /// Where on the PCI bus those NVLinks of the GPU with this PCI bus id end that are up: at other GPUs, or NVLink switches. None
-    /// of a GPU that has none, or where the library is too old to tell. An end that it has no address for is left out.
+    /// Returns the PCI addresses at the far ends of this GPU's active NVLinks: other GPUs, or NVLink switches. The set is empty
+    /// if the GPU has no links, or the library is too old to report them. An end without a known address is left out.
     pub fn nvlinks(&self, pci_bus_id: &str) -> Result<BTreeSet<String>, Error> {
         let device = self.device(pci_bus_id)?;
         let mut ends = BTreeSet::new();
         for link in 0..sys::NVML_NVLINK_MAX_LINKS {
             let mut state = sys::nvmlEnableState_enum_NVML_FEATURE_DISABLED;
             let answer = call!(self, nvmlDeviceGetNvLinkState(device, link, &mut state));
-            // Also what says that a GPU has not so many.
+            // This error also means that the GPU does not have that many links.
             let no_such_link = |e: &Error| e.code == sys::nvmlReturn_enum_NVML_ERROR_INVALID_ARGUMENT;
             if answer.as_ref().is_err_and(no_such_link) || !supported(answer)? {
                 break;
@@ -168,22 +168,22 @@ impl Nvml {
         Ok(ends)
     }
 
-    /// The Xids of the GPU with this PCI bus id.
+    /// Subscribes to the Xids of the GPU with this PCI bus id.
     ///
     /// # Errors
-    /// Also where its GPU, or the machine, reports none.
+    /// If a call fails, which includes a GPU or machine that does not report Xids.
     pub fn events(self, pci_bus_id: &str) -> Result<Events, Error> {
         let device = self.device(pci_bus_id)?;
         let mut set = std::ptr::null_mut();
         call!(self, nvmlEventSetCreate(&mut set))?;
-        // From here on it is given back when dropped.
+        // From here on, dropping `events` frees the set.
         let events = Events { nvml: self, device, set };
         let xids = u64::from(sys::nvmlEventTypeXidCriticalError);
         call!(events.nvml, nvmlDeviceRegisterEvents(device, xids, events.set))?;
         Ok(events)
     }
 
-    /// Counts the memory errors since the driver was loaded that could not be corrected.
+    /// Counts the uncorrectable memory errors since the driver was loaded.
     fn ecc_uncorrected(&self, device: sys::nvmlDevice_t, count: &mut u64) -> Result<(), Error> {
         let (uncorrected, volatile) = (
             sys::nvmlMemoryErrorType_enum_NVML_MEMORY_ERROR_TYPE_UNCORRECTED,
@@ -203,7 +203,7 @@ impl Nvml {
             return Ok(());
         }
         let said = self.library.nvmlErrorString.as_ref().ok().and_then(|say| {
-            // SAFETY: the library returns a text of its own, which ends in zero, or nothing.
+            // SAFETY: the library returns a zero-terminated string of its own, or null.
             unsafe {
                 let text = say(code);
                 (!text.is_null()).then(|| CStr::from_ptr(text).to_string_lossy().into_owned())
@@ -214,17 +214,17 @@ impl Nvml {
 }
 
 fn no_info() -> sys::nvmlPciInfo_t {
-    // SAFETY: numbers and texts: all zeros are a value of it.
+    // SAFETY: it holds only numbers and character arrays, so all zeros are a valid value.
     unsafe { MaybeUninit::zeroed().assume_init() }
 }
 
-/// `None` where there is none, or all zeros, where no GPU and no NVLink switch can be.
+/// Returns the address, or `None` if it is missing or all zeros. No GPU or NVLink switch can be at address zero.
 fn address(info: &sys::nvmlPciInfo_t) -> Option<String> {
     let text: Vec<u8> = info.busId.iter().map(|byte| *byte as u8).take_while(|byte| *byte != 0).collect();
     pci::address(&String::from_utf8_lossy(&text)).filter(|address| address != "0000:00:00.0")
 }
 
-/// Whether there is what was asked for.
+/// Returns whether the call is supported, and passes other errors on.
 fn supported(answer: Result<(), Error>) -> Result<bool, Error> {
     match answer {
         Ok(()) => Ok(true),
@@ -235,13 +235,13 @@ fn supported(answer: Result<(), Error>) -> Result<bool, Error> {
 }
 
 impl Events {
-    /// The next Xid, or `None` if there is none for so long. Of several at once NVML tells only the last, several times. A
-    /// GPU that it says is lost has fallen off the bus, whether that is reported or not.
+    /// Waits for the next Xid, and returns `None` if none arrives within `limit`. If several occur at once, NVML reports only the
+    /// last, several times. A GPU that NVML calls lost counts as fallen off the bus, whether or not that Xid is reported.
     pub fn wait(&mut self, limit: Duration) -> Result<Option<Xid>, Error> {
         let mut event = MaybeUninit::<sys::nvmlEventData_t>::zeroed();
         let limit_ms = c_uint::try_from(limit.as_millis()).unwrap_or(c_uint::MAX);
         match call!(self.nvml, nvmlEventSetWait_v2(self.set, event.as_mut_ptr(), limit_ms)) {
-            // SAFETY: numbers and a pointer that nobody follows: all zeros are a value of it.
+            // SAFETY: it holds only numbers and a pointer that is never dereferenced, so all zeros are a valid value.
             Ok(()) => Ok(Some(Xid(unsafe { event.assume_init() }.eventData))),
             Err(e) if e.code == sys::nvmlReturn_enum_NVML_ERROR_TIMEOUT => Ok(None),
             Err(e) if e.code == sys::nvmlReturn_enum_NVML_ERROR_GPU_IS_LOST => Ok(Some(Xid::OFF_THE_BUS)),
@@ -249,7 +249,7 @@ impl Events {
         }
     }
 
-    /// What the GPU does now. It takes some milliseconds.
+    /// Reads the GPU's current usage. This takes a few milliseconds.
     pub fn usage(&self) -> Usage {
         let (nvml, device) = (&self.nvml, self.device);
         let mut text = [0; 96];
@@ -276,34 +276,34 @@ impl Events {
         }
     }
 
-    /// What the driver asks for now.
+    /// Returns the recovery action that the driver currently requests.
     ///
     /// # Errors
-    /// Also where the library is too old to tell.
+    /// If a call fails, which includes a library that is too old to report the action.
     pub fn recovery(&self) -> Result<Recovery, Error> {
-        // SAFETY: numbers: all zeros are a value of it.
+        // SAFETY: it holds only numbers, so all zeros are a valid value.
         let mut field: sys::nvmlFieldValue_t = unsafe { MaybeUninit::zeroed().assume_init() };
         field.fieldId = sys::field_id::NVML_FI_DEV_GET_GPU_RECOVERY_ACTION;
         call!(self.nvml, nvmlDeviceGetFieldValues(self.device, 1, &mut field))?;
         self.nvml.result("nvmlDeviceGetFieldValues", field.nvmlReturn)?;
-        // SAFETY: any bits are a number.
+        // SAFETY: any bits are a valid number.
         Ok(Recovery::of(unsafe { field.value.uiVal }))
     }
 }
 
 impl Recovery {
-    /// 1, 2, 4, 6 and 7 are resets of the GPU or its bus, and restarts of the machine.
+    /// Decodes an action. 1, 2, 4, 6 and 7 are resets of the GPU or its bus, and restarts of the machine.
     fn of(action: u32) -> Recovery {
         match action {
             sys::nvmlDeviceGpuRecoveryAction_s_NVML_GPU_RECOVERY_ACTION_NONE => Recovery::Nothing,
-            // The second is to recover the domain of GPUs that share memory (IMEX).
+            // Action 5 recovers the domain of GPUs that share memory (IMEX).
             sys::nvmlDeviceGpuRecoveryAction_s_NVML_GPU_RECOVERY_ACTION_DRAIN_P2P | 5 => Recovery::OfLinks,
             _ => Recovery::Reset,
         }
     }
 }
 
-// There is nobody to tell what cannot be given back.
+// A drop has no way to report that releasing failed.
 
 impl Drop for Events {
     fn drop(&mut self) {
@@ -318,7 +318,8 @@ impl Drop for Nvml {
 }
 
 impl Health {
-    /// In a word or two, for a table. Empty where it cannot tell anything.
+    /// Summarises the health in a word or two, for a table. The summary is `off` if there is nothing to report and no error
+    /// count.
     pub fn summary(&self) -> String {
         match self {
             Health { repair_failed: Some(true), .. } => "repair failed".into(),
@@ -329,7 +330,7 @@ impl Health {
         }
     }
 
-    /// What somebody should see to, and how.
+    /// Lists the problems that an operator should attend to, and how.
     pub fn notes(&self) -> Vec<String> {
         const RESET: &str = "end what uses it and reset it (`nvidia-smi --gpu-reset -i GPU`), or restart the machine";
         let mut notes = Vec::new();

@@ -1,7 +1,7 @@
 //! Addresses on the PCI bus.
 
-/// An address as the system writes it, `0000:3b:00.0`; NVIDIA's libraries write `0000:3B:00.0` and `00000000:3B:00.0`. `None`
-/// for what is no address.
+/// Converts an address to the system's notation, `0000:3b:00.0`. NVIDIA's libraries write `0000:3B:00.0` and `00000000:3B:00.0`.
+/// Returns `None` if the text is not an address.
 pub fn address(said: &str) -> Option<String> {
     let number = |digits: &str, most: u32| {
         let plain = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -25,7 +25,7 @@ mod tests {
             assert_eq!(address(said).as_deref(), Some("0000:3b:00.0"), "{said}");
         }
         assert_eq!(address("00010000:01:1f.7").as_deref(), Some("10000:01:1f.7"), "of a domain of the system's own");
-        // The last is what a library says that does not know.
+        // The last one is what a library returns for an unknown address.
         let none =
             ["", "0000:3b:00", "3b:00.0", "0000:../0000:3b:00.0", "+000:3b:00.0", "0000:3b:20.0", "FFFFFFFF:FF:FF.0"];
         assert!(none.iter().all(|said| address(said).is_none()));

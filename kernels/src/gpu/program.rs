@@ -1,12 +1,12 @@
-//! What a GPU runs, as text: the device's C++ with that of every registered actor type.
+//! The source that a GPU runs: the device's C++ together with that of every registered actor type.
 
 use std::fmt;
 use std::ops::Range;
 
 use crate::cuda::Source;
 
-/// The whole text of a device's program. What is compiled is one of these and nothing else, and it holds nothing that
-/// was not in this binary when it was built.
+/// The complete source of a device's program. Nothing else is ever compiled, and it holds only text that was built into this
+/// binary.
 #[derive(Clone, Debug)]
 pub struct Program {
     text: String,
@@ -21,12 +21,12 @@ struct Part {
     lines: Range<usize>,
 }
 
-/// Where in the user's Rust a line of the text comes from.
+/// The place in the user's Rust that a line of the text comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
     /// The name of the actor type.
     pub actor: String,
-    /// The line of the actor's Rust file, from 1, where the text tells.
+    /// The line of the actor's Rust file, counted from 1, if the text records it.
     pub line: Option<u32>,
 }
 
@@ -40,7 +40,7 @@ impl fmt::Display for Place {
 }
 
 impl Program {
-    /// A text that holds the C++ of these actor types, each with its name.
+    /// Wraps a text that contains the C++ of these named actor types.
     pub fn new(text: String, actors: &[(&str, Source)]) -> Program {
         let mut parts = Vec::new();
         for (name, source) in actors {
@@ -59,7 +59,7 @@ impl Program {
         &self.text
     }
 
-    /// Where line `number` of the text, counted from 1, comes from. `None` if it is the device's own.
+    /// Returns where line `number` of the text, counted from 1, comes from. Returns `None` for the device's own code.
     pub fn place(&self, number: usize) -> Option<Place> {
         let part = self.parts.iter().find(|part| part.lines.contains(&number))?;
         // The macro writes `// line 12` before the statements of that line; functions start in the first column.

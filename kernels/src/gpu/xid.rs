@@ -1,16 +1,16 @@
-//! Xids: the numbers by which NVIDIA's kernel driver reports what happened to a GPU, to whomever it concerns.
+//! Xids: the numbers with which NVIDIA's kernel driver reports what happened to a GPU, whichever process it concerns.
 //!
-//! Names and what to do are those of NVIDIA's "Xid Errors" and of its catalog of them.
+//! The names and the recommended actions come from NVIDIA's "Xid Errors" and its Xid catalog.
 
 use std::fmt;
 
 use super::class::Class;
 
-/// A report of a GPU.
+/// An error report about a GPU.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Xid(pub u64);
 
-/// Those that a device has to do with.
+/// The Xids that are relevant to a device.
 pub const KNOWN: [(u64, Class, &str); 25] = [
     (13, Class::Programmer, "a kernel did what it may not"),
     (31, Class::Programmer, "a kernel accessed memory that is not its own"),
@@ -41,15 +41,15 @@ pub const KNOWN: [(u64, Class, &str); 25] = [
 
 impl Xid {
     pub const OFF_THE_BUS: Xid = Xid(79);
-    /// It comes after others and says nothing of what happened: what is asked for now NVML tells
-    /// ([`Events::recovery`](super::nvml::Events::recovery)).
+    /// This Xid follows others and does not say what happened. NVML reports which recovery the driver now requests: see
+    /// [`Events::recovery`](super::nvml::Events::recovery).
     pub const RECOVERY_CHANGED: Xid = Xid(154);
 
     fn known(self) -> Option<(Class, &'static str)> {
         KNOWN.iter().find(|(number, ..)| *number == self.0).map(|(_, class, meaning)| (*class, *meaning))
     }
 
-    /// One that is not known here ends nothing by itself.
+    /// Returns the class. An unknown Xid is transient, so it ends nothing by itself.
     pub fn class(self) -> Class {
         self.known().map_or(Class::Transient, |(class, _)| class)
     }

@@ -64,7 +64,7 @@ impl Memory for SegmentRing {
     #[inline(always)]
     fn with<R>(&self, slot: u64, f: impl FnOnce(NonNull<Header>) -> R) -> R {
         if self.flits {
-            // SAFETY: the ring's end has found the message present, and its writer leaves it alone until it is consumed.
+            // SAFETY: the caller has found the message present, and its writer does not touch it until it is consumed.
             return unsafe { flit::with(self.slots.at(slot), f) };
         }
         f(self.slots.at(slot).cast())
@@ -74,7 +74,7 @@ impl Memory for SegmentRing {
     fn publish(&self, index: u64, header: &Header, payload: &[u8]) {
         if self.flits {
             let (slot, lap) = (self.slots.at(index & (self.capacity() - 1)), lap_of(index, self.capacity()));
-            // SAFETY: the slot is the writer's until it is published; slots are larger than any message, and aligned.
+            // SAFETY: the writer owns the slot until it is published. Slots are aligned, and larger than any message.
             return unsafe { flit::write(slot, lap, header, payload) };
         }
         publish(self, index, header, payload);
@@ -91,7 +91,7 @@ impl Memory for SegmentRing {
     }
 }
 
-/// A ring in a process's own memory: what a worker's inbox for its siblings lies in.
+/// A ring in a process's own memory. It backs a worker's inbox for its siblings.
 pub struct LocalRing {
     slots: Slots,
     consumed: AtomicU64,

@@ -1,4 +1,4 @@
-//! The words in a segment, by what writes them.
+//! The words in a segment, grouped by their writer.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
@@ -8,35 +8,36 @@ use crate::ring::Line;
 use crate::telemetry::{Telemetry, Timings};
 use crate::tenant::TENANTS_MAX;
 
-/// What [`NodeLine::stop`] is once a host is to end as soon as it can, with whatever it has.
+/// The value of [`NodeLine::stop`] that tells a host to end as soon as it can, without finishing its work.
 pub const STOP_AT_ONCE: u32 = 2;
 
 /// The words the node writes.
 #[repr(C, align(128))]
 pub struct NodeLine {
-    /// Not zero once the host is to finish what is queued and end; [`STOP_AT_ONCE`] once it is to leave it.
+    /// Non-zero tells the host to finish what is queued and end. [`STOP_AT_ONCE`] tells it to abandon what is queued.
     pub stop: AtomicU32,
-    /// Not zero while the node waits for its bell: how many messages of a worker it waits for.
+    /// Non-zero while the node waits for its bell: the number of messages from one worker that it waits for.
     pub parked: AtomicU32,
-    /// Not zero while the node waits for room in an ingress ring: about how much of it is worth the bell. Cleared by the worker that
-    /// rings.
+    /// Non-zero while the node waits for room in an ingress ring: roughly how much room justifies ringing the bell. The worker
+    /// that rings clears it.
     pub wants_room: AtomicU32,
     _zero: AtomicU32,
-    /// How many hosts have served this segment, this one counted.
+    /// How many hosts have served this segment, including the current one.
     pub term: AtomicU64,
-    /// The newest epoch at which the device is to be cut. At the start of a term: that of the checkpoint it begins with.
+    /// The epoch of the newest cut that the node has asked for. At the start of a term, it is the epoch of the checkpoint to
+    /// restore.
     pub epoch: AtomicU64,
-    /// Not zero where the host, before it runs anything, takes from the staging rings what its actors begin with.
+    /// Non-zero if the host has to restore its actors from the staging rings before it runs anything.
     pub restores: AtomicU32,
-    /// Not zero where the cut that `epoch` asks for is to have all actors. Written before it.
+    /// Non-zero if the cut that `epoch` asks for must contain all actors. Written before `epoch`.
     pub whole: AtomicU32,
-    /// By which the host tells the time, so that timers of both mean the same: see [`crate::clock::MonotonicClock`].
+    /// The offset of the host's clock, so that the timers of node and host agree: see [`crate::clock::MonotonicClock`].
     pub clock_offset_ns: AtomicU64,
-    /// The epoch of the cut at which the workers go on with another shard table; that, and this, are written before it is asked
-    /// for.
+    /// The epoch of the cut at which the workers switch to another shard table. The table and this word are written before the
+    /// cut is requested.
     pub switch: AtomicU64,
-    /// Not zero while the node itself asks actors something. That is not held back by a worker whose queue is past high water: the
-    /// queue may never get shorter by itself.
+    /// Non-zero while the node itself has asks pending. A worker then accepts messages even if its queue is past the high-water
+    /// mark, because the queue may never shrink by itself.
     pub asks: AtomicU32,
 }
 
@@ -44,9 +45,9 @@ pub struct NodeLine {
 #[repr(C, align(128))]
 pub struct DeviceLine {
     pub pid: AtomicU32,
-    /// The term of the host whose workers are all up; smaller than the node's term while it starts.
+    /// The term of the host whose workers are all up. It is smaller than the node's term while a host starts.
     pub running_term: AtomicU32,
-    /// Workers that take nothing new from outside, because their queues are past the high-water mark.
+    /// How many workers accept nothing new from outside, because their queues are past the high-water mark.
     pub throttled: AtomicU32,
 }
 
@@ -55,9 +56,9 @@ pub struct DeviceLine {
 pub struct KernelLine {
     /// Not zero once every block is up.
     pub up: AtomicU32,
-    /// Not zero when the kernel has ended because it could not go on: a `DeviceError` of `kernels/cuda/memory.cuh`.
+    /// Non-zero if the kernel has ended because it could not continue: a `DeviceError` of `kernels/cuda/memory.cuh`.
     pub failed: AtomicU32,
-    /// How often the workers' counters have been carried here. Zero where workers write their counters themselves.
+    /// How often the workers' counters have been copied to the segment. Zero if workers write their counters themselves.
     pub passes: AtomicU64,
     /// Messages that had left their workers in that pass and were not in an egress ring yet.
     pub leaving: AtomicU64,
@@ -65,19 +66,18 @@ pub struct KernelLine {
     pub table_bytes_max: AtomicU64,
 }
 
-/// How a device's own clock is mapped to its host's: see [`crate::clock_host`]. All zero where the device runs by the
-/// host's clock.
+/// How a device's own clock is mapped to its host's: see [`crate::clock_host`]. All zero if the device uses the host's clock.
 ///
-/// The device's part: it sees a new `request`, takes up no mapping if `paused` is not zero, reads its clock, stores
-/// `device_ns`, and stores the request's number in `reply` with release. The two lie in one aligned 16 bytes, so that a
-/// GPU may store both at once. Everything else is written by the device host; from `reference_ns` on it is consistent
-/// while `version` is even and the same before and after.
+/// When the device sees a new `request`, it reads its clock, stores `device_ns`, and stores the request's number in `reply` with
+/// release. It adopts no mapping while `paused` is non-zero. `reply` and `device_ns` share 16 aligned bytes, so that a GPU may
+/// store both at once. The device host writes everything else. The words from `reference_ns` on are consistent if `version` is
+/// even, and the same before and after reading them.
 #[derive(Default)]
 #[repr(C, align(128))]
 pub struct ClockLine {
     /// The number of the newest request, counted from 1. Written by the device host.
     pub request: AtomicU64,
-    /// Not zero while the device may not tell time: its mapping is wrong, and a new one is on its way.
+    /// Non-zero while the device must not report the time: its mapping is wrong, and a new one is on its way.
     pub paused: AtomicU64,
     /// The number of the newest request that was answered. Written by the device.
     pub reply: AtomicU64,
@@ -87,32 +87,32 @@ pub struct ClockLine {
     pub version: AtomicU64,
     /// The device's time at which the mapping below was made.
     pub reference_ns: AtomicU64,
-    /// Host time less device time at the reference, an i64.
+    /// Host time minus device time at the reference, an i64.
     pub offset_ns: AtomicU64,
     /// Nanoseconds that the mapping adds to the offset per second of the device's time, an i64.
     pub rate_ppb: AtomicU64,
-    /// The mapping tells no time before this.
+    /// The mapping never reports a time before this.
     pub floor_ns: AtomicU64,
     /// How far the mapping may be off at the reference.
     pub error_ns: AtomicU64,
-    /// How fast that grows with the distance from the reference.
+    /// How fast that error grows with the distance from the reference.
     pub error_ppb: AtomicU64,
-    /// By how much the offset is estimated to grow, an i64; `rate_ppb` differs while the mapping is slewed.
+    /// The estimated rate at which the offset grows, an i64. `rate_ppb` differs from it while the mapping is slewed.
     pub drift_ppb: AtomicU64,
     /// Samples taken into account since the host started; zero as long as there is no mapping.
     pub samples: AtomicU64,
     /// How often the device was paused.
     pub pauses: AtomicU64,
-    /// For how long, in all.
+    /// The total duration of those pauses.
     pub paused_ns: AtomicU64,
     _spare: u64,
 }
 const _: () = assert!(size_of::<ClockLine>() == 128 && CLOCK_LINE + size_of::<ClockLine>() <= KERNEL_LINE);
 
-/// Messages that may have ended a host, and those of them that are not to be run again: see [`crate::suspects`].
+/// Messages that may have ended a host, including those that must not be run again: see [`crate::suspects`].
 #[repr(C, align(128))]
 pub struct Suspects {
-    /// How many there are; [`CAREFUL`] is beside it.
+    /// The number of entries, combined with the [`CAREFUL`] flag.
     pub count: AtomicU64,
     pub entries: [SuspectWords; SUSPECTS_MAX],
 }
@@ -130,46 +130,46 @@ pub struct SuspectWords {
 
 pub const SUSPECTS_MAX: usize = 16;
 
-/// Of [`Suspects::count`]: the last host ended by its own fault. A ring kernel then begins by running one message at a time in
-/// each worker, and says here which it is before it does: what carries that otherwise may come too late for a crash.
+/// A flag in [`Suspects::count`]: the previous host ended through its own fault. A ring kernel then starts by running one message
+/// at a time in each worker, and records each in the segment before it runs it. The usual report could come too late for a crash.
 pub const CAREFUL: u64 = 1 << 32;
 const _: () = assert!(size_of::<SuspectWords>() == 32 && SUSPECTS + size_of::<Suspects>() <= SHARD_TABLE);
 
-/// What the node says of tenants, and the device of their actors.
+/// The tenants' settings, which the node writes, and the usage of their actors, which the device writes.
 #[repr(C, align(128))]
 pub struct Tenants {
-    /// Not zero if there are others than the default one. Written by the node.
+    /// Non-zero if there are tenants other than the default one. Written by the node.
     pub any: Line<AtomicU64>,
-    /// Types of which all tenants have the same actors, zeros behind them. Written by the node, before the host starts.
+    /// The types whose actors all tenants share, followed by zeros. Written by the node, before the host starts.
     pub shared_types: [AtomicU32; TYPES_MAX],
-    /// By tenant; nothing of the default one.
+    /// Indexed by tenant. Nothing is counted for the default one.
     pub of: [OfTenant; TENANTS_MAX],
 }
 const _: () = assert!(SUSPECTS + size_of::<Suspects>() <= TENANTS && TENANTS + size_of::<Tenants>() <= SHARD_TABLE);
 
-/// What a tenant has on a device, counted from the start of its host, and how much it may have.
+/// A tenant's usage of a device, counted from the start of its host, and the tenant's limits.
 #[repr(C)]
 pub struct OfTenant {
     pub actors: AtomicU64,
-    /// Memory that these take.
+    /// The memory that these actors use.
     pub bytes: AtomicU64,
-    /// Written by the node, as the next.
+    /// The node writes this limit and the next.
     pub actors_max: AtomicU64,
     pub bytes_max: AtomicU64,
 }
 
 impl OfTenant {
-    /// How many actors it has, and the memory that they take.
+    /// Returns how many actors the tenant has, and how much memory they use.
     pub fn has(&self) -> [u64; 2] {
         [self.actors.load(Ordering::Relaxed), self.bytes.load(Ordering::Relaxed)]
     }
 
-    /// The most that it may have of each.
+    /// Returns the tenant's limits on actors and on memory.
     pub fn may_have(&self) -> [u64; 2] {
         [self.actors_max.load(Ordering::Relaxed), self.bytes_max.load(Ordering::Relaxed)]
     }
 
-    /// Whether an actor that takes this memory would be too much.
+    /// Returns whether one more actor of this size would exceed a limit.
     pub fn is_full(&self, bytes: u64) -> bool {
         let ([actors, taken], [actors_max, bytes_max]) = (self.has(), self.may_have());
         actors >= actors_max || taken.saturating_add(bytes) > bytes_max
@@ -179,11 +179,11 @@ impl OfTenant {
 /// One worker's words. Every counter counts from the start of its host.
 #[repr(C, align(128))]
 pub struct WorkerBlock {
-    /// Written by the worker, of its ingress ring.
+    /// Written by the worker: its position in its ingress ring.
     pub ingress: Line<IngressWords>,
     /// Written by the node: messages taken from the worker's egress ring, since the ring's beginning.
     pub egress_consumed: Line<AtomicU64>,
-    /// Not zero while the worker waits for its bell. Set by the worker, cleared by the side that rings.
+    /// Non-zero while the worker waits for its bell. Set by the worker, cleared by the side that rings.
     pub parked: Line<AtomicU32>,
     pub telemetry: Telemetry,
     pub timings: Timings,
@@ -195,7 +195,7 @@ pub struct WorkerBlock {
 pub struct IngressWords {
     /// Messages whose slots are free again.
     pub consumed: AtomicU64,
-    /// Messages begun, each counted before it is run. The next host starts here and not at `consumed`: a message that
-    /// killed its host is lost with it, and kills no other.
+    /// Messages begun, each counted before it is run. The next host starts here and not at `consumed`, so a message that killed
+    /// its host is lost with it, and cannot kill another.
     pub begun: AtomicU64,
 }

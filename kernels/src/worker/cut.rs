@@ -1,9 +1,9 @@
-//! A worker's part in checkpoints: what a new host begins with, and the cut.
+//! A worker's part in checkpoints: the restore in a new host, and the cut.
 //!
-//! The node asks for a cut by a number, its *epoch*. Each worker that sees it stops between two messages. When all stand, each
-//! notes how far its inbox goes; when all have, each copies what has changed since the last cut, goes on at once, and streams
-//! the copy through its lane's staging ring meanwhile. What a worker sends after it has gone on lies behind what the others
-//! noted, so the copies are of one moment.
+//! The node asks for a cut by a number, its *epoch*. Each worker that sees the request stops between two messages. When all have
+//! stopped, each notes where its inbox ends. When all have done that, each copies what has changed since the last cut and resumes
+//! at once. It streams the copy through its lane's staging ring while it runs. What a worker sends after it has resumed lies
+//! beyond the ends that the others noted, so the copies describe a single moment.
 
 use std::ptr::NonNull;
 use std::sync::Arc;
@@ -23,23 +23,24 @@ use crate::staging::{self, Reader, Writer};
 use crate::table::{Slot, prefetch_slot, state_of};
 use crate::telemetry::Pulse;
 
-/// Bytes that a worker streams in one step, and takes in one step of a restore: a message may come meanwhile.
+/// How many bytes a worker streams in one step, or reads in one step of a restore. It is limited because a message may arrive
+/// meanwhile.
 pub(super) const STREAM_BYTES: usize = 64 * 1024;
-/// How many slots ahead of the one that is copied are being fetched.
+/// How many slots are prefetched ahead of the one being copied.
 const PREFETCHED: usize = 12;
-/// Memory kept for the next cut's copy, where the last one took no more. Memory that the system must give first takes several
-/// times as long to copy to, and the device stands still meanwhile.
+/// The memory that is kept for the next cut's copy, unless the last copy was larger. Copying to fresh memory from the system
+/// takes several times as long, and the device is paused meanwhile.
 const STAGED_BYTES_KEPT: usize = 4 << 20;
 
-/// Where the workers of a device meet. Counters of all cuts since the host's start.
+/// The barriers at which the workers of a device meet. The counters accumulate over all cuts since the host's start.
 #[derive(Default)]
 pub(super) struct Meeting {
     stand: AtomicU64,
     noted: AtomicU64,
-    /// Of switches at which shards left: workers that have handed over what they had for others.
+    /// Workers that have handed over their messages for other workers, counted over the switches at which shards left.
     pub(super) handed: AtomicU64,
     pub(super) handed_over: HandedOver,
-    /// Workers that have loaded what they begin with.
+    /// Workers that have loaded their initial state.
     ready: AtomicU64,
 }
 
@@ -52,7 +53,8 @@ impl Meeting {
 /// What has changed since the last cut.
 #[derive(Default)]
 pub(super) struct Changes {
-    /// Counts cuts from 1, which slots bear that were touched since; 0 where nobody asks for cuts, and so in every slot.
+    /// Counts cuts from 1. Slots that were touched since the last cut carry this number. Without checkpoints it is 0, as in every
+    /// slot.
     pub generation: u32,
     touched: Vec<NonNull<Slot>>,
     removed: Vec<ActorId>,
@@ -60,7 +62,7 @@ pub(super) struct Changes {
 
 pub(super) struct Cuts {
     pub(super) meeting: Arc<Meeting>,
-    /// The newest cut that this worker took part in, and how many those are.
+    /// The newest cut that this worker took part in, and how many cuts it has taken part in.
     epoch: u64,
     count: u64,
     /// How many of them were switches at which shards left the device.
@@ -71,11 +73,11 @@ pub(super) struct Cuts {
     streamed: usize,
     up: Writer,
     pub(super) down: Reader,
-    /// When it came to stand, until it is known how long.
+    /// When the worker stopped for the cut. It is kept until the length of the pause is known.
     stood_us: Option<u64>,
     loading: Option<Loading>,
-    /// Messages that it began with, or that came by a switch: of those ever pushed to its run queue, up to this one. Who sent
-    /// them may be another worker's actor by now, so until they are run nothing else may come in.
+    /// How many of the messages ever pushed to the run queue it takes to cover those that were restored or came by a switch.
+    /// Their senders may belong to another worker by now, so nothing else may come in until they have run.
     restored: u64,
     up_yet: bool,
 }
@@ -83,17 +85,17 @@ pub(super) struct Cuts {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Running,
-    /// Between two messages, until all workers are.
+    /// Stopped between two messages, until all workers have stopped.
     Standing,
-    /// It has noted that its inbox goes to here, and waits until all have noted theirs.
+    /// The worker has noted where its inbox ends, and waits until all have noted theirs.
     Noted {
         inbox_end: u64,
     },
-    /// At a switch: it has captured and handed over, and waits until all workers have.
+    /// At a switch: the worker has captured and handed over, and waits until all workers have.
     HandedOver,
 }
 
-/// What came down so far of what a new host begins with.
+/// The part of a new host's initial state that has come down so far.
 #[derive(Default)]
 struct Loading {
     splitter: Splitter,
@@ -122,18 +124,18 @@ impl Cuts {
         }
     }
 
-    /// Has nothing else come in until what is in the run queue now has been run.
+    /// Keeps other messages out until everything that is now in the run queue has run.
     pub(super) fn protect(&mut self, here: &Queue) {
         self.restored = here.pushed();
     }
 
-    /// Whether messages that it began with are still in its run queue.
+    /// Returns whether restored messages are still in the run queue.
     #[inline(always)]
     pub(super) fn runs_restored(&self, here: &Queue) -> bool {
         here.popped() < self.restored
     }
 
-    /// Whether a step has anything to do with checkpoints.
+    /// Returns whether a step has any checkpoint work to do.
     #[inline(always)]
     pub(super) fn are_due(&self, segment: &Segment) -> bool {
         !self.up_yet || segment.node().epoch.load(Acquire) != self.epoch || !self.staged.is_empty()
@@ -145,11 +147,11 @@ impl Changes {
         Changes { generation: u32::from(segment.node().restores.load(Acquire) != 0), ..Changes::default() }
     }
 
-    /// Notes that a slot differs from what the last cut has of it.
+    /// Marks a slot as changed since the last cut.
     #[cold]
     #[inline(never)]
     pub(super) fn touch(&mut self, mut slot: NonNull<Slot>) {
-        // SAFETY: the caller has it from its table.
+        // SAFETY: the caller got the slot from its table.
         unsafe { slot.as_mut() }.touched = self.generation;
         self.touched.push(slot);
     }
@@ -162,7 +164,7 @@ impl Changes {
 }
 
 impl Worker {
-    /// What is to be done for checkpoints before anything else. A step is returned where the worker stands still.
+    /// Does the checkpoint work that comes before anything else. Returns a step if the worker has to stay paused.
     #[cold]
     pub(super) fn step_for_cuts(&mut self, now_us: u64) -> Option<Step> {
         if self.cuts.loading.is_some() && !self.load() {
@@ -181,12 +183,12 @@ impl Worker {
             return None;
         }
         let workers = u64::from(self.segment.shape().workers);
-        // All have met as often as this worker has cut, and once more.
+        // Every worker has reached the barrier once for each earlier cut, and once for this one.
         let all = (self.cuts.count + 1) * workers;
         if self.cuts.stage == Stage::Running {
             self.cuts.stage = Stage::Standing;
             self.cuts.stood_us = Some(now_us);
-            // Release, and acquire below: who sees all workers stand sees what they have sent.
+            // Release, and acquire below: a worker that sees that all have stopped also sees what they have sent.
             self.cuts.meeting.stand.fetch_add(1, AcqRel);
         }
         if self.cuts.stage == Stage::Standing {
@@ -211,7 +213,7 @@ impl Worker {
         if self.cuts.stage == Stage::HandedOver && !self.all_have_handed_over(self.cuts.partings) {
             return Some(self.stand_still());
         }
-        // The cut has all that had changed, so nothing refers to a slot now.
+        // The cut has captured all changes, so nothing refers to a slot now.
         if self.table.is_untidy() {
             self.table.tidy();
         }
@@ -229,7 +231,7 @@ impl Worker {
         Step { ran: 0, idle: false, next_timer_us: None }
     }
 
-    /// Says that this worker runs; the last one says it of the device.
+    /// Marks this worker as running. The last worker to do so marks the device as running.
     fn come_up(&mut self) {
         self.cuts.up_yet = true;
         let ready = self.cuts.meeting.ready.fetch_add(1, AcqRel) + 1;
@@ -240,7 +242,7 @@ impl Worker {
         }
     }
 
-    /// Copies what the cut has of this worker.
+    /// Copies this worker's part of the cut.
     fn capture(&mut self, epoch: u64, inbox_end: u64) {
         let out = &mut self.cuts.staged;
         debug_assert!(out.is_empty(), "the node asks for no cut before it has the last one");
@@ -252,13 +254,14 @@ impl Worker {
         }
         let touched = std::mem::take(&mut self.changes.touched);
         for (number, slot) in touched.iter().enumerate() {
-            // Slots lie anywhere, and the processor would wait for each of them in turn.
+            // Slots are scattered in memory. Without a prefetch, the processor would wait for each in turn.
             if let Some(ahead) = touched.get(number + PREFETCHED) {
                 prefetch_slot(*ahead);
             }
-            // SAFETY: slots are never given back to the system; a free one has the type of no actor.
+            // SAFETY: slots go back to the system only in `tidy`, which runs after the capture. A free slot has a type that no
+            // actor has.
             let held = unsafe { &mut *slot.as_ptr() };
-            // Listed twice where it was freed and given to another actor since.
+            // A slot is listed twice if it was freed and then given to another actor.
             if !whole && (held.type_id == TypeId::default() || held.touched != self.changes.generation) {
                 continue;
             }
@@ -286,7 +289,7 @@ impl Worker {
             let (header, payload) = unsafe { parts(at) };
             queued(0, header, payload);
         });
-        // Behind what has already reached the others' inboxes.
+        // These come after the messages that have already reached the other workers' inboxes.
         for others in &self.outbox.others {
             others.for_each(|header, payload| queued(1, header, payload));
         }
@@ -314,7 +317,7 @@ impl Worker {
         cuts.streamed += cuts.up.write(&cuts.staged[cuts.streamed..end]);
         if cuts.streamed == cuts.staged.len() {
             words.end.store(cuts.up.position(), Relaxed);
-            // Release: who sees the epoch sees where it ends.
+            // Release: a reader that sees the epoch also sees where it ends.
             words.epoch.store(cuts.epoch, Release);
             cuts.streamed = 0;
             let kept = cuts.staged.len().max(STAGED_BYTES_KEPT);
@@ -324,7 +327,7 @@ impl Worker {
         wake(&self.segment.node().parked, &*self.bells.node);
     }
 
-    /// Takes in more of what the device begins with. True once that is all.
+    /// Loads more of the device's initial state. Returns true once it is complete.
     fn load(&mut self) -> bool {
         let mut loading = self.cuts.loading.take().expect("the caller has looked");
         loading.bytes.clear();
@@ -346,7 +349,7 @@ impl Worker {
         false
     }
 
-    /// Takes in a record of what it begins with, or of what arrives. Returns the actor's slot, where it is one.
+    /// Applies a record of the initial state or of an arriving shard. Returns the actor's slot if the record is an actor.
     pub(super) fn take_in(&mut self, record: Record<'_>) -> Option<NonNull<Slot>> {
         match record {
             Record::Actor { id, handled, faults, state } => {
@@ -366,11 +369,12 @@ impl Worker {
                 self.count_for_tenant(id.type_id, type_index, true);
                 return Some(slot);
             }
-            // Of an actor that was stopped on a ring kernel.
+            // The message belongs to an actor that was stopped on a ring kernel.
             Record::Queued { header, payload, .. } | Record::Timer { header, payload, .. } if header.is_stopped() => {
                 self.dead_letter(&header, payload, Reason::Stopped);
             }
-            // A question or an order of the node's, which a ring kernel had taken in. From the run queue it would be run as a message.
+            // A query or an order from the node, which a ring kernel had accepted. In the run queue it would be run as an
+            // ordinary message.
             Record::Queued { header, .. } if header.is(Kind::Inspect) => {
                 let answer = Header::new(Kind::Error, header.from(), header.to(), 0, Hlc(header.hlc));
                 self.outbox.replies.push(&answer.with_reason(Reason::ConnectionLost), &[]);
@@ -384,12 +388,12 @@ impl Worker {
             }
             Record::Out { header, payload } => match header.kind() {
                 Some(Kind::Reply | Kind::Error | Kind::Inspected) => self.outbox.replies.push(&header, payload),
-                // Its receiver may have come to this device since.
+                // Its receiver may have moved to this device since.
                 Some(Kind::Tell) => self.outbox.road_of(&header).push(&header, payload),
                 _ => self.outbox.away.push(&header, payload),
             },
             Record::Cut(cut) => self.outbox.hlc = self.outbox.hlc.max(Hlc(cut.hlc)),
-            // What a checkpoint's base had before, and what is the node's own: neither comes down.
+            // The node never sends down removals from a checkpoint's base, or its own records.
             Record::Removed { .. } | Record::Node { .. } => {}
         }
         None

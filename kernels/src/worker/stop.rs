@@ -1,15 +1,16 @@
 //! How an operator stops an actor that keeps itself busy.
 //!
-//! An actor has one worker, so what it sends itself never leaves that: it is in the run queue, or waits for its time. Between two
-//! messages all of it is taken out, and becomes dead letters. There is nothing to remember afterwards: whatever comes later is run, and
-//! a checkpoint that is cut later has none of what was taken out. A host that begins with an earlier one is sent the order again.
+//! An actor has one worker, so its messages to itself never leave that worker: they are in the run queue, or are delayed. Between
+//! two messages, the worker takes all of them out and turns them into dead letters. It has nothing to remember afterwards:
+//! whatever arrives later is run, and a later checkpoint contains none of the removed messages. A host that starts from an
+//! earlier checkpoint is sent the order again.
 
 use super::Worker;
 use crate::message::{Header, Kind, Reason};
 use crate::queue::Queue;
 
 impl Worker {
-    /// Stops the actor that `order` is for, and says how many of its messages to itself are not run.
+    /// Stops the actor that `order` is for, and replies with the number of its messages to itself that will not run.
     pub(super) fn stop_actor(&mut self, order: &Header, frees: bool) {
         let id = order.to();
         let is_own = |header: &Header| header.to() == id && header.from() == id;
@@ -33,7 +34,7 @@ impl Worker {
             !own_timer
         };
         self.timers.retain(|due| stays(&due.header, &due.payload));
-        // Set by messages of this step.
+        // These timers were set by messages of this step.
         self.outbox.timers.retain(|timer| stays(&timer.header, &timer.payload));
         let count = own.len() as u64;
         own.drain(|header, payload| {

@@ -1,13 +1,14 @@
-//! A cut that is also a switch: from one moment on the workers of a device go by another shard table.
+//! A cut that is also a switch: from one moment on, the workers of a device use another shard table.
 //!
-//! Shards leave for another device, and arrive from one. What leaves is captured whole by the cut, and then is here no more:
-//! actors, the messages for them, the timers that they set, and what they sent to other devices and is not in an egress ring
-//! yet. What arrives are the same records, which the node has sent down before; a worker runs on until it has them all.
+//! Shards leave for another device, or arrive from one. The cut captures everything that leaves, and this device then drops it:
+//! the actors, the messages for them, the timers that they set, and their messages to other devices that are not in an egress
+//! ring yet. Arriving shards come as the same kinds of records, which the node sends down beforehand. A worker keeps running
+//! until it has them all.
 //!
-//! A message must not overtake another one of its sender because its road is a shorter one after the switch. So where shards
-//! leave, nothing stays on its way between two workers: each hands what it has for another one over, and that runs it before
-//! anything else comes in. What arrives is run first likewise. And what is sent to a shard that is on its way is *parked*: it
-//! follows, behind all that was sent before, once a later switch says where to.
+//! A message must not overtake an earlier one from the same sender because its path is shorter after the switch. So when shards
+//! leave, nothing stays in flight between two workers. Each worker hands over its messages for the others, which run them before
+//! anything else comes in. Messages that arrive with a shard also run first. A message to a shard in transit is *parked*. It
+//! follows everything that was sent before it, once a later switch gives its destination.
 
 use std::ptr::NonNull;
 use std::sync::Mutex;
@@ -20,17 +21,17 @@ use crate::message::{Header, Kind};
 use crate::outbox::{Owners, SHARDS, shard_of};
 use crate::queue::{Queue, parts};
 
-/// What workers hand over to each other at a switch: for each worker, from whom and what.
+/// What workers hand over to each other at a switch: for each receiving worker, the sending workers and their messages.
 pub(super) type HandedOver = Mutex<Vec<Vec<(usize, Queue)>>>;
 
 /// A switch under way, as one worker sees it.
 #[derive(Default)]
 pub(super) struct Switch {
     splitter: Splitter,
-    /// Records of what arrives, as far as they have come down.
+    /// The records of the arriving shards that have come down so far.
     arriving: Vec<u8>,
     has_all: bool,
-    /// The table to go on with, and the shards that leave the device; known once the workers stand.
+    /// The new table, and the shards that leave the device. Both are known once the workers have stopped.
     to: Option<(Owners, Box<[bool; SHARDS]>)>,
 }
 
@@ -39,7 +40,7 @@ impl Switch {
         self.to.as_ref().is_some_and(|(_, leaves)| leaves[shard_of(header.to().key)])
     }
 
-    /// By who sent it.
+    /// Returns whether the message's sender leaves the device.
     fn leaves_sender(&self, header: &Header) -> bool {
         !header.from().is_client() && self.to.as_ref().is_some_and(|(_, leaves)| leaves[shard_of(header.from().key)])
     }
@@ -50,7 +51,7 @@ impl Switch {
 }
 
 impl Worker {
-    /// Takes in more of what arrives with a switch. True once that is all of it.
+    /// Reads more of the records that arrive with a switch. Returns true once they are complete.
     pub(super) fn receive(&mut self) -> bool {
         let switch = self.cuts.switch.get_or_insert_default();
         if switch.has_all {
@@ -68,7 +69,7 @@ impl Worker {
         *has_all
     }
 
-    /// All workers stand: finds what leaves, and has the cut capture each actor of it. Returns those actors.
+    /// Finds the actors that leave, marks them so that the cut captures them, and returns them. All workers have stopped by now.
     pub(super) fn prepare_to_leave(&mut self) -> Vec<NonNull<Slot>> {
         let (from, to) = (self.outbox.owners().clone(), self.segment.owners());
         let mut leaves = Box::new([false; SHARDS]);
@@ -98,7 +99,8 @@ impl Worker {
         leaving
     }
 
-    /// Lets go of what leaves, which has been captured, and hands over what is for other workers. False where nothing leaves.
+    /// Drops the leaving shards, which the cut has captured, and hands over the messages for other workers. Returns false if
+    /// nothing leaves.
     pub(super) fn leave(&mut self, leaving: Vec<NonNull<Slot>>) -> bool {
         let switch = self.cuts.switch.take().expect("it was prepared");
         let leaves = switch.any_leaves();
@@ -125,7 +127,7 @@ impl Worker {
             *moved += 1;
             if !switch.leaves(header) {
                 let mut header = *header;
-                // It may have lain in a ring.
+                // The message may have come from a ring.
                 header.lap = 0;
                 to.push(&header, payload);
             }
@@ -134,7 +136,7 @@ impl Worker {
             keep(&mut here, header, payload);
             true
         });
-        // All that was sent is there, and nobody sends more before all have handed over.
+        // Everything that was sent has arrived, and no worker sends more until all have handed over.
         while self
             .inbox
             .next(|at| {
@@ -170,7 +172,7 @@ impl Worker {
         self.outbox.away = away;
     }
 
-    /// Goes on by the new table, with what was handed over and what has arrived.
+    /// Switches to the new table, and takes in what was handed over and what has arrived.
     pub(super) fn enter(&mut self) {
         let switch = self.cuts.switch.take().expect("it was prepared");
         let left = switch.any_leaves();
@@ -195,7 +197,7 @@ impl Worker {
                 self.changes.touch(slot);
             }
         }
-        // What was on its way out to a shard that is parked now, or has come here.
+        // Reroute outgoing messages, because their shard may now be parked, or may have moved here.
         let mut away = std::mem::take(&mut self.outbox.away);
         away.drain(|header, payload| {
             let queue = if header.is(Kind::Tell) { self.outbox.road_of(header) } else { &mut self.outbox.away };
@@ -209,12 +211,12 @@ impl Worker {
         });
     }
 
-    /// Says that this worker has handed over, once.
+    /// Records that this worker has handed over. Call it once per switch.
     pub(super) fn has_handed_over(&mut self) {
         self.cuts.meeting.handed.fetch_add(1, AcqRel);
     }
 
-    /// Whether all workers have handed over at this switch, the `count`-th of those at which shards left.
+    /// Returns whether all workers have handed over at this switch, which is the `count`-th at which shards left.
     pub(super) fn all_have_handed_over(&self, count: u64) -> bool {
         self.cuts.meeting.handed.load(Acquire) >= count * u64::from(self.segment.shape().workers)
     }

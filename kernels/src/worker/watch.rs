@@ -1,4 +1,4 @@
-//! How a worker measures its own work: it times one message in a while, and traces those that are marked.
+//! How a worker measures its own work: it times a sample of its messages, and traces those that are marked.
 
 use std::ptr::NonNull;
 
@@ -10,11 +10,11 @@ use crate::outbox::Done;
 use crate::table::Slot;
 use crate::trace::{Event, Handled, TRACED_PER_MS};
 
-/// How long after a timed message the next one is timed, at the least: so timing costs the same, however many messages there are.
+/// The minimum interval between two timed messages. It keeps the cost of timing the same, however many messages there are.
 const TIMED_EVERY_US: u64 = 16;
 
-/// Where the messages of a step come from, in their order. Each has its turn to be timed: what comes first in a step is often of one
-/// kind.
+/// The sources of a step's messages, in the order in which they run. The sources take turns at being timed, because the first
+/// messages of a step are often of one kind.
 #[derive(Clone, Copy)]
 pub(super) enum From {
     Here = 0,
@@ -23,36 +23,36 @@ pub(super) enum From {
 }
 const FROM: usize = 3;
 
-/// How many messages may be passed over before one is timed.
+/// How many messages may be skipped before one is timed.
 const SKIPPED_MAX: u64 = 8;
 
 #[derive(Default)]
 pub(super) struct Watch {
-    /// Without one, nothing is timed.
+    /// Without a clock, nothing is timed.
     clock: Option<MonotonicClock>,
-    /// One of the next messages is to be timed, after so many others.
+    /// Whether a message is about to be timed, and how many to skip first.
     pub(super) is_due: bool,
     skip: u64,
-    /// When the last one was.
+    /// When the last message was timed.
     timed_us: u64,
-    /// One is to be timed in this step, from where it is the turn, which is `from` now.
+    /// Whether this step should time a message, which source has the turn, and which source is running now.
     wanted: bool,
     turn: usize,
     from: usize,
-    /// Messages since the last one that was timed, by where they came from; and how many were timed since `enter`.
+    /// Messages since the last timed one, by source; and how many were timed since `enter`.
     untimed: [u64; FROM],
     timed: u64,
-    /// How many came from there the last time.
+    /// How many messages each source had on its last turn.
     came: [u64; FROM],
-    /// When the present step began, and whether the last one ran anything.
+    /// When the current step began, and whether the previous one ran anything.
     pub(super) step_us: u64,
     pub(super) worked: bool,
     /// How long the worker has had something to do.
     pub(super) busy_us: u64,
-    /// The millisecond in which messages are traced, and how many more may be.
+    /// The current millisecond, and how many more messages may be traced in it.
     traced_ms: u64,
     traces_left: u32,
-    /// Lines that handlers may log in it.
+    /// How many more lines handlers may log in it.
     lines_left: u32,
 }
 
@@ -64,13 +64,13 @@ impl Watch {
         }
         self.step_us = now_us;
         if self.wanted {
-            // Nothing came from there, or it is not listened to now.
+            // The source that had the turn delivered nothing, or is not being read now.
             self.turn = (self.turn + 1) % FROM;
         }
         self.wanted = self.clock.is_some() && now_us.wrapping_sub(self.timed_us) >= TIMED_EVERY_US;
     }
 
-    /// Messages that come from there are about to run.
+    /// Notes that messages from this source are about to run.
     #[inline(always)]
     pub(super) fn enter(&mut self, from: From) {
         self.from = from as usize;
@@ -81,7 +81,7 @@ impl Watch {
         }
     }
 
-    /// So many have run.
+    /// Notes how many messages from the current source have run.
     #[inline(always)]
     pub(super) fn leave(&mut self, ran: usize) {
         self.untimed[self.from] += ran as u64 - self.timed;
@@ -116,7 +116,7 @@ impl Watch {
 }
 
 impl Worker {
-    /// Has some of the messages be timed by this clock.
+    /// Makes the worker time some of its messages with this clock.
     pub fn time_by(&mut self, clock: MonotonicClock) {
         self.watch.clock = Some(clock);
     }
@@ -144,11 +144,11 @@ impl Worker {
             self.hot[index].busy_ns += took * times;
         }
         self.watch.timed_us = begun / 1_000;
-        // Of messages that take long, each.
+        // While messages take long, time every one.
         self.watch.is_due = took >= TIMED_EVERY_US * 1_000;
     }
 
-    /// Runs a message whose header says more than most do, or that has another length than it should.
+    /// Runs a message that has a mark in its header, or an unexpected length.
     #[cold]
     #[inline(never)]
     pub(super) fn run_marked(&mut self, slot: NonNull<Slot>, at: NonNull<Header>) {
@@ -190,7 +190,7 @@ impl Worker {
         }
     }
 
-    /// Says that a traced message whose time has come goes on under another stamp.
+    /// Records that a traced delayed message is due, and continues under another stamp.
     #[cold]
     pub(super) fn trace_timer(&self, set: &Header, sent: &Header) {
         self.segment.traces().write(Event::Due { span: sent.span(), was: set.span() });
