@@ -1,6 +1,6 @@
-// Arithmetic with the same bits on every device: integers wrap, shifts mask, floats are IEEE and never
-// contracted. `kernels/src/arith.rs` and the methods of Rust's numbers are the same for the other target; the
-// differential tests compare the two.
+// Arithmetic that gives the same bits on every device: integers wrap, shifts mask, floats are IEEE and never contracted.
+// `kernels/src/arith.rs` and the methods of Rust's numbers do the same for the other target. The differential tests compare the
+// two.
 //
 // Signed overflow is undefined in C++, so integers are computed unsigned, in at least 32 bits (a product of two
 // u16 would otherwise be promoted to int and overflow). Both operands of a function must have one type exactly.
@@ -40,7 +40,7 @@ struct IsFloat {
     static constexpr bool value = Same<T, float>::value || Same<T, double>::value;
 };
 
-// ---- Comparing: functions, so that no compiler warns of `x == x` or `unsigned < 0` in a user's code.
+// ---- Comparisons. They are functions, so that no compiler warns about `x == x` or `unsigned < 0` in a user's code.
 
 template <class T> RH_FN bool eq(T a, T b) { return a == b; }
 template <class T> RH_FN bool ne(T a, T b) { return a != b; }
@@ -50,7 +50,7 @@ template <class T> RH_FN bool gt(T a, T b) { return a > b; }
 template <class T> RH_FN bool ge(T a, T b) { return a >= b; }
 RH_FN bool eq(ActorId a, ActorId b) { return a.key == b.key && a.type == b.type; }
 RH_FN bool ne(ActorId a, ActorId b) { return !eq(a, b); }
-// Of texts, which are arrays of bytes.
+// Compares texts, which are arrays of bytes.
 template <u32 N>
 RH_FN bool eq(const Array<u8, N>& a, const Array<u8, N>& b) {
     for (u32 i = 0; i < N; i++) {
@@ -59,7 +59,7 @@ RH_FN bool eq(const Array<u8, N>& a, const Array<u8, N>& b) {
     return true;
 }
 template <u32 N> RH_FN bool ne(const Array<u8, N>& a, const Array<u8, N>& b) { return !eq(a, b); }
-// A range in a pattern; both ends are inside.
+// Matches a range in a pattern. Both ends are inclusive.
 template <class T> RH_FN bool within(T a, T low, T high) { return low <= a && a <= high; }
 
 // ---- Integers that wrap.
@@ -80,13 +80,13 @@ template <class T> RH_FN T shl(T a, u32 count) {
     typedef typename Int<T>::Wide W;
     return (T)((W)a << (count & (Int<T>::bits - 1)));
 }
-// Arithmetic for signed integers.
+// The shift is arithmetic for signed integers.
 template <class T> RH_FN T shr(T a, u32 count) { return (T)(a >> (count & (Int<T>::bits - 1))); }
 
-// Whether dividing by it is a fault.
+// Returns whether dividing by `a` is a fault.
 template <class T> RH_FN bool is_zero(T a) { return a == 0; }
 
-// Division by what is not zero; `MIN / -1` is `MIN`, `MIN % -1` is 0.
+// Divides by a `b` that is not zero. `MIN / -1` is `MIN`, and `MIN % -1` is 0.
 template <class T> RH_FN T div(T a, T b) {
     if constexpr (Int<T>::is_signed) {
         if (b == -1) return neg(a);
@@ -114,7 +114,7 @@ template <class T> RH_FN T rem_euclid(T a, T b) {
     return remainder;
 }
 
-// Whether an index is outside an array; what is negative becomes larger than any array.
+// Returns whether an index is out of bounds. A negative index becomes larger than any array.
 template <class T> RH_FN bool outside(T index, u32 length) {
     if constexpr (Int<T>::is_signed) return (u64)(i64)index >= length;
     return (u64)index >= length;
@@ -123,7 +123,7 @@ template <class T> RH_FN bool outside(T index, u32 length) {
 template <class T> RH_FN T saturating_add(T a, T b) {
     T sum = add(a, b);
     if constexpr (Int<T>::is_signed) {
-        // Two of one sign gave the other sign.
+        // Overflow: the operands have the same sign, and the sum has the other.
         if (((a ^ sum) & (b ^ sum)) < 0) return a < 0 ? Int<T>::min : Int<T>::max;
         return sum;
     } else {
@@ -153,7 +153,7 @@ RH_FN i64 mul_high(i64 a, i64 b) {
     return (i64)(((__int128)a * b) >> 64);
 #endif
 }
-// Whether the product does not fit.
+// Returns whether the product overflows.
 template <class T> RH_FN bool overflowing_mul(T a, T b) {
     if constexpr (Int<T>::bits < 64) {
         if constexpr (!Int<T>::is_signed) return (u64)a * (u64)b > Int<T>::max;
@@ -175,7 +175,7 @@ template <class T> RH_FN T saturating_mul(T a, T b) {
         return product > Int<T>::max ? Int<T>::max : product < Int<T>::min ? Int<T>::min : (T)product;
     } else if constexpr (Int<T>::is_signed) {
         T product = mul(a, b);
-        // It fits when the high half is nothing but the sign of the low one.
+        // It fits if the high half is only the sign extension of the low half.
         if (mul_high(a, b) == product >> 63) return product;
         return (a < 0) == (b < 0) ? Int<T>::max : Int<T>::min;
     } else {
@@ -223,7 +223,7 @@ template <class T> RH_FN u32 leading_zeros(T a) {
 template <class T> RH_FN u32 count_ones(T a) { return count_ones_64((u64)(typename Int<T>::Unsigned)a); }
 template <class T> RH_FN u32 count_zeros(T a) { return Int<T>::bits - count_ones(a); }
 template <class T> RH_FN u32 trailing_zeros(T a) {
-    // The ones below the lowest one.
+    // Counts the bits below the lowest set bit.
     u64 bits = (u64)(typename Int<T>::Unsigned)a;
     return bits == 0 ? Int<T>::bits : count_ones_64((bits & (0ull - bits)) - 1ull);
 }
@@ -253,11 +253,11 @@ template <class T> RH_FN bool is_power_of_two(T a) { return count_ones(a) == 1u;
 template <class T> RH_FN T min(T a, T b) { return a < b ? a : b; }
 template <class T> RH_FN T max(T a, T b) { return a < b ? b : a; }
 
-// `clamp`, and whether it is a fault (also for a NaN bound). A NaN that is clamped stays one.
+// Returns whether `clamp` faults with these bounds, as it also does with a NaN bound. Clamping a NaN gives a NaN.
 template <class T> RH_FN bool bounds_crossed(T low, T high) { return !(low <= high); }
 template <class T> RH_FN T clamp(T a, T low, T high) { return a < low ? low : a > high ? high : a; }
 
-// ---- Floats. On the device by the intrinsics that are never contracted, whatever the compiler's flags.
+// ---- Floats. The device uses the intrinsics that are never contracted, whatever the compiler's flags.
 
 #ifdef __CUDACC__
 #define RH_FLOAT(HOST, DEVICE) DEVICE
@@ -321,7 +321,7 @@ template <class T> RH_FN bool is_infinite(T a) { return !is_finite(a) && !is_nan
 RH_FN bool sign_bit(float a) { return raw_bits(a) >> 31 != 0; }
 RH_FN bool sign_bit(double a) { return raw_bits(a) >> 63 != 0; }
 
-// Every NaN has one pattern.
+// Every NaN gives the same bit pattern.
 RH_FN u32 to_bits(float a) { return is_nan(a) ? 0x7fc00000u : raw_bits(a); }
 RH_FN u64 to_bits(double a) { return is_nan(a) ? 0x7ff8000000000000ull : raw_bits(a); }
 
@@ -333,10 +333,11 @@ RH_FN float max(float a, float b) { return greatest(a, b); }
 RH_FN double min(double a, double b) { return least(a, b); }
 RH_FN double max(double a, double b) { return greatest(a, b); }
 
-// `as`: integers wrap; a float saturates in an integer, NaN gives 0; to a float rounds to nearest, ties to even.
+// Converts like `as`. Integers wrap. Float to integer saturates, and NaN gives 0. Conversion to a float rounds to nearest, ties
+// to even.
 template <class To, class From> RH_FN To cast(From a) {
     if constexpr (IsFloat<From>::value && !IsFloat<To>::value) {
-        // Powers of two, which every float type holds exactly. The first value too large:
+        // Both are powers of two, which every float type holds exactly. `above` is the first value that is too large.
         constexpr From above = (From)(Int<To>::max / 2 + 1) * 2;
         constexpr From low = (From)Int<To>::min;
         if (is_nan(a)) return 0;

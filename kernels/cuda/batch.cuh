@@ -7,7 +7,7 @@ namespace rh {
 // A message's place in the order of a batch: by type, then actor, then arrival.
 struct Place {
     u64 key;
-    // The type index above the place at which it came.
+    // The type index in the high 16 bits, the position of arrival in the low 16.
     u32 meta;
     RH_MEMBER bool comes_before(const Place& other) const {
         if (meta >> 16 != other.meta >> 16) return meta < other.meta;
@@ -15,9 +15,9 @@ struct Place {
     }
 };
 
-// Sorts the first `count` places (Batcher, "Sorting networks and their applications", 1968: the bitonic network, which is
-// for a power of two: the places from there on are filled up with what comes last). No two are equal, so it is stable.
-// Threads of a warp tell each other what they have; those of different warps do so by shared memory.
+// Sorts the first `count` places with the bitonic network (Batcher, "Sorting networks and their applications", 1968). The network
+// needs a power of two, so the remaining places are padded with values that sort last. No two places are equal, so the sort is
+// stable. Threads of one warp exchange values by shuffles, threads of different warps through shared memory.
 template <class Group>
 RH_OUTLINE void sort(WorkerShared& shared, u32 count) {
     const u32 me = thread_index();
@@ -47,7 +47,7 @@ RH_OUTLINE void sort(WorkerShared& shared, u32 count) {
     Group::sync();
 }
 
-// Whether a run of one actor's messages begins at this place of the sorted batch.
+// Returns whether a run of one actor's messages begins at this place of the sorted batch.
 RH_FN bool begins_run(const WorkerShared& shared, u32 at) {
     return at == 0 || shared.meta[at] >> 16 != shared.meta[at - 1] >> 16 || shared.key[at] != shared.key[at - 1];
 }
@@ -57,7 +57,7 @@ RH_FN u32 end_of_run(const WorkerShared& shared, u32 at, u32 count) {
     return end;
 }
 
-// Whether any message of a run is noted so.
+// Returns whether any message of a run has this note.
 RH_OUTLINE bool has_note(u32 from, u32 to, u8 note) {
     const WorkerShared& shared = worker_shared;
 #pragma unroll 1
@@ -78,7 +78,8 @@ RH_OUTLINE Class class_of(u32 from, u32 to) {
     return Class::narrow;
 }
 
-// Timers that are due go to the head of what the first thread sends; those that handlers set go into the heap.
+// Puts the timers that are due at the head of what the first thread sends. `start_timers` puts those that handlers set into the
+// heap.
 RH_OUTLINE void fire_timers(u64 now_us) {
     Worker worker;
     WorkerShared& shared = worker.shared;
@@ -88,7 +89,7 @@ RH_OUTLINE void fire_timers(u64 now_us) {
         Header& header = worker.entries()[entry].message.header;
         const u64 set = hops_after(header) != 0 ? span_of(header) : 0;
         header.hlc = worker.next_stamp();
-        // It goes on under another stamp.
+        // The message continues under a new stamp.
         if (set != 0) write_trace(worker.memory, trace_due, span_of(header), set, 0, 0, 0);
         worker.entries().append(shared.out[0], entry);
         shared.stirred = 1;
@@ -110,7 +111,7 @@ RH_OUTLINE void start_timers(u64 now_us, u32 threads) {
     shared.delays = 0;
 }
 
-// Runs actors that need more than one thread, or the first one: one after the other. All threads of the group.
+// Runs the actors that need several threads, or the first thread, one after the other. All threads of the group call it.
 RH_OUTLINE void run_in_turn(u32 count) {
     Worker worker;
     const WorkerShared& shared = worker.shared;
@@ -130,8 +131,8 @@ RH_OUTLINE void run_in_turn(u32 count) {
     }
 }
 
-// One batch. Returns how many messages it took; all threads of the group, with the same answer. With `whole` set by the
-// first thread a batch has asked for the whole block, and taken nothing.
+// Runs one batch, and returns how many messages it took. All threads of the group call it and get the same result. If the first
+// thread has set `whole`, the batch needs the whole block and has taken nothing.
 template <class Group>
 RH_FN u32 step(Worker& worker) {
     WorkerShared& shared = worker.shared;
@@ -140,10 +141,11 @@ RH_FN u32 step(Worker& worker) {
     const u64 now_us = worker.now_us();
     u32 wishes = 0;
     u64 epoch_offset_ns = 0;
-    // Seen before the barrier by all, for behind it the first to unspill count down.
+    // All threads read this before the barrier, because after it the first ones to unspill decrement it.
     const bool spilling = shared.pool.spilling > 0;
     if (me == 0) {
-        // Relaxed, at gpu scope, both: words that stand for themselves. Noted below, when they are here without a wait.
+        // Relaxed, at gpu scope, both: the words publish nothing else. They are stored below, when they have arrived without a
+        // wait.
         wishes = load_relaxed_gpu(&memory.control().wishes.word);
         epoch_offset_ns = load_relaxed_gpu(&memory.control().epoch_offset_ns.word);
         max_shared(&shared.hlc, now_us << 12);
@@ -154,7 +156,7 @@ RH_FN u32 step(Worker& worker) {
     Group::sync();
     if (spilling) unspill<Group>(worker.entries(), shared.pool);
 
-    // What has come: each thread looks at one slot. Relaxed, at gpu scope: pairs with `write`.
+    // Finds what has arrived: each thread polls one slot. Relaxed, at gpu scope: pairs with `write`.
     const u64 ticket = shared.head + me;
     const Flit* slot = memory.slot(worker.number, ticket);
     const u32 lap = lap_of(ticket, shape::inbox_slots);
@@ -167,8 +169,8 @@ RH_FN u32 step(Worker& worker) {
         shared.epoch_offset_ns = epoch_offset_ns;
     }
     if (count > 1 && shared.careful_until_ns != 0) count = 1;
-    // Before a handler runs, for it may never return: an idle worker is never taken to hang. Relaxed, at gpu scope: `publish` has
-    // the order, and this only takes back what it said.
+    // Clears `idle` before a handler runs, because the handler may never return, and an idle worker is never considered hung.
+    // Relaxed, at gpu scope: `publish` provides the ordering, and this only retracts what it published.
     if (me == 0 && count > 0) store_relaxed_gpu(&memory.counters(worker.number).idle, (u64)0);
     bool wide = false;
     if (me < count) {
@@ -186,7 +188,7 @@ RH_FN u32 step(Worker& worker) {
         with_type(type_index, [&](auto tag) { wide = decltype(tag)::Actor::threads_per_actor > 1; });
     }
     if constexpr (!Group::whole && warps > 1) {
-        // Many at once, or an actor for many threads: the whole block does better.
+        // The whole block is better for many messages at once, or for an actor with several threads.
         if (count == Group::size || any<Group>(wide, &shared.word)) {
             if (me == 0) shared.whole = 1;
             Group::sync();
@@ -197,7 +199,7 @@ RH_FN u32 step(Worker& worker) {
     if (count > 1) sort<Group>(shared, count);
     else Group::sync();
 
-    // Where a run begins, its first place's thread finds the actor; the first thread makes those that are not there.
+    // The thread at the start of each run looks up the actor. The first thread then creates the missing actors.
     const bool mine = me < count && begins_run(shared, me);
     const u32 end = mine ? end_of_run(shared, me, count) : 0;
     const u32 type_index = mine ? shared.meta[me] >> 16 : no_type;
@@ -221,7 +223,7 @@ RH_FN u32 step(Worker& worker) {
         Group::sync();
     }
 
-    // Actors of one thread, beside each other.
+    // Single-threaded actors run in parallel.
     if (mine && type_index == no_type) {
         refuse_all(me, end);
     } else if (mine && kind == Class::narrow) {
@@ -235,7 +237,7 @@ RH_FN u32 step(Worker& worker) {
 
     flush(worker.entries(), shared.pool, shared.out[me].head, shared.spare[me]);
     shared.out[me] = Chain{0, 0};
-    // What a fault gave back goes to the pool, but for an entry that the thread keeps.
+    // Entries that a fault has released return to the pool, except for one that the thread keeps.
     u32 spare = shared.spare[me];
     while (spare != 0 && (spare & alone) == 0) {
         const u32 next = worker.entries()[spare].next;
@@ -249,7 +251,7 @@ RH_FN u32 step(Worker& worker) {
             if (shared.stopped[at]) worker.remove(shared.slot[at]);
         }
         shared.stops = 0;
-        // Where cuts are made, what they list stays where it is until the next one.
+        // If the device makes cuts, the slots listed for the next cut stay in place until then.
         if (shared.emptied != 0 && shared.keeps == 0) give_back_all_pages();
         if (shared.delays != 0) start_timers(now_us, Group::size);
         shared.head += count;
@@ -263,8 +265,8 @@ RH_FN u32 step(Worker& worker) {
     return count;
 }
 
-// What the worker says of itself. The first thread; `idle` last, with release, so that who sees an idle worker sees
-// counters that are up to date (pairs with the acquire in `io.cuh`; gpu scope, for both are of this device).
+// Publishes the worker's counters. Runs on the first thread. `idle` is stored last, with release, so a reader that sees an idle
+// worker sees current counters (pairs with the acquire in `io.cuh`; gpu scope, because both are on this device).
 RH_OUTLINE void publish(bool idle) {
     Worker worker;
     const WorkerShared& shared = worker.shared;
@@ -278,7 +280,7 @@ RH_OUTLINE void publish(bool idle) {
     store_relaxed_gpu(&counters.actors, shared.actors);
     store_relaxed_gpu(&counters.created, shared.created);
     store_relaxed_gpu(&counters.stopped, shared.stopped_count);
-    // Relaxed, at gpu scope: what has been sent here and not taken, give or take what moves just now.
+    // Relaxed, at gpu scope: an approximate count of the messages that were sent here and not yet taken.
     const u64 waiting = load_relaxed_gpu(&worker.memory.inbox(worker.number).tail.word) - shared.head;
     store_relaxed_gpu(&counters.queued, waiting + shared.pool.spilling + shared.restored_count);
     store_relaxed_gpu(&counters.spilled, shared.pool.spilled);
@@ -292,21 +294,21 @@ RH_OUTLINE void publish(bool idle) {
     store_release_gpu(&counters.idle, (u64)idle);
 }
 
-// How long a worker that stands still says that it is well. A host that calibrates a clock takes some milliseconds; one that
-// does not is no host, and the supervisor is to see it.
+// How long a paused worker keeps up its heartbeat. A host calibrates a clock in a few milliseconds. A host that does not has
+// failed, and the supervisor must notice.
 static constexpr i64 stand_still_ns_max = 2000000000;
 
-// Waits for as long as the control block wants it, or until the kernel is to end. The first thread, between two steps.
+// Pauses for as long as the control block requests it, or until the kernel must end. Runs on the first thread, between two steps.
 RH_OUTLINE void stand_still_while_wanted() {
     Worker worker;
     WorkerShared& shared = worker.shared;
     const u64 since = nanoseconds();
     for (;;) {
-        // Acquire, at gpu scope: pairs with the release in `run_control`; who goes on does so by the new time.
+        // Acquire, at gpu scope: pairs with the release in `run_control`, so a worker that resumes uses the new time.
         shared.wishes = load_acquire_gpu(&worker.memory.control().wishes.word);
         shared.epoch_offset_ns = load_relaxed_gpu(&worker.memory.control().epoch_offset_ns.word);
         if ((shared.wishes & wish::stand_still) == 0 || (shared.wishes & (wish::end | wish::leave)) != 0) return;
-        // Signed, for it is the clock that is in doubt.
+        // Signed, because the clock itself is in doubt.
         if ((i64)(nanoseconds() - since) < stand_still_ns_max) shared.steps++;
         const bool idle = shared.pool.spilling == 0 && shared.out[0].head == 0 && shared.restored.head == 0 &&
                           !ready(worker.memory, worker.number, shared.head);
@@ -315,21 +317,23 @@ RH_OUTLINE void stand_still_while_wanted() {
     }
 }
 
-// Steps after which a worker that is never idle says what it does.
+// A worker that is never idle publishes its counters after this many steps.
 static constexpr u64 published_every = 16;
 
-// Between two steps; the first thread. Returns whether the worker is to end.
+// Publishes counters and handles the control block's requests between two steps. Runs on the first thread. Returns whether the
+// worker must end.
 RH_OUTLINE bool look_around(u32 count, u32& rounds) {
     Worker worker;
     WorkerShared& shared = worker.shared;
     const bool idle = count == 0 && shared.pool.spilling == 0 && shared.out[0].head == 0 && shared.stirred == 0 &&
                       shared.restored.head == 0;
     shared.stirred = 0;
-    // An idle worker says so once, and again when it has done something. One at work does now and then: it takes a trip to the L2 cache.
+    // An idle worker publishes once, and again after it has done something. A busy one publishes only now and then, because it
+    // costs a trip to the L2 cache.
     if (idle ? rounds < 2 : shared.steps % published_every == 0) {
         publish(idle);
     } else if (!idle) {
-        // What others go by meanwhile. Relaxed, at gpu scope, both: counts that stand for themselves.
+        // Other blocks rely on these two meanwhile. Relaxed, at gpu scope, both: the counts publish nothing else.
         store_relaxed_gpu(&worker.memory.counters(worker.number).finished, shared.finished);
         store_relaxed_gpu(&worker.memory.counters(worker.number).spilled_now, (u64)shared.pool.spilling);
     }
@@ -345,10 +349,10 @@ RH_OUTLINE bool look_around(u32 count, u32& rounds) {
     }
     shared.cut = cut_due(worker.memory, shared.wishes, shared.cuts);
     if (!idle) return false;
-    // Seen before the step that found nothing: nothing came after it.
+    // The request was seen before the step that found nothing, so nothing arrived after it.
     if ((shared.wishes & wish::end) != 0) return true;
     if ((shared.wishes & wish::give_up) != 0) {
-        // Where checkpoints are made, the last one has them.
+        // If the device makes checkpoints, the last one contains the timers.
         for (u32 at = shared.keeps != 0 ? 0 : shared.timers.pop(~0ull); at != 0; at = shared.timers.pop(~0ull)) {
             Header& header = worker.entries()[at].message.header;
             worker.entries()[at].destination = to_away;
@@ -358,7 +362,8 @@ RH_OUTLINE bool look_around(u32 count, u32& rounds) {
             worker.entries().append(shared.out[0], at);
             shared.stirred = 1;
         }
-        // Release, at gpu scope: pairs with the acquire in `sum`; who sees the end sees the credits that its letters took.
+        // Release, at gpu scope: pairs with the acquire in `sum`. A reader that sees the end also sees the credits that the dead
+        // letters took.
         if (shared.out[0].head == 0) store_release_gpu(&worker.memory.counters(worker.number).ended, (u64)1);
     }
     return false;
@@ -372,7 +377,7 @@ RH_OUTLINE void run_worker() {
     sync_block();
     if (shared.keeps != 0 && !restore()) return;
     if (thread_index() == 0) {
-        // Before anybody else's messages go those that the worker began with.
+        // The restored messages go before all others.
         shared.withheld = shape::inbox_slots;
         refill();
         stand_still_while_wanted();

@@ -1,8 +1,8 @@
-// A worker's part in a cut: it stands between two steps until all blocks stand, notes how far its inbox goes, copies what is
-// its own into its staging memory, and goes on once all have noted theirs. What it sends from then on lies behind what the
-// others noted, so the copies are of one moment. `stream.cuh` sends the copy to the node meanwhile.
+// A worker's part in a cut. The worker stops between two steps until all blocks have stopped, notes where its inbox ends, and
+// copies its data into its staging memory. It continues once all blocks have noted theirs. What it sends from then on comes after
+// what the others noted, so all copies show the same moment. Meanwhile `stream.cuh` sends the copy to the node.
 //
-// Where the staging memory is full the worker goes on standing until it has been sent, as often as it takes.
+// If the staging memory fills up, the worker stays stopped until its contents are sent, as often as necessary.
 #ifndef RH_CUT
 #define RH_CUT
 
@@ -11,21 +11,22 @@ namespace rh {
 // Blocks that take part: all but the control block.
 static constexpr u32 cut_blocks = shape::workers + 2 * shape::lanes;
 
-// The number of a cut that the caller is to take part in, whose last one was `done`; 0 for none.
+// Returns the number of the cut that the caller must take part in, or 0 if there is none. `done` is the caller's last cut.
 RH_FN u32 cut_due(const Memory& memory, u32 wishes, u32 done) {
     if ((wishes & wish::cut) == 0) return 0;
-    // Acquire, at gpu scope: pairs with the release in `begin_cut`; who sees the number sees what the cut is about.
+    // Acquire, at gpu scope: pairs with the release in `begin_cut`. A block that sees the number also sees the cut's parameters.
     const u32 cut = load_acquire_gpu(&memory.control().cuts.word);
     return cut == done ? 0 : cut;
 }
 
-// Waits until all blocks have come to a counter of `Control` in this cut. `waits` is called again and again. The first thread.
-// False where the device is to end at once.
+// Waits until all blocks have incremented a counter of `Control` in this cut, and calls `waits` repeatedly meanwhile. Runs on the
+// first thread. Returns false if the device must end at once.
 template <class Waits>
 RH_FN bool wait_for_all(const Memory& memory, u32* counter, u32 cut, const Waits& waits) {
-    // Acquire, at gpu scope: pairs with the release of those who came; who has counted all sees what each had done.
+    // Acquire, at gpu scope: pairs with the release of each block that has arrived. The full count makes all their writes
+    // visible.
     while ((i32)(load_acquire_gpu(counter) - cut * cut_blocks) < 0) {
-        // Relaxed, at gpu scope: it only ever becomes so.
+        // Relaxed, at gpu scope: the flag is never cleared.
         if ((load_relaxed_gpu(&memory.control().wishes.word) & wish::leave) != 0) return false;
         waits();
         pause(100);
@@ -33,7 +34,7 @@ RH_FN bool wait_for_all(const Memory& memory, u32* counter, u32 cut, const Waits
     return true;
 }
 
-// Says that this block stands, and waits until all do. The first thread, behind a barrier of its block.
+// Announces that this block has stopped, and waits until all have. Runs on the first thread, after a barrier of its block.
 template <class Waits>
 RH_FN bool stand(const Memory& memory, u32 cut, const Waits& waits) {
     add_release_gpu(&memory.control().stood.word, 1);
@@ -45,7 +46,7 @@ struct Staging {
     Worker worker;
 
     RH_MEMBER void put(u64 at, u64 word) const { worker.memory.staging(worker.number)[at] = word; }
-    // A standing worker is well: the control block sees its steps move.
+    // Keeps the steps moving, so that the control block sees that the stopped worker is healthy.
     RH_MEMBER void waits() const {
         store_relaxed_gpu(&worker.memory.counters(worker.number).steps, ++worker.shared.steps);
     }
@@ -55,7 +56,7 @@ struct Staging {
     }
     RH_MEMBER void written(Part&) const {}
 
-    // Hands on what is there. If more is to come, waits until it has been taken. The first thread.
+    // Hands over the staged words. If more will follow, waits until they are taken. Runs on the first thread.
     RH_MEMBER void fill(Part& part, bool last) const {
         Staged& staged = worker.memory.staged(worker.number);
         staged.words = part.at;
@@ -64,7 +65,7 @@ struct Staging {
         staged.pause_ns = nanoseconds() - worker.shared.stood_ns;
         const u64 filled = worker.shared.fillings + 1;
         worker.shared.fillings = filled;
-        // Release, at gpu scope: pairs with the acquire in `stream_up`; the block's stores come before by the barrier.
+        // Release, at gpu scope: pairs with the acquire in `stream_up`. The barrier orders the block's stores before it.
         store_release_gpu(&staged.filled.word, filled);
         if (last) return;
         // Acquire, at gpu scope: pairs with the release in `stream_up`; the loads of what is overwritten next are done.
@@ -85,7 +86,7 @@ RH_FN u32 state_bytes_of(u32 type_index) {
     with_type(type_index, [&](auto tag) { bytes = decltype(tag)::Actor::State::size; });
     return bytes;
 }
-// Whether a state has no bytes that mean nothing: then its bytes are those of its record.
+// Returns whether a state has no padding. Its bytes are then those of its record.
 RH_FN bool is_plain(u32 type_index) {
     bool plain = false;
     with_type(type_index, [&](auto tag) {
@@ -94,7 +95,7 @@ RH_FN bool is_plain(u32 type_index) {
     return plain;
 }
 
-// Writes a state of which some bytes mean nothing: they are zero in its record.
+// Writes a state that has padding, which is zero in its record.
 RH_OUTLINE void store_state(u64* to, Slot* slot, u32 words) {
     for (u32 i = 0; i < words; i++) to[i] = 0;
     with_type(slot->type_index, [&](auto tag) {
@@ -108,8 +109,8 @@ RH_OUTLINE void copy_words(u64* to, const u64* from, u32 first, u32 count, u32 s
     for (u32 i = first; i < count; i += step) to[i] = from[i];
 }
 
-// Copies the states of a warp's actors, a few threads an actor: so the accesses of neighbours are one, and several states are
-// on their way at once. All lanes of the warp; those that have none to copy with `words` 0.
+// Copies the states of a warp's actors with a few threads per actor. This coalesces the accesses of neighbouring threads, and
+// keeps several states in flight. All lanes of the warp call it; those with nothing to copy pass 0 for `words`.
 RH_FN void copy_states(const Table& table, u64* staging, u32 reference, u64 to, u32 words) {
     constexpr u32 copiers = warp_threads < 8 ? warp_threads : 8;
     const u32 lane = lane_index(), first = lane / copiers * copiers;
@@ -121,7 +122,7 @@ RH_FN void copy_states(const Table& table, u64* staging, u32 reference, u64 to, 
     }
 }
 
-// Writes a record of each thread's slot: of its actor, or that it is gone. All threads; those without a slot with null.
+// Writes a record for each thread's slot: its actor, or the actor's removal. All threads call it; those without a slot pass null.
 RH_OUTLINE bool emit_slot(Slot* slot, bool removed) {
     Worker worker;
     const u32 state_bytes = slot == nullptr || removed ? 0 : state_bytes_of(slot->type_index);
@@ -151,7 +152,7 @@ RH_OUTLINE bool emit_slot(Slot* slot, bool removed) {
     });
 }
 
-// Puts all actors on the list of changes. All threads. Each asks for several entries at once, for most are none.
+// Puts all actors on the list of changes. All threads call it. Each loads several entries at once, because most are empty.
 RH_OUTLINE void change_all() {
     Worker worker;
     constexpr u32 at_once = shape::index_slots / shape::threads < 8 ? 1 : 8;
@@ -179,12 +180,12 @@ RH_OUTLINE void free_gone(Slot* slot) {
     });
 }
 
-// What a cut has of a worker's actors: all of them, or those that have changed and those that are gone.
+// Captures a worker's actors for a cut: all of them, or only the changed and the removed ones.
 RH_OUTLINE bool capture_actors(bool whole) {
     Worker worker;
     const u32 me = thread_index();
     const Table& table = worker.table();
-    // Before the first cut of a device that began with nothing all are on the list.
+    // If the device started empty, all actors are already on the list before its first cut.
     if (whole && worker.shared.kept != 0) {
         change_all();
         sync_block();
@@ -214,7 +215,7 @@ RH_OUTLINE bool capture_actors(bool whole) {
     return true;
 }
 
-// Notes the next entries of a list, as many as there are threads. The first thread.
+// Notes the next entries of a list, up to one per thread. Runs on the first thread.
 RH_OUTLINE void gather() {
     Worker worker;
     Part& part = worker.shared.part;
@@ -243,7 +244,7 @@ RH_OUTLINE bool capture_list(u32 head, record::Kind kind, u32 phase) {
     }
 }
 
-// What a cut has of a worker's messages. Its inbox ends for the cut with ticket `end`.
+// Captures a worker's messages for a cut. For this cut, the inbox ends at ticket `end`.
 RH_OUTLINE bool capture_messages(u64 end) {
     Worker worker;
     const u32 me = thread_index();
@@ -256,11 +257,11 @@ RH_OUTLINE bool capture_messages(u64 end) {
         if (!emit_message(sink, shared.part, record::queued, 0, 0, there ? &message : nullptr)) return false;
     }
     if (!capture_list(shared.restored.head, record::queued, 0)) return false;
-    // Behind what is in the inboxes, and in what the device began with.
+    // Spilled messages come after those in the inboxes and after the restored ones.
     for (u32 to = 0; to < shape::workers; to++) {
         if (!capture_list(worker.entries().list(to).head, record::queued, 1)) return false;
     }
-    // In any order: a timer goes by its time, and then by its stamp.
+    // The order does not matter: timers are sorted by their time, then by their stamp.
     for (u32 from = 0; from < shared.timers.count; from += shape::threads) {
         const bool there = from + me < shared.timers.count;
         const Timer timer = there ? shared.timers.heap[from + me] : Timer{0, 0, 0, 0};
@@ -271,7 +272,7 @@ RH_OUTLINE bool capture_messages(u64 end) {
            capture_list(worker.entries().list(to_away).head, record::out, 0);
 }
 
-// Takes part in the cut `shared.cut`, between two steps: all threads. False where the device is to end at once.
+// Takes part in the cut `shared.cut`, between two steps. All threads call it. Returns false if the device must end at once.
 RH_OUTLINE bool take_part() {
     Worker worker;
     const Memory& memory = worker.memory;
@@ -285,7 +286,7 @@ RH_OUTLINE bool take_part() {
     if (thread_index() == 0) {
         shared.stood_ns = nanoseconds();
         part.over = !stand(memory, cut, waits);
-        // Relaxed, at gpu scope: all have stood, and nobody sends before all have noted.
+        // Relaxed, at gpu scope: all blocks have stopped, and none sends before all have noted their part.
         part.room = load_relaxed_gpu(&memory.inbox(worker.number).tail.word);
         part.at = 0;
         add_release_gpu(&control.noted.word, 1);

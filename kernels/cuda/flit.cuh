@@ -1,14 +1,14 @@
 // A message in a slot: 12 bytes of it in each flit, and the lap of the ring in the flit's last word.
 //
-// Every flit proves its own arrival: a reader that finds the lap it waits for in a flit has that flit's 12 bytes, because
-// the 16 are one access. So nothing but relaxed accesses is needed, of the scope of the ring's two ends, and a message
-// crosses PCIe in one trip. `kernels/src/flit.rs` is the host's end of the same framing.
+// Every flit proves its own arrival. Its 16 bytes are one access, so a reader that finds the expected lap in a flit also has that
+// flit's 12 bytes. Relaxed accesses are therefore enough, at the scope of the ring's two ends, and a message crosses PCIe in one
+// trip. `kernels/src/flit.rs` is the host's end of the same framing.
 #ifndef RH_FLIT
 #define RH_FLIT
 
 namespace rh {
 
-// What every message starts with; `Header` of `kernels/src/message.rs`.
+// The start of every message: `Header` of `kernels/src/message.rs`.
 struct Header {
     u32 lap;
     u16 len;
@@ -41,13 +41,13 @@ enum Reason : u8 {
     device_out_of_memory = 16,
     poison = 19,
     overloaded = 20,
-    // Of a tell: an actor had sent it to itself when it was stopped. Of an inspect: it has the actor stop. See `run.cuh`.
+    // On a tell: an actor had sent it to itself when it was stopped. On an inspect: it stops the actor. See `run.cuh`.
     actor_stopped = 22,
     over_quota = 23,
 };
 
-// As in `kernels/src/asker.rs`: the type to which answers go, and what is behind the message of an ask that was handed on, or
-// behind the reply in an answer.
+// As in `kernels/src/asker.rs`: the type that answers go to, and the size of the trailer that follows the message of a forwarded
+// ask or the reply in an answer.
 static constexpr u32 answers_type = ~0u;
 static constexpr u32 behind_bytes = 12;
 RH_FN void write_behind(u8* to, u64 key, u32 word) {
@@ -84,27 +84,27 @@ struct alignas(8) Message {
     RH_MEMBER const u8* payload() const { return reinterpret_cast<const u8*>(word + 10); }
 };
 
-// Flits that a message of so many payload bytes takes.
+// Returns how many flits a message with `len` payload bytes takes.
 RH_FN u32 flits_of(u32 len) { return (header_bytes + len + 11) / 12; }
 
-// The lap that marks the message with this index in a ring of so many slots; a power of two. It wraps after 2^32 rounds. The
-// flits of a header are stored in every round, so a stale one is behind by 1. A later flit is stored only by a message that
-// reaches it: it would be taken for a fresh one if it was last stored exactly 2^32 rounds ago, and then only where a reader
-// comes between two stores of one message.
+// Returns the lap that marks the message with this index in a ring of `slots` slots, a power of two. The lap wraps after 2^32
+// rounds. The flits of a header are stored in every round, so a stale one is behind by 1. A later flit is stored only by a
+// message that is long enough. A stale one would pass for fresh only if it was last stored exactly 2^32 rounds ago, and a reader
+// came between two stores of one message.
 RH_FN u32 lap_of(u64 index, u32 slots) { return (u32)(index / slots) + 1u; }
 
-// The flit `number` of a message: words 1 + 3n, 2 + 3n, 3 + 3n of it, for word 0 is the lap.
+// Packs flit `number` of a message: its words 1 + 3n, 2 + 3n and 3 + 3n, because word 0 is the lap.
 RH_FN Flit pack(const u32* word, u32 number, u32 lap) {
     const u32* from = word + 1 + 3 * number;
     // The last flit of the longest message ends inside its padding.
     return Flit{{from[0], from[1], from[2], lap}};
 }
 
-// Flits that are asked for at once, each of which is a trip of its own: as many as most messages have.
+// How many flits are loaded at once: as many as most messages have. Each load is a trip of its own.
 static constexpr u32 flits_at_once = slot_flits < 6 ? slot_flits : 6;
 
-// Puts a message together whose first flit is there; `load` loads one. The others follow at once, for their writer waits for nothing
-// meanwhile. Words behind the payload are left as they were.
+// Assembles a message whose first flit has arrived. `load` loads one flit. The others follow promptly, because their writer never
+// waits in between. Words after the payload are left unchanged.
 template <class Load>
 RH_FN void gather_flits(Message& message, u32 lap, u32 pause_ns, const Load& load) {
     Flit flits[flits_at_once];
@@ -127,7 +127,7 @@ RH_FN void gather_flits(Message& message, u32 lap, u32 pause_ns, const Load& loa
     for (u32 i = flits_at_once; i < count; i++) put(i, load(i));
 }
 
-// The first flits of a message without their lap: loaded while something else is waited for.
+// The first flits of a message without their lap. They are loaded ahead, during a wait for something else.
 struct Begin {
     u32 word[3 * flits_at_once];
     RH_MEMBER void load(const Message& message) {

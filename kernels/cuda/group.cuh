@@ -18,13 +18,13 @@ struct WarpGroup {
 RH_FN u32 lane_index() { return thread_index() % warp_threads; }
 RH_FN u32 warp_index() { return thread_index() / warp_threads; }
 
-// How many threads from the first on say yes without a gap. `words` is shared, one for each warp.
+// Returns how many consecutive threads, from the first, vote yes. `words` is in shared memory, with one word per warp.
 template <class Group>
 RH_FN u32 leading(bool yes, u32* words) {
     const u32 votes = ballot(yes);
     const u32 run = votes == warp_mask ? warp_threads : lowest(~votes);
     if constexpr (Group::size == warp_threads) {
-        // A vote orders no memory.
+        // A vote does not order memory.
         Group::sync();
         return run;
     }
@@ -39,7 +39,7 @@ RH_FN u32 leading(bool yes, u32* words) {
     return count;
 }
 
-// Whether any thread says yes. `word` is shared.
+// Returns whether any thread votes yes. `word` is in shared memory.
 template <class Group>
 RH_FN bool any(bool yes, u32* word) {
     const bool mine = ballot(yes) != 0;

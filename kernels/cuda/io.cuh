@@ -1,5 +1,5 @@
-// The blocks that speak with the host: ingress and egress, a pair for each lane of the segment, and one for control.
-// They alone touch host memory, all of it at sys scope.
+// The blocks that communicate with the host: an ingress and an egress block for each lane of the segment, and one control block.
+// They access host memory at sys scope. Workers touch it only in `say_hand` and `write_trace`.
 #ifndef RH_IO
 #define RH_IO
 
@@ -8,33 +8,33 @@ namespace rh {
 struct IoShared {
     u32 words[warps];
     u32 word;
-    // A cut that the block is to take part in now, or 0, and whether it is to return.
+    // The cut that the block must take part in now, or 0, and whether the block must return.
     u32 cut;
     u32 over;
-    // A warp of the ingress block holds messages back, and so all later ones do.
+    // A warp of the ingress block is holding messages back, so all later warps must too.
     u32 held;
     u64 room;
     Stream stream;
 };
 
-// Sets `shared.cut` and `shared.over`. The first thread; they are read between two barriers.
+// Sets `shared.cut` and `shared.over`, which are read between two barriers. Runs on the first thread.
 RH_FN void look_for_wishes(const Memory& memory, IoShared& shared, u32 done) {
-    // Relaxed, at gpu scope: `cut_due` has the order. As in `is_over`.
+    // Relaxed, at gpu scope, as in `is_over`: `cut_due` provides the ordering.
     const u32 wishes = load_relaxed_gpu(&memory.control().wishes.word);
     shared.cut = cut_due(memory, wishes, done);
     shared.over = (wishes & (wish::end | wish::leave)) != 0;
 }
 
-// Whether this block is to return.
+// Returns whether this block must return.
 RH_FN bool is_over(const Memory& memory) {
-    // Relaxed, at gpu scope: it only ever becomes so, and nothing is published with it.
+    // Relaxed, at gpu scope: the flags are never cleared, and nothing is published with them.
     return (load_relaxed_gpu(&memory.control().wishes.word) & (wish::end | wish::leave)) != 0;
 }
 
-// Puts a warp's messages into the inboxes they are for, those that wait. Whether this lane's waits no more: a cut, or the end,
-// may come before there is a credit for it. All lanes of the warp.
+// Puts a warp's waiting messages into their inboxes. Returns whether this lane's message no longer waits: a cut, or the end, may
+// come before there is a credit for it. All lanes of the warp call it.
 RH_FN bool pass_on(const Memory& memory, const Message& message, u32 destination, bool waits, u32 cuts) {
-    // Set where the node itself asks an actor something: an inbox that its own worker's messages keep full has no other room.
+    // Set if the node itself is asking an actor something. An inbox that its own worker keeps full has no other room for that.
     bool asks = false;
     while (ballot(waits) != 0) {
         const u32 peers = match(waits ? destination : ~0u), leader = lowest(peers);
@@ -43,15 +43,16 @@ RH_FN bool pass_on(const Memory& memory, const Message& message, u32 destination
         u64 ticket = 0;
         if (waits && lane_index() == leader) {
             Inbox& inbox = memory.inbox(destination);
-            // The last part of an inbox is for messages between actors: they come before new ones. A worker that
-            // holds back as many as half of what it can gets nothing new. Relaxed, at gpu scope: about so many.
+            // The last part of an inbox is reserved for messages between actors, which have priority over new ones. A worker that
+            // has spilled half as many messages as it can gets nothing new. Relaxed, at gpu scope: an approximate count is
+            // enough.
             const u64 held = load_relaxed_gpu(&memory.counters(destination).spilled_now);
             const bool throttled = load_relaxed_gpu(&memory.noted(destination).throttled) != 0;
             const u32 floor = asks ? 0 : shape::inbox_slots - (throttled ? shape::low_water : shape::high_water);
             const bool has_room = may_take(inbox, floor);
             if (held < shape::entries / 2 && has_room) granted = take_credits(inbox, ones(peers), floor);
             if (granted > 0) {
-                // Before the message can be run, so that no worker finishes more than was begun.
+                // Counted before the message can run, so that no worker finishes more than was begun.
                 add_relaxed_gpu(&memory.counters(destination).accepted.word, granted);
                 ticket = take_tickets(inbox, granted);
             }
@@ -63,7 +64,7 @@ RH_FN bool pass_on(const Memory& memory, const Message& message, u32 destination
             waits = false;
         }
         if (ballot(waits) != 0) {
-            // Relaxed, at gpu scope: as in `is_over`; `cut_due` has its own order.
+            // Relaxed, at gpu scope: as in `is_over`. `cut_due` provides its own ordering.
             const u32 wishes = load_relaxed_gpu(&memory.control().wishes.word);
             if (ballot((wishes & (wish::end | wish::leave)) != 0 || cut_due(memory, wishes, cuts) != 0) != 0) break;
             asks = (wishes & wish::ask) != 0;
@@ -73,12 +74,12 @@ RH_FN bool pass_on(const Memory& memory, const Message& message, u32 destination
     return !waits;
 }
 
-// From the host's ring into the workers' inboxes, in order.
+// Moves messages from the host's ring into the workers' inboxes, in order.
 RH_OUTLINE void run_ingress(const Memory& memory, IoShared& shared, u32 lane) {
     u64* const consumed = memory.host_worker(lane, segment::worker::ingress + segment::ingress::consumed);
     u64* const begun = memory.host_worker(lane, segment::worker::ingress + segment::ingress::begun);
     u64* const polls = &memory.ingress_polls(lane);
-    // What a host before this one had begun is lost with it. Written by the device's side alone.
+    // The messages that a previous host had begun were lost with it. Only the device's side writes this word.
     u64 head = load_relaxed_sys(begun), empty = 0;
     if (thread_index() == 0) store_relaxed_sys(consumed, head);
     if (memory.control().keeps != 0 && !feed_workers(memory, shared.stream.part, lane)) return;
@@ -86,9 +87,9 @@ RH_OUTLINE void run_ingress(const Memory& memory, IoShared& shared, u32 lane) {
     for (u32 rounds = 0;;) {
         const Flit* slot = memory.ingress_slot(lane, head + thread_index());
         const u32 lap = lap_of(head + thread_index(), shape::ingress_slots);
-        // Relaxed, at sys scope: pairs with the stores of `flit.rs`; a flit is its own proof.
+        // Relaxed, at sys scope: pairs with the stores of `flit.rs`. A flit proves its own arrival.
         const Flit first = load_flit_sys(slot);
-        // While that is on its way.
+        // This overlaps with the load above.
         if (thread_index() == 0) look_for_wishes(memory, shared, cuts);
         const u32 count = leading<BlockGroup>(first.word[3] == lap, shared.words);
         if (const u32 cut = shared.cut) {
@@ -99,7 +100,7 @@ RH_OUTLINE void run_ingress(const Memory& memory, IoShared& shared, u32 lane) {
         }
         if (count == 0) {
             empty++;
-            // Relaxed, at gpu scope: the control block counts empty looks at the end, and nothing goes with them.
+            // Relaxed, at gpu scope: the control block counts empty polls at shutdown, and nothing is published with them.
             if (thread_index() == 0) store_relaxed_gpu(polls, empty << 1 | 1);
             const bool over = shared.over != 0;
             sync_block();
@@ -110,7 +111,8 @@ RH_OUTLINE void run_ingress(const Memory& memory, IoShared& shared, u32 lane) {
         rounds = 0;
         if (thread_index() == 0) {
             store_relaxed_gpu(polls, empty << 1);
-            // Relaxed, at sys scope: read by the node only after this device's host is dead. It is on its way while the messages come.
+            // Relaxed, at sys scope: the node reads it only after this device's host has died. The store overlaps with loading
+            // the messages.
             store_relaxed_sys(begun, head + count);
         }
         Message message;
@@ -118,7 +120,7 @@ RH_OUTLINE void run_ingress(const Memory& memory, IoShared& shared, u32 lane) {
         if (thread_index() < count) {
             gather_flits(message, lap, 100, [&](u32 number) { return load_flit_sys(slot + number); });
             const u16 owner = memory.owner(message.header.to_key);
-            // The node sends nothing here whose shard is elsewhere.
+            // The node never sends a message here for a shard that is elsewhere.
             destination = owner < shape::workers ? owner : 0;
         }
         for (bool waits = destination != ~0u;;) {
@@ -146,7 +148,7 @@ RH_OUTLINE void run_ingress(const Memory& memory, IoShared& shared, u32 lane) {
     }
 }
 
-// Whether a slot of the host's ring holds a whole message: as `present` of `flit.rs`.
+// Returns whether a slot of the host's ring holds a whole message, like `present` of `flit.rs`.
 RH_FN bool holds_whole(const Flit* slot, u32 lap) {
     const Flit first = load_flit_sys(slot);
     if (first.word[3] != lap) return false;
@@ -157,17 +159,17 @@ RH_FN bool holds_whole(const Flit* slot, u32 lap) {
     return count <= slot_flits;
 }
 
-// From the workers' replies and what goes away into the host's ring.
+// Moves the workers' replies and outbound messages into the host's ring.
 RH_OUTLINE void run_egress(const Memory& memory, IoShared& shared, u32 lane) {
     const u32 reader = shape::workers + lane;
     u64* const consumed = memory.host_worker(lane, segment::worker::egress_consumed);
     Inbox& inbox = memory.inbox(reader);
     u64 head = 0;
-    // The host's ring goes on where the last device left it, as `Producer::attach` finds it: behind what is published.
+    // The host's ring continues where the previous device left it, after the last published message, as in `Producer::attach`.
     u64 tail = load_relaxed_sys(consumed);
     const u64 free_from = tail + shape::host_egress_slots;
     while (tail < free_from && holds_whole(memory.egress_slot(lane, tail), lap_of(tail, shape::host_egress_slots))) tail++;
-    // A device that died may have published messages behind one that it did not: they went with it.
+    // A device that died may have published messages after one that it did not publish. They are lost with it.
     const u64 mine = tail + thread_index();
     if (mine < free_from) {
         Flit* slot = memory.egress_slot(lane, mine);
@@ -177,7 +179,7 @@ RH_OUTLINE void run_egress(const Memory& memory, IoShared& shared, u32 lane) {
     Stream& stream = shared.stream;
     if (thread_index() == 0) stream.cut = stream.open = stream.part.at = 0;
     sync_block();
-    // What the node had taken when that was last looked at. The first thread's.
+    // How far the node had consumed at the last check. Only the first thread uses it.
     u64 taken = tail - shape::host_egress_slots;
     for (u32 rounds = 0;;) {
         const bool is_ready = ready(memory, reader, head + thread_index());
@@ -190,8 +192,8 @@ RH_OUTLINE void run_egress(const Memory& memory, IoShared& shared, u32 lane) {
         if (stream.open != 0 && stream_up(memory, stream, lane)) rounds = 0;
         if (count > 0) {
             if (thread_index() == 0) {
-                // Acquire, at sys scope: pairs with the release in `Consumer::publish` of `ring.rs`; the node is done with
-                // the slots that we store to. A trip over PCIe: only where there may be too little room.
+                // Acquire, at sys scope: pairs with the release in `Consumer::publish` of `ring.rs`; the node is done with the
+                // slots that we store to. The load is a trip over PCIe, so it is made only if there may be too little room.
                 if (shape::host_egress_slots - (tail - taken) < count) taken = load_acquire_sys(consumed);
                 shared.room = shape::host_egress_slots - (tail - taken);
             }
@@ -212,8 +214,8 @@ RH_OUTLINE void run_egress(const Memory& memory, IoShared& shared, u32 lane) {
             read(memory, reader, head + thread_index(), message);
             Flit* slot = memory.egress_slot(lane, tail + thread_index());
             const u32 lap = lap_of(tail + thread_index(), shape::host_egress_slots);
-            // Relaxed, at sys scope: each flit is its own proof to `flit.rs`. The first goes last, for the node looks at it
-            // first, and then finds the others there or about to come.
+            // Relaxed, at sys scope: each flit proves its own arrival to `flit.rs`. The first flit is stored last, because the
+            // node polls it, and then finds that the others have arrived or are about to.
             for (u32 i = flits_of(message.header.len); i > 0; i--) {
                 store_flit_sys(slot + i - 1, pack(message.word, i - 1, lap));
             }
@@ -225,7 +227,7 @@ RH_OUTLINE void run_egress(const Memory& memory, IoShared& shared, u32 lane) {
     }
 }
 
-// What a pass over the workers' counters came to; equal in two passes with every worker idle, nothing was under way
+// The totals of one pass over the workers' counters. If two passes are equal and every worker is idle, nothing was in flight
 // between them.
 struct Sums {
     u64 begun;
@@ -234,7 +236,7 @@ struct Sums {
     u64 ended;
 };
 
-// Tells the host an actor that each worker has in hand, each warp those of other workers.
+// Reports to the host one actor that each worker is running. Each warp covers different workers.
 RH_OUTLINE void carry_hands(Memory memory) {
     for (u32 worker = warp_index(); worker < shape::workers; worker += warps) {
         u64 type = 0, key = 0, hlc = 0, hash = 0;
@@ -247,7 +249,7 @@ RH_OUTLINE void carry_hands(Memory memory) {
         }
         const u32 found = ballot(type != 0);
         if (lane_index() != (found == 0 ? 0 : lowest(found))) continue;
-        // None between two batches.
+        // There is none between two batches.
         store_relaxed_sys(memory.told<u64>(worker, segment::telemetry::hand_hlc), found == 0 ? 0 : hlc);
         if (found == 0) continue;
         store_relaxed_sys(memory.told<u64>(worker, segment::telemetry::hand_hash), hash);
@@ -256,29 +258,29 @@ RH_OUTLINE void carry_hands(Memory memory) {
     }
 }
 
-// Carries what tenants have to the host, and what they may have from there.
+// Copies the tenants' usage to the host, and their quotas from the host.
 RH_OUTLINE void carry_tenants(Memory memory) {
     u64* const there = memory.host<u64>(shape::segment_tenants + segment::tenants::of);
     u64* const here = &memory.tenant(0).actors;
-    // Relaxed, at both scopes: words that stand for themselves.
+    // Relaxed, at both scopes: the words publish nothing else.
     for (u32 word = thread_index(); word < segment::tenants_max * sizeof(OfTenant) / 8; word += shape::threads) {
         if (word % 4 < 2) store_relaxed_sys(there + word, load_relaxed_gpu(here + word));
         else store_relaxed_gpu(here + word, load_relaxed_sys(there + word));
     }
 }
 
-// Carries counters to the host, each thread those of other workers.
+// Copies the counters to the host. Each thread covers different workers.
 RH_OUTLINE void carry(Memory memory, bool last) {
     namespace told = segment::telemetry;
     const u64 now_us = (nanoseconds() + load_relaxed_gpu(&memory.control().epoch_offset_ns.word)) / 1000;
     for (u32 worker = thread_index(); worker < shape::workers; worker += shape::threads) {
         const Counters& counters = memory.counters(worker);
         const auto tell = [&](u64 offset, u64 value) { store_relaxed_sys(memory.told<u64>(worker, offset), value); };
-        // Acquire, at gpu scope: pairs with the release in `publish`. The rest is relaxed: counts for people, and for the
-        // node's test of quiet, which looks twice.
+        // Acquire, at gpu scope: pairs with the release in `publish`. The rest is relaxed: the counts are for monitoring, and for
+        // the node's check that the device is quiet, which reads them twice.
         const bool idle = load_acquire_gpu(&counters.idle) != 0;
         const u64 progress = load_relaxed_gpu(&counters.progress.word);
-        // A beat is whatever moves: a step, or a message within one.
+        // Any progress counts as a heartbeat: a step, or a message within a step.
         const u64 beat = load_relaxed_gpu(&counters.steps) + progress;
         Noted& noted = memory.noted(worker);
         if (beat != noted.beat || idle) {
@@ -299,7 +301,7 @@ RH_OUTLINE void carry(Memory memory, bool last) {
         tell(told::queued, queued);
         const bool throttled = noted.throttled != 0 ? queued > shape::low_water : queued >= shape::high_water;
         if (throttled != (noted.throttled != 0)) {
-            // Relaxed, at gpu scope: about so full.
+            // Relaxed, at gpu scope: an approximate level is enough.
             store_relaxed_gpu(&noted.throttled, (u32)throttled);
             add_relaxed_gpu(&memory.control().throttled.word, throttled ? 1ull : ~0ull);
             noted.throttles += throttled;
@@ -338,12 +340,12 @@ RH_OUTLINE void carry(Memory memory, bool last) {
     }
 }
 
-// By the first thread.
+// Sums the workers' counters. Runs on the first thread.
 RH_FN Sums sum(const Memory& memory) {
     Sums sums{0, 0, 0, 0};
     for (u32 worker = 0; worker < shape::workers; worker++) {
         const Counters& counters = memory.counters(worker);
-        // First: what a worker sent before it gave up its timers is counted.
+        // Loaded first, so that the sums include what a worker sent before it gave up its timers.
         sums.ended += load_acquire_gpu(&counters.ended);
         sums.idle += load_acquire_gpu(&counters.idle);
         sums.finished += load_relaxed_gpu(&counters.finished);
@@ -352,8 +354,8 @@ RH_FN Sums sum(const Memory& memory) {
     return sums;
 }
 
-// Whether nothing is under way: not in a ring, an inbox, a spill list or a hand. `polls` are the ingress blocks' empty
-// looks, of which each must have had two since `since`.
+// Returns whether nothing is in flight: no message is in a ring, an inbox, a spill list or a handler. `polls` counts an ingress
+// block's empty polls. Each block must have had two since `since`.
 RH_FN bool nothing_under_way(const Memory& memory, const u64* since) {
     const Sums first = sum(memory);
     for (u32 lane = 0; lane < shape::lanes; lane++) {
@@ -365,17 +367,17 @@ RH_FN bool nothing_under_way(const Memory& memory, const u64* since) {
            first.begun == second.begun && first.finished == second.finished;
 }
 
-// Messages that have left their workers and are not in the host's rings yet.
+// Returns how many messages have left their workers and are not in the host's rings yet.
 RH_FN u64 leaving(const Memory& memory) {
     u64 count = 0;
     for (u32 lane = 0; lane < shape::lanes; lane++) {
-        // Acquire, at gpu scope: pairs with the release in `give_credits`; what was carried before it is in the host's ring.
+        // Acquire, at gpu scope: pairs with the release in `give_credits`; what was copied before it is in the host's ring.
         count += shape::egress_slots - load_acquire_gpu(&memory.inbox(shape::workers + lane).credits.word);
     }
     return count;
 }
 
-// How the host says that this device's clock maps to its own: `ClockLine` of `kernels/src/segment/words.rs`.
+// The host's mapping from this device's clock to its own: `ClockLine` of `kernels/src/segment/words.rs`.
 struct Mapping {
     u64 version;
     u64 reference_ns;
@@ -384,8 +386,8 @@ struct Mapping {
     u64 floor_ns;
 };
 
-// Tells the host the device's time when asked, and the device the host's. Returns whether the device may tell time. The first
-// thread of the control block.
+// Gives the host the device's time on request, and gives the device the host's time. Returns whether the device may use its
+// clock. Runs on the first thread of the control block.
 RH_FN bool keep_time(const Memory& memory, Mapping& mapping, u64& answered, bool may) {
     const auto word = [&](u64 offset) { return memory.host<u64>(shape::segment_clock + offset); };
     // Acquire, at sys scope: pairs with the release in `ClockHost::step`. The clock is read after the request is seen.
@@ -393,11 +395,11 @@ RH_FN bool keep_time(const Memory& memory, Mapping& mapping, u64& answered, bool
     if (request != answered) {
         answered = request;
         store_relaxed_sys(word(segment::clock::device_ns), nanoseconds());
-        // Release, at sys scope: pairs with the acquire in `ClockHost::reply`; who sees the reply sees the time.
+        // Release, at sys scope: pairs with the acquire in `ClockHost::reply`. A host that sees the reply also sees the time.
         store_release_sys(word(segment::clock::reply), request);
     }
-    // Acquire, at sys scope: pairs with the last store of `ClockLine::publish`, so that the mapping by which a paused device
-    // goes on is seen below. Paused, it takes up none: what is there is the one that is wrong.
+    // Acquire, at sys scope: pairs with the last store of `ClockLine::publish`, so the loads below see the mapping with which a
+    // paused device resumes. While paused, the device adopts no mapping, because the published one is wrong.
     if (load_acquire_sys(word(segment::clock::paused)) != 0) return false;
     // Acquire, at sys scope, these and those below: the reader's side of the sequence lock in `ClockLine::publish`. Each
     // load is done before the next, so a version that is still the same was the same throughout.
@@ -412,32 +414,33 @@ RH_FN bool keep_time(const Memory& memory, Mapping& mapping, u64& answered, bool
             may = true;
         }
     }
-    // Without a mapping it goes by what the launch said: nobody keeps its clock.
+    // Without a mapping, the device uses the offset from its launch: no host synchronizes its clock.
     if (mapping.version == 0) return version == 0;
-    // After a pause it waits for a mapping that it has not had.
+    // After a pause, it waits for a new mapping.
     if (!may) return false;
     const u64 now = nanoseconds();
     const i64 since_us = (i64)(now - mapping.reference_ns) / 1000;
     u64 host = now + mapping.offset_ns + (u64)(since_us * mapping.rate_ppb / 1000000);
     if (host < mapping.floor_ns) host = mapping.floor_ns;
-    // Relaxed, at gpu scope: one word that stands for itself. Stamps do not follow time back: see `Worker::now_us`'s users.
+    // Relaxed, at gpu scope: the word publishes nothing else. Stamps do not go back when time does: see the callers of
+    // `Worker::now_us`.
     store_relaxed_gpu(&memory.control().epoch_offset_ns.word, host - now);
     return true;
 }
 
-// Whether parts of a cut are still on their way. Acquire, at gpu scope: pairs with the release in `end_stream`; the copies are
-// done with.
+// Returns whether parts of a cut are still being sent. Acquire, at gpu scope: pairs with the release in `end_stream`; the copies
+// are no longer in use.
 RH_FN bool is_cutting(Control& control, u32 cuts) {
     return load_acquire_gpu(&control.parted.word) != cuts * shape::lanes;
 }
 
-// Has all blocks begin with a cut where the node wants one and the last is over, and no more once all have noted their part.
-// Returns what is wished now. The first thread of the control block.
+// Starts a cut on all blocks if the node requests one and the last one is over. Withdraws the request once all blocks have noted
+// their part. Returns the new wishes. Runs on the first thread of the control block.
 RH_FN u32 begin_cut(const Memory& memory, u32& cuts, u32 wishes) {
     Control& control = memory.control();
-    // Acquire, at gpu scope: only then is it gone from what they look at.
+    // Acquire, at gpu scope: only then is the request removed from the word that the blocks poll.
     if ((wishes & wish::cut) != 0 && load_acquire_gpu(&control.noted.word) == cuts * cut_blocks) wishes &= ~wish::cut;
-    // Acquire, at sys scope: pairs with the release in `Link::ask_cut`; whether it is to be whole was written before.
+    // Acquire, at sys scope: pairs with the release in `Link::ask_cut`; `whole` was written before it.
     const u64 wanted = load_acquire_sys(memory.host<u64>(shape::segment_node + segment::node::epoch));
     if (wanted == control.epoch || is_cutting(control, cuts)) return wishes;
     control.epoch = wanted;
@@ -447,13 +450,13 @@ RH_FN u32 begin_cut(const Memory& memory, u32& cuts, u32 wishes) {
     return wishes | wish::cut;
 }
 
-// How long a device that is asked to stop while its clock is wrong waits until that is right.
+// How long a device that is asked to stop while its clock is wrong waits for the correction.
 static constexpr u64 right_time_ns_max = 1000000000;
 
-// Heartbeats and counters to the host, the host's wishes to the device, and the end of it all.
+// Sends heartbeats and counters to the host, passes the host's requests to the device, and coordinates the shutdown.
 RH_OUTLINE void run_control(const Memory& memory, IoShared& shared) {
     Control& control = memory.control();
-    // The node's stop word, and the kernel's own line: whether it is up, why it failed, passes made.
+    // The node's stop word, and the kernel's own line: whether it is up, why it failed, and how many passes it has made.
     const u32* const stop = memory.host<u32>(shape::segment_node + segment::node::stop);
     u32* const up = memory.host<u32>(shape::segment_kernel + segment::kernel::up);
     u32* const failed = memory.host<u32>(shape::segment_kernel + segment::kernel::failed);
@@ -472,12 +475,12 @@ RH_OUTLINE void run_control(const Memory& memory, IoShared& shared) {
         if (thread_index() == 0) {
             may_tell = keep_time(memory, mapping, answered, may_tell);
             store_relaxed_sys(still_leaving, leaving(memory));
-            // Relaxed, at both scopes: one word that stands for itself.
+            // Relaxed, at both scopes: the word publishes nothing else.
             store_relaxed_sys(memory.host<u32>(shape::segment_device + segment::device::throttled),
                               (u32)load_relaxed_gpu(&control.throttled.word));
-            // Release, at sys scope, both: who sees the pass sees what it carried, and what had left before.
+            // Release, at sys scope, both: a reader that sees the pass also sees what it copied, and what had left before it.
             store_release_sys(passes, ++pass);
-            // Acquire, at gpu scope: pairs with the release in `restore`; a device is up with what it begins with.
+            // Acquire, at gpu scope: pairs with the release in `restore`. A device is up once it has restored its state.
             const bool loads = !loaded;
             loaded = !keeps || load_acquire_gpu(&control.loaded.word) == shape::workers;
             if (loads && loaded) store_release_sys(up, 1u);
@@ -487,12 +490,12 @@ RH_OUTLINE void run_control(const Memory& memory, IoShared& shared) {
                 wishes |= wish::leave;
             }
             if (keeps && loaded) wishes = begin_cut(memory, cuts, wishes);
-            // Relaxed, at sys scope: one word that stands for itself, as the next. The block reads it behind a barrier.
+            // Relaxed, at sys scope: like the next word, it publishes nothing else. The block reads it after a barrier.
             control.has_tenants = load_relaxed_sys(memory.host<u64>(shape::segment_tenants + segment::tenants::any)) != 0;
-            // Relaxed, at sys scope: one word that stands for itself.
+            // Relaxed, at sys scope: the word publishes nothing else.
             const bool asks = load_relaxed_sys(memory.host<u32>(shape::segment_node + segment::node::asks)) != 0;
             wishes = asks ? wishes | wish::ask : wishes & ~wish::ask;
-            // Acquire, at sys scope: pairs with the release in `Link::stop`; what was pushed before is seen.
+            // Acquire, at sys scope: pairs with the release in `Link::stop`; everything pushed before it is visible.
             const u32 asked = load_acquire_sys(stop);
             if (asked == shape::stop_at_once) wishes |= wish::leave;
             if (!stopping && asked != 0) {
@@ -502,24 +505,24 @@ RH_OUTLINE void run_control(const Memory& memory, IoShared& shared) {
                     since[lane] = load_relaxed_gpu(&memory.ingress_polls(lane)) >> 1;
                 }
             }
-            // A host that wants the end and does not set the clock right gets the end.
+            // If the host requests a stop and does not correct the clock, the device stops anyway.
             const bool waits = !may_tell && !(stopping && nanoseconds() - stopping_since > right_time_ns_max);
             wishes = waits ? wishes | wish::stand_still : wishes & ~wish::stand_still;
             if (stopping && !waits && !ending && nothing_under_way(memory, since)) ending = true;
             if (ending) {
                 wishes |= wish::give_up;
                 const Sums sums = sum(memory);
-                // A cut that is under way, or was asked for meanwhile, leaves too.
+                // A cut that is in progress, or was requested meanwhile, must be sent too.
                 const bool left = leaving(memory) == 0 && !is_cutting(control, cuts);
                 if (sums.ended == shape::workers && sums.begun == sums.finished && left) wishes |= wish::end;
             }
-            // Release, at gpu scope: pairs with the acquire in `stand_still_while_wanted`; the time is the new one.
+            // Release, at gpu scope: pairs with the acquire in `stand_still_while_wanted`, which then sees the new time.
             store_release_gpu(&control.wishes.word, wishes);
         }
         if (any<BlockGroup>(thread_index() == 0 && is_over(memory), &shared.word)) break;
         rest_between_passes();
     }
-    // A device that leaves what it has in hand is told by what it was at, as one whose host was killed.
+    // A device that abandons its messages reports what it was doing, like one whose host was killed.
     carry(memory, ending);
     sync_block();
     if (thread_index() == 0) store_release_sys(passes, pass + 1);

@@ -1,7 +1,7 @@
 // The ring kernel: one launch, which returns when the node has asked it to stop, or when it has failed.
 //
 // Blocks: the workers, then one for control, then an ingress block for each lane of the segment, then the egress blocks.
-// All are resident at once (the launch is cooperative), for they wait for each other.
+// All are resident at once (the launch is cooperative), because they wait for each other.
 #ifndef RH_KERNEL
 #define RH_KERNEL
 
@@ -22,10 +22,10 @@ RH_FN void ring_kernel(const Memory& memory, u64 epoch_offset_ns) {
         sync_block();
         Worker().set_up();
     } else if (block == shape::workers) {
-        // Relaxed, at sys scope: the table was written before the kernel was started, two shards in each word.
+        // Relaxed, at sys scope: the table was written before the kernel started. Each word holds two shards.
         const u32* from = memory.host<u32>(shape::segment_owners);
         for (u32 i = thread_index(); i < 2048; i += shape::threads) memory.at<u32>(arena::owners)[i] = load_relaxed_sys(from + i);
-        // Relaxed, at sys scope: written before the kernel was started, as all words that are read here.
+        // Relaxed, at sys scope: like all words that are read here, these were written before the kernel started.
         const u64* const suspects = memory.host<u64>(shape::segment_suspects);
         for (u32 i = thread_index(); i < suspects_max * sizeof(Suspect) / 8; i += shape::threads) {
             memory.at<u64>(arena::suspects)[i] = load_relaxed_sys(suspects + 1 + i);
@@ -42,7 +42,7 @@ RH_FN void ring_kernel(const Memory& memory, u64 epoch_offset_ns) {
             memory.control().keeps = load_relaxed_sys(memory.host<u32>(shape::segment_node + segment::node::restores)) != 0;
             memory.control().epoch = load_relaxed_sys(memory.host<u64>(shape::segment_node + segment::node::epoch));
             memory.control().epoch_offset_ns.word = epoch_offset_ns;
-            // Until the first pass of this block has seen whether the host keeps the clock.
+            // Workers pause until this block's first pass has seen whether the host synchronizes the clock.
             memory.control().wishes.word = wish::stand_still;
         }
         for (u32 lane = thread_index(); lane < shape::lanes; lane += shape::threads) {
@@ -52,7 +52,7 @@ RH_FN void ring_kernel(const Memory& memory, u64 epoch_offset_ns) {
     sync_block();
     if (thread_index() == 0) {
         u32* const started = &memory.control().started.word;
-        // Release, then acquire, at gpu scope: whoever has counted all blocks sees what each has set up.
+        // Release, then acquire, at gpu scope: a block that has counted all blocks sees what each has set up.
         add_release_gpu(started, 1);
         while (load_acquire_gpu(started) < blocks) pause(100);
     }
@@ -67,7 +67,7 @@ RH_FN void ring_kernel(const Memory& memory, u64 epoch_offset_ns) {
 
 #ifdef __CUDACC__
 
-// How much device memory a launch needs: read by the host before it.
+// How much device memory a launch needs. The host reads it before the launch.
 extern "C" __device__ const unsigned long long rh_arena_bytes = rh::arena::bytes;
 
 extern "C" __global__ void __launch_bounds__(rh::shape::threads, 1)
@@ -77,13 +77,13 @@ rh_ring_kernel(unsigned char* arena, unsigned char* segment, unsigned long long 
 
 #else
 
-// Runs the kernel over an arena of its own. Returns 0 when it has ended, or an errno where there is no memory for it.
+// Runs the kernel over an arena of its own. Returns 0 when it has ended, or an errno if there is no memory for the arena.
 RH_EXPORT int rh_ring_kernel(unsigned char* segment, unsigned long long epoch_offset_ns) {
     struct Arguments {
         rh::Memory memory;
         rh::u64 epoch_offset_ns;
     };
-    // Zero, and taken from the system as it is touched.
+    // The memory is zeroed, and the system allocates it on first touch.
     void* arena = mmap(nullptr, rh::arena::bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
     if (arena == MAP_FAILED) return errno;
     const Arguments arguments{rh::Memory{static_cast<rh::u8*>(arena), segment}, epoch_offset_ns};

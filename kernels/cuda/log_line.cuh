@@ -4,7 +4,7 @@
 
 namespace rh {
 
-// A value as a word.
+// Converts a value to a word.
 template <class T> RH_FN u64 word_of(T value) {
     if constexpr (Int<T>::is_signed) return (u64)(i64)value;
     return (u64)value;
@@ -16,10 +16,10 @@ RH_FN u64 word_of(double value) { return to_bits(value); }
 static constexpr u32 timers_type = 0xfffffffeu;
 
 RH_FN bool is_set(const ActorId& timer) { return timer.type == timers_type; }
-// The `number`th timer that a run of a handler makes.
+// Makes the `number`th timer of one run of a handler.
 RH_FN ActorId make_timer(u64 now, u32 number) { return make_id(timers_type, now * 64 + number % 64); }
 
-// Whether a message has a timer in it that the state does not.
+// Returns whether a message contains a timer that the state does not.
 template <class S, class M>
 RH_FN bool is_cancelled(const S& state, const M& message) {
     bool cancelled = false;

@@ -1,5 +1,5 @@
-// What the device runtime asks of the machine: threads, barriers, votes, atomics with their scopes, 16-byte accesses,
-// time. On a GPU each is an instruction; on a host `emulated.cuh` gives the same names over threads and fibers.
+// What the device runtime needs from the machine: threads, barriers, votes, atomics with their scopes, 16-byte accesses, time. On
+// a GPU, each is an instruction. On a host, `emulated.cuh` implements the same names with threads and fibers.
 //
 // Every collective (`sync_block`, `sync_warp`, `ballot`, `match`, `shuffle`) is called by all threads of its block or
 // warp, converged. That is a rule of this runtime, stricter than the hardware's.
@@ -29,17 +29,17 @@ static_assert(shape::threads == warps * warp_threads, "a block is whole warps, o
 RH_FN u32 block_index() { return blockIdx.x; }
 RH_FN u32 thread_index() { return threadIdx.x; }
 RH_FN void sync_block() { __syncthreads(); }
-// The same for threads of one warp that come to it at different places of the code; only with each other.
+// Does the same when threads of one warp reach it at different places in the code. It pairs only with itself.
 RH_FN void sync_apart() { asm volatile("barrier.sync 1;" ::: "memory"); }
 RH_FN void sync_warp() { __syncwarp(warp_mask); }
 RH_FN u32 ballot(bool vote) { return __ballot_sync(warp_mask, vote); }
 RH_FN u32 shuffle(u32 value, u32 lane) { return __shfl_sync(warp_mask, value, (int)lane); }
-// The lanes whose value is this lane's.
+// Returns the lanes that have the same value as this lane.
 RH_FN u32 match(u32 value) { return __match_any_sync(warp_mask, value); }
 RH_FN u32 ones(u32 bits) { return (u32)__popc((int)bits); }
-// The lowest bit set; there is one.
+// Returns the position of the lowest set bit. At least one must be set.
 RH_FN u32 lowest(u32 bits) { return (u32)__ffs((int)bits) - 1u; }
-// Bits up to the highest one set.
+// Returns the number of bits up to the highest set one.
 RH_FN u32 bits_of(u64 value) { return 64u - (u32)__clzll((long long)value); }
 
 RH_FN u64 nanoseconds() {
@@ -48,9 +48,9 @@ RH_FN u64 nanoseconds() {
     return now;
 }
 RH_FN void pause(u32 ns) { __nanosleep(ns); }
-// Between two passes of the control block: what it carries is for people and supervisors.
+// Sleeps between two passes of the control block, which only reports for monitoring and supervision.
 RH_FN void rest_between_passes() { __nanosleep(20000); }
-// After so many rounds with nothing to do; all threads of a warp.
+// Backs off after `rounds` idle rounds. All threads of a warp call it.
 RH_FN void rest(u32 rounds) {
     if (rounds > 0) __nanosleep(rounds < 64 ? 20 : rounds < 4096 ? 100 : 1000);
 }
@@ -135,12 +135,12 @@ RH_FN u32 compare_swap_acquire_gpu(u32* at, u32 expected, u32 desired) {
     return old;
 }
 
-// In shared memory, between the threads of a block.
+// Atomics in shared memory, between the threads of a block.
 RH_FN u32 add_shared(u32* at, u32 value) { return atomicAdd(at, value); }
 RH_FN u64 add_shared(u64* at, u64 value) { return atomicAdd(at, value); }
 RH_FN u64 max_shared(u64* at, u64 value) { return atomicMax(at, value); }
 RH_FN u32 exchange_shared(u32* at, u32 value) { return atomicExch(at, value); }
-// In device memory, between the threads of a block: what was stored before is seen by whoever gets the value.
+// Exchanges a word of device memory between the threads of a block. A thread that gets the value also sees the stores before it.
 RH_FN u32 exchange_block(u32* at, u32 value) {
     u32 old;
     asm volatile("atom.acq_rel.cta.global.exch.b32 %0, [%1], %2;" : "=r"(old) : "l"(at), "r"(value) : "memory");

@@ -1,8 +1,8 @@
 // Plain data as bytes that mean the same on every device: `Plain::write` and `Plain::read` of Rust.
 //
-// `store` writes every field at its offset and leaves padding as it was, so that callers start from zeros.
-// `load` gives false where the bytes are no value (a bool above 1, a tag of no variant). On the device bytes lie
-// at the alignment of their type; on the host they need not.
+// `store` writes every field at its offset and leaves padding unchanged, so callers start from zeros. `load` returns false if the
+// bytes are not a valid value (a bool above 1, an unknown tag). On the device, the bytes must be aligned for their type. On the
+// host, they need not be.
 #ifndef RH_PLAIN
 #define RH_PLAIN
 

@@ -4,7 +4,7 @@
 
 namespace rh {
 
-// The numbers of one run of a handler. The seed is worked out when the first one is drawn.
+// The random numbers of one run of a handler. The seed is computed when the first one is drawn.
 struct Dice {
     static constexpr u64 gamma = 0x9e3779b97f4a7c15ull;
 
@@ -21,7 +21,7 @@ struct Dice {
         return word ^ (word >> 31);
     }
 
-    // The next number for the actor `id`, whose messages have so many bytes: a multiple of four, as of every enum.
+    // Draws the next number for the actor `id`. `bytes` is the size of its messages: a multiple of four, as for every enum.
     RH_MEMBER u64 draw(ActorId id, u32 bytes) {
         if (!seeded) {
             position = mix(mix(mix(id.key) ^ id.type) ^ number);

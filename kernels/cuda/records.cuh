@@ -1,5 +1,5 @@
-// The records of a checkpoint, as `kernels/src/checkpoint.rs` has them, and how the threads of a block write them side by
-// side: each thread one record, or none.
+// The records of a checkpoint, as `kernels/src/checkpoint.rs` defines them. The threads of a block write them in parallel, at
+// most one record each.
 #ifndef RH_RECORDS
 #define RH_RECORDS
 
@@ -7,7 +7,7 @@ namespace rh {
 
 namespace record {
 enum Kind : u32 { actor = 1, removed = 2, queued = 3, timer = 4, out = 5, cut = 6 };
-// In words of 8 bytes, as all that follows.
+// These sizes, and all that follow, are in words of 8 bytes.
 static constexpr u32 actor_words = 4;
 static constexpr u32 removed_words = 3;
 static constexpr u32 cut_words = 6;
@@ -24,14 +24,14 @@ struct Part {
     u64 at;
     u64 room;
     u64 moved;
-    // The device ends at once: what is written is for nobody.
+    // The device must end at once, so nothing will read what is written.
     u32 over;
-    // Entries of a list that are looked at together, and the next one.
+    // How many entries of a list are processed together, and the entry after them.
     u32 count;
     u32 next;
 };
 
-// The sum of this and all earlier threads' values, and of all of the block's.
+// Returns the sum of this thread's value and those of all earlier threads. Sets `total` to the sum over the block.
 RH_FN u64 prefix(u64* sums, u64 value, u64& total) {
     const u32 lane = lane_index();
     u64 sum = value;
@@ -50,9 +50,9 @@ RH_FN u64 prefix(u64* sums, u64 value, u64& total) {
     return sum;
 }
 
-// Writes a record of each thread that has one of so many words, in the order of the threads: all threads of the block.
-// `write(fits, at)` is called by all of them, and writes where `fits`. A sink says how much room there is, and sees to it that
-// there will be more. False where the device is to end at once.
+// Writes a record of `words` words for each thread that has one, in thread order. All threads of the block call it. All of them
+// call `write(fits, at)`, which writes only if `fits`. The sink reports how much room there is, and makes more. Returns false if
+// the device must end at once.
 template <class Sink, class Write>
 RH_FN bool emit(const Sink& sink, Part& part, u32 words, const Write& write) {
     u64 total, sent = 0;
@@ -81,9 +81,9 @@ RH_FN bool emit(const Sink& sink, Part& part, u32 words, const Write& write) {
     return true;
 }
 
-// The functions that follow are for one thread each, and are not part of those that call them: their registers are not those of the callers.
+// The following functions each run on one thread. They are not inlined, so their registers do not add to those of their callers.
 
-// Reads the message of a ticket that is there.
+// Reads the message of a ticket that has arrived.
 RH_OUTLINE void read_one(Memory memory, u32 reader, u64 ticket, Message& message) {
     read(memory, reader, ticket, message);
 }
@@ -99,14 +99,14 @@ RH_OUTLINE void put_message(const Sink& sink, u64 at, record::Kind kind, u32 pha
     sink.put(at++, (u64)from[1] << 32);
     for (u32 i = 1; i < 5 + (len + 7) / 8; i++) {
         u64 word = (u64)from[2 * i + 1] << 32 | from[2 * i];
-        // Behind the payload are zeros, whatever the slot had there.
+        // The bytes after the payload are zero, whatever the slot held there.
         const u32 over = 40 + len - 8 * i;
         if (over < 8) word &= (1ull << 8 * over) - 1;
         sink.put(at++, word);
     }
 }
 
-// Writes a message that is queued, or out, or a timer's: all threads of the block, those that have none with null.
+// Writes a queued message, an outgoing one, or a timer's. All threads of the block call it; those without a message pass null.
 template <class Sink>
 RH_OUTLINE bool emit_message(const Sink& sink, Part& part, record::Kind kind, u32 phase, u64 due_us, const Message* message) {
     const u32 len = message == nullptr ? 0 : message->header.len;

@@ -1,15 +1,15 @@
-// What a device begins with: the records of a checkpoint, which the node sends down the lanes before anything else.
+// Restores a device from the records of a checkpoint, which the node sends down the lanes before anything else.
 //
-// A lane's ingress block copies what comes into a ring of words in device memory. Each worker of the lane reads all of it and
-// takes what is its own: actors into its table, timers into its heap, what had not left into its lists. Messages that an actor
-// has still to handle go to a list of their own. Who sent them may be another worker's actor by now: so until the last of
-// them is in the worker's inbox, nobody else gets a credit for it.
+// A lane's ingress block copies the records into a ring of words in device memory. Each worker of the lane reads all of them and
+// takes its own: actors into its table, timers into its heap, unsent messages into its lists. Messages that an actor has yet to
+// handle go to a separate list. Their sender may belong to another worker by now, so no other writer gets a credit for the
+// worker's inbox until the last of them is in it.
 #ifndef RH_RESTORE
 #define RH_RESTORE
 
 namespace rh {
 
-// Moves what the worker began with into its inbox, as far as there is room. The first thread, before it looks there.
+// Moves as many restored messages into the worker's inbox as fit. Runs on the first thread, before it polls the inbox.
 RH_OUTLINE void refill() {
     Worker worker;
     WorkerShared& shared = worker.shared;
@@ -25,22 +25,22 @@ RH_OUTLINE void refill() {
     }
     if (shared.restored.head != 0) return;
     shared.restored.tail = 0;
-    // From now on everybody's messages come behind these.
+    // From now on, all other messages come after these.
     give_credits(inbox, shared.withheld);
     shared.withheld = 0;
 }
 
-// A worker that takes in what comes down its lane.
+// A worker that reads the records from its lane.
 struct Restore {
     Worker worker;
     u32 lane;
-    // Words that have come, as last seen, and those that are done with.
+    // How many words had arrived at the last check, and how many are consumed.
     u64 come;
     u64 at;
 
     RH_MEMBER u64 word(u64 number) const { return worker.memory.feed(lane, at + number); }
 
-    // Waits until so many words of the next record are there. False where the device is to end at once.
+    // Waits until `words` words of the next record have arrived. Returns false if the device must end at once.
     RH_MEMBER bool wait_for(u64 words) {
         while (come - at < words) {
             // Release, at gpu scope: pairs with the acquire in `feed_workers`; our loads are done.
@@ -53,14 +53,14 @@ struct Restore {
         return true;
     }
 
-    // Whose a record is that belongs to an actor with this key, which is of this lane.
+    // Returns whether this worker takes a record of this lane that belongs to the actor with this key.
     RH_MEMBER bool is_mine(u64 key) const {
         const u16 owner = worker.memory.owner(key);
-        // What an actor of elsewhere had sent is the first worker's of its lane.
+        // The lane's first worker takes the messages whose sender is now elsewhere.
         return (owner < shape::workers && owner % shape::lanes == lane ? owner : lane) == worker.number;
     }
 
-    // An entry with the message that begins at a word of the record; 0 where there is no room for it.
+    // Reads the message that begins at word `from` of the record into an entry. Returns the entry, or 0 if there is no room.
     RH_MEMBER u32 take_message(u32 from) {
         const u32 len = (u32)(word(from) >> 32) & 0xffffu;
         const u32 taken = len > payload_bytes_max ? 0 : worker.entries().take(worker.shared.pool);
@@ -77,7 +77,7 @@ struct Restore {
         return taken;
     }
 
-    // An actor's slot, with all but its state; null where there is no room for it.
+    // Creates an actor's slot, and fills in everything but its state. Returns null if there is no room.
     RH_MEMBER Slot* take_actor(u32 state_words) {
         const u32 type_id = (u32)word(2), type_index = type_index_of(type_id);
         Slot* made = nullptr;
@@ -88,7 +88,7 @@ struct Restore {
             worker.fail(restore_out_of_memory);
             return nullptr;
         }
-        // It is not made anew.
+        // A restored actor does not count as created.
         add_shared(&worker.shared.created, ~(u64)0);
         made->faults = (u32)(word(2) >> 32);
         made->handled = word(3);
@@ -109,7 +109,7 @@ struct Restore {
         if (destination == to_away) pool.away_waiting++;
     }
 
-    // Takes in a record that is not an actor's.
+    // Restores a record other than an actor of this worker.
     RH_MEMBER void take_in(record::Kind kind) {
         WorkerShared& shared = worker.shared;
         if (kind == record::queued && is_mine(word(2))) {
@@ -117,7 +117,7 @@ struct Restore {
             if (entry == 0) return;
             worker.entries().append(shared.restored, entry);
             shared.restored_count++;
-            // Relaxed, at gpu scope: a count. It is sent once more.
+            // Relaxed, at gpu scope: a count. The message counts as sent again.
             add_relaxed_gpu(&worker.memory.counters(worker.number).sent, 1);
         } else if (kind == record::timer && is_mine(word(5))) {
             const u32 entry = take_message(2);
@@ -135,7 +135,7 @@ struct Restore {
         }
     }
 
-    // Reads on until there is a state for all threads to copy, or all has been read. The first thread.
+    // Reads until there is a state for all threads to copy, or until the end. Runs on the first thread.
     RH_MEMBER void next(Part& part) {
         part.count = 0;
         for (;;) {
@@ -161,7 +161,7 @@ struct Restore {
     }
 };
 
-// Takes in what the worker begins with: all threads. False where the device is to end at once.
+// Restores the worker from its records. All threads call it. Returns false if the device must end at once.
 RH_OUTLINE bool restore() {
     Worker worker;
     const u32 me = thread_index();
@@ -179,23 +179,25 @@ RH_OUTLINE bool restore() {
         if (last != 0) break;
     }
     if (me == 0) {
-        // Release, at gpu scope, both: the first as in `wait_for`, for good; the second pairs with the acquire in `run_control`.
+        // Release, at gpu scope, both. The first is as in `wait_for`, but final. The second pairs with the acquire in
+        // `run_control`.
         store_release_gpu(&worker.memory.eaten(worker.number), ~(u64)0);
         add_release_gpu(&worker.memory.control().loaded.word, 1);
     }
     return true;
 }
 
-// The ingress block's side of it: all threads, until the lane's workers have all. False where the device is to end at once.
+// Feeds the records to the lane's workers until they have all of them. All threads of the ingress block call it. Returns false if
+// the device must end at once.
 RH_OUTLINE bool feed_workers(Memory memory, Part& part, u32 lane) {
-    // The node's count of bytes written, and the host's of bytes taken: `staging.rs`.
+    // The node's count of bytes written, and the host's count of bytes taken: see `staging.rs`.
     const u64* const written = memory.host_staging(lane, 128);
     u64* const taken = memory.host_staging(lane, 8);
     for (u64 fed = 0;;) {
         if (thread_index() == 0) {
             u64 slowest = ~(u64)0;
             for (u32 worker = lane; worker < shape::workers; worker += shape::lanes) {
-                // Acquire, at gpu scope: pairs with the releases in `Restore`; it has read what is overwritten next.
+                // Acquire, at gpu scope: pairs with the releases in `Restore`; the worker has read what is overwritten next.
                 const u64 eaten = load_acquire_gpu(&memory.eaten(worker));
                 if (eaten < slowest) slowest = eaten;
             }
@@ -210,7 +212,7 @@ RH_OUTLINE bool feed_workers(Memory memory, Part& part, u32 lane) {
         if (part.moved != 0) return true;
         const u64 count = part.room;
         for (u64 i = thread_index(); i < count; i += shape::threads) {
-            // Relaxed, at sys scope: the count of bytes written has the order.
+            // Relaxed, at sys scope: the count of bytes written provides the ordering.
             memory.feed(lane, fed + i) = load_relaxed_sys(memory.staging_down(lane, fed + i));
         }
         sync_block();

@@ -1,11 +1,11 @@
-// What waits at its worker: entries of a pool, in lists. A thread's handlers put what they send into entries; `flush` moves
-// them into the inboxes they are for, and what finds no credit into the spill list of its destination.
+// Messages that wait at their worker, as lists of entries from a pool. A thread's handlers put what they send into entries.
+// `flush` moves each message into its inbox or, if it gets no credit, into the spill list of its destination.
 //
-// Order of a pair: one thread runs one actor's messages, and flushes in the order sent. Once a message to a destination has
-// spilled, `flush` spills all later ones to it until `unspill` has emptied the list. So nothing overtakes.
+// Order between two actors: one thread runs an actor's messages, and flushes in the order sent. Once a message to a destination
+// has spilled, `flush` spills all later ones to it until `unspill` has emptied the list. So no message overtakes another.
 //
-// The pool needs no lock: entries are taken while handlers run and given back while their messages leave, and a barrier
-// lies between the two.
+// The pool needs no lock. Entries are taken while handlers run and returned while their messages leave, and a barrier separates
+// the two phases.
 #ifndef RH_SPILL
 #define RH_SPILL
 
@@ -19,23 +19,23 @@ struct Chain {
     u32 tail;
 };
 
-// Marks an entry that has no next one, whatever is written in it: see `Worker::take_entry`.
+// Marks an entry that has no successor, whatever its `next` holds: see `Worker::take_entry`.
 static constexpr u32 alone = 1u << 31;
-// Whether each thread may keep a free entry: there are enough for others.
+// Whether the pool is large enough for each thread to keep a free entry.
 static constexpr bool threads_keep_entries = shape::entries >= 16 * shape::threads;
 
 // In shared memory.
 struct Pool {
-    // Entries ever taken from the ring of free ones, and ever given back to it.
+    // How many entries were ever taken from the free ring, and ever returned to it.
     u32 taken;
     u32 given;
-    // Entries in spill lists, and ever put there.
+    // How many entries are in spill lists, and how many were ever put there.
     u32 spilling;
     u64 spilled;
     u32 away_waiting;
 };
 
-// The entries, by number plus one; 0 is none.
+// The entries, indexed by their number plus one. 0 means none.
 struct Entries {
     Memory memory;
     u32 worker;
@@ -52,7 +52,7 @@ struct Entries {
         for (u32 i = thread_index(); i < shape::entries; i += shape::threads) ring()[i] = i + 1;
         if (thread_index() == 0) pool = Pool{0, shape::entries, 0, 0, 0};
     }
-    // 0 where none is left.
+    // Takes a free entry. Returns 0 if none is left.
     RH_MEMBER u32 take(Pool& pool) const {
         const u32 number = add_shared(&pool.taken, 1u);
         if ((i32)(pool.given - number) <= 0) {
@@ -88,7 +88,7 @@ RH_FN u64 shuffle(u64 value, u32 lane) {
     return (u64)shuffle((u32)(value >> 32), lane) << 32 | shuffle((u32)value, lane);
 }
 
-// Sends the entries of each lane's list, from `first` on. All lanes of the warp. Each may keep one of them, in `spare`.
+// Sends the entries of each lane's list, starting at `first`. All lanes of the warp call it. Each may keep one entry in `spare`.
 RH_OUTLINE void flush(Entries entries, Pool& pool, u32 first, u32& spare) {
     const u32 lane = lane_index();
     for (u32 at = first; ballot(at != 0) != 0;) {
@@ -101,18 +101,18 @@ RH_OUTLINE void flush(Entries entries, Pool& pool, u32 first, u32& spare) {
             len = entry.message.header.len;
             begin.load(entry.message);
         }
-        // Lanes with one destination take credits and tickets together.
+        // Lanes with the same destination take credits and tickets together.
         const u32 peers = match(destination), leader = lowest(peers), rank = ones(peers & ((1u << lane) - 1u));
         u32 granted = 0;
         u64 ticket = 0;
         if (at != 0 && lane == leader) {
-            // Before the message can be run, so that no worker finishes more than was begun. Relaxed, at gpu scope: a count.
+            // Counted before the message can run, so that no worker finishes more than was begun. Relaxed, at gpu scope: a count.
             if (destination < shape::workers) {
                 add_relaxed_gpu(&entries.memory.counters(entries.worker).sent, ones(peers));
             }
             Inbox& inbox = entries.memory.inbox(reader_of(destination, entries.worker));
-            // Relaxed, at gpu scope, past any cache: a lane of this warp may have spilled to it in the last round, which is
-            // ordered before this by the barrier at its end. Mostly nothing has spilled at all.
+            // Relaxed, at gpu scope, past any cache: a lane of this warp may have spilled to the list in the last round. The
+            // barrier at the end of that round orders it before this load. Usually nothing has spilled at all.
             const bool waits = add_shared(&pool.spilling, 0u) != 0 && load_relaxed_gpu(&entries.list(destination).tail) != 0;
             if (!waits) granted = take_credits(inbox, ones(peers), floor_of(destination));
             if (granted > 0) ticket = take_tickets(inbox, granted);
@@ -139,7 +139,7 @@ RH_OUTLINE void flush(Entries entries, Pool& pool, u32 first, u32& spare) {
     }
 }
 
-// Sends what has spilled, as far as there are credits; each thread other destinations.
+// Sends spilled messages while there are credits. Each thread covers different destinations.
 template <class Group>
 RH_OUTLINE void unspill(Entries entries, Pool& pool) {
     for (u32 destination = thread_index(); destination < destinations; destination += Group::size) {

@@ -1,11 +1,11 @@
-// A lane's part of a cut, on its way to the node: what the lane's own blocks had in hand, then what its workers have copied,
-// one after the other, then where the lane stood. By the lane's egress block, which alone writes the staging ring up.
+// Streams a lane's part of a cut to the node: first the messages that the lane's own blocks held, then the copy of each of its
+// workers in turn, then the lane's position. The lane's egress block does this. It is the only writer of the upward staging ring.
 #ifndef RH_STREAM
 #define RH_STREAM
 
 namespace rh {
 
-// Words that are sent in one go: a reply may wait meanwhile.
+// The most words that are sent at a time, because a reply may be waiting meanwhile.
 static constexpr u64 stream_words = 2048;
 
 // In shared memory; the first thread writes it, between barriers.
@@ -13,10 +13,10 @@ struct Stream {
     Part part;
     // The last cut that the block took part in.
     u32 cut;
-    // Whose copy is next, and how much of its filling is sent. From `shape::workers` on: all are.
+    // The worker whose copy is next, and how much of its staged data is sent. `shape::workers` or more means that all are sent.
     u32 worker;
     u64 from;
-    // Words to be sent now, and whether there is a filling.
+    // How many words to send now, and whether there is staged data.
     u64 count;
     u32 there;
     // The part's last record is still to come.
@@ -26,13 +26,13 @@ struct Stream {
     u64 pause_ns;
 };
 
-// A lane's staging ring up.
+// A lane's upward staging ring.
 struct Upward {
     Memory memory;
     u32 lane;
 
     RH_MEMBER void put(u64 at, u64 word) const {
-        // Relaxed, at sys scope: the count of bytes written has the order.
+        // Relaxed, at sys scope: the count of bytes written provides the ordering.
         store_relaxed_sys(memory.staging_up(lane, at), word);
     }
     RH_MEMBER u64 room(Part& part, bool) const {
@@ -42,15 +42,15 @@ struct Upward {
         return (shape::staging_bytes - used) / 8;
     }
     RH_MEMBER void written(const Part& part) const {
-        // Release, at sys scope: pairs with the acquire in `Reader::read`; the block's stores come before by the barrier.
+        // Release, at sys scope: pairs with the acquire in `Reader::read`. The barrier orders the block's stores before it.
         store_release_sys(memory.host_staging(lane, 0), part.at * 8);
     }
 };
 
-// Copies a message out of its slot in the host's ring; without one it has no kind.
+// Copies a message out of its slot in the host's ring. If `slot` is null, the copy has no kind.
 RH_OUTLINE void take_over(Message& to, const Flit* slot) {
     to.word[0] = to.word[1] = 0;
-    // Relaxed, at sys scope: it has been read before, whole.
+    // Relaxed, at sys scope: the whole message has been read before.
     const u32 flits = slot == nullptr ? 0 : flits_of(load_flit_sys(slot).word[0] & 0xffffu);
     for (u32 i = 0; i < flits; i++) {
         const Flit flit = load_flit_sys(slot + i);
@@ -58,8 +58,9 @@ RH_OUTLINE void take_over(Message& to, const Flit* slot) {
     }
 }
 
-// The ingress block's part in a cut: it leaves what it has in hand to the egress block. All threads; `waiting` is the slot of a
-// message that has no credit yet, which is not free before it has. False where the device is to end at once.
+// Does the ingress block's part in a cut: passes the messages that it holds to the egress block. All threads call it. `waiting`
+// is the slot of a message that has no credit yet; the slot stays occupied until it has one. Returns false if the device must end
+// at once.
 RH_OUTLINE bool leave_in_hand(Memory memory, Part& part, u32 lane, u32 cut, u64 taken, const Flit* waiting) {
     take_over(memory.in_hand_message(lane, thread_index()), waiting);
     if (thread_index() == 0) memory.in_hand(lane).taken = taken;
@@ -68,22 +69,23 @@ RH_OUTLINE bool leave_in_hand(Memory memory, Part& part, u32 lane, u32 cut, u64 
         const auto waits_on = [] {};
         part.over = !stand(memory, cut, waits_on);
         add_release_gpu(&memory.control().noted.word, 1);
-        // What it passed on before all have noted would be in a worker's part, and not yet taken in this one.
+        // A message delivered before all blocks have noted their part would be in a worker's part, yet not count as taken in this
+        // one.
         if (part.over == 0) part.over = !wait_for_all(memory, &memory.control().noted.word, cut, waits_on);
     }
     sync_block();
     return part.over == 0;
 }
 
-// The egress block's part in a cut: it stands, and sends what it and the ingress block have in hand: all threads. It has taken
-// `head` messages, and put so many into the host's ring that there are `tail`. False where the device is to end at once.
+// Does the egress block's part in a cut: stops, and sends the messages that it and the ingress block hold. All threads call it.
+// The block has taken `head` messages, and has filled the host's ring up to `tail`. Returns false if the device must end at once.
 RH_OUTLINE bool begin_stream(Memory memory, Stream& stream, u32 lane, u32 cut, u64 head, u64 tail) {
     const u32 reader = shape::workers + lane, me = thread_index();
     Part& part = stream.part;
     sync_block();
     if (me == 0) {
         part.over = !stand(memory, cut, [] {});
-        // Relaxed, at gpu scope: all have stood, and nobody sends before all have noted.
+        // Relaxed, at gpu scope: all blocks have stopped, and none sends before all have noted their part.
         stream.count = load_relaxed_gpu(&memory.inbox(reader).tail.word);
         add_release_gpu(&memory.control().noted.word, 1);
         stream.cut = cut;
@@ -102,12 +104,12 @@ RH_OUTLINE bool begin_stream(Memory memory, Stream& stream, u32 lane, u32 cut, u
         if (there) read_one(memory, reader, from + me, message);
         if (!emit_message(sink, part, record::out, 0, 0, there ? &message : nullptr)) return false;
     }
-    // Behind what is in the inboxes.
+    // These come after the messages in the inboxes.
     const Message& waiting = memory.in_hand_message(lane, me);
     return emit_message(sink, part, record::queued, 1, 0, waiting.header.kind == 0 ? nullptr : &waiting);
 }
 
-// The last record of a lane's part, and that there is no more. The first thread; false where there is no room for it.
+// Writes the last record of a lane's part, and announces the end. Runs on the first thread. Returns false if there is no room.
 RH_OUTLINE bool end_stream(Memory memory, Stream& stream, u32 lane) {
     const Upward sink{memory, lane};
     Part& part = stream.part;
@@ -117,13 +119,13 @@ RH_OUTLINE bool end_stream(Memory memory, Stream& stream, u32 lane) {
     for (u32 i = 0; i < record::cut_words; i++) sink.put(part.at + i, words[i]);
     part.at += record::cut_words;
     sink.written(part);
-    // `HostWords` of `staging.rs`: the epoch goes last, with release at sys scope; who sees it sees where it ends. It pairs
-    // with the acquire in `Link::collect_cut`.
+    // `HostWords` of `staging.rs`. The epoch is stored last, with release at sys scope, so a reader that sees it also sees where
+    // the part ends. It pairs with the acquire in `Link::collect_cut`.
     store_relaxed_sys(memory.host_staging(lane, 32), stream.pause_ns);
     store_relaxed_sys(memory.host_staging(lane, 24), part.at * 8);
     store_release_sys(memory.host_staging(lane, 16), control.epoch);
     stream.open = 0;
-    // Release, at gpu scope: pairs with the acquire in `run_control`, which may begin another cut then.
+    // Release, at gpu scope: pairs with the acquire in `run_control`, which may then begin another cut.
     add_release_gpu(&memory.control().parted.word, 1);
     return true;
 }
@@ -132,11 +134,12 @@ RH_OUTLINE void copy_up(const Upward& sink, u64 at, const u64* from, u64 count) 
     for (u64 i = thread_index(); i < count; i += shape::threads) sink.put(at + i, from[i]);
 }
 
-// Sends a little more of what the workers have copied: all threads, while the stream is open. Whether there was any.
+// Sends a little more of what the workers have copied. All threads call it while the stream is open. Returns whether it made
+// progress.
 RH_OUTLINE bool stream_up(Memory memory, Stream& stream, u32 lane) {
     const Upward sink{memory, lane};
     Part& part = stream.part;
-    // All have seen that it is open.
+    // After this barrier, all threads have seen that the stream is open.
     sync_block();
     if (thread_index() == 0) {
         stream.there = 0;

@@ -1,12 +1,12 @@
-// Messages that may have ended a host: which of them are not to be run again, and what is said of one that is run.
-// `kernels/src/suspects.rs` has the other end of it.
+// Messages that may have ended a host: which of them must not run again, and what is reported about one that runs.
+// `kernels/src/suspects.rs` is the other end.
 #ifndef RH_SUSPECTS
 #define RH_SUSPECTS
 
 namespace rh {
 
-// What a message is, but for its stamp; 0 only for a tell that had been put aside and is sent again, as `Header::is_sent_again` of
-// `message.rs` has it. FNV-1a, as `hash_of` of `suspects.rs`.
+// Hashes a message without its stamp, with FNV-1a like `hash_of` of `suspects.rs`. Returns 0 only for a tell that was set aside
+// and is being resent: see `Header::is_sent_again` of `message.rs`.
 RH_FN u64 hash_of(const Message& message) {
     if (message.header.kind == tell && message.header.reason == poison) return 0;
     u64 hash = 0xcbf29ce484222325ull;
@@ -18,14 +18,14 @@ RH_FN u64 hash_of(const Message& message) {
     return hash == 0 ? 1 : hash;
 }
 
-// How long a device is careful after one that ended by its own fault. What ended that comes again soon, or is no message that the
-// node sends again.
+// How long a device stays careful after the previous one ended by its own fault. The cause either recurs soon, or is not a
+// message that the node resends.
 static constexpr u64 careful_ns = 10000000000ull;
 
-// Tells the host the message in hand, before it is run: what ends the kernel then is known. Only while the device is careful, for
-// it takes a trip over PCIe; the one case in which a worker touches host memory.
+// Reports a message to the host before it runs, so that the cause is known if the kernel ends. This costs a trip over PCIe, so it
+// is done only while the device is careful. Apart from `write_trace`, it is the one case in which a worker touches host memory.
 RH_OUTLINE void say_hand(Memory memory, u32 worker, const Hand& hand) {
-    // Relaxed, at sys scope: read once the host is dead. The last acts as a release for those before.
+    // Relaxed, at sys scope: read once the host is dead. The last store is a release for those before it.
     store_relaxed_sys(memory.told<u64>(worker, segment::telemetry::hand_key), hand.key);
     store_relaxed_sys(memory.told<u64>(worker, segment::telemetry::hand_hlc), hand.hlc);
     store_relaxed_sys(memory.told<u64>(worker, segment::telemetry::hand_hash), hand.hash);
@@ -33,7 +33,8 @@ RH_OUTLINE void say_hand(Memory memory, u32 worker, const Hand& hand) {
     store_release_sys(memory.told<u32>(worker, segment::telemetry::pulse), 2u);
 }
 
-// Whether the message ended two hosts. Where it is for an actor of which a message was suspected, says which it is.
+// Returns whether the message has ended two hosts. If a message to the same actor was suspected, records this one's hash in
+// `hand`.
 RH_OUTLINE bool is_condemned(Memory memory, u64 count, const Message& message, Hand& hand) {
     const Suspect* suspects = memory.at<Suspect>(arena::suspects);
     const Header& header = message.header;
@@ -46,7 +47,7 @@ RH_OUTLINE bool is_condemned(Memory memory, u64 count, const Message& message, H
         const bool same = (suspect.hlc != 0 && suspect.hlc == header.hlc) || (suspect.hash != 0 && suspect.hash == hash);
         condemned |= suspect.condemned != 0 && same;
     }
-    // Relaxed, at gpu scope: as the rest of the hand.
+    // Relaxed, at gpu scope: like the other fields of `hand`.
     store_relaxed_gpu(&hand.hash, hash);
     return condemned;
 }

@@ -1,8 +1,8 @@
-// A worker's actors: from an id to a slot, by an open-addressed index of 8-byte entries. The slots of a type lie in pages
-// that all workers take from one pool, and give back to it when no actor lies there: see `tidy.cuh`.
+// A worker's actors. An open-addressed index of 8-byte entries maps an id to a slot. The slots of a type are in pages. All
+// workers take pages from one pool, and return them when they are empty: see `tidy.cuh`.
 //
-// All threads of the worker look up at once; only its first thread creates and removes, while no other looks. Barriers
-// keep the two apart, so nothing here is atomic but the pool, and what several threads free at once.
+// All threads of the worker look up concurrently. Only its first thread creates and removes, while no other thread looks up.
+// Barriers separate the two phases, so only the pool and concurrent frees need atomics.
 #ifndef RH_TABLE
 #define RH_TABLE
 
@@ -16,7 +16,7 @@ struct Table {
     RH_MEMBER Slab& slab(u32 type) const {
         return *memory.at<Slab>(arena::slabs, (u64)worker * shape::types + type);
     }
-    // A slot is known by its place among all pages in units of 8 bytes, plus one.
+    // A reference to a slot is its offset among all pages in units of 8 bytes, plus one.
     RH_MEMBER Slot* slot(u32 reference) const {
         return reinterpret_cast<Slot*>(memory.at<u64>(arena::pages, (u64)reference - 1));
     }
@@ -24,7 +24,7 @@ struct Table {
         return (u32)(reinterpret_cast<const u64*>(slot) - memory.at<u64>(arena::pages)) + 1;
     }
 
-    // As `hash` of `kernels/src/table.rs`. The place is the high bits; the low half is kept in the entry.
+    // Like `hash` of `kernels/src/table.rs`. The high bits give the position, and the entry stores the low half.
     RH_FN_MEMBER u64 hash(u64 key, u32 type) { return (key ^ (u64)type << 32) * 0x9e3779b97f4a7c15ull; }
     RH_FN_MEMBER u32 home(u64 hash) { return (u32)(hash >> 32) & (shape::index_slots - 1); }
     RH_FN_MEMBER u64 entry(u64 hash, u32 reference) { return hash << 32 | reference; }
@@ -48,7 +48,7 @@ struct Table {
         return memory.page((u32)((u64)(reference(slot) - 1) * 8 / shape::page_bytes));
     }
 
-    // The pool, while no other worker uses it. The first thread; it gives it back at once.
+    // Locks the pool against other workers. Runs on the first thread, which unlocks it promptly.
     RH_MEMBER PagePool& take_pool() const {
         PagePool& pool = memory.control().pages.word;
         // Acquire, at gpu scope: pairs with the release in `leave_pool`; a page is as its last worker left it.
@@ -57,7 +57,7 @@ struct Table {
     }
     RH_MEMBER void leave_pool(PagePool& pool) const { store_release_gpu(&pool.lock, 0u); }
 
-    // A page without actors, all zero, plus one; 0 if there is none.
+    // Takes a zeroed page without actors. Returns its number plus one, or 0 if there is none.
     RH_MEMBER u32 take_page() const {
         PagePool& pool = take_pool();
         u32 taken = pool.back;
@@ -85,7 +85,7 @@ struct Table {
         return left < shape::pages / 4;
     }
 
-    // A slot that was freed, or null.
+    // Takes a freed slot. Returns null if there is none.
     RH_MEMBER Slot* take_open(u32 type_index) const {
         Slab& from = slab(type_index);
         while (from.open != 0) {
@@ -96,7 +96,7 @@ struct Table {
                 taken->marks = taken->faults;
                 taken->faults = 0;
                 page.live++;
-                // Relaxed, at gpu scope: a count for people.
+                // Relaxed, at gpu scope: a count for monitoring.
                 store_relaxed_gpu(&from.free, from.free - 1);
                 return taken;
             }
@@ -106,11 +106,11 @@ struct Table {
         return nullptr;
     }
 
-    // A new actor, its state zero; null where there is no room for it. `actors` is how many there are,
-    // `bytes` what the table holds.
+    // Creates an actor with a state of zeros. Returns null if there is no room. `actors` is the number of actors, and `bytes` the
+    // size of the table.
     RH_MEMBER Slot* create(u64 key, u32 type, u32 type_index, u32 slot_bytes, u64 actors,
                            u64& bytes) const {
-        // Never full, so that every search ends.
+        // The index never fills up, so every search ends.
         if (actors >= shape::index_slots / 4 * 3) return nullptr;
         Slot* made = take_open(type_index);
         if (made == nullptr) {
@@ -135,17 +135,17 @@ struct Table {
         return made;
     }
 
-    // Has an actor's entry lead to another slot. Of several threads at once.
+    // Points an actor's entry to another slot. Several threads may call it at once.
     RH_MEMBER void repoint(const Slot* from, const Slot* to) const {
         const u64 wanted = hash(from->key, from->type_id), old = entry(wanted, reference(from));
         u32 at = home(wanted);
-        // Relaxed, at gpu scope, both: others change entries beside this one.
+        // Relaxed, at gpu scope, both: other threads change neighbouring entries.
         while (load_relaxed_gpu(&index()[at]) != old) at = (at + 1) & (shape::index_slots - 1);
         store_relaxed_gpu(&index()[at], entry(wanted, reference(to)));
     }
 
-    // Removes an actor. What follows it in its run of entries moves up, so no tombstone is left. Its slot is free, or gone
-    // until the next cut has said so. Returns whether its page has no actor any more.
+    // Removes an actor. The entries after it in its run move up, so no tombstone is left. Its slot is freed, or marked as gone
+    // until the next cut has recorded the removal. Returns whether its page is now empty.
     RH_MEMBER bool remove(Slot* gone, u32 slot_bytes) const {
         const u32 mask = shape::index_slots - 1, type_index = gone->type_index;
         const u64 removed = entry(hash(gone->key, gone->type_id), reference(gone));
@@ -153,7 +153,7 @@ struct Table {
         while (index()[hole] != removed) hole = (hole + 1) & mask;
         for (u32 at = (hole + 1) & mask; index()[at] != 0; at = (at + 1) & mask) {
             const Slot* held = slot((u32)index()[at]);
-            // The entry may fill the hole unless its home lies behind the hole, on the way round to it.
+            // The entry may fill the hole unless its home is after the hole and not after the entry, in ring order.
             if (((at - home(hash(held->key, held->type_id))) & mask) >= ((at - hole) & mask)) {
                 index()[hole] = index()[at];
                 hole = at;
@@ -171,8 +171,8 @@ struct Table {
         return emptied;
     }
 
-    // Frees the slot of an actor that is in no index. Of several threads at once, none of which may create. Returns whether its page
-    // has no actor any more.
+    // Frees the slot of an actor that is not in the index. Several threads may call it at once, while none creates an actor.
+    // Returns whether its page is now empty.
     RH_MEMBER bool free(Slot* gone, u32 type_index, u32 slot_bytes) const {
         u64* words = reinterpret_cast<u64*>(gone);
         for (u32 i = 0; i < slot_bytes / 8; i++) words[i] = 0;
@@ -180,7 +180,7 @@ struct Table {
         const u32 number = (u32)(&page - &memory.page(0)) + 1;
         gone->marks = exchange_block(&page.free, reference(gone));
         if (exchange_block(&page.open, 1) == 0) page.next = exchange_block(&slab(type_index).open, number);
-        // Relaxed, at gpu scope, both: counts of this block alone.
+        // Relaxed, at gpu scope, both: only this block changes these counts.
         add_relaxed_gpu(&slab(type_index).free, 1);
         return add_relaxed_gpu(&page.live, ~0ull) == 1;
     }

@@ -1,4 +1,4 @@
-// How a device measures its own work, and what it says of messages that are traced. `kernels/src/worker/watch.rs` does the same on a
+// How a device measures its own work, and what it reports about traced messages. `kernels/src/worker/watch.rs` does the same on a
 // CPU, and `kernels/src/trace.rs` reads what is written here.
 #ifndef RH_TELEMETRY
 #define RH_TELEMETRY
@@ -10,7 +10,7 @@ static_assert(sizeof(Timings) <= segment::timings::bytes && RH_OFFSET(Timings, h
               "layout of Timings");
 static_assert(sizeof(TypeCounts) == segment::type_counts::bytes, "layout of TypeCounts");
 
-// Which bucket of a histogram counts a duration: `bucket` of `kernels/src/histogram.rs`.
+// Returns the histogram bucket of a duration: `bucket` of `kernels/src/histogram.rs`.
 RH_FN u32 bucket_of(u64 ns) {
     // 2^60 / 10^9, rounded.
     const u64 scale = 1152921505;
@@ -19,7 +19,7 @@ RH_FN u32 bucket_of(u64 ns) {
     return bucket < segment::duration_buckets ? bucket : (u32)segment::duration_buckets - 1;
 }
 
-// Counts a duration so many times. The sum lies behind the buckets. Relaxed, at gpu scope: the control block carries it to the host.
+// Counts a duration `times` times. The sum follows the buckets. Relaxed, at gpu scope: the control block copies it to the host.
 RH_FN void count_duration(u64* histogram, u64 ns, u64 times) {
     add_relaxed_gpu(histogram + bucket_of(ns), times);
     add_relaxed_gpu(histogram + segment::duration_buckets, ns * times);
@@ -34,18 +34,18 @@ RH_FN u64 span_of(const Header& header) {
     return mix(mix(mix(0, header.hlc), header.from_key), header.to_key) | 1;
 }
 
-// In the reason of a tell or an ask that is traced, with how many others led to it: `message.rs`.
+// The reason of a traced tell or ask holds this mark, and the number of messages that led to it: see `message.rs`.
 static constexpr u32 traced_mark = 0x80, hops_max = 0x1f;
 
-// After how many others the messages come to which this one leads; 0 where it is not traced.
+// Returns the hop count of the messages that this one causes, or 0 if it is not traced.
 RH_FN u32 hops_after(const Header& header) {
     return ((u32)header.reason & traced_mark) != 0 ? ((u32)header.reason & hops_max) + 1 : 0;
 }
 
 enum TraceKind : u64 { trace_handled = 1, trace_sent = 2, trace_sent_later = 3, trace_due = 4, trace_logged = 5, trace_fault = 1 << 8, trace_asked = 1 << 9 };
 
-// Writes a record for the host. Where the ring has gone round, the host may take half of one record for half of another: it is a
-// trace that is wrong then, and nothing else.
+// Writes a record for the host. If the ring has wrapped around, the host may read halves of two different records. That makes one
+// trace wrong, and harms nothing else.
 RH_OUTLINE void write_trace(Memory memory, u64 about, u64 span, u64 key, u64 sent, u64 begun_ns, u64 ended_ns) {
     const u64 number = add_relaxed_gpu(&memory.control().traces.word, 1);
     u64* const to = memory.host<u64>(shape::segment_traces + 128 + number % segment::trace_records * 64);
@@ -60,30 +60,31 @@ RH_OUTLINE void write_trace(Memory memory, u64 about, u64 span, u64 key, u64 sen
     store_release_sys(to, number + 1);
 }
 
-// How long after a timed message a worker times another, at the least, and how many batches it may pass over then.
+// The least time between two messages that a worker times, and how many batches it may skip after that time.
 static constexpr u64 timed_every_us = 64, skipped_max = 8;
 
-// A worker's own measurements. In shared memory, written by the first thread but for `from_future`, `traces_left` and `lines_left`.
+// A worker's own measurements, in shared memory. Only the first thread writes them, except for `from_future`, `traces_left` and
+// `lines_left`.
 struct Watch {
     // When the step began, and when a message was last timed.
     u64 step_us;
     u64 timed_us;
     u64 busy_us;
     u64 from_future;
-    // Messages since the last one that was timed, and for how many the present one counts.
+    // Messages since the last timed one, and how many messages the current sample represents.
     u64 untimed;
     u64 times;
-    // Batches since then, and how many are still passed over: what comes first after a while is often of one kind.
+    // Batches since then, and how many more to skip: the first message after a pause is often of the same kind.
     u64 batches;
     u64 skip;
     // The place in the sorted batch of the message to time, plus one.
     u32 place;
-    // The last step ran something.
+    // Whether the last step ran anything.
     u32 worked;
-    // The millisecond in which messages are traced, and how many more may be.
+    // The current millisecond of tracing, and how many more messages may be traced in it.
     u64 traced_ms;
     u32 traces_left;
-    // And lines that handlers may log in it.
+    // How many more lines handlers may log in it.
     u32 lines_left;
 
     RH_MEMBER void begin_step(u64 now_us) {
@@ -97,7 +98,7 @@ struct Watch {
             lines_left = (u32)segment::lines_per_ms;
         }
     }
-    // So many messages are about to be run. Each place has its turn.
+    // Records that `count` messages are about to run. The place that is timed rotates through the batch.
     RH_MEMBER void begin_batch(u32 count, u64 steps) {
         worked = 1;
         untimed += count;

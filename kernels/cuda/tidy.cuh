@@ -1,14 +1,14 @@
-// Gives pages back to the device's pool: those that no actor lies in, and where few are left, after a cut, also the sparsest, whose
-// actors are moved to others of their type. Nothing refers to a slot then.
+// Returns empty pages to the device's pool. If few pages are left after a cut, it also returns the sparsest ones, and moves their
+// actors to other pages of their type. Nothing refers to a slot at that time.
 #ifndef RH_TIDY
 #define RH_TIDY
 
 namespace rh {
 
-// So many pages of a type are emptied at a time, so that the worker does not stand for long.
+// The most pages of a type that are emptied at a time, so that the worker does not pause for long.
 static constexpr u32 emptied_max = 4;
 
-// Gives back the pages of a type that no actor lies in. The first thread.
+// Returns the empty pages of a type to the pool. Runs on the first thread.
 RH_OUTLINE void give_back_pages(u32 type_index, u32 slot_bytes) {
     Worker worker;
     const Table& table = worker.table();
@@ -21,7 +21,7 @@ RH_OUTLINE void give_back_pages(u32 type_index, u32 slot_bytes) {
             continue;
         }
         *at = page.next;
-        // A free slot is zero but for the place of the next one.
+        // A free slot is zero except for its link to the next one.
         for (u32 i = 0; i < page.used; i++) table.slot_of(number, i, slot_bytes)->marks = 0;
         store_relaxed_gpu(&slab.free, slab.free - page.used);
         table.give_page(number);
@@ -37,8 +37,8 @@ RH_OUTLINE void give_back_all_pages() {
     }
 }
 
-// Takes the page with the fewest actors off the list of those with free slots, if the others have room for them. Returns it, plus
-// one, or 0. The first thread.
+// Takes the page with the fewest actors off the list of pages with free slots, if the other pages have room for its actors.
+// Returns its number plus one, or 0. Runs on the first thread.
 RH_OUTLINE u32 take_sparsest(u32 type_index) {
     Worker worker;
     Slab& slab = worker.table().slab(type_index);
@@ -60,7 +60,7 @@ RH_OUTLINE u32 take_sparsest(u32 type_index) {
     return found;
 }
 
-// Moves the actors of a page to others. All threads.
+// Moves the actors of a page to other pages. All threads call it.
 RH_OUTLINE void empty_page(u32 number, u32 type_index, u32 slot_bytes) {
     Worker worker;
     WorkerShared& shared = worker.shared;
@@ -88,7 +88,7 @@ RH_OUTLINE void empty_page(u32 number, u32 type_index, u32 slot_bytes) {
     }
 }
 
-// All threads, after a cut.
+// Compacts and returns pages after a cut. All threads call it.
 RH_OUTLINE void tidy() {
     Worker worker;
     WorkerShared& shared = worker.shared;

@@ -1,5 +1,5 @@
-// Messages that wait for their time: a binary heap of a worker, the earliest first and of two at once the one with the smaller
-// stamp: so the older, where both are of one sender. Its first thread alone touches it.
+// A worker's delayed messages, in a binary heap with the earliest first. The smaller stamp breaks a tie, so the older of two
+// messages from one sender comes first. Only the worker's first thread touches the heap.
 #ifndef RH_TIMERS
 #define RH_TIMERS
 
@@ -13,7 +13,7 @@ struct Timers {
         return a.due_us != b.due_us ? a.due_us < b.due_us : a.stamp < b.stamp;
     }
 
-    // False where there is no room.
+    // Adds a timer. Returns false if there is no room.
     RH_MEMBER bool push(u64 due_us, u64 stamp, u32 entry) {
         if (count == shape::timers) return false;
         const Timer added{due_us, stamp, entry, 0};
@@ -26,7 +26,7 @@ struct Timers {
         return true;
     }
 
-    // The entry of the earliest timer, if it is due.
+    // Removes the earliest timer and returns its entry, or returns 0 if none is due.
     RH_MEMBER u32 pop(u64 now_us) {
         if (count == 0 || heap[0].due_us > now_us) return 0;
         const u32 entry = heap[0].entry;

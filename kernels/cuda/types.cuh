@@ -1,4 +1,4 @@
-// What everything is made of: integers of known widths, arrays that are values, ids, faults.
+// The basic types: integers of known widths, arrays that are values, ids, faults.
 //
 // These headers compile as CUDA by NVRTC, without any standard header, and as C++17 by a host compiler.
 #ifndef RH_TYPES
@@ -20,7 +20,7 @@
 #define RH_OUTLINE_MEMBER static __attribute__((noinline))
 #endif
 
-// NVRTC has no `offsetof`; this is what the one of its front end stands on.
+// NVRTC has no `offsetof`. Its front end builds its own on this intrinsic.
 #ifdef __CUDACC_RTC__
 #define RH_OFFSET(T, FIELD) __INTADDR__(&((T*)0)->FIELD)
 #else
@@ -60,12 +60,12 @@ static_assert(RH_OFFSET(ActorId, key) == 0 && RH_OFFSET(ActorId, type) == 8, "la
 
 RH_FN ActorId make_id(u32 type, u64 key) { return ActorId{key, type, 0u}; }
 
-// The right to answer an ask is laid out as an id: its key is the asker's, its type the number of a shard plus one, or nobody's.
-// `kernels/src/asker.rs` says how asks are handed on.
+// The right to answer an ask is laid out as an id. Its key is the asker's. Its type is a shard number plus one if an asker waits.
+// `kernels/src/asker.rs` explains how asks are forwarded.
 RH_FN bool is_waiting(const ActorId& asker) { return asker.type - 1u < 4096u; }
 RH_FN bool is_same(const ActorId& a, const ActorId& b) { return a.key == b.key && a.type == b.type; }
 
-// Calls `see` with each asker in a value. For the module's own types the macro writes it.
+// Calls `see` with each asker in a value. The macro generates the overloads for the module's own types.
 template <class F>
 RH_FN void each_asker(const ActorId& asker, const F& see) {
     see(asker);
@@ -75,7 +75,7 @@ RH_FN void each_asker(const Array<T, N>& items, const F& see) {
     for (u32 i = 0; i < N; i++) each_asker(items.v[i], see);
 }
 
-// Why a handler could not go on: 0 if it could, else the line of the Rust source above the kind.
+// Why a handler could not continue: the line of the Rust source above the kind in the low byte, or 0 if there was no fault.
 typedef u32 Fault;
 enum FaultKind : u32 { division_by_zero = 1, index_out_of_bounds = 2, clamp_bounds = 3 };
 
@@ -90,8 +90,8 @@ struct Same<A, A> {
     static constexpr bool value = true;
 };
 
-// Fills a field of another actor's message. A number of another type is a compile error, never a conversion. Types with parts have
-// two names, one in each module: rustc has seen that they are the same.
+// Fills a field of another actor's message. A number of another type is a compile error, never a conversion. A compound type has
+// two names, one in each module, and rustc has checked that they are the same type.
 template <class T, bool is_class = __is_class(T)>
 struct Fill {
     template <class Value>

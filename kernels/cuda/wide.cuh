@@ -1,12 +1,12 @@
-// Wide actors: the block's first thread, the leader, runs the handler; when it comes to a data-parallel loop, the others,
-// who wait at a barrier, run their iterations of it.
+// Wide actors. The block's first thread, the leader, runs the handler. The other threads wait at a barrier, and run their
+// iterations when the leader reaches a data-parallel loop.
 #ifndef RH_WIDE
 #define RH_WIDE
 
 namespace rh {
 
-// What the leader asks the others for. In shared memory, of which a block of 1024 threads has no 64 bytes a thread: so each
-// warp combines what its threads came to, and the leader what the warps came to.
+// The leader's request to the other threads. It is in shared memory, where a block of 1024 threads has less than 64 bytes per
+// thread. So each warp combines the results of its threads, and the leader combines those of the warps.
 struct alignas(16) Assist {
     // Runs this thread's iterations; null once the handler has returned.
     void (*run)(Assist& assist);
@@ -15,12 +15,12 @@ struct alignas(16) Assist {
     u32 threads;
     alignas(16) u8 loop[loop_bytes_max];
     alignas(16) u8 partial[warps][partial_bytes_max];
-    // Of each warp, the fault of the lowest iteration that had one, and which one it was.
+    // For each warp, the fault of the lowest iteration that had one, and the number of that iteration.
     Fault fault[warps];
     u64 faulted[warps];
 };
 
-// This thread's iterations of a loop: its own number, that and `threads`, and so on.
+// Runs this thread's iterations of a loop: its own number, that plus `threads`, and so on.
 template <class Loop>
 RH_OUTLINE void run_iterations(Assist& assist) {
     typedef typename Loop::Partial Partial;
@@ -58,7 +58,7 @@ RH_OUTLINE void run_iterations(Assist& assist) {
     }
 }
 
-// The leader's side of a loop.
+// Runs the leader's side of a loop.
 template <class Loop>
 RH_FN Fault assisted(Assist& assist, u32 threads, u64 count, const Loop& loop, typename Loop::Partial& into) {
     static_assert(FitsThreads<Loop>::value, "a data-parallel loop is too large to hand on");
@@ -67,7 +67,7 @@ RH_FN Fault assisted(Assist& assist, u32 threads, u64 count, const Loop& loop, t
     assist.threads = threads < shape::threads ? threads : shape::threads;
     assist.run = run_iterations<Loop>;
     sync_apart();
-    // As the others call it: what is collective in it is one piece of code for all of a warp.
+    // Called through the pointer, as the other threads do, so that the whole warp runs its collectives in the same code.
     assist.run(assist);
     sync_apart();
     Fault fault = 0;
@@ -84,12 +84,12 @@ RH_FN Fault assisted(Assist& assist, u32 threads, u64 count, const Loop& loop, t
     return fault;
 }
 
-// The others' side of a handler.
+// Runs the other threads' side of a handler.
 RH_FN void assist_until_done(Assist& assist) {
     for (;;) {
         sync_apart();
         if (assist.run == nullptr) {
-            // The leader goes on to the next actor, and asks anew, only when all have seen that this one is done.
+            // The leader moves on to the next actor and its requests only after all threads have seen that this one is done.
             sync_apart();
             return;
         }
@@ -97,7 +97,7 @@ RH_FN void assist_until_done(Assist& assist) {
         sync_apart();
     }
 }
-// The leader's end of it.
+// Tells the other threads that the leader's handler has returned.
 RH_FN void done(Assist& assist) {
     assist.run = nullptr;
     sync_apart();

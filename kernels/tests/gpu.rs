@@ -1,5 +1,5 @@
-//! A device on a GPU that is none: everything that the host does is what ships, from the driver's functions to the
-//! node's end of the segment. Only the GPU is made up (`fake/run.c`), and its machine code is the host compiler's.
+//! A device on a fake GPU. The host runs only production code, from the driver's functions to the node's end of the segment. Only
+//! the GPU is fake (`fake/run.c`), and its machine code comes from the host compiler.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -69,7 +69,7 @@ impl Bench {
         Bench::with(name, "run.c", defines)
     }
 
-    /// `name` is the test's own, so that no two have one library.
+    /// `name` must be unique to the test, so that no two tests share a library.
     fn with(name: &str, source: &str, defines: &[&str]) -> Bench {
         let library = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("libcuda-{name}.so"));
         let compiled = Command::new("cc")
@@ -93,7 +93,7 @@ impl Bench {
         Bench { library, gpu, registry, segment, link, plan }
     }
 
-    /// The program as a shared library, which is what the GPU takes for a cubin.
+    /// Compiles the program to a shared library, which the fake GPU accepts as a cubin.
     fn code(&self) -> Vec<u8> {
         let program = launch::program(&self.registry, self.segment.shape(), &self.plan).unwrap();
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(self.library.file_stem().unwrap());
@@ -105,13 +105,13 @@ impl Bench {
 
     fn start(&self, code: &[u8]) -> Result<Device, Error> {
         let driver = Driver::load([self.library.clone()]).unwrap();
-        // SAFETY: the made-up GPU looks at what it is given.
+        // SAFETY: the fake GPU checks what it is given.
         unsafe { Device::start(driver, &self.gpu, code, &self.plan, &self.segment, Arc::new(NoBell)) }
     }
 
-    /// What the device has not given back to the GPU.
+    /// Returns how many GPU objects the device has not released.
     fn live(&self) -> i32 {
-        // SAFETY: it is loaded already, and its word is a C `int` that nobody writes now.
+        // SAFETY: the library is already loaded, and the symbol is a C `int` that no thread writes now.
         unsafe {
             let library = libloading::Library::new(&self.library).unwrap();
             **library.get::<*const i32>(b"fake_live").unwrap()
@@ -125,7 +125,7 @@ impl Bench {
     }
 }
 
-/// An image that loads and has no kernel that would run: for starts that do not get so far.
+/// Returns an image that loads but has no working kernel, for starts that fail before it would run.
 fn empty_code(bench: &Bench) -> Vec<u8> {
     let (source, library) = (bench.library.with_extension("c"), bench.library.with_extension("empty"));
     std::fs::write(&source, "int rh_ring_kernel(void) { return 0; }").unwrap();
@@ -175,7 +175,7 @@ fn a_device_starts_answers_and_ends_when_its_node_asks_it_to() {
             let of = &mut sums[header.to().key.0 as usize % 3];
             *of = sum.max(*of);
         }
-        // A time that the GPU tells may be a tick old.
+        // A time from the GPU may be one tick old.
         let clock = bench.segment.clock().read().expect("no actor is told a time before");
         assert!(clock.mapping.error_ns >= 512, "{clock:?}");
         // 3+6+9, 1+4+7+10, 2+5+8, from zero in each launch.

@@ -1,4 +1,5 @@
-//! The rings and the bell under every interleaving that loom can find: the very files that ship, compiled with loom's atomics.
+//! Tests the rings and the bell under every interleaving that loom can find. It compiles the production files with loom's
+//! atomics.
 
 use std::ptr::NonNull;
 
@@ -33,7 +34,7 @@ type Slot = (AtomicU32, UnsafeCell<[u64; 8]>);
 /// Slots that loom watches: two threads in one slot at once fail the test.
 struct Watched(std::sync::Arc<(Vec<Slot>, AtomicU64)>);
 
-// SAFETY: what the protocol under test promises; loom's cell checks it.
+// SAFETY: the protocol under test guarantees this, and loom's cell checks it.
 unsafe impl Send for Watched {}
 unsafe impl Sync for Watched {}
 
@@ -67,7 +68,7 @@ impl Memory for Watched {
     }
 }
 
-/// Every interleaving with at most two preemptions: what finds nearly every bug of this kind (Musuvathi and Qadeer,
+/// Explores every interleaving with at most two preemptions. That finds nearly every bug of this kind (Musuvathi and Qadeer,
 /// "Iterative Context Bounding", 2007), in seconds instead of days.
 fn model(f: impl Fn() + Sync + Send + 'static) {
     let mut builder = loom::model::Builder::new();
@@ -82,7 +83,7 @@ fn header(sender: u64, number: u64) -> Header {
 }
 
 fn read(at: NonNull<Header>) -> (u64, u64) {
-    // SAFETY: the reader's slot, with a message in it.
+    // SAFETY: the slot belongs to the reader, and holds a message.
     let (header, payload) = unsafe { parts(at) };
     assert_eq!(payload, header.hlc.to_le_bytes(), "the payload is the one written with the header");
     (header.from().key.0, header.hlc)

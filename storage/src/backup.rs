@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | 0 | 8 | `rhbackup` |
 //! | 8 | 4 | format version |
-//! | 12 | 4 | whose it is: a device's number, or `0xffffffff` for what is agreed on |
+//! | 12 | 4 | the owner: a device's number, or `0xffffffff` for the cluster's agreed state |
 //! | 16 | 4 | crc32 of the bytes before |
 //!
 //! | offset | bytes | frame |
@@ -15,9 +15,9 @@
 //! | 4 | 4 | bytes of the content; 0 in the last frame, which ends the file |
 //! | 8 | | the content |
 //!
-//! A device's frames are [`Item`]s: its newest checkpoint with all that this one stands on, the oldest first, each as it goes to a
-//! copy on another node; then what the device is to take in beside it. Unlike an [`export`](crate::export), which is of a node that
-//! does not run, this can be read while the device goes on, and has adoptions.
+//! A device's frames are [`Item`]s. First comes the chain of its newest checkpoint, oldest first, each checkpoint in the form in
+//! which it is sent to a replica. Then come the device's adoptions. Unlike an [`export`](crate::export), which needs a stopped
+//! node, a backup can be taken while the device runs, and includes adoptions.
 
 use std::io::{self, Read, Write};
 
@@ -25,13 +25,13 @@ use crate::checkpoints::{self, Checkpoints, Following, Item, Mark, Replica, Take
 
 /// The format this build reads and writes.
 pub const FORMAT: u32 = 1;
-/// Whose the file is that has what the cluster has agreed on.
+/// The owner of the file that holds the cluster's agreed state.
 pub const AGREED: u32 = u32::MAX;
 
 const MAGIC: &[u8; 8] = b"rhbackup";
 const HEAD_BYTES: usize = 20;
 const FRAME_BYTES: usize = 8;
-/// More than any item, and more than what a cluster agrees on.
+/// Larger than any item, and than a cluster's agreed state.
 const CONTENT_BYTES_MAX: usize = 64 << 20;
 
 /// What can go wrong with a file.
@@ -49,14 +49,14 @@ pub enum Error {
     Damaged(String),
 }
 
-/// A file's bytes, and the crc32 of all of them.
+/// A file's size, and the crc32 of all its bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sum {
     pub bytes: u64,
     pub crc32: u32,
 }
 
-/// The crc32 of bytes.
+/// Returns the crc32 of `bytes`.
 pub fn crc32(bytes: &[u8]) -> u32 {
     crc32fast::hash(bytes)
 }
@@ -70,7 +70,7 @@ pub struct Writer<W> {
 }
 
 impl<W: Write> Writer<W> {
-    /// Begins the file of a device, by its number, or [`AGREED`].
+    /// Begins a file. `of` is a device's number, or [`AGREED`].
     pub fn begin(out: W, of: u32) -> io::Result<Writer<W>> {
         let mut head = [MAGIC.as_slice(), &FORMAT.to_le_bytes(), &of.to_le_bytes()].concat();
         head.extend(crc32fast::hash(&head).to_le_bytes());
@@ -101,7 +101,7 @@ impl<W: Write> Writer<W> {
     }
 }
 
-/// Reads and checks a whole file of a device, by its number, or of [`AGREED`]; passes on its frames.
+/// Reads and checks a whole file, and passes its frames to `each`. `of` is a device's number, or [`AGREED`].
 pub fn read(from: &mut impl Read, of: u32, each: &mut dyn FnMut(&[u8]) -> Result<(), Error>) -> Result<Sum, Error> {
     let mut summed = Summed { from, sum: Sum::default(), hasher: crc32fast::Hasher::new() };
     let mut head = [0; HEAD_BYTES];
@@ -110,7 +110,7 @@ pub fn read(from: &mut impl Read, of: u32, each: &mut dyn FnMut(&[u8]) -> Result
     if !head.starts_with(MAGIC) {
         return Err(Error::Foreign);
     }
-    // The format first: of another one nothing else is known.
+    // The format is checked first, because nothing else is known about another format.
     if field(8) != FORMAT {
         return Err(Error::OtherFormat(field(8)));
     }
@@ -145,7 +145,7 @@ pub fn read(from: &mut impl Read, of: u32, each: &mut dyn FnMut(&[u8]) -> Result
     }
 }
 
-/// Reads and checks the file of what the cluster has agreed on, and returns that.
+/// Reads and checks the file of the cluster's agreed state, and returns that state.
 pub fn read_agreed(from: &mut impl Read) -> Result<(Sum, Vec<u8>), Error> {
     let mut agreed = Vec::new();
     let sum = read(from, AGREED, &mut |content| {
@@ -155,17 +155,17 @@ pub fn read_agreed(from: &mut impl Read) -> Result<(Sum, Vec<u8>), Error> {
     Ok((sum, agreed))
 }
 
-/// What is in a file of a device.
+/// The contents of a device's file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contents {
     pub sum: Sum,
-    /// The checkpoint; `None` where the device had none.
+    /// The checkpoint, or `None` if the device had none.
     pub mark: Option<Mark>,
-    /// The actor types of it and of all that it stands on.
+    /// The actor types of all checkpoints in its chain.
     pub types: Vec<Type>,
 }
 
-/// Reads and checks a whole file of a device, and says what is in it. `progress` is told the bytes read.
+/// Reads and checks a device's whole file, and returns its contents. Calls `progress` with the bytes read.
 pub fn look(from: &mut impl Read, device: u16, progress: &mut dyn FnMut(u64)) -> Result<Contents, Error> {
     let (mut following, mut done) = (Following::default(), 0);
     let sum = read(from, device.into(), &mut |content| {
@@ -177,8 +177,8 @@ pub fn look(from: &mut impl Read, device: u16, progress: &mut dyn FnMut(u64)) ->
     Ok(Contents { sum, mark, types })
 }
 
-/// Makes a copy of a device's checkpoints of its file, from which the device can begin in this term. [`look`] at the file first.
-/// `progress` is told the bytes done.
+/// Restores a device's file as a replica of its checkpoints, from which the device can start in this term. Check the file with
+/// [`look`] first. Calls `progress` with the bytes done.
 pub fn restore(
     store: &Checkpoints,
     device: u16,
@@ -209,7 +209,7 @@ pub fn restore(
     Ok(())
 }
 
-/// A source whose bytes are counted and summed.
+/// A source whose bytes are counted and checksummed.
 struct Summed<'a, R> {
     from: &'a mut R,
     sum: Sum,
@@ -234,7 +234,7 @@ fn checksum(number: u64, length: &[u8], content: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// An item that cannot be is damage of the file.
+/// Reports an invalid item as damage to the file.
 fn item(error: checkpoints::Error) -> Error {
     match error {
         checkpoints::Error::Piece(what) => damaged(&format!("its pieces {what}")),

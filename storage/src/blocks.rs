@@ -1,23 +1,23 @@
-//! Keys and small values on a disk, behind a narrow trait: what checkpoints are kept in.
+//! Keys and small values on a disk, behind a narrow trait. Checkpoints are stored in it.
 //!
-//! A write may be lost by a power failure until [`Blocks::sync`] has returned, each by itself and in any order; what was
-//! synced is not. [`Sled`] keeps that promise on top of sled 0.34, whose edges it keeps to itself:
+//! Until [`Blocks::sync`] has returned, a power failure may lose any of the writes, independently and in any order. It never
+//! loses what was synced. [`Sled`] keeps that promise on top of sled 0.34, and hides these quirks of sled:
 //!
-//! - `flush` is no fsync on Linux: it hands data to the disk, but neither the file's length nor the disk's own cache. So
-//!   the file is fsynced beside it.
-//! - It reuses parts of its file (*segments*) once what they held has been written elsewhere, which it takes for durable
-//!   after `flush`. A power failure could then cost what was synced long ago. Therefore the file is also fsynced each
-//!   time that an eighth of a segment has been put, while the next eighth is: a segment is reused a whole segment later at
-//!   the earliest, and sled writes up to three bytes for each that is put.
-//! - Pages over a quarter of a segment go to files of their own, which are not fsynced and leak. A page has about twenty
-//!   values at most, so 4 MiB segments and values of at most 32 KiB make none. Larger ones would do, but a commit waits
-//!   for the segment that is being written.
-//! - A damaged log ends, for it, at the damage, and what comes after is dropped in silence. [`Blocks::lost_syncs`] tells:
-//!   the number of the last sync stands in sled and in a file beside it.
-//! - After a failed fsync Linux takes the pages for clean, and reads show what is not on the disk. So a store is opened again only after
-//!   its files were dropped from the page cache.
-//! - Opening fails while an earlier handle is still closing, so it is tried again; and it can panic over a damaged file,
-//!   which is made an error.
+//! - `flush` is not an fsync on Linux. It hands data to the disk, but flushes neither the file's length nor the disk's own cache.
+//!   So the file is fsynced as well.
+//! - sled reuses parts of its file (*segments*) once their contents are written elsewhere, and assumes that this is durable after
+//!   `flush`. A power failure could then lose data that was synced long ago. So the file is also fsynced after every eighth of a
+//!   segment that is put, concurrently with the next eighth. That suffices because a segment is reused a whole segment later at
+//!   the earliest, and sled writes up to three bytes for each byte that is put.
+//! - Pages over a quarter of a segment go to separate files, which are not fsynced and leak. A page has at most about twenty
+//!   values, so 4 MiB segments and values of at most 32 KiB produce no such files. Larger segments would work too, but a commit
+//!   waits for the segment that is being written.
+//! - sled ends a damaged log at the damage, and silently drops the rest. [`Blocks::lost_syncs`] detects this: the number of the
+//!   last sync is stored both in sled and in a file beside it.
+//! - After a failed fsync, Linux marks the pages as clean, and reads return data that is not on the disk. So a store is reopened
+//!   only after its files are dropped from the page cache.
+//! - Opening fails while an earlier handle is still closing, so it is retried. It can also panic on a damaged file, and that
+//!   panic becomes an error.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -36,36 +36,36 @@ use crate::shortage::Shortage;
 /// The largest value.
 pub const VALUE_BYTES_MAX: usize = 32 * 1024;
 
-/// Keys and values that survive. All of it may be called from several threads; all of it blocks.
+/// Durable keys and values. All methods may be called from several threads, and all of them block.
 pub trait Blocks: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error>;
 
     /// Replaces the value as a whole. It has at most [`VALUE_BYTES_MAX`] bytes.
     fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error>;
 
-    /// Removes the value; there need not be one.
+    /// Removes the value, if there is one.
     fn remove(&self, key: &[u8]) -> Result<(), Error>;
 
-    /// The first key that is not before the given one.
+    /// Returns the first key at or after the given one.
     fn first_from(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error>;
 
-    /// Everything written before survives a power failure once this has returned.
+    /// Makes all earlier writes survive a power failure.
     fn sync(&self) -> Result<(), Error>;
 
     fn bytes_on_disk(&self) -> u64;
 
-    /// How many of the newest syncs the disk has lost by now, because it is damaged. 0 where all is well.
+    /// Returns how many of the newest syncs were lost to damage of the disk: 0 if it is healthy.
     fn lost_syncs(&self) -> u64 {
         0
     }
 
-    /// How often it has been opened anew since a failure. What had been written and not synced before may be gone.
+    /// Returns how often the store was reopened after a failure. Writes that were not synced before then may be lost.
     fn reopened(&self) -> u64 {
         0
     }
 }
 
-/// What can go wrong. After any of these the store is to be opened anew before it is written to: [`Reopening`] does.
+/// What can go wrong. After any of these errors, the store must be reopened before the next write. [`Reopening`] does that.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("no space is left on the disk of {}: free some, and it goes on; what is committed there is whole", .0.display())]
@@ -82,10 +82,10 @@ pub enum Error {
     Shortage { doing: &'static str, path: PathBuf, what: Shortage },
     #[error("could not {doing} {}: {source}", path.display())]
     Io { doing: &'static str, path: PathBuf, source: io::Error },
-    /// An fsync failed. What was written since the last one may be lost though later ones succeed.
+    /// An fsync failed. The writes since the previous one may be lost, even if later fsyncs succeed.
     #[error("could not sync {}: {source}. What was written since the last sync may be lost", path.display())]
     NotSynced { path: PathBuf, source: io::Error },
-    /// What is written has no name any more, so that the next start would not find it.
+    /// The file that is being written is no longer at its path, so the next start would not find it.
     #[error(
         "{} was deleted or replaced while it was in use: nothing is committed there any more. Put it back, or stop the node and \
          restore it from a backup",
@@ -109,10 +109,10 @@ pub struct Sled {
     /// Requests an fsync of the log while the next values are written. Sending waits until the previous one is done.
     fsync: SyncSender<()>,
     synced: File,
-    /// The number of the last sync. Held while syncing, so that numbers are written in their order.
+    /// The number of the last sync. Locked during a sync, so that the numbers are written in order.
     count: Mutex<u64>,
     segment_bytes: usize,
-    /// Bytes written since the log was last fsynced, about.
+    /// The approximate number of bytes written since the log was last fsynced.
     unsynced: AtomicUsize,
     lost_syncs: u64,
 }
@@ -121,11 +121,11 @@ pub struct Sled {
 struct Log {
     path: PathBuf,
     file: File,
-    /// An fsync has failed: what the system then still holds may never reach the disk, and no later one would say so.
+    /// An fsync has failed. The cached data may never reach the disk, and no later fsync would report that.
     failed: AtomicBool,
-    /// Held during an fsync, because the system reports a failure to one of them only.
+    /// Held during an fsync, because the system reports a failure to only one of several concurrent fsyncs.
     one: Mutex<()>,
-    /// The file as it was last fsynced, where a test wants to know.
+    /// The file as of the last fsync, if a test asks for it.
     #[cfg(test)]
     fsynced: std::sync::OnceLock<Mutex<Vec<u8>>>,
     #[cfg(test)]
@@ -161,7 +161,7 @@ const CACHE_BYTES: u64 = 32 << 20;
 const SYNCS_KEY: &[u8] = b"syncs";
 
 impl Sled {
-    /// Opens the store, making it first where there is none.
+    /// Opens the store, and creates it if it does not exist.
     pub fn open(path: &Path) -> Result<Sled, Error> {
         Sled::open_sized(path, SEGMENT_BYTES)
     }
@@ -229,7 +229,7 @@ impl Sled {
         })
     }
 
-    /// Whether the next start would find the file that this one writes to.
+    /// Returns whether the next start would find the file that this store writes to.
     fn is_in_place(&self) -> bool {
         let file = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
         let named = fs::metadata(self.path.join("sled/db")).map(file);
@@ -243,7 +243,7 @@ impl Sled {
         self.unsynced.store(0, Ordering::Relaxed);
         #[cfg(test)]
         if self.log.fsynced.get().is_some() {
-            // At worst it takes until the next eighth has been put.
+            // In the worst case, the fsync takes until the next eighth has been put.
             let is_late = self.log.is_late.fetch_xor(true, Ordering::Relaxed);
             return if is_late { self.log.fsync() } else { Ok(()) };
         }
@@ -266,7 +266,7 @@ impl Blocks for Sled {
 
     fn remove(&self, key: &[u8]) -> Result<(), Error> {
         self.db.remove(key).map_err(sled_at("write to", &self.path))?;
-        // A page is written anew after some removals from it: for each, half a value of the largest size at most.
+        // sled rewrites a page after some removals from it. That costs at most half of the largest value per removal.
         self.wrote(self.segment_bytes / 256)
     }
 
@@ -287,8 +287,8 @@ impl Blocks for Sled {
             return Err(Error::Gone(self.path.clone()));
         }
         *count = next;
-        // After the fsync, so that it never stands for more than is there. It need not be durable itself: it is for
-        // damage, and not for power failures.
+        // Written after the fsync, so that it never claims more than is on the disk. It need not be durable itself, because it
+        // detects damage, not power failures.
         let witness = self.synced.write_all_at(&witness(next), 0);
         witness.map_err(io_at("write to", &self.path.join("SYNCED")))
     }
@@ -302,17 +302,17 @@ impl Blocks for Sled {
     }
 }
 
-/// A [`Sled`] that is opened anew after its disk has failed, with the first call that succeeds in it: it goes on by itself
-/// once there is room.
+/// A [`Sled`] that is reopened after a disk failure, by the first call that can do so. It recovers by itself once there is room.
 pub struct Reopening {
     path: PathBuf,
-    /// `None` from a failure on. Held for writing while it is opened, when nobody may have a handle.
+    /// `None` after a failure. Write-locked during the reopening, when no thread may have a handle.
     sled: RwLock<Option<Sled>>,
     reopened: AtomicU64,
 }
 
 impl Reopening {
-    /// As [`Reopening::open`], and reads what the disk has: a process before this one may have ended because a sync had failed.
+    /// Opens the store like [`Reopening::open`], but reads from the disk itself: a previous process may have ended because a sync
+    /// failed.
     pub fn open_from_disk(path: &Path) -> Result<Reopening, Error> {
         if path.join("sled/db").exists() {
             drop_page_cache(path).map_err(io_at("read", path))?;
@@ -320,7 +320,7 @@ impl Reopening {
         Reopening::open(path)
     }
 
-    /// As [`Sled::open`].
+    /// Opens the store like [`Sled::open`].
     pub fn open(path: &Path) -> Result<Reopening, Error> {
         let sled = RwLock::new(Some(Sled::open(path)?));
         Ok(Reopening { path: path.into(), sled, reopened: AtomicU64::new(0) })
@@ -333,10 +333,10 @@ impl Reopening {
                 break what(sled);
             }
             drop(sled);
-            // Another thread may have found that it fails again as soon as it is open.
+            // Another thread may have seen the store fail again right after it was reopened.
             self.reopen()?;
         };
-        // Sled does nothing any more once a write has failed, whatever its disk could do by then.
+        // After a failed write, sled refuses everything, even if the disk has recovered.
         if matches!(done, Err(Error::DiskFull(_) | Error::Io { .. } | Error::NotSynced { .. })) {
             *self.sled.write().unwrap_or_else(PoisonError::into_inner) = None;
         }
@@ -353,7 +353,7 @@ impl Reopening {
         if opened.lost_syncs > 0 {
             return Err(damaged(&self.path, format!("{} syncs are lost", opened.lost_syncs)));
         }
-        // Before anybody can write to it.
+        // Counted before any thread can write to it.
         self.reopened.fetch_add(1, Ordering::SeqCst);
         *sled = Some(opened);
         Ok(())
@@ -394,7 +394,7 @@ impl Blocks for Reopening {
     }
 }
 
-/// Makes the next reads of a store's files come from the disk, once no handle has it open any more.
+/// Waits until no handle has the store open, then makes the next reads of its files come from the disk.
 fn drop_page_cache(path: &Path) -> io::Result<()> {
     let log = File::open(path.join("sled/db"))?;
     wait_until_closed(&log);
@@ -402,7 +402,8 @@ fn drop_page_cache(path: &Path) -> io::Result<()> {
         let entry = entry?;
         if entry.file_type()?.is_file() {
             let file = File::open(entry.path())?;
-            // Only clean pages are dropped. Whether this sync succeeds is of no matter: what is read next is what there is.
+            // Only clean pages are dropped. It does not matter whether this sync succeeds: the next read returns what is on the
+            // disk.
             let _ = file.sync_data();
             rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
         }
@@ -417,7 +418,7 @@ fn witness(count: u64) -> [u8; 12] {
     bytes
 }
 
-/// The number in the file; 0 where there is none, or a damaged one.
+/// Returns the number in the file, or 0 if it is missing or damaged.
 fn read_witness(file: &File) -> io::Result<u64> {
     let mut bytes = [0; 12];
     match file.read_exact_at(&mut bytes, 0) {
@@ -429,7 +430,7 @@ fn read_witness(file: &File) -> io::Result<u64> {
     Ok(if witness(count) == bytes { count } else { 0 })
 }
 
-/// Fsyncs everything in the folder, the folder, and that it is there.
+/// Fsyncs everything in the folder, the folder itself, and its parent.
 fn sync_tree(path: &Path) -> io::Result<()> {
     fn sync(path: &Path) -> io::Result<()> {
         for entry in fs::read_dir(path)? {
@@ -473,26 +474,25 @@ fn io_at(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     }
 }
 
-/// A panic elsewhere leaves what the lock guards as it was before or after a whole step.
+/// Locks a mutex and ignores poisoning: a panic elsewhere leaves the data as it was before or after a whole step.
 pub(crate) fn hold<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The store in memory: for nodes without a data folder, and, since it can lose what was not synced, for tests and
-/// simulation.
+/// The store in memory, for nodes without a data folder. It can lose unsynced writes, so tests and simulation use it too.
 #[derive(Debug, Default)]
 pub struct InMemory(Mutex<Memory>);
 
 #[derive(Debug, Default)]
 struct Memory {
     synced: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// What was written to a key since, the oldest first; `None` is a removal.
+    /// The writes to each key since the last sync, oldest first. `None` is a removal.
     unsynced: BTreeMap<Vec<u8>, Vec<Option<Vec<u8>>>>,
 }
 
 impl InMemory {
-    /// What a power failure leaves: of each key what was synced or any one of the later writes. `pick` chooses, from 0 up
-    /// to and not including its argument.
+    /// Simulates a power failure: each key keeps its synced value or any one of the later writes. `pick` chooses, by returning a
+    /// number below its argument.
     pub fn crash(&self, mut pick: impl FnMut(usize) -> usize) {
         let mut memory = hold(&self.0);
         for (key, mut writes) in std::mem::take(&mut memory.unsynced) {
@@ -583,7 +583,7 @@ mod tests {
         keys
     }
 
-    /// Against a map, with random keys that are often each other's neighbours.
+    /// Compares the store with a map, using random keys that are often neighbours.
     fn is_a_map(blocks: &dyn Blocks) {
         let random = &mut ChaCha8Rng::seed_from_u64(1);
         let mut model: BTreeMap<Vec<u8>, Vec<u8>> = BTreeMap::new();
@@ -626,7 +626,7 @@ mod tests {
         disk.remove(b"b").unwrap();
         disk.put(b"c", b"new").unwrap();
         assert_eq!(keys(&disk), [b"a", b"c"]);
-        // Of a the first write, of b none, of c the only one.
+        // Keeps the first write to a, no write to b, and the only write to c.
         let mut kept = [1, 0, 1].into_iter();
         disk.crash(|bound| kept.next().filter(|kept| *kept < bound).unwrap());
         let values = [&b"a"[..], b"b", b"c"].map(|key| disk.get(key).unwrap().unwrap());
@@ -664,7 +664,7 @@ mod tests {
         assert!(!path.exists(), "a new store in its place would hide the loss");
     }
 
-    /// Whether the first page of a file is in the page cache; `None` where the file system does not tell.
+    /// Returns whether the first page of a file is in the page cache, or `None` if the file system cannot tell.
     fn is_cached(path: &Path) -> Option<bool> {
         use rustix::io::{Errno, ReadWriteFlags, preadv2};
         let (file, mut page) = (File::open(path).unwrap(), [0; 4096]);
@@ -688,7 +688,7 @@ mod tests {
             println!("skipped: the file system of {} does not tell what is cached", scratch.path().display());
             return;
         }
-        // To ask has the kernel begin to read the page, which on a busy machine can be there before the answer.
+        // The query makes the kernel start to read the page. On a busy machine, the page can arrive before the answer.
         let dropped = (0..100).any(|_| {
             drop_page_cache(scratch.path()).unwrap();
             is_cached(&log) == Some(false)
@@ -708,10 +708,10 @@ mod tests {
         assert!(damaged.to_string().contains("/x is damaged") && damaged.to_string().contains("storage verify"));
     }
 
-    /// Pages of the file that sled wrote after the last fsync reach the disk or not, each by itself, as in a power failure;
-    /// and the file has its length of then or of now.
+    /// As in a power failure, each page that sled wrote after the last fsync may or may not reach the disk. The file has either
+    /// its old length or its new one.
     ///
-    /// With small segments, so that many are used again between two syncs.
+    /// The segments are small, so that many are reused between two syncs.
     #[test]
     fn a_power_failure_costs_nothing_that_was_synced() {
         const SEGMENT: usize = 512 << 10;
@@ -743,7 +743,7 @@ mod tests {
                 store.sync().unwrap();
             }
             let at_sync = hold(store.log.fsynced.get().unwrap()).clone();
-            // Nothing of this is synced; what is removed is not looked for below.
+            // None of this is synced. Removed keys are not checked below.
             for _ in 0..below(2_000) {
                 store.put(&u64::to_be_bytes(next), &value(next)).unwrap();
                 next += 1;

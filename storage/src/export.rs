@@ -1,4 +1,4 @@
-//! Checkpoints in one file: to keep elsewhere, to move a node to another machine.
+//! Checkpoints in one file, to keep them elsewhere or to move a node to another machine.
 //!
 //! The file has a head of 40 bytes, then frames; all numbers are little-endian:
 //!
@@ -21,12 +21,12 @@
 //! | holds | content |
 //! |---|---|
 //! | `0xffffffff` | a checkpoint begins: epoch u64, time u64 (µs since the Unix epoch), lanes u32; the device's name |
-//! | 0, 1, 2 + lane | what is known about it, the node's part, a lane's part: see `docs/storage.md` |
+//! | 0, 1, 2 + lane | its metadata, the node's part, a lane's part: see `docs/storage.md` |
 //! | `0xfffffffe` | the checkpoint ends |
 //! | `0xfffffffd` | the file ends |
 //!
-//! Each checkpoint stands for itself: a chain is exported as the one full checkpoint that it stands for. The frames of a
-//! part are in order; parts may lie between each other's frames.
+//! Each checkpoint is self-contained: a chain is exported as one equivalent full checkpoint. The frames of a part are in order.
+//! Frames of different parts may be interleaved.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -81,7 +81,8 @@ pub struct Contents {
     pub checkpoints: Vec<Exported>,
 }
 
-/// Writes the checkpoints, each as a full one. `whole`: they are all that the node has. `progress` is told the bytes of records written.
+/// Writes the checkpoints, each as a full one. `whole` says whether they are all that the node has. Calls `progress` with the
+/// bytes of records written.
 pub fn write(
     store: &Checkpoints,
     node_id: Uuid,
@@ -105,7 +106,7 @@ pub fn write(
         for content in store.about(&manifest)?.to_bytes().chunks(CONTENT_BYTES_MAX) {
             frames.write(checkpoints::ABOUT, content)?;
         }
-        // What has come of each part and is no whole frame yet.
+        // The bytes of each part that do not fill a frame yet.
         let mut gathered: BTreeMap<u32, Vec<u8>> = BTreeMap::new();
         store.visit(device, *epoch, |part, _, mut record| {
             done += record.len() as u64;
@@ -130,7 +131,7 @@ pub fn write(
     frames.write(FILE_ENDS, &[])
 }
 
-/// Reads and checks a whole file, and says what is in it. `progress` is told the bytes of records read.
+/// Reads and checks a whole file, and returns its contents. Calls `progress` with the bytes of records read.
 pub fn look(from: &mut impl Read, progress: &mut dyn FnMut(u64)) -> Result<Contents, Error> {
     let mut found: Vec<Exported> = Vec::new();
     let mut done = 0;
@@ -149,8 +150,8 @@ pub fn look(from: &mut impl Read, progress: &mut dyn FnMut(u64)) -> Result<Conte
     Ok(Contents { node_id, whole, checkpoints: found })
 }
 
-/// Puts each checkpoint of a file in the place of all that the store has of its device. What has been put there stays
-/// where the file turns out to be damaged further on: [`look`] at it first. `progress` is told the bytes of records
+/// Imports each checkpoint of a file in place of all that the store has of its device. If the file turns out to be damaged
+/// further on, the imported checkpoints stay, so check it with [`look`] first. Calls `progress` with the bytes of records
 /// written.
 pub fn import(store: &Checkpoints, from: &mut impl Read, progress: &mut dyn FnMut(u64)) -> Result<(), Error> {
     let mut draft = None;
@@ -176,7 +177,7 @@ enum Event<'a> {
     Ends(About),
 }
 
-/// Passes on what a file holds, and returns the id of the node that it is of, and whether it is all that the node had.
+/// Passes the contents of a file to `each`. Returns the id of the file's node, and whether the file has all that the node had.
 fn read(from: &mut impl Read, each: &mut dyn FnMut(Event<'_>) -> Result<(), Error>) -> Result<(Uuid, bool), Error> {
     let mut head = [0; HEAD_BYTES];
     let (magic, rest) = head.split_at_mut(MAGIC.len());
@@ -189,7 +190,7 @@ fn read(from: &mut impl Read, each: &mut dyn FnMut(Event<'_>) -> Result<(), Erro
     let mut fields = Reader(&head[MAGIC.len()..]);
     let mut field = || fields.u32().expect("the head has its length");
     let (format, count) = (field(), field());
-    // The format first: of another one nothing else is known.
+    // The format is checked first, because nothing else is known about another format.
     if format != FORMAT {
         return Err(Error::OtherFormat(format));
     }

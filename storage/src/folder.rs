@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `VERSION` | the format of everything beside it |
 //! | `LOCK` | locked while a node uses the folder; holds its process id |
-//! | `NODE_ID` | who this node is, for as long as the folder lives |
+//! | `NODE_ID` | this node's identity, for as long as the folder exists |
 //! | `tls/` | certificates and keys |
 //! | `dead-letters/` | sled: see [`crate::dead_letters`] |
 //! | `checkpoints/` | sled: see [`crate::checkpoints`] |
@@ -12,10 +12,10 @@
 //! | `control.new/`, `control.old/` | the same, before and after it [takes the place](DataFolder::replace_control) of another |
 //! | `kernels/` | compiled kernels: see [`crate::kernels`] |
 //!
-//! Opening refuses rather than repairs: a folder of another version, of another program, or in use is left as it
-//! was found. But one of version 1, which had no checkpoints, or 2, which had no control plane, becomes one of version 3: it
-//! needs no more than the number, and a build that knows neither, and would start the actors anew without a word or run shards
-//! that have moved, then refuses it.
+//! Opening refuses rather than repairs: a folder of another version, of another program, or in use is left unchanged. The
+//! exceptions are version 1, which had no checkpoints, and version 2, which had no control plane. They are upgraded to version 3,
+//! which changes only the number. An older build then refuses the folder. Otherwise it would silently restart the actors from
+//! nothing, or run shards that have moved.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Read, Write};
@@ -30,7 +30,7 @@ use crate::shortage::Shortage;
 
 /// The format this build reads and writes.
 pub const VERSION: u32 = 3;
-/// Without a control plane, and without checkpoints; otherwise the same.
+/// The versions without a control plane or without checkpoints. They are otherwise the same.
 const VERSIONS_BEFORE: std::ops::RangeInclusive<u32> = 1..=2;
 
 const VERSION_FILE: &str = "VERSION";
@@ -46,7 +46,7 @@ const PROBE_BYTES: usize = 64 * 1024;
 const LOCK_ATTEMPTS: u32 = 20;
 const LOCK_PAUSE: Duration = Duration::from_millis(10);
 
-/// An open data folder, this process's until it is dropped.
+/// An open data folder. This process owns it until the value is dropped.
 #[derive(Debug)]
 pub struct DataFolder {
     path: PathBuf,
@@ -84,7 +84,7 @@ pub enum Error {
     )]
     Locked {
         path: PathBuf,
-        /// `process 4711 (ringhold)`, or `process 4711 on machine b`, where it could be found out.
+        /// `process 4711 (ringhold)`, or `process 4711 on machine b`, if it could be determined.
         holder: Option<String>,
     },
     #[error(
@@ -108,9 +108,9 @@ pub enum Error {
 }
 
 impl DataFolder {
-    /// Opens the folder, making it first where there is none, and holds it until dropped.
+    /// Opens the folder, and creates it if it does not exist. Keeps it locked until the value is dropped.
     ///
-    /// `random` is asked for the node id of a new folder.
+    /// `random` provides the node id of a new folder.
     pub fn open(path: &Path, random: impl FnOnce() -> [u8; 16]) -> Result<DataFolder, Error> {
         create(path)?;
         let path = &fs::canonicalize(path).map_err(at("resolve", path))?;
@@ -119,7 +119,7 @@ impl DataFolder {
         let found = read_version(path)?;
         probe(path)?;
         if found.is_none() {
-            // The version comes last: until it is there, an interrupted start left nothing that counts.
+            // The version is written last. Without it, whatever an interrupted start has left is ignored.
             let node_id = uuid::Builder::from_random_bytes(random()).into_uuid();
             write_durably(&path.join(NODE_ID_FILE), format!("{node_id}\n").as_bytes())?;
         }
@@ -131,7 +131,7 @@ impl DataFolder {
         Ok(DataFolder { path: path.clone(), node_id, _lock: lock })
     }
 
-    /// Says whether a folder can be opened as far as looking at it tells; one that is not there can be made.
+    /// Checks, without changing anything, whether a folder can be opened. A missing folder passes, because it can be created.
     pub fn check(path: &Path) -> Result<(), Error> {
         match fs::metadata(path) {
             Ok(metadata) if !metadata.is_dir() => return Err(Error::NotAFolder(path.into())),
@@ -142,7 +142,7 @@ impl DataFolder {
         if read_version(path)?.is_some() { read_node_id(path).map(drop) } else { is_new(path).map(drop) }
     }
 
-    /// Absolute, links resolved.
+    /// Returns the absolute path, with links resolved.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -171,17 +171,17 @@ impl DataFolder {
         self.path.join("kernels")
     }
 
-    /// Where what is to [replace](DataFolder::replace_control) `control/` is made.
+    /// Returns where the [replacement](DataFolder::replace_control) for `control/` is built.
     pub fn next_control_path(&self) -> PathBuf {
         self.path.join(NEXT_CONTROL)
     }
 
-    /// Puts `control.new/`, which is complete and closed, in the place of `control/`. That stays as `control.old/`. After a crash in the
-    /// middle, opening the folder completes it.
+    /// Replaces `control/` with `control.new/`, which must be complete and closed. The old one stays as `control.old/`. After a
+    /// crash in the middle, opening the folder completes the replacement.
     pub fn replace_control(&self) -> Result<(), Error> {
         let (control, old) = (self.control_path(), self.path.join(OLD_CONTROL));
         for log in [&control, &self.next_control_path()] {
-            // Not a node's, where this fails.
+            // If this fails, the folder is not a node's log.
             let _ = File::open(log.join("sled/db")).map(|file| wait_until_closed(&file));
         }
         if old.exists() {
@@ -192,7 +192,7 @@ impl DataFolder {
     }
 }
 
-/// Completes [`DataFolder::replace_control`] if it was begun: then there is no `control/`.
+/// Completes an interrupted [`DataFolder::replace_control`], which leaves no `control/`.
 fn complete_replacement(folder: &Path) -> Result<(), Error> {
     let (control, next) = (folder.join(CONTROL), folder.join(NEXT_CONTROL));
     if control.exists() || !next.exists() || !folder.join(OLD_CONTROL).exists() {
@@ -224,7 +224,7 @@ fn create(path: &Path) -> Result<(), Error> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(at("create", path))
 }
 
-/// Whether a folder without a version has nothing in it yet; something of another program's is an error.
+/// Returns whether a folder without a version is still empty. Another program's files are an error.
 fn is_new(path: &Path) -> Result<bool, Error> {
     let mut new = true;
     for entry in fs::read_dir(path).map_err(at("list", path))? {
@@ -239,15 +239,15 @@ fn is_new(path: &Path) -> Result<bool, Error> {
     Ok(new)
 }
 
-/// Whether the folder is a data folder, or free to become one.
+/// Checks that the folder is a data folder, or free to become one.
 fn check_ours(path: &Path) -> Result<(), Error> {
     if path.join(VERSION_FILE).exists() {
         return Ok(());
     }
     let new = is_new(path)?;
     if new {
-        // Keys will be in here. A mounted volume may belong to someone else and be shared by group; then the
-        // keys' own permissions have to do.
+        // The folder will hold keys. A mounted volume may belong to another user and be shared by group. The keys' own
+        // permissions must then suffice.
         let _ = fs::set_permissions(path, Permissions::from_mode(0o700));
     }
     Ok(())
@@ -284,7 +284,7 @@ fn lock(folder: &Path) -> Result<File, Error> {
     Ok(file)
 }
 
-/// The other machine may have the folder by NFS.
+/// Describes the process that holds the lock. It may be on another machine that mounts the folder by NFS.
 fn holder(lock: &mut File) -> Option<String> {
     let mut text = String::new();
     lock.read_to_string(&mut text).ok()?;
@@ -301,7 +301,7 @@ fn machine() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// The version of the folder, which is one that this build can make its own; `None` where there is none yet.
+/// Returns the folder's version, or `None` if it has none yet. Fails if this build can neither read nor upgrade that version.
 fn read_version(folder: &Path) -> Result<Option<u32>, Error> {
     let path = folder.join(VERSION_FILE);
     let bytes = match fs::read(&path) {
@@ -328,7 +328,7 @@ fn damaged(path: PathBuf, found: &str, expected: &'static str) -> Error {
     Error::Damaged { path, found: found.chars().take(40).collect(), expected }
 }
 
-/// Finds out now, and by name, what would otherwise be found out in the middle of the work.
+/// Tests that the folder is writable, so that a problem gets a clear error now instead of in the middle of the work.
 fn probe(folder: &Path) -> Result<(), Error> {
     let path = folder.join(PROBE_FILE);
     let mut options = OpenOptions::new();
@@ -340,7 +340,7 @@ fn probe(folder: &Path) -> Result<(), Error> {
     removed.map_err(at("remove", &path))
 }
 
-/// Gives the errors that have a remedy their own names.
+/// Maps the I/O errors that have a remedy to variants of their own.
 fn at(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     let path = path.to_path_buf();
     move |source| match source.kind() {
@@ -437,7 +437,7 @@ mod tests {
         for before in ["1\n", "2\n"] {
             fs::write(scratch.path().join("VERSION"), before).unwrap();
             assert_eq!(open(scratch.path()).unwrap().node_id(), first);
-            // An older build refuses it from now on, by the number.
+            // The version number now makes an older build refuse it.
             assert_eq!(fs::read_to_string(scratch.path().join("VERSION")).unwrap(), "3\n");
         }
     }
@@ -471,7 +471,7 @@ mod tests {
         assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 1);
     }
 
-    /// Not a test by itself: the other process of the next one.
+    /// Not a test by itself: the next test runs it as its second process.
     #[test]
     fn holds_the_folder_named_in_the_environment() {
         let Some(path) = std::env::var_os("RINGHOLD_TEST_HOLD") else { return };

@@ -1,9 +1,9 @@
-//! Compiled kernels: kept, so that a device starts without its compiler having to run again.
+//! A cache of compiled kernels, so that a device starts without running its compiler again.
 //!
-//! A file's name is the hash of all that decides what is in it: the program's text, the compiler's options and version,
-//! and the architecture. In the file stands the hash of its content, which is looked at before the content is used: a
-//! file that was cut short, changed or put there by mistake is compiled anew and replaced. That is no signature: who
-//! may write to the folder decides what runs, so only the node's own user may.
+//! A file's name is the hash of everything that determines its content: the program's text, the compiler's options and version,
+//! and the architecture. The file also holds the hash of its content, which is checked before use. A file that was truncated,
+//! changed or misplaced is recompiled and replaced. The hash is not a signature: write access to the folder decides what runs, so
+//! only the node's own user has it.
 //!
 //! It is a cache. A folder that cannot be read or written costs time and nothing else.
 
@@ -15,25 +15,25 @@ use std::time::SystemTime;
 
 use ring::digest::{Context, Digest, SHA256};
 
-/// How many kernels are kept: some versions of a program, for some architectures. The oldest go first.
+/// How many kernels are kept: a few versions of a program, for a few architectures. The oldest are removed first.
 pub const KEPT_MAX: usize = 32;
 
-/// A file starts with it, the key and the content's hash; then comes the content.
+/// A file starts with this, the key and the content's hash. The content follows.
 const MAGIC: &[u8; 8] = b"rhkernl1";
 const HASH_BYTES: usize = 32;
 const HEAD_BYTES: usize = MAGIC.len() + 2 * HASH_BYTES;
 const SUFFIX: &str = "cubin";
-/// What a writer that was killed leaves behind.
+/// The prefix of the files that a killed writer leaves behind.
 const UNFINISHED: &str = "unfinished-";
 
-/// All that decides what a compiler makes.
+/// Everything that determines a compiler's output.
 #[derive(Clone, Copy, Debug)]
 pub struct Recipe<'a> {
     pub source: &'a str,
     pub options: &'a [String],
     /// The compiler's name and version.
     pub compiler: &'a str,
-    /// As in 90 for `sm_90`.
+    /// For example, 90 for `sm_90`.
     pub architecture: u32,
 }
 
@@ -43,7 +43,7 @@ pub struct Kernels {
     folder: PathBuf,
 }
 
-/// Machine code, and how it was come by.
+/// Machine code, and how it was obtained.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kernel {
     pub code: Vec<u8>,
@@ -54,14 +54,14 @@ pub struct Kernel {
 }
 
 impl Recipe<'_> {
-    /// SHA-256, in hexadecimal digits.
+    /// Returns its SHA-256, in hexadecimal digits.
     pub fn key(&self) -> String {
         hex(self.digest().as_ref())
     }
 
     fn digest(&self) -> Digest {
         let mut context = Context::new(&SHA256);
-        // Lengths stand before the texts, so that no two recipes are the same bytes.
+        // Each text is prefixed with its length, so that no two recipes give the same bytes.
         let mut add = |bytes: &[u8]| {
             context.update(&(bytes.len() as u64).to_le_bytes());
             context.update(bytes);
@@ -76,15 +76,15 @@ impl Recipe<'_> {
 }
 
 impl Kernels {
-    /// It need not exist.
+    /// Creates a cache in `folder`, which need not exist.
     pub fn new(folder: impl Into<PathBuf>) -> Kernels {
         Kernels { folder: folder.into() }
     }
 
-    /// The recipe's machine code: kept from before, or made now and kept.
+    /// Returns the recipe's machine code from the cache, or makes it now and caches it.
     ///
     /// # Errors
-    /// `make`'s, and no other.
+    /// Only if `make` fails.
     pub fn get<E>(&self, recipe: &Recipe, make: impl FnOnce() -> Result<Vec<u8>, E>) -> Result<Kernel, E> {
         let path = self.folder.join(recipe.key()).with_extension(SUFFIX);
         let mut notes = Vec::new();
@@ -107,7 +107,7 @@ impl Kernels {
         Ok(Kernel { code, cached: false, notes })
     }
 
-    /// Keeps what a compiler said of the recipe, for people, in place of what is there of an earlier time.
+    /// Saves the compiler's log for the recipe, for users to read. Replaces any earlier log.
     pub fn keep_log(&self, recipe: &Recipe, log: &str) -> io::Result<PathBuf> {
         let path = self.folder.join(recipe.key()).with_extension("log");
         self.replace(&path, &[log.as_bytes()])?;
@@ -119,7 +119,7 @@ impl Kernels {
         self.forget_the_oldest()
     }
 
-    /// After a crash the file is the old one or the new one, as a whole. Several processes may do this at once.
+    /// Replaces a file atomically: after a crash it is the old one or the new one. Several processes may do this at once.
     fn replace(&self, path: &Path, parts: &[&[u8]]) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
         let mut file = tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(&self.folder)?;
@@ -135,7 +135,7 @@ impl Kernels {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             if name.ends_with(SUFFIX) || name.ends_with("log") || name.starts_with(UNFINISHED) {
-                // One that another process has just removed is no error.
+                // Another process may have just removed the file, which is not an error.
                 let Ok(modified) = fs::metadata(&path).and_then(|metadata| metadata.modified()) else { continue };
                 kept.push((modified, path));
             }
@@ -148,7 +148,7 @@ impl Kernels {
     }
 }
 
-/// What is in a file, once it is proven to be what was kept for the recipe.
+/// Verifies that a file is the one that was cached for the recipe, and returns its content.
 fn content(mut file: Vec<u8>, recipe: &Recipe) -> Result<Vec<u8>, &'static str> {
     if file.len() < HEAD_BYTES || !file.starts_with(MAGIC) {
         return Err("is cut short, or no file of Ringhold");
@@ -283,7 +283,7 @@ mod tests {
     fn a_folder_that_cannot_be_used_costs_only_the_cache() {
         let (folder, _) = folder();
         let compiler = Fake::default();
-        // A file in its place serves for root too, whom no permission stops.
+        // A file in place of the folder also blocks root, which ignores permissions.
         let blocked = Kernels::new(folder.path().join("blocked"));
         fs::write(&blocked.folder, "").unwrap();
         for _ in 0..2 {

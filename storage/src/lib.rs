@@ -1,14 +1,13 @@
 //! What must survive a restart.
 //!
 //! [`folder::DataFolder`] is the node's folder: one process at a time, one format version, one node id.
-//! [`dead_letters::DeadLetters`] keeps the messages that nobody handled, in sled or, for simulation, in memory.
-//! [`checkpoints::Checkpoints`] keeps what devices recover from, over the narrow trait [`blocks::Blocks`]: sled, or memory;
-//! [`export`] takes them to a file and back, and [`backup`] those of a running cluster.
+//! [`dead_letters::DeadLetters`] keeps the messages that were not handled, in sled or, for simulation, in memory.
+//! [`checkpoints::Checkpoints`] keeps what devices recover from, over the narrow trait [`blocks::Blocks`]: sled, or memory.
+//! [`export`] writes checkpoints to a file and reads them back, and [`backup`] does so for a running cluster.
 //! [`raft_log::RaftLog`] keeps what nodes agree on, over the same trait.
-//! [`kernels::Kernels`] keeps what the compiler of GPUs' code has made.
+//! [`kernels::Kernels`] caches compiled GPU code.
 //!
-//! This floor knows messages but not who sends them: no networks, no devices, no clocks. Time and randomness are
-//! arguments.
+//! This layer knows messages but not their senders: no networks, no devices, no clocks. Time and randomness are arguments.
 
 pub mod backup;
 pub mod blocks;

@@ -1,4 +1,4 @@
-//! Opens sled's folders: what may fail for a moment is tried again, and what the system has too little of is found out first.
+//! Opens sled's folders. It retries transient failures, and checks first whether the system is short of resources.
 
 use std::fs::File;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use crate::shortage::check_threads;
 
-/// How often, and after what pause, a folder is tried that another handle may still be closing.
+/// How often, and after what pause, to retry a folder that another handle may still be closing.
 const ATTEMPTS: u32 = 40;
 const PAUSE: Duration = Duration::from_millis(50);
-/// Threads that sled starts once. Without any of them it would wait for ever.
+/// Threads that sled starts once. If any of them cannot start, sled waits for ever.
 const THREADS_ONCE: usize = 7;
 /// Threads that each store has: sled's and ours.
 const THREADS_EACH: usize = 2;
@@ -41,7 +41,7 @@ pub(crate) fn wait_until_closed(file: &File) {
     }
 }
 
-/// Whether another handle has the folder: sled has no kind for that, but a text.
+/// Returns whether another handle has the folder open. sled has no error kind for that, only a text.
 pub(crate) fn is_locked(error: &sled::Error) -> bool {
     matches!(error, sled::Error::Io(error) if error.to_string().starts_with("could not acquire lock"))
 }

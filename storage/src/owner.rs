@@ -1,5 +1,5 @@
-//! The owner of the files in a data folder. A node may run as a user of its own, and could not start if a command that was run as root had
-//! left files of root there.
+//! The owner of the files in a data folder. A node may run as a user of its own. It could not start if a command that ran as root
+//! had left root's files there.
 
 use std::fs::{self, File};
 use std::io;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Dir, FileType, Mode, OFlags, fstat, openat};
 
-/// Gives what this process, running as root, leaves in a folder to the folder's owner when it is dropped.
+/// When dropped, gives the folder's owner the files that this process, running as root, has left in the folder.
 pub struct Handover {
     folder: PathBuf,
     user: u32,
@@ -17,8 +17,8 @@ pub struct Handover {
 }
 
 impl Handover {
-    /// Notes the owner of a folder, or of the one around it if there is none yet. Returns `None` if there is nothing to hand over, because
-    /// the process does not run as root or the folder is root's.
+    /// Notes the owner of a folder, or of its nearest ancestor if it does not exist yet. Returns `None` if there is nothing to
+    /// hand over, because the process does not run as root or root owns the folder.
     pub fn to_owner_of(folder: &Path) -> Option<Handover> {
         if !rustix::process::geteuid().is_root() {
             return None;
@@ -29,8 +29,8 @@ impl Handover {
         (user != 0).then_some(Handover { folder: absolute, user, group })
     }
 
-    /// Hands over all files and folders of root. Links are neither followed nor touched, nor are files with several names: those may belong
-    /// elsewhere.
+    /// Hands over all files and folders that root owns. It neither follows nor touches links. It also skips files with several
+    /// names, which may belong elsewhere.
     fn hand_over(&self, entry: &File) -> io::Result<()> {
         let about = fstat(entry)?;
         let is_folder = FileType::from_raw_mode(about.st_mode).is_dir();
@@ -56,7 +56,7 @@ impl Handover {
 
 impl Drop for Handover {
     fn drop(&mut self) {
-        // Where this fails, the node says which file it may not open.
+        // If this fails, the node reports which file it may not open.
         let _ = File::open(&self.folder).and_then(|folder| self.hand_over(&folder));
     }
 }
@@ -95,7 +95,7 @@ mod tests {
         );
         assert_eq!([of(&outside), of(&folder.join("link"))], [(0, 0); 2]);
 
-        // One that takes the folder's place, or is made in it, is its owner's as well.
+        // A folder that replaces it, or is created in it, goes to the same owner.
         let new = folder.join("new/data");
         {
             let _handover = [Handover::to_owner_of(&folder).unwrap(), Handover::to_owner_of(&new).unwrap()];

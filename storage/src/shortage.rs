@@ -1,4 +1,4 @@
-//! What the system refuses a process although its files are whole: threads, open files, memory.
+//! Resources that the system can refuse a process even though its files are intact: threads, open files, memory.
 
 use std::any::Any;
 use std::path::Path;
@@ -10,7 +10,7 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::blocks::hold;
 
-/// What there is too little of. `Display` says how much the process may have, and where that is set.
+/// The resource that has run out. `Display` shows the process's limit, and where it is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortage {
     Threads,
@@ -19,12 +19,12 @@ pub enum Shortage {
 }
 
 impl Shortage {
-    /// Returns what an error is about, if it is a shortage.
+    /// Returns the shortage that caused an error, if any.
     pub fn of(error: &io::Error) -> Option<Shortage> {
         error.raw_os_error().and_then(Shortage::of_code)
     }
 
-    /// Returns what a panic was about, if it was a shortage: its message then contains the system's error.
+    /// Returns the shortage that caused a panic, if any. The panic's message then contains the system's error.
     pub fn in_panic(panic: &(dyn Any + Send)) -> Option<Shortage> {
         let text = panic.downcast_ref::<String>()?;
         let (_, code) = text.split_once("Os { code: ")?;
@@ -42,11 +42,11 @@ impl Shortage {
     }
 }
 
-/// Finds out whether so many more threads can run at a time: a library that does not get one may panic, or wait for it for ever.
+/// Checks that `count` more threads can run at once. A library that cannot start a thread may panic, or wait for it for ever.
 pub(crate) fn check_threads(count: usize) -> io::Result<()> {
     let gate = Mutex::new(());
     thread::scope(|scope| {
-        // All of them are there until this is dropped.
+        // All threads stay alive until this is dropped.
         let _closed = hold(&gate);
         let start = |_| thread::Builder::new().spawn_scoped(scope, || drop(hold(&gate))).map(drop);
         (0..count).try_for_each(start)
@@ -79,8 +79,8 @@ impl fmt::Display for Shortage {
     }
 }
 
-/// The lowest limit on processes and threads of the control groups that `own` (`/proc/self/cgroup`) names, and of their parents. In a
-/// container the name may be the one outside it; then the visible root is the container's own group.
+/// Returns the lowest limit on processes and threads among the control groups that `own` (`/proc/self/cgroup`) names, and their
+/// parents. In a container, the name may be the one outside it. The visible root is then the container's own group.
 fn group_limit(groups: &Path, own: &str) -> Option<u64> {
     let path = own.lines().find_map(|line| line.strip_prefix("0::"))?.trim_start_matches('/');
     let limits = Path::new(path).ancestors().map(|group| fs::read_to_string(groups.join(group).join("pids.max")));

@@ -1,7 +1,7 @@
-//! Actors that try what a device promises: here on the CPU device and the emulated one, and in `tests/src/bin/gpu-suite` on
-//! a GPU. Whoever has this module has a crate `ringhold`.
+//! Actors that test what a device promises: here on the CPU device and the emulated one, and in `tests/src/bin/gpu-suite` on a
+//! GPU. A crate that includes this module must have a crate named `ringhold`.
 
-/// Sends numbered notes to every listener, in bursts that no inbox holds.
+/// Sends numbered notes to every listener, in bursts larger than any inbox.
 #[ringhold::actor]
 pub mod talker {
     use super::listener;
@@ -64,7 +64,7 @@ pub mod listener {
     }
 }
 
-/// Passes every token on, twice at first: traffic in circles that outgrows every inbox.
+/// Passes every token on, and doubles it at first. The circular traffic outgrows every inbox.
 #[ringhold::actor]
 pub mod circle {
     pub struct State {

@@ -1,13 +1,13 @@
-//! Actors whose end depends on every message having been handled once, and in order of its pair, and on nothing else.
+//! Actors whose final state depends only on every message being handled once, and in order between each pair of actors.
 
 pub const WALKERS: u64 = 97;
 pub const MAYFLIES: u64 = 13;
 pub const WIDE: u64 = 3;
-/// Visits after which a mayfly is gone.
+/// The number of visits after which a mayfly stops.
 pub const LIFE: u64 = 3;
 pub const CELLS: usize = 100;
 
-/// Passes a token on, at once or after a while, to itself at times, and tells others how often it has.
+/// Passes a token on, at once or after a delay, sometimes to itself. Tells other actors how often it has done so.
 #[ringhold::actor]
 pub mod walker {
     use super::listener;
@@ -94,7 +94,7 @@ pub mod listener {
     }
 }
 
-/// Stops with its third visit, and begins anew with the next. Its state has bytes that mean nothing.
+/// Stops on its third visit, and starts afresh on the next. Its state has padding.
 #[ringhold::actor]
 pub mod mayfly {
     pub struct State {
@@ -130,7 +130,7 @@ pub mod mayfly {
     }
 }
 
-/// Adds to each of its cells, by many threads.
+/// Adds to each of its cells, with many threads.
 #[ringhold::actor(threads_per_actor = 64)]
 pub mod wide {
     pub struct State {
@@ -153,7 +153,7 @@ pub mod wide {
     }
 }
 
-/// Sends itself messages for ever, at once or after a while, and counts those of others.
+/// Sends itself messages for ever, at once or after a delay, and counts the messages from others.
 #[ringhold::actor]
 pub mod spinner {
     pub struct State {
@@ -201,7 +201,7 @@ pub mod barrel {
     }
 }
 
-/// The same with more wood.
+/// Like a barrel, with a state of another size.
 #[ringhold::actor]
 pub mod crate_of_wine {
     pub struct State {
@@ -221,7 +221,7 @@ pub mod crate_of_wine {
     }
 }
 
-/// What all of them come to, one message after the other.
+/// The expected results of all these actors, computed sequentially.
 #[derive(Default)]
 pub struct Model {
     /// Steps and sum of each walker.

@@ -8,7 +8,8 @@ use ringhold_kernels::bell::Bell;
 use ringhold_kernels::emulated::{Host, Program};
 use ringhold_kernels::segment::Segment;
 
-/// Options for the compiler where `RINGHOLD_SANITIZER` names one: `thread` or `address`, whose library must be preloaded.
+/// Returns the compiler options for the sanitizer that `RINGHOLD_SANITIZER` names, if any: `thread` or `address`. Its library
+/// must be preloaded.
 pub fn sanitizer() -> Vec<&'static str> {
     match std::env::var("RINGHOLD_SANITIZER").as_deref() {
         Ok("thread") => vec!["-fsanitize=thread", "-O1", "-g1"],
@@ -18,11 +19,11 @@ pub fn sanitizer() -> Vec<&'static str> {
     }
 }
 
-/// One that runs.
+/// A running kernel.
 pub struct Kernel(Host);
 
 impl Kernel {
-    /// Starts the kernel of this text, which has so many threads in a block.
+    /// Starts the kernel with this source text, which has `_threads` threads in a block.
     pub fn start(source: &str, _threads: u32, segment: &Arc<Segment>, node: Arc<dyn Bell>) -> Kernel {
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
         let program = Program::compile(source, &sanitizer(), folder).unwrap_or_else(|e| panic!("{e}"));
@@ -38,7 +39,7 @@ impl Kernel {
         self.0.is_over()
     }
 
-    /// Waits until it has ended, as it was asked to.
+    /// Waits until it has ended, after a request to stop.
     pub fn join(self) {
         self.0.join().unwrap();
     }

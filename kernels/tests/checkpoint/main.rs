@@ -1,6 +1,5 @@
-//! What a device is cut into is one moment of it: a host that begins with a checkpoint, and with what came after it once more,
-//! ends where the first one would have ended. Whatever the moment, whatever the number of workers before and after, and
-//! whatever runs them.
+//! A cut captures one moment of a device. A host that starts from a checkpoint, and replays what came after it, ends in the state
+//! that the first host would have reached. This holds for any moment, any number of workers before and after, and any engine.
 
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -29,7 +28,7 @@ use engine::sanitizer;
 use walks::{Life, Lived, finish, live};
 use world::{Device, Engine, Random, World};
 
-/// Walks whose every step is counted, whoever runs them and however often they are begun again.
+/// Every step of the walks is counted, on any workers and after any number of restarts.
 #[test]
 fn a_device_that_dies_goes_on_from_its_last_checkpoint_as_if_it_had_not() {
     let mut all = Lived::default();
@@ -40,7 +39,7 @@ fn a_device_that_dies_goes_on_from_its_last_checkpoint_as_if_it_had_not() {
     assert!(all.crashes.len() > 300 && all.commits > 2_000 && all.queued > 1_000, "{all:?}");
 }
 
-/// CPU devices and ring kernels, with blocks of one thread, of a warp, of two warps.
+/// Picks a CPU device, or a ring kernel with blocks of one thread, one warp or two warps.
 fn any_engine(random: &mut Random) -> Engine {
     match random.below(6) {
         0 | 1 => Engine::Cpu { workers: 1 + random.below(4) as u32 },
@@ -63,7 +62,7 @@ fn devices_of_any_kind_go_on_from_each_others_checkpoints() {
     for (before, after) in &all.crashes {
         kinds[2 * usize::from(is_kernel(before)) + usize::from(is_kernel(after))] += 1;
     }
-    // Under a sanitizer there are fewer seeds, so that one of the changes may not occur, and fewer cuts come to their end.
+    // A sanitizer runs fewer seeds, so one of the transitions may not occur, and fewer cuts complete.
     let (of_all_kinds, cuts) = match sanitizer().is_empty() {
         true => (kinds.iter().all(|count| *count >= 3), 100),
         false => (kinds[1] + kinds[2] > 0 && kinds[3] > 0, 20),
@@ -72,8 +71,8 @@ fn devices_of_any_kind_go_on_from_each_others_checkpoints() {
     assert!(all.commits > cuts && all.queued > 100 && all.pauses > 0, "{all:?}");
 }
 
-/// Whatever the moment at which the device dies, and whatever it goes on with: what an actor had sent itself before it was stopped is
-/// not run afterwards, and what others send is.
+/// The messages that an actor sent itself before it was stopped do not run afterwards, but messages from others do. This holds
+/// whenever the device dies, and whichever engine takes over.
 #[test]
 fn an_actor_that_was_stopped_does_not_go_on_with_a_checkpoint() {
     const SPINNERS: u64 = 6;
@@ -158,7 +157,7 @@ fn messages_that_are_run_again_on_any_device_draw_the_same_random_numbers() {
     }
 }
 
-/// A ring kernel may be cut when it has taken in a question of the node's: what goes on from there says that it is lost.
+/// A ring kernel may be cut after it has accepted a query from the node. The device that resumes answers that the query is lost.
 #[test]
 fn a_question_that_a_checkpoint_has_is_answered_and_not_run_as_a_message() {
     let registry = world::registry();
@@ -182,7 +181,8 @@ fn a_question_that_a_checkpoint_has_is_answered_and_not_run_as_a_message() {
     assert_eq!(device.link.read()[0].actors, 0, "none was made for them");
 }
 
-/// What the node says of a message that ended two hosts is heeded, by its stamp or by what it is; nobody else's is.
+/// A message that the node blames for ending two hosts is set aside, matched by its stamp or by its contents. No other message
+/// is.
 #[test]
 fn a_condemned_message_is_put_aside_and_others_of_its_actor_are_run() {
     let engines = [Engine::Cpu { workers: 1 }, Engine::Kernel { workers: 1, lanes: 1, threads: 32 }];
@@ -206,7 +206,7 @@ fn a_condemned_message_is_put_aside_and_others_of_its_actor_are_run() {
         );
         device.link.begin_term();
         device.start(&registry);
-        // The last is one that was put aside, and that somebody has sent again.
+        // The last message was set aside and then resent.
         let messages = [message(1, 101), message(2, 102), message(3, 103), message(4, 104), ask(5, 105), again(2, 106)];
         for (header, payload) in messages {
             device.link.push(&header, &payload).unwrap();
@@ -231,11 +231,11 @@ fn a_condemned_message_is_put_aside_and_others_of_its_actor_are_run() {
     }
 }
 
-/// A ring kernel that is up, with nothing, and what its node does by hand.
+/// An empty ring kernel that is up. The test does its node's part by hand.
 struct Cutting {
     device: Device,
     engine: Engine,
-    /// What has come of the cut.
+    /// The bytes of the cut received so far.
     part: Vec<u8>,
     letters: u32,
     began: Instant,
@@ -277,7 +277,7 @@ impl Cutting {
         });
     }
 
-    /// A timer for an hour from now, and so many large actors.
+    /// Sets a timer for an hour from now, and creates this many large actors.
     fn fill(&mut self, listeners: u64) {
         self.push(Kind::Tell, walker::Message::Later, 1);
         self.wait("has a timer", |cutting| cutting.device.link.read().iter().any(|reading| reading.timers == 1));
@@ -285,7 +285,7 @@ impl Cutting {
         self.wait("is quiet", |cutting| cutting.device.link.is_quiet());
     }
 
-    /// Lets the control block go round for a while.
+    /// Lets the control block make some passes.
     fn go_on(&mut self) {
         let passes = |cutting: &Cutting| cutting.device.segment.kernel().passes.load(Acquire);
         let then = passes(self) + 100;
@@ -316,12 +316,12 @@ impl Cutting {
 const CUT: [Engine; 2] =
     [Engine::Kernel { workers: 1, lanes: 1, threads: 32 }, Engine::Kernel { workers: 2, lanes: 1, threads: 64 }];
 
-/// A stop that comes while a cut is under way waits until that has left; timers are in it, and are no dead letters.
+/// A stop that comes during a cut waits until the cut is sent. Timers are in the cut, and do not become dead letters.
 #[test]
 fn a_ring_kernel_that_is_cut_can_be_stopped_and_keeps_its_timers() {
     for engine in CUT {
-        // From a cut that fits the ring by which it leaves, to one for which workers stand; between them are those of which all
-        // workers are done, and the last of which is still to leave.
+        // The sizes range from a cut that fits its staging ring to one for which workers must wait. In between are cuts that all
+        // workers have finished, but whose end is still to be sent.
         for listeners in 0..8 {
             let mut cutting = Cutting::new(engine);
             cutting.fill(listeners);
@@ -338,8 +338,8 @@ fn a_ring_kernel_that_is_cut_can_be_stopped_and_keeps_its_timers() {
     }
 }
 
-/// A device whose clock is found to be wrong while it is cut is cut to the end of it, and goes on once the clock is right. One whose
-/// clock is wrong before is cut as soon as it goes on.
+/// If a device's clock is found to be wrong during a cut, the device completes the cut, and resumes once the clock is right. If
+/// the clock was wrong before, the device is cut as soon as it resumes.
 #[test]
 fn a_ring_kernel_whose_clock_is_paused_is_cut() {
     for engine in CUT {
@@ -361,7 +361,7 @@ fn a_ring_kernel_whose_clock_is_paused_is_cut() {
                 pause(&mut cutting);
                 cutting.take_cut(&about);
             }
-            // A worker that had looked just before the pause still takes what comes in that step and the next.
+            // A worker that checked just before the pause still takes the messages of that step and the next.
             let (mut asks, mut replies) = (0, 0);
             while asks == replies && asks < 3 {
                 cutting.push(Kind::Ask, walker::Message::Walk { left: 0, token: 3 }, 1);

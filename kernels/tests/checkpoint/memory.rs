@@ -1,4 +1,4 @@
-//! Memory that actors leave is there for others, whatever their type.
+//! Memory that actors free is available to other actors of any type.
 
 use ringhold_kernels::checkpoint::{self, Record};
 use ringhold_kernels::id::ActorId;
@@ -9,12 +9,12 @@ use super::actors::{barrel, crate_of_wine};
 use super::walks::finish;
 use super::world::{Engine, World};
 
-/// More than half of what a device with so little memory has room for.
+/// More than half of the actors that fit into `MEMORY_BYTES`.
 const ACTORS: u64 = 200;
 const MEMORY_BYTES: u64 = 4 << 20;
 const KEPT: fn(&u64) -> bool = |key| key % 10 == 3;
 
-/// Does everything that was sent, with a cut after each.
+/// Runs everything that was sent and then makes a cut, three times over.
 fn settle(world: &mut World, about: &str) {
     for _ in 0..3 {
         finish(world, about);

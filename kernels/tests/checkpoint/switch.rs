@@ -1,5 +1,4 @@
-//! Shards go from one device to another and back while their actors are at work: nothing is lost, nothing comes twice, and
-//! nobody overtakes.
+//! Shards migrate from one device to another and back while their actors are busy. No message is lost, duplicated or reordered.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -17,32 +16,32 @@ use super::world::{Device, Engine, Random, encoded_len, registry};
 
 type Message = (Header, Vec<u8>);
 
-/// One of the two devices, and what a node has of it.
+/// One of the two devices, with the node's state for it.
 struct Side {
     device: Device,
-    /// What is for its actors and has found no room yet, or waits because its shard does not take any now.
+    /// Messages for its actors that have found no room yet, or whose shard is closed.
     transit: VecDeque<Message>,
     epoch: u64,
-    /// What its increments come to.
+    /// The result of applying its increments.
     actors: HashMap<ActorId, Vec<u8>>,
 }
 
-/// A node's part in migrations, in the least that does it.
+/// A minimal model of a node's part in migrations.
 struct Pair {
     random: Random,
     sides: [Side; 2],
-    /// Which side has each shard, and which of them take nothing now.
+    /// Which side owns each shard, and which shards are closed.
     owner: Vec<usize>,
     closed: Vec<bool>,
     /// What actors of these shards send to the other device is held.
     holds: Vec<bool>,
     held: Vec<Message>,
     now_us: u64,
-    /// What a client is still to send, with how many it has.
+    /// How many messages the client has sent, and how many it sends in all.
     told: u64,
     most: u64,
     model: Model,
-    /// Messages that arrived with their actors; timers; messages that these had sent.
+    /// What arrived with migrating actors: messages to them, timers, and messages that they had sent.
     arrived: [u64; 3],
 }
 
@@ -110,14 +109,14 @@ impl Pair {
         let now_us = self.now_us;
         let Pair { random, sides, .. } = self;
         sides[index].device.step(random, now_us);
-        // At times a device is left alone, so that its queues are full when it is cut.
+        // Sometimes a device is left alone, so that its queues are full when it is cut.
         if self.random.below(3) > 0 {
             self.carry(index);
             self.push(index);
         }
     }
 
-    /// Takes what a device has sent to the one where it goes.
+    /// Delivers what a device has sent to the destination device.
     fn carry(&mut self, index: usize) {
         let mut sent: Vec<Message> = Vec::new();
         self.sides[index].device.link.drain(1000, |header, payload| {
@@ -173,7 +172,7 @@ impl Pair {
         });
     }
 
-    /// Cuts a device, at which it goes on with another table and what arrives; returns the records of each lane.
+    /// Cuts a device, which continues with another shard table and the arriving records. Returns the records of each lane.
     fn switch(&mut self, index: usize, owners: Option<&Owners>, arriving: &[Vec<u8>]) -> Vec<Vec<u8>> {
         let lanes = self.sides[index].device.link.lanes();
         let whole = self.random.below(5) == 0;
@@ -254,7 +253,7 @@ impl Pair {
         self.switch(from, Some(&left), &[]);
     }
 
-    /// What a cut has of these shards, and what the node had of them, in the order in which it is to be taken in.
+    /// Returns what a cut and the node hold of these shards, in the order in which the new owner must restore it.
     fn split_off(&mut self, shards: &[usize], from: usize, parts: &[Vec<u8>]) -> Vec<Vec<u8>> {
         let moves = |key: Key| shards.binary_search(&shard_of(key)).is_ok();
         let (mut first, mut then) = (Vec::new(), Vec::new());
@@ -312,7 +311,7 @@ impl Pair {
     }
 }
 
-/// The records of a part, each with its bytes.
+/// Returns the records of a part, each with its bytes.
 fn split(part: &[u8]) -> impl Iterator<Item = (Record<'_>, &[u8])> {
     let mut at = 0;
     checkpoint::records(part).map(move |record| {
@@ -361,15 +360,15 @@ fn shards_move_between_devices_at_work_as_if_they_had_always_been_there() {
     assert!(moves > 1_000 && enough, "{moves} {arrived:?}");
 }
 
-/// An actor that leaves has told one that stays much that is still on its way between two workers. What it says from elsewhere
-/// comes behind that.
+/// A migrating actor has sent many messages to one that stays, and they are still in flight between two workers. What it sends
+/// from its new device comes after them.
 #[test]
 fn what_is_on_its_way_between_two_workers_is_run_before_what_comes_from_outside_after_the_switch() {
-    // So many that the other worker's inbox is full, and no more wait than a worker still takes messages with.
+    // Enough to fill the other worker's inbox, but too few spill to stop a worker from taking messages.
     const NOTES: u64 = 15;
     let registry = registry();
     let owners = Owners::all_here(2);
-    // Where the others are that a walker tells of its step, so that it sends the other worker its notes alone.
+    // The walker shares a worker with the other actors that it tells of its step, so only its notes go to the other worker.
     let own = owners.of(Key(0));
     let stays = (1..7).find(|key| owners.of(Key(*key)) != own).unwrap();
     let leaves = (7..18).map(|n| n * 7 + stays).find(|key| owners.of(Key(*key)) == own).unwrap();
@@ -412,7 +411,7 @@ fn what_is_on_its_way_between_two_workers_is_run_before_what_comes_from_outside_
     let note = listener::Message::Note { from: leaves as u32, number: NOTES };
     let header = Header::new(Kind::Tell, listener::id(stays), walker::id(leaves), listener::Message::SIZE, Hlc(99));
     device.link.push(&header, &note.to_bytes()).unwrap();
-    // It comes as early as can be: both workers stand with their next step, and the first thing after the switch may be this.
+    // It comes as early as possible: both workers stop at their next step, and it may be the first message after the switch.
     (0..3).for_each(|_| [own, other].into_iter().for_each(|worker| step(&mut device, worker)));
     (0..20).for_each(|_| step(&mut device, other));
     while !whole(&mut device) {

@@ -1,4 +1,4 @@
-//! Walks of actors on devices that die, and what is to come of them. `tests/src/interpreted` has them too, for a kernel's PTX.
+//! Walks of actors on devices that die, and their expected results. `tests/src/interpreted` runs them too, on a kernel's PTX.
 
 use std::collections::HashMap;
 use std::ops::AddAssign;
@@ -11,24 +11,24 @@ use ringhold_kernels::plain::Plain;
 use super::actors::{CELLS, LIFE, Model, WALKERS, listener, mayfly, walker, wide};
 use super::world::{Choose, Engine, World};
 
-/// How a world is treated.
+/// The parameters of a world's run.
 #[derive(Clone, Copy)]
 pub struct Life {
     pub rounds: u64,
-    /// Walks that are begun.
+    /// How many walks to begin.
     pub walks: u64,
-    /// In one of so many rounds its device dies, and in so many of as many it is cut.
+    /// In this many rounds, the device dies once and is cut `cuts` times, on average.
     pub crash_one_in: u64,
     pub cuts: u64,
 }
 
-/// What happened in it.
+/// What happened in a run.
 #[derive(Debug, Default)]
 pub struct Lived {
-    /// What ran the device that died, and the next one.
+    /// The engine of each device that died, and that of its successor.
     pub crashes: Vec<(Engine, Engine)>,
     pub commits: u64,
-    /// Messages that checkpoints had.
+    /// How many messages the checkpoints contained.
     pub queued: u64,
     pub pauses: u64,
 }
@@ -42,7 +42,7 @@ impl AddAssign for Lived {
     }
 }
 
-/// Lets actors walk in a world whose device dies again and again, until all is done, and compares what there is to what there is to be.
+/// Lets actors walk in a world whose device dies repeatedly, until all is done. Then compares the result with the model.
 pub fn live(seed: u64, real_time: bool, choose: Choose, life: Life) -> Lived {
     let mut world = World::new(seed, real_time, choose);
     let (mut model, mut made, about, mut lived) = (Model::default(), 0, format!("seed {seed}"), Lived::default());
@@ -71,7 +71,7 @@ pub fn live(seed: u64, real_time: bool, choose: Choose, life: Life) -> Lived {
     lived
 }
 
-/// Begins a walk now and then, until there were `most`.
+/// Begins a walk now and then, up to `most` in all.
 fn walk(world: &mut World, model: &mut Model, made: &mut u64, most: u64) {
     if *made < most && world.random.below(20) == 0 {
         let (first, left, token) = (world.random.below(WALKERS), world.random.below(40) as u32, *made + 1);
@@ -89,9 +89,9 @@ fn walk_and_rest(world: &mut World) {
     world.ask_cut();
 }
 
-/// Cuts a device that has done everything, and compares what there is to what there is to be.
+/// Cuts a device that has finished its work, and compares the result with the model.
 pub fn compare(world: &mut World, mut model: Model, about: &str) {
-    // Those of the walkers that rest.
+    // The visits of the walkers that rest.
     model.visits[0] += 5;
     let last = world.committed.epoch;
     while world.committed.epoch < last + 2 {
@@ -102,7 +102,7 @@ pub fn compare(world: &mut World, mut model: Model, about: &str) {
     compare_actors(&world.committed.actors, &model, 5, about);
 }
 
-/// Compares what there is of actors to what there is to be; beside the model's steps there were so many.
+/// Compares the actors' states with the model. `more` is the number of steps that the model does not include.
 pub fn compare_actors(actors: &HashMap<ActorId, Vec<u8>>, model: &Model, more: u64, about: &str) {
     let mut steps = 0;
     let (mut visits, mut heard) = (model.visits, 0);

@@ -1,4 +1,4 @@
-//! A node's part in checkpoints, in the least that does it: all in memory, over devices of any kind.
+//! A minimal model of a node's part in checkpoints. It is all in memory, and works with any kind of device.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -42,9 +42,9 @@ impl Random {
 /// What runs a device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Engine {
-    /// So many workers that are stepped by hand, in an order that a seed decides.
+    /// Workers that are stepped by hand, in an order that a seed decides.
     Cpu { workers: u32 },
-    /// The ring kernel: so many workers and lanes, and threads of each block.
+    /// The ring kernel, with its numbers of workers, lanes, and threads per block.
     Kernel { workers: u32, lanes: u32, threads: u32 },
 }
 
@@ -56,10 +56,10 @@ impl Engine {
     }
 }
 
-/// Who chooses what a world's next device is.
+/// Chooses the engine of a world's next device.
 pub type Choose = fn(&mut Random) -> Engine;
 
-/// A checkpoint that is durable, as far as this world goes.
+/// A checkpoint that counts as durable in this world.
 #[derive(Default, Clone)]
 pub struct Committed {
     pub epoch: u64,
@@ -78,7 +78,7 @@ pub struct Device {
     pub engine: Engine,
     pub link: Link,
     pub segment: Arc<Segment>,
-    /// Of a ring kernel.
+    /// The memory of a ring kernel.
     memory_bytes: u64,
     running: Running,
 }
@@ -102,7 +102,7 @@ pub fn bells(count: usize) -> Bells {
 }
 
 impl Device {
-    /// Rings, queues and staging that are always full.
+    /// Creates a device whose rings, queues and staging are so small that they are always full.
     pub fn new(registry: &Arc<Registry>, engine: Engine) -> Device {
         Device::with_owners(registry, engine, &Owners::all_here(engine.workers() as usize))
     }
@@ -128,7 +128,7 @@ impl Device {
         Device { engine, link, segment, memory_bytes: 32 << 20, running: Running::Nothing }
     }
 
-    /// A host for the term that has begun.
+    /// Starts a host for the term that has begun.
     pub fn start(&mut self, registry: &Arc<Registry>) {
         let bells = bells(self.engine.workers() as usize);
         self.running = match self.engine {
@@ -142,7 +142,7 @@ impl Device {
         };
     }
 
-    /// The host is gone, with all that it had.
+    /// Kills the host. All its state is lost.
     pub fn die(&mut self) {
         if let Running::Kernel(host) = std::mem::replace(&mut self.running, Running::Nothing) {
             self.link.stop_at_once();
@@ -151,18 +151,18 @@ impl Device {
         while self.link.drain(1000, |_, _| {}) > 0 {}
     }
 
-    /// Whether a kernel has ended.
+    /// Returns whether a kernel has ended.
     pub fn is_over(&self) -> bool {
         matches!(&self.running, Running::Kernel(host) if host.is_over())
     }
 
-    /// A step of this worker of a CPU device.
+    /// Steps this worker of a CPU device.
     pub fn step_worker(&mut self, worker: usize, now_us: u64) {
         let Running::Workers(workers) = &mut self.running else { panic!("no workers run the device") };
         workers[worker].step(now_us);
     }
 
-    /// A step of one worker, or a moment for a kernel.
+    /// Steps one worker, or lets a kernel run for a moment.
     pub fn step(&mut self, random: &mut Random, now_us: u64) {
         match &mut self.running {
             Running::Workers(workers) => {
@@ -184,7 +184,7 @@ impl Device {
 
 impl Drop for Device {
     fn drop(&mut self) {
-        // A test that fails leaves the kernel to the end of the process.
+        // A failing test leaves the kernel running until the process ends.
         if !std::thread::panicking() {
             self.die();
         }
@@ -195,7 +195,7 @@ pub struct World {
     registry: Arc<Registry>,
     pub random: Random,
     choose: Choose,
-    /// The wall clock, where a kernel may look at it; else only steps move it.
+    /// Whether time follows the wall clock, which a kernel may read. Otherwise only steps advance it.
     real_time: bool,
     now_us: u64,
     pub device: Device,
@@ -203,20 +203,19 @@ pub struct World {
     log: Vec<(Header, Vec<u8>)>,
     /// For each lane, the log's numbers of the messages that the present device was given, in order.
     given: Vec<Vec<u64>>,
-    /// Log numbers that the committed checkpoint has not, of lanes of any number, and how many of them the present device was
-    /// given.
+    /// The log numbers, from any lane, that the committed checkpoint lacks, and how many of them the current device was given.
     pub missing: Vec<u64>,
     next: u64,
     pub committed: Committed,
     cutting: Option<(u64, Vec<Vec<u8>>, Vec<bool>)>,
-    /// What the present device is to begin with and has not been sent yet, for each lane.
+    /// For each lane, the records to restore that the current device has not been sent yet.
     down: Vec<Vec<u8>>,
     ring_base: Vec<u64>,
-    /// The epoch under way, if it is to have everything.
+    /// The epoch in progress, if it is to be a full checkpoint.
     whole: u64,
-    /// The longest that a device said it stood still.
+    /// The longest pause that a device has reported.
     pub pause_ns: u64,
-    /// Orders that were lost with a ring kernel, and were given once more.
+    /// How many orders were lost with a ring kernel and given again.
     pub orders_again: u64,
 }
 
@@ -252,14 +251,14 @@ impl World {
         world
     }
 
-    /// The device starts from the committed checkpoint, on as many workers as there are now.
+    /// Starts the device from the committed checkpoint, on the current number of workers.
     fn begin(&mut self) {
         let link = &mut self.device.link;
         let lanes = link.lanes();
         link.begin_restored_term(self.committed.epoch);
         self.down = vec![Vec::new(); lanes];
         let phased = |phase| self.committed.others.iter().filter(move |(p, _)| *p == phase).map(|(_, bytes)| bytes);
-        // In an order that is the same each time.
+        // Sorted, so that the order is deterministic.
         let mut actors: Vec<_> = self.committed.actors.iter().collect();
         actors.sort_by_key(|(id, _)| (id.type_id.0, id.key.0));
         for bytes in actors.into_iter().map(|(_, bytes)| bytes).chain(phased(0)).chain(phased(1)) {
@@ -274,7 +273,7 @@ impl World {
         self.ring_base = (0..lanes).map(|lane| link.pushed(lane)).collect();
         self.given = vec![Vec::new(); lanes];
         self.device.start(&self.registry);
-        // What the checkpoint has not is pushed once more, in order.
+        // What the checkpoint lacks is pushed again, in order.
         self.cutting = None;
         self.next = 0;
     }
@@ -287,7 +286,7 @@ impl World {
         self.begin();
     }
 
-    /// Pushes what is still to be pushed, as far as there is room.
+    /// Pushes as many of the remaining messages as fit.
     fn push(&mut self) {
         while let Some(number) = self.missing.get(self.next as usize).copied() {
             let (header, payload) = &self.log[number as usize];
@@ -341,7 +340,7 @@ impl World {
         self.collect();
     }
 
-    /// Whether everything is done: nothing on its way, and no timer.
+    /// Returns whether everything is done: no message is in flight, and no timer is set.
     pub fn is_done(&mut self) -> bool {
         let given = self.next as usize == self.missing.len() && self.down.iter().all(Vec::is_empty);
         given
@@ -395,7 +394,7 @@ impl World {
         let gone = |number: &u64| covered.binary_search(number).is_ok();
         self.next = (before - self.missing[..before].iter().filter(|n| gone(n)).count()) as u64;
         self.missing.retain(|number| !gone(number));
-        // What the device was given and has taken since is not at the front of `given` any more.
+        // Removes from the front of `given` what the device has taken since.
         for (lane, given) in self.given.iter_mut().enumerate() {
             let taken = given.iter().filter(|n| gone(n)).count();
             given.drain(..taken);

@@ -1,11 +1,11 @@
-//! An ask is answered by whoever has the right to, whatever runs the actors; and its asker is told where nobody will.
+//! On every engine, the actor that holds the right to answer an ask answers it. If none will, the asker is told.
 
 use ringhold_kernels::asker::read_answer;
 use ringhold_kernels::trial;
 
 use super::*;
 
-/// Keeps askers, hands asks on, and has a vault answer some.
+/// Keeps askers, forwards asks, and lets a vault answer some.
 #[ringhold::actor]
 pub mod clerk {
     use super::vault;
@@ -21,7 +21,7 @@ pub mod clerk {
     }
 
     pub enum Message {
-        /// Hands it on so many times, each time to the next clerk.
+        /// Forwards the ask `left` times, each time to the next clerk.
         Pass {
             left: u32,
         },
@@ -31,7 +31,7 @@ pub mod clerk {
         Serve {
             desk: u32,
         },
-        /// Has a vault answer, if it is there; of type, and where it is not, of none.
+        /// Lets a vault answer.
         Fetch {
             amount: u32,
         },
@@ -86,7 +86,7 @@ pub mod vault {
     }
 
     pub enum Message {
-        /// Answers an odd amount at once, an even one after a while, and forgets about nothing.
+        /// Answers an odd amount at once and an even one after a delay. Never answers an amount of zero.
         Open {
             amount: u32,
             asker: clerk::Asker,
@@ -168,7 +168,7 @@ fn whoever_has_the_right_to_answers() {
             bench.push(Kind::Ask, clerk::id(1u64), ticket, clerk::Message::Keep { desk });
         }
         assert_eq!(told(&mut bench), [], "{engine:?}");
-        // Nobody waits for an answer to these.
+        // No asker waits for an answer to these.
         for desk in [1, 0, 0] {
             bench.push(Kind::Tell, clerk::id(1u64), 0, clerk::Message::Serve { desk });
         }
@@ -193,16 +193,16 @@ fn an_asker_whom_nobody_will_answer_is_told_so() {
         bench.push(Kind::Ask, clerk, 1, clerk::Message::Lose);
         bench.push(Kind::Ask, clerk, 2, clerk::Message::Fetch { amount: 0 });
         assert_eq!(told(&mut bench), [(1, no_reply), (2, no_reply)], "{engine:?}");
-        // Its place is another's now.
+        // Another asker takes its place.
         bench.push(Kind::Ask, clerk, 3, clerk::Message::Keep { desk: 0 });
         bench.push(Kind::Ask, clerk, 4, clerk::Message::Keep { desk: 0 });
         assert_eq!(told(&mut bench), [(3, no_reply)], "{engine:?}");
         bench.push(Kind::Tell, clerk, 0, clerk::Message::End);
         assert_eq!(told(&mut bench), [(4, no_reply)], "{engine:?}");
-        // A fault of whoever has the ask by then.
+        // The actor that holds the ask by then faults.
         bench.push(Kind::Ask, clerk, 5, clerk::Message::Divide { by: 0, passes: true });
         assert_eq!(told(&mut bench), [(5, Err(Reason::FaultDivisionByZero))], "{engine:?}");
-        // What only an actor can have given.
+        // Only an actor can provide an asker.
         let asker = ringhold::rt::Asker::from_bytes(&[[9, 0, 0, 0, 0, 0, 0, 0], [1, 0, 0, 0, 0, 0, 0, 0]].concat());
         bench.push(Kind::Ask, vault::id(3u64), 6, vault::Message::Open { amount: 1, asker: asker.unwrap() });
         assert_eq!(told(&mut bench), [(6, Err(Reason::Malformed))], "{engine:?}");

@@ -1,4 +1,4 @@
-//! Queues that are about full, and those that would never end.
+//! Queues that are nearly full, and queues that would never drain.
 
 use super::*;
 
@@ -9,7 +9,7 @@ fn a_worker_whose_queue_is_full_says_so_until_it_has_drained() {
         for talker in 0..10u64 {
             let message = talker::Message::Talk { rounds: 40, listeners: 9 };
             bench.push(Kind::Tell, talker::id(talker), 0, message);
-            // What comes from outside waits in a ring kernel's inboxes too.
+            // Messages from outside wait in a ring kernel's inboxes too.
             (0..4).for_each(|_| bench.push(Kind::Tell, odd::id(1u64), 0, odd::Message::Work { rounds: 100_000 }));
         }
         bench.run_until_quiet();

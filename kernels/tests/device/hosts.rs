@@ -1,4 +1,4 @@
-//! What outlives the host of a device, and what becomes of the rest.
+//! What outlives the host of a device, and what happens to the rest.
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn timers_that_wait_when_a_kernel_ends_become_dead_letters() {
             bench.ask(odd::id(key), odd::Message::TickAt { us: 60_000_000, key: key + 1_000 }).unwrap();
         }
         bench.answers.clear();
-        // More than the rings hold: the kernel's end waits for the node.
+        // More than the rings hold, so the kernel must wait for the node before it ends.
         bench.relaunch();
         let mut given_up: Vec<_> = bench.answers.iter().map(|(h, _)| (h.kind(), h.reason(), h.to().key.0)).collect();
         given_up.sort_by_key(|(.., key)| *key);
@@ -45,7 +45,7 @@ fn what_lies_in_the_ingress_ring_outlives_the_host() {
     bench.run_until_quiet();
     assert_eq!(bench.link.read().iter().map(|r| r.actors).sum::<u64>(), 10);
     bench.crash();
-    // The state is gone, and says so by being zero.
+    // The state is lost, so it reads as zero.
     assert_eq!(bench.ask(odd::id(3u64), odd::Message::Read).unwrap(), odd::Reply::Value { value: 0, ticks: 0 });
 }
 
@@ -100,7 +100,7 @@ fn a_worker_that_was_idle_is_not_while_a_handler_runs() {
         assert!(began.elapsed() < Duration::from_secs(120), "{reading:?}");
         std::thread::sleep(Duration::from_millis(1));
     }
-    // By this a supervisor tells a worker that hangs from one that has nothing to do.
+    // This is how a supervisor tells a hung worker from an idle one.
     assert!(busy.len() > 10, "it was seen with the message in hand {} times", busy.len());
     assert_eq!(busy[busy.len() / 2], busy[busy.len() - 2], "nothing was finished, and no beat came");
 }
@@ -124,7 +124,7 @@ fn a_kernel_that_is_to_end_at_once_leaves_what_it_has_in_hand() {
         let host = host.take().unwrap();
         wait_until(&mut bench, "it does not end", |_| host.is_over());
         host.join().unwrap();
-        // What the node makes of it is as if the host had been killed: who was at work, and what is not accounted for.
+        // The node sees the same as if the host had been killed: which actor was running, and which messages are unaccounted for.
         let readings = bench.link.read();
         assert!(readings.iter().all(|r| r.pulse != Pulse::Stopped), "{readings:?}");
         assert!(
@@ -135,7 +135,7 @@ fn a_kernel_that_is_to_end_at_once_leaves_what_it_has_in_hand() {
         let finished: u64 = readings.iter().map(|r| r.finished_published).sum();
         assert!(begun > finished, "{begun} were begun, and {finished} finished");
         assert_eq!(readings.iter().map(|r| r.timers).sum::<u64>(), 1);
-        // Another takes over, and has none of it.
+        // Another host takes over, with none of that state.
         bench.link.begin_term();
         let Running::Kernel { program, host } = &mut bench.running else { unreachable!("it is an emulated device") };
         *host = Some(program.start(&bench.segment, bench.bells.node.clone()).unwrap());

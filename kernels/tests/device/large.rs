@@ -1,4 +1,5 @@
-//! What is larger than a slot takes: it ends as a dead letter or an error, wherever it was to go, and nothing waits behind it.
+//! A message that is too large for a slot becomes a dead letter or an error, whatever its destination. It blocks no other
+//! message.
 
 use ringhold_kernels::outbox::AWAY;
 
@@ -55,7 +56,7 @@ pub mod sender {
     }
 }
 
-/// Says more than a slot takes.
+/// Produces more than fits into a slot.
 #[ringhold::actor]
 pub mod loud {
     pub struct State {

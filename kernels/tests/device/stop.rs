@@ -1,8 +1,8 @@
-//! Actors that keep themselves busy can be stopped, whatever runs them.
+//! Actors that keep themselves busy can be stopped, on every engine.
 
 use super::*;
 
-/// Has an actor stop, and returns how many of its messages to itself are not run. The node asks for as long as that takes.
+/// Stops an actor, and returns how many of its messages to itself do not run. The node's `asks` flag stays set meanwhile.
 fn stop(bench: &mut Bench, id: ActorId, frees: bool) -> Result<u64, Reason> {
     bench.segment.node().asks.store(1, Release);
     let from = ActorId::new(Default::default(), Key(78));
@@ -36,7 +36,7 @@ fn an_actor_that_messages_itself_is_stopped_with_its_state_or_without_it() {
     for engine in ENGINES {
         let mut bench = Bench::new(engine, small(2));
         let (busy, other) = (circle::id(0u64), odd::id(0u64));
-        // To itself alone, for ever: four at a time, or more than any queue is to hold.
+        // The actor sends only to itself, for ever: four messages at a time, or more than any queue should hold.
         for (double, frees) in [(2, false), (7, true)] {
             let finished = |bench: &Bench| bench.link.read().iter().map(|r| r.finished).sum::<u64>();
             let before = finished(&bench);

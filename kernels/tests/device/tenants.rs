@@ -1,4 +1,4 @@
-//! Tenants have actors of their own, as many as they may.
+//! Each tenant has its own actors, up to its quota.
 
 use ringhold_kernels::tenant::Tenant;
 
@@ -17,7 +17,7 @@ fn heard(bench: &mut Bench, tenant: u8, listener: u64) -> u64 {
     heard
 }
 
-/// How many actors a tenant has, once the device has said so twice.
+/// Returns how many actors a tenant has, after the device has reported it twice.
 fn has(bench: &mut Bench, tenant: u8) -> u64 {
     let passes = |bench: &Bench| bench.segment.kernel().passes.load(Acquire);
     let before = passes(bench);
@@ -55,7 +55,7 @@ fn actors_reach_those_of_their_own_tenant() {
             "{engine:?}: the default one is not counted"
         );
 
-        // Unless all have the same.
+        // Unless all tenants share the type.
         bench.segment.share_types(&[listener::id(0).type_id]);
         bench.relaunch();
         bench.push(Kind::Tell, of(2, talker::id(2u64)), 0, talker::Message::Talk { rounds: 7, listeners: 3 });
@@ -86,7 +86,7 @@ fn a_tenant_has_as_many_actors_as_it_may() {
         };
         assert_eq!((letters.len(), refused(1), refused(2)), (11, 3, 8), "{engine:?}");
 
-        // One goes, and another has its place.
+        // One actor stops, and another takes its place.
         let there = (0..8u64).find(|key| bench.ask(of(1, odd::id(*key)), odd::Message::Stop).is_ok()).unwrap();
         assert_eq!(has(&mut bench, 1), 4, "{engine:?}");
         let other = (0..8u64).filter(|key| *key != there);

@@ -47,11 +47,11 @@ fn timers_of_an_idle_kernel_fire_in_their_order_and_not_before_their_time() {
         let waiting = |bench: &mut Bench| bench.link.read().iter().map(|r| r.timers).sum::<u64>();
         let began = Instant::now();
         for key in 0..6u64 {
-            // The later one first, so that what is left in the end tells the order.
+            // The later timer is set first, so that the final value shows the order.
             bench.ask(odd::id(key), odd::Message::SetIn { us: 2_000_000, value: 4 }).unwrap();
             bench.ask(odd::id(key), odd::Message::SetIn { us: 1_000_000, value: 2 }).unwrap();
         }
-        // A machine that is so busy that the first have fired by now shows it later.
+        // On a busy machine the first timers may have fired by now. The checks below still apply.
         wait_until(&mut bench, "not all wait", |bench| {
             waiting(bench) == 12 || began.elapsed() > Duration::from_millis(900)
         });
@@ -94,13 +94,13 @@ fn a_kernel_tells_its_hosts_time() {
 #[test]
 fn a_device_whose_clock_is_paused_stands_still_and_is_not_stalled() {
     for threads in [1, 64] {
-        // On a busy machine the host finds by itself that the clock is off, and has the device go on when it is known anew.
+        // On a busy machine the host itself finds that the clock is off, and resumes the device after recalibrating it.
         let tried = (0..20).find(|_| stands_still_while_its_clock_is_paused(threads));
         assert!(tried.is_some(), "{threads}: the host has paused the device itself each time");
     }
 }
 
-/// False where its host came between.
+/// Returns false if the host interfered.
 fn stands_still_while_its_clock_is_paused(threads: u32) -> bool {
     let mut bench = Bench::new(Engine::Emulated(threads), small(1));
     bench.push(Kind::Ask, odd::id(1u64), 0, odd::Message::Set { value: 7 });
@@ -122,7 +122,7 @@ fn stands_still_while_its_clock_is_paused(threads: u32) -> bool {
     }
     wait_until(&mut bench, "not busy", |bench| bench.link.read()[0].pulse == Pulse::Busy || pauses(bench) != own);
     let (began, mut last) = (Instant::now(), bench.link.read()[0]);
-    // The supervisor's rule: a busy worker is well as long as something of this moves.
+    // The supervisor's rule: a busy worker is healthy as long as one of these values changes.
     while began.elapsed() < Duration::from_secs(1) {
         wait_until(&mut bench, "not well", |bench| bench.link.read()[0].beat_us > last.beat_us);
         let (now, collected) = (bench.link.read()[0], bench.collect());
@@ -133,7 +133,7 @@ fn stands_still_while_its_clock_is_paused(threads: u32) -> bool {
         assert!(now.finished == 1 && collected == 0, "{threads}: something was handled: {now:?}");
         last = now;
     }
-    // But not for ever: a host that has stopped to keep the clock is one that hangs.
+    // But not for ever: a host that no longer synchronizes the clock is hung.
     let mut still = Instant::now();
     wait_until(&mut bench, "still well", |bench| {
         let now = bench.link.read()[0].beat_us;
@@ -147,7 +147,7 @@ fn stands_still_while_its_clock_is_paused(threads: u32) -> bool {
     }
 
     bench.answers.clear();
-    // The host's next mapping is one by which the device goes on.
+    // The device resumes with the host's next mapping.
     bench.segment.clock().paused.store(0, Release);
     wait_until(&mut bench, "no answer", |bench| {
         bench.collect();
@@ -157,7 +157,7 @@ fn stands_still_while_its_clock_is_paused(threads: u32) -> bool {
     let stamps: Vec<u64> = [before.hlc].into_iter().chain(stamps).collect();
     assert!(stamps.is_sorted_by(|a, b| a < b), "{threads}: {stamps:?}");
 
-    // One that is asked to stop does what it has, though nobody sets its clock right.
+    // A device that is asked to stop finishes its messages, even if its clock is never corrected.
     pause(&mut bench);
     bench.answers.clear();
     bench.push(Kind::Ask, odd::id(1u64), 1, odd::Message::Read);
@@ -184,7 +184,7 @@ fn a_clock_that_is_set_pauses_the_device_until_it_is_known_anew() {
         Hlc(header.hlc).us().abs_diff(wall_us)
     };
     wait_until(&mut bench, "no mapping", |bench| bench.clock().is_some_and(|clock| !clock.paused));
-    // More than once, where the machine was busy between the stamp and the look at the clock.
+    // Retries if the machine was busy between the stamp and the reading of the clock.
     let began = Instant::now();
     while ask(&mut bench) > 20_000 {
         assert!(began.elapsed() < Duration::from_secs(60), "{:?}", bench.clock());
@@ -196,7 +196,7 @@ fn a_clock_that_is_set_pauses_the_device_until_it_is_known_anew() {
             ask(&mut bench);
             assert!(began.elapsed() < Duration::from_secs(60), "set by {ahead_ns} ns: {:?}", bench.clock());
         }
-        // It may have told a time that is too late until it was paused; then it stands still until that has come.
+        // Before it was paused, the device may have reported a time in the future. Its clock then stands still until that time.
         while ask(&mut bench) > 20_000 {
             assert!(began.elapsed() < Duration::from_secs(60), "set by {ahead_ns} ns: {:?}", bench.clock());
         }

@@ -1,4 +1,4 @@
-//! Actors of several threads.
+//! Actors with several threads.
 
 use super::*;
 
@@ -14,7 +14,7 @@ fn a_wide_actor_does_the_same_with_any_number_of_threads() {
             bench.push(Kind::Tell, id, 0, mixer::Message::Fill { seed: key as u32 });
             replies.push(bench.ask(id, mixer::Message::Mix { rounds: 3 }));
             let whole = bench.ask(id, mixer::Message::Read);
-            // The first iteration that faults is a division; those after it have an index out of bounds.
+            // The first iteration that faults divides by zero. The later ones have an index out of bounds.
             let at = key as u32 * 49;
             assert_eq!(bench.ask(id, mixer::Message::Spoil { at }), Err(Reason::FaultDivisionByZero), "{engine:?}");
             assert_eq!(bench.ask(id, mixer::Message::Read), whole, "{engine:?}: what a fault began is undone");
@@ -45,13 +45,13 @@ fn wide_actors_with_messages_at_the_same_time_do_not_meet() {
 #[test]
 fn a_block_of_1024_threads_runs_what_fewer_run() {
     let mut expected = None;
-    // To a sanitizer each is a thread of its own, with megabytes of shadow memory: fewer show it as much.
+    // A sanitizer treats each as a thread of its own, with megabytes of shadow memory. Fewer threads test the same.
     let widest = if sanitizer().is_empty() { 1024 } else { 256 };
     for engine in [Engine::Cpu, Engine::Emulated(32), Engine::Emulated(widest)] {
         let slots = 2048;
         let shape = Shape { inbox_slots: slots, ingress_slots: slots, egress_slots: slots, ..small(1) };
         let mut bench = Bench::new(engine, shape);
-        // Many at once, for a batch of the whole block: several of one actor in it, of narrow and of wide ones.
+        // Enough messages for a batch of the whole block, with several per actor, for both narrow and wide actors.
         for number in 0..900u64 {
             bench.push(Kind::Tell, odd::id(number % 300), 0, odd::Message::Set { value: number as i64 });
             if number % 100 == 0 {

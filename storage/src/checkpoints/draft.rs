@@ -10,7 +10,7 @@ use super::layout::{ABOUT, CHUNK_BYTES, PartInfo, carried, chunk_key, chunk_name
 use super::{About, Error, Kept, Loose, Manifest, PARTS_MAX, Part, Store};
 use crate::blocks::hold;
 
-/// A checkpoint that is being written. Dropped, it leaves nothing behind.
+/// A checkpoint that is being written. Dropping it leaves nothing behind.
 pub struct Draft {
     store: Arc<Store>,
     place: Place,
@@ -18,14 +18,14 @@ pub struct Draft {
     epoch: u64,
     base: Option<u64>,
     set: u64,
-    /// How often the store had been opened anew when this began.
+    /// How often the store had been reopened when this draft began.
     reopened: u64,
     parts: BTreeMap<u32, Writing>,
     /// Actors, and messages to them.
     counts: BTreeMap<TypeId, (u64, u64)>,
 }
 
-/// A checkpoint of which everything is written, and nothing need be durable. Dropped, it leaves nothing behind.
+/// A checkpoint that is completely written, but may not be durable. Dropping it leaves nothing behind.
 pub struct Written {
     draft: Draft,
     manifest: Arc<Manifest>,
@@ -36,9 +36,9 @@ pub struct Written {
 pub(super) enum Place {
     /// After all checkpoints of its device.
     Newest,
-    /// In place of the one of its epoch.
+    /// In place of the checkpoint with the same epoch.
     Own,
-    /// In place of all of its device.
+    /// In place of all checkpoints of its device.
     Alone,
 }
 
@@ -47,20 +47,20 @@ struct Writing {
     splitter: Splitter,
     chunk: Vec<u8>,
     chunks: u32,
-    /// Chunks whose keys are there, with a value or none yet.
+    /// How many chunks have a key, with or without a value.
     keys: u32,
     bytes: u64,
 }
 
-/// From so many chunks on a part's keys are made, so many at once, ahead of their values.
+/// Once a part has this many chunks, its keys are created ahead of their values, `KEYS_AHEAD` at a time.
 ///
-/// sled writes a page of up to 16 values anew for every ten or so that come to it, and when it divides the page. Where the
-/// page has its keys, and is divided, before the values come, a checkpoint of 16 MiB takes less than half the time.
+/// sled rewrites a page of up to 16 values after about every ten insertions, and when it splits the page. If the page has its
+/// keys and is split before the values arrive, a checkpoint of 16 MiB takes less than half the time.
 const KEYS_AHEAD_FROM: u32 = 32;
 const KEYS_AHEAD: u32 = 64;
 
-/// Of what older checkpoints leave behind, as many chunks as this are removed after a commit, beside twice those it wrote:
-/// so there is never more to remove than was ever kept.
+/// After a commit, this many obsolete chunks are removed, plus twice the number that the commit wrote. So there is never more to
+/// remove than was ever kept.
 const SWEPT_MIN: u64 = 16;
 
 impl Draft {
@@ -78,7 +78,7 @@ impl Draft {
     /// Appends bytes of records to a part; a record may come in several pieces.
     ///
     /// # Errors
-    /// Where the bytes are no records, or the disk fails. The draft is of no use any more then.
+    /// If the bytes are not records, or the disk fails. The draft is then unusable.
     pub fn append(&mut self, part: Part, bytes: &[u8]) -> Result<(), Error> {
         if bytes.is_empty() {
             return Ok(());
@@ -105,7 +105,7 @@ impl Draft {
         self.write(part.number(), bytes)
     }
 
-    /// As [`Draft::finish`], then [`Written::commit`] and [`Checkpoints::sweep`](super::Checkpoints::sweep).
+    /// Calls [`Draft::finish`], then [`Written::commit`] and [`Checkpoints::sweep`](super::Checkpoints::sweep).
     pub fn commit(self, about: About) -> Result<Arc<Manifest>, Error> {
         let store = self.store.clone();
         let manifest = self.finish(about)?.commit()?;
@@ -113,14 +113,14 @@ impl Draft {
         Ok(manifest)
     }
 
-    /// Writes what is left. From here on it can be [sent to copies](super::Checkpoints::lacks).
+    /// Writes the rest. The checkpoint can then be [sent to replicas](super::Checkpoints::lacks).
     pub fn finish(mut self, mut about: About) -> Result<Written, Error> {
         for (number, part) in &self.parts {
             let part_of = Part::of(*number).expect("only records were appended");
             part.splitter.finish().map_err(|source| self.no_records(part_of, source))?;
         }
         for found in &mut about.types {
-            // Of all tenants.
+            // Summed over all tenants.
             let counts = self.counts.iter().filter(|(id, _)| found.type_id.is_type_of(**id));
             (found.actors, found.messages) =
                 counts.fold((0, 0), |(a, m), (_, (actors, messages))| (a + actors, m + messages));
@@ -195,15 +195,15 @@ impl Draft {
 }
 
 impl Written {
-    /// Makes the checkpoint durable. It is there, as a whole, once this has returned; where this fails, it may be. Call
-    /// [`Checkpoints::sweep`](super::Checkpoints::sweep) next, which need not delay what waits for the checkpoint.
+    /// Makes the checkpoint durable. On success, the whole checkpoint exists. On failure, it may exist. Call
+    /// [`Checkpoints::sweep`](super::Checkpoints::sweep) next; callers that wait for the checkpoint need not wait for that.
     pub fn commit(mut self) -> Result<Arc<Manifest>, Error> {
         let (store, manifest) = (self.draft.store.clone(), self.manifest.clone());
         store.blocks.sync()?;
         store.check_open(self.draft.reopened)?;
         let published = store.publish(&manifest, self.draft.place, self.draft.reopened);
         if matches!(published, Ok(()) | Err(Error::Blocks(_) | Error::Reopened)) {
-            // The chunks are the checkpoint's now. Where the disk has failed its manifest may be there all the same.
+            // The chunks now belong to the checkpoint. If the disk has failed, its manifest may exist all the same.
             self.draft.parts.clear();
         }
         published?;
@@ -217,7 +217,7 @@ impl Drop for Written {
         let mut state = hold(&self.draft.store.state);
         state.has_come(&self.manifest);
         if !std::mem::take(&mut self.draft.parts).is_empty() {
-            // Its chunks go once nobody sends them any more.
+            // Its chunks are removed once they are no longer being sent.
             state.loose.push(Loose::from(self.manifest.clone()));
         }
     }
@@ -233,11 +233,11 @@ impl Drop for Draft {
 
 impl Store {
     pub(super) fn sweep_after(&self, committed: &Manifest) {
-        // What is in the way of removing will be in the way of the next one, too.
+        // An error that prevents the removal will also stop the next commit.
         let _ = self.sweep(SWEPT_MIN + 2 * committed.chunks());
     }
 
-    /// What was written before the store was opened anew need not be there, though a later sync succeeds.
+    /// Fails if the store was reopened: earlier writes may then be lost, even if a later sync succeeds.
     pub(super) fn check_open(&self, reopened: u64) -> Result<(), Error> {
         match self.blocks.reopened() == reopened {
             true => Ok(()),
@@ -248,7 +248,7 @@ impl Store {
     /// Writes a manifest, whose chunks are durable, and syncs it.
     fn publish(&self, manifest: &Arc<Manifest>, place: Place, reopened: u64) -> Result<(), Error> {
         let _manifests = hold(&self.manifests);
-        // Those whose places it takes.
+        // The checkpoints that it replaces.
         let mut over: BTreeMap<u64, Option<Arc<Manifest>>> = BTreeMap::new();
         {
             let state = hold(&self.state);
@@ -270,7 +270,7 @@ impl Store {
         let mut state = hold(&self.state);
         let device = state.devices.entry(manifest.device.clone()).or_default();
         let newest = device.epochs.keys().next_back().copied();
-        // A checkpoint on top of the newest one leaves nothing over.
+        // A checkpoint on top of the newest one leaves nothing to prune.
         device.unpruned |= manifest.base.is_none() || manifest.base != newest;
         device.epochs.retain(|epoch, _| !over.contains_key(epoch));
         let old = device.epochs.insert(manifest.epoch, Kept { manifest: Some(manifest.clone()), damage: None });

@@ -1,18 +1,18 @@
-//! A device that is not the node's any more.
+//! Forgets a device that no longer belongs to the node.
 
 use super::layout::manifest_key;
 use super::{Checkpoints, Error, Kept, Loose, hold};
 
 impl Checkpoints {
-    /// Forgets all checkpoints of a device, and what it was to take in: it runs elsewhere, from what is there. A device of the same name
-    /// begins with nothing.
+    /// Forgets all checkpoints and adoptions of a device that now runs elsewhere, from the data there. A new device of the same
+    /// name starts empty.
     pub fn forget_device(&self, device: &str) -> Result<(), Error> {
         let store = &*self.0;
         {
             let _manifests = hold(&store.manifests);
             let known = hold(&store.state).devices.get(device).map(|known| known.epochs.keys().copied().collect());
             let epochs: Vec<u64> = known.unwrap_or_default();
-            // The newest first: what is left if this is broken off stands on nothing that is gone.
+            // Newest first, so that an interruption leaves no checkpoint without its base.
             for epoch in epochs.into_iter().rev() {
                 store.blocks.remove(&manifest_key(device, epoch))?;
                 let mut state = hold(&store.state);

@@ -1,7 +1,7 @@
-//! How checkpoints lie in [`Blocks`](crate::blocks::Blocks): keys, chunks, manifests. `docs/storage.md` has the tables.
+//! How checkpoints are laid out in [`Blocks`](crate::blocks::Blocks): keys, chunks, manifests. `docs/storage.md` has the tables.
 //!
-//! Every value starts with the crc32 of its key and of all that follows in it, and a chunk's covers the checkpoint's
-//! name too: a value that is right is also in its right place.
+//! Every value starts with the crc32 of its key and of the rest of the value. A chunk's crc32 also covers the checkpoint's name.
+//! So a value with a valid checksum is also in the right place.
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ pub(super) const FORMAT_KEY: &[u8] = b"f";
 const CRC_BYTES: usize = 4;
 /// The most a chunk carries.
 pub(super) const CHUNK_BYTES: usize = VALUE_BYTES_MAX - CRC_BYTES;
-/// Parts a checkpoint may have, so that its manifest fits a value.
+/// The most parts that a checkpoint may have, so that its manifest fits into a value.
 pub const PARTS_MAX: usize = 2_000;
 const MANIFEST_BYTES: usize = 36;
 const PART_BYTES: usize = 16;
@@ -27,7 +27,7 @@ pub const DEVICE_NAME_BYTES_MAX: usize = 255;
 /// A part of a checkpoint: its records are kept in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Part {
-    /// What one of the device's lanes gave.
+    /// The records from one of the device's lanes.
     Lane(u32),
     /// What the node added.
     Node,
@@ -37,7 +37,7 @@ pub enum Part {
 pub(crate) const ABOUT: u32 = 0;
 
 impl Part {
-    /// The number under which a part is kept.
+    /// Returns the number under which the part is stored.
     pub(crate) fn number(self) -> u32 {
         match self {
             Part::Node => 1,
@@ -68,13 +68,13 @@ impl fmt::Display for Part {
 pub struct Manifest {
     pub device: String,
     pub epoch: u64,
-    /// The epoch that this checkpoint tells the changes since; `None` for a full one.
+    /// The epoch that this checkpoint is an increment on, or `None` for a full checkpoint.
     pub base: Option<u64>,
     /// Wall time of the cut, microseconds since the Unix epoch.
     pub at_us: u64,
     /// Lanes that the device had.
     pub lanes: u32,
-    /// Under which number its chunks are.
+    /// The number under which its chunks are stored.
     pub(super) set: u64,
     pub(super) parts: Vec<PartInfo>,
 }
@@ -86,7 +86,7 @@ pub(super) struct PartInfo {
     pub bytes: u64,
 }
 
-/// What is known of a checkpoint beside its records.
+/// The metadata of a checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct About {
     /// Wall time of the cut, microseconds since the Unix epoch.
@@ -95,7 +95,7 @@ pub struct About {
     pub lanes: u32,
     /// The actor types that the device was built with.
     pub types: Vec<Type>,
-    /// The node's own, opaque here.
+    /// The node's own data, which is opaque here.
     pub node: Vec<u8>,
 }
 
@@ -126,7 +126,7 @@ impl From<&ActorType> for Type {
 }
 
 impl Manifest {
-    /// Bytes of its records and of what is known about it.
+    /// Returns the size of its records and metadata.
     pub fn bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.bytes).sum()
     }
@@ -135,7 +135,7 @@ impl Manifest {
         self.parts.iter().map(|part| part.chunks as u64).sum()
     }
 
-    /// The parts that hold records.
+    /// Returns the parts that hold records.
     pub fn parts(&self) -> impl Iterator<Item = (Part, u64)> + '_ {
         self.parts.iter().filter_map(|part| Some((Part::of(part.number)?, part.bytes)))
     }
@@ -179,7 +179,7 @@ impl Manifest {
 }
 
 impl About {
-    /// All but what the manifest has.
+    /// Encodes the fields that are not in the manifest.
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         bytes.extend((self.types.len() as u32).to_le_bytes());
@@ -213,7 +213,7 @@ pub(super) fn manifest_key(device: &str, epoch: u64) -> Vec<u8> {
     [b"m", device.as_bytes(), b"\0", &epoch.to_be_bytes()].concat()
 }
 
-/// The device and the epoch in a manifest's key, or `None` where it is none.
+/// Returns the device and the epoch in a manifest's key, or `None` for any other key.
 pub(super) fn manifest_of(key: &[u8]) -> Option<(String, u64)> {
     let (name, epoch) = key.strip_prefix(b"m")?.split_last_chunk()?;
     let device = String::from_utf8(name.strip_suffix(b"\0")?.to_vec()).ok()?;
@@ -228,25 +228,25 @@ pub(super) fn chunk_key(set: u64, part: u32, number: u32) -> [u8; 17] {
     key
 }
 
-/// The set in a chunk's key, or `None` where it is none.
+/// Returns the set in a chunk's key, or `None` for any other key.
 pub(super) fn set_of(key: &[u8]) -> Option<u64> {
     let rest: &[u8; 16] = key.strip_prefix(b"c")?.try_into().ok()?;
     Some(u64::from_be_bytes(*rest.first_chunk().expect("sixteen bytes have eight")))
 }
 
-/// What a chunk's checksum covers besides its bytes.
+/// Returns what a chunk's checksum covers besides its bytes.
 pub(super) fn chunk_name(device: &str, epoch: u64, key: &[u8; 17]) -> Vec<u8> {
     [manifest_key(device, epoch).as_slice(), key].concat()
 }
 
-/// An empty chunk, to be filled and sealed.
+/// Returns an empty chunk, to be filled and sealed.
 pub(super) fn empty_chunk() -> Vec<u8> {
     let mut chunk = Vec::with_capacity(VALUE_BYTES_MAX);
     chunk.resize(CRC_BYTES, 0);
     chunk
 }
 
-/// How much has been put into a chunk.
+/// Returns how many bytes have been put into a chunk.
 pub(super) fn carried(chunk: &[u8]) -> usize {
     chunk.len() - CRC_BYTES
 }
@@ -257,7 +257,7 @@ pub(super) fn seal(name: &[u8], value: &mut [u8]) {
     value[..CRC_BYTES].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// What a value holds, or what is wrong with it.
+/// Verifies a value's checksum. Returns its contents, or what is wrong with it.
 pub(super) fn unseal<'a>(name: &[u8], value: &'a [u8]) -> Result<&'a [u8], String> {
     let (crc, held) = value.split_first_chunk().ok_or("is too short for its checksum")?;
     let (expected, found) = (u32::from_le_bytes(*crc), checksum(name, held));
@@ -271,7 +271,7 @@ fn checksum(name: &[u8], bytes: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Numbers from the front of bytes, little-endian.
+/// Reads little-endian numbers from the front of a slice.
 pub(crate) struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {

@@ -1,17 +1,17 @@
 //! Shards that have moved to a device and are in no checkpoint of it yet.
 //!
-//! An *adoption* is what a device is to take in beside its last checkpoint. It is durable before the cluster agrees that
-//! the shards are that device's, and is forgotten once a durable checkpoint of the device has it.
+//! An *adoption* is what a device must restore in addition to its last checkpoint. It is durable before the cluster agrees that
+//! the device owns the shards. It is forgotten once a durable checkpoint of the device includes it.
 
 use super::layout::{CHUNK_BYTES, Reader, empty_chunk, seal, unseal};
 use super::{Checkpoints, Damage, Error, Store, keys};
 
-/// The number of an adoption's last key, behind those of its chunks.
+/// The number of an adoption's last key, which follows the keys of its chunks.
 const HEAD: u32 = u32::MAX;
 
 impl Checkpoints {
-    /// Keeps what a device is to take in, under a number that grows: durable once this has returned. Of those that the device
-    /// has, all from this number on are forgotten.
+    /// Durably stores an adoption of a device, under an increasing number. Forgets the device's existing adoptions from this
+    /// number on.
     pub fn put_adoption(&self, device: &str, number: u64, bytes: &[u8]) -> Result<(), Error> {
         let store = &*self.0;
         let reopened = store.blocks.reopened();
@@ -36,10 +36,11 @@ impl Checkpoints {
         store.check_open(reopened)
     }
 
-    /// What a device is to take in beside a checkpoint that has the adoptions up to this number, in their order.
+    /// Returns, in order, the adoptions that a device must restore in addition to a checkpoint that includes those up to
+    /// `number`.
     ///
     /// # Errors
-    /// Where the disk fails, or one is damaged.
+    /// If the disk fails, or an adoption is damaged.
     pub fn adoptions_after(&self, device: &str, number: u64) -> Result<Vec<(u64, Vec<u8>)>, Error> {
         let numbers = self.0.adoptions(device)?.into_iter().filter(|found| *found > number);
         numbers
@@ -62,7 +63,7 @@ impl Checkpoints {
 }
 
 impl Store {
-    /// The numbers of the adoptions of which there is anything, in their order.
+    /// Returns the numbers of all adoptions in order, including incomplete ones.
     fn adoptions(&self, device: &str) -> Result<Vec<u64>, Error> {
         let mut numbers = Vec::new();
         for key in keys(&*self.blocks, &prefix(device)) {
@@ -76,7 +77,7 @@ impl Store {
         Ok(numbers)
     }
 
-    /// `None` where it never was whole.
+    /// Reads an adoption. Returns `None` if it was never completed.
     fn adoption(&self, device: &str, number: u64) -> Result<Option<Vec<u8>>, Error> {
         let damage = |what: String| Damage {
             device: device.into(),
@@ -96,7 +97,7 @@ impl Store {
         Ok(Some(bytes))
     }
 
-    /// The head first: what is left of it then is nothing.
+    /// Removes an adoption. The head goes first, so that any remainder is ignored.
     fn remove_adoption(&self, device: &str, number: u64) -> Result<(), Error> {
         let head = key(device, number, HEAD);
         if self.blocks.get(&head)?.is_some() {

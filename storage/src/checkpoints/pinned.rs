@@ -1,4 +1,4 @@
-//! A device's checkpoint as a backup takes it: read at leisure while the device goes on, and checked as it is read again.
+//! A device's checkpoint, pinned for a backup. It can be read slowly while the device runs, and is checked when it is read back.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use crate::blocks::hold;
 /// About how much is copied at a time.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// A device's newest checkpoint with all that it stands on, and what the device is to take in beside it. Nothing of it is removed as
-/// long as this is there, whatever becomes of the device; it is nothing that a process leaves behind.
+/// The chain of a device's newest checkpoint, and the device's adoptions. None of it is removed while this value lives, whatever
+/// happens to the device. A pin does not outlive its process.
 pub struct Pinned {
     mark: Option<Mark>,
     bytes: u64,
@@ -19,12 +19,12 @@ pub struct Pinned {
     adoptions: VecDeque<(u64, Vec<u8>)>,
 }
 
-/// Some of it, in the order in which it is to be taken.
+/// A portion of a [`Pinned`]. Items must be applied in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
-    /// Of a checkpoint.
+    /// Part of a checkpoint.
     Piece(Piece),
-    /// Of what the device is to take in beside it, because shards have moved to it.
+    /// Part of an adoption, which holds shards that have moved to the device.
     Adoption { number: u64, last: bool, bytes: Vec<u8> },
 }
 
@@ -42,7 +42,7 @@ impl Item {
     }
 
     /// # Errors
-    /// Where the bytes are not what [`Item::to_bytes`] made.
+    /// If the bytes do not come from [`Item::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Item, Error> {
         let bad = || Error::Piece("are none of a backup".into());
         match bytes.split_first().ok_or_else(bad)? {
@@ -59,10 +59,10 @@ impl Item {
 }
 
 impl Checkpoints {
-    /// Pins a device's newest checkpoint, but for those that are known to be damaged: the one from which the device would recover now.
+    /// Pins the checkpoint from which a device would recover now: its newest one that is not known to be damaged.
     ///
     /// # Errors
-    /// Where the disk fails, or what the device is to take in is damaged.
+    /// If the disk fails, or an adoption is damaged.
     pub fn pin(&self, device: &str) -> Result<Pinned, Error> {
         let chain = self.newest_chain(device);
         let adoptions: VecDeque<_> = self.adoptions_after(device, 0)?.into();
@@ -75,18 +75,18 @@ impl Checkpoints {
         })
     }
 
-    /// The chain of a device's newest checkpoint, but for those that are known to be damaged; empty where it has none.
+    /// Returns the chain of a device's newest checkpoint that is not known to be damaged. It is empty if there is none.
     fn newest_chain(&self, device: &str) -> Vec<Arc<Manifest>> {
         let state = hold(&self.0.state);
         let epochs = state.devices.get(device).into_iter().flat_map(|device| device.epochs.keys().rev());
         epochs.copied().find_map(|epoch| state.chain(device, epoch).ok()).unwrap_or_default()
     }
 
-    /// Makes what a store has under a name, which may be this store, the copy here of a device, by the device's number. The copy that
-    /// was here stays until this one is whole. `progress` is told the bytes done.
+    /// Copies what `store` has under `name` into this store, as the replica of the device with this number. `store` may be this
+    /// store. The previous replica stays until the new one is complete. Calls `progress` with the bytes done.
     ///
     /// # Errors
-    /// Where a disk fails, or what is there is damaged.
+    /// If a disk fails, or the source is damaged.
     pub fn copy_from(
         &self,
         device: u16,
@@ -121,20 +121,20 @@ impl Checkpoints {
 }
 
 impl Pinned {
-    /// Which checkpoint it is; `None` where the device has none.
+    /// Returns which checkpoint is pinned, or `None` if the device has none.
     pub fn mark(&self) -> Option<Mark> {
         self.mark
     }
 
-    /// Of all of it.
+    /// Returns the total size.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The next item, of about so many bytes; `None` after the last.
+    /// Returns the next item, of about `bytes` bytes, or `None` after the last.
     ///
     /// # Errors
-    /// Where the checkpoint is damaged, or the disk fails.
+    /// If the checkpoint is damaged, or the disk fails.
     pub fn next(&mut self, bytes: usize) -> Result<Option<Item>, Error> {
         while let Some(sending) = self.sendings.front_mut() {
             if let Some(piece) = sending.next(bytes)? {
@@ -152,11 +152,11 @@ impl Pinned {
     }
 }
 
-/// Follows the items of a device, and says whether they are all of it, in their order.
+/// Checks that the items of a device are complete and in order.
 #[derive(Default)]
 pub struct Following {
     newest: Option<Mark>,
-    /// The checkpoint of which some has come, the number of its next piece, and its bytes so far.
+    /// The partly received checkpoint, the number of its next piece, and its bytes so far.
     open: Option<(Mark, u32, u64)>,
     about: Vec<u8>,
     adopting: bool,
@@ -165,10 +165,10 @@ pub struct Following {
 }
 
 impl Following {
-    /// The next item.
+    /// Accepts the next item.
     ///
     /// # Errors
-    /// Where it is not what comes next.
+    /// If the item is out of order.
     pub fn take(&mut self, item: &Item) -> Result<(), Error> {
         let other = || Error::Piece("are not in their order, or some are missing".into());
         let piece = match item {
@@ -201,10 +201,10 @@ impl Following {
         Ok(())
     }
 
-    /// Which checkpoint it was, and the actor types of it and of all that it stands on.
+    /// Returns which checkpoint it was, and the actor types of its whole chain.
     ///
     /// # Errors
-    /// Where something is missing.
+    /// If something is missing.
     pub fn end(self) -> Result<(Option<Mark>, Vec<Type>), Error> {
         match self.open.is_none() && !self.adopting {
             true => Ok((self.newest, self.types)),

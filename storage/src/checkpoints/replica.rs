@@ -1,14 +1,14 @@
-//! Copies of a device's checkpoints on other nodes: what is sent, and what becomes of it there.
+//! Copies of a device's checkpoints on other nodes: what is sent, and how it is stored there.
 //!
-//! A copy is a device of the store like any other, under a name of its own ([`replica_name`]), with the records and what is known
-//! about them as the device's own node has them. It is compacted and pruned by itself: a checkpoint is the same one wherever its
-//! [`Mark`] is the same, whatever it stands on.
+//! The store treats a copy like any other device, under a name of its own ([`replica_name`]). It has the same records and
+//! metadata as the device's own node. It is compacted and pruned independently: two checkpoints with the same [`Mark`] are the
+//! same checkpoint, whatever their bases.
 //!
-//! What is sent comes in [`Piece`]s. Each says of which checkpoint it is, and after which one it was sent: a piece that comes late,
-//! twice, or to one that has something else by now, changes nothing. The copy's own draft commits as the device's did.
+//! A checkpoint is sent in [`Piece`]s. Each names its checkpoint, and the one after which it was sent. So a piece changes nothing
+//! if it comes late, comes twice, or reaches a copy that has moved on. The copy's own draft commits as the device's did.
 //!
-//! A copy remembers the newest *term* of the device that it has heard of, durably, and takes nothing from one who runs the device
-//! in an older one: once another node has begun to run the device, what the one before still sends is not in it.
+//! A copy durably remembers the newest *term* of the device that it has heard of, and refuses a node that runs the device in an
+//! older term. Once another node runs the device, nothing that the previous one still sends enters the copy.
 
 use std::sync::Arc;
 
@@ -18,17 +18,17 @@ use crate::blocks::hold;
 
 const PREFIX: &str = "replica/";
 
-/// The name of the copy of a device's checkpoints, by the device's number in the cluster.
+/// Returns the name of the copy of a device's checkpoints, given the device's number in the cluster.
 pub fn replica_name(device: u16) -> String {
     format!("{PREFIX}{device}")
 }
 
-/// The device of which these are copies; `None` where they are a device's own.
+/// Returns the device whose copy has this name, or `None` if the name is a device's own.
 pub fn replica_of(name: &str) -> Option<u16> {
     name.strip_prefix(PREFIX)?.parse().ok()
 }
 
-/// Which checkpoint of its device it is: epochs can come again after an import, and are not of the same moment then.
+/// Identifies a checkpoint of a device. The epoch alone does not: after an import, an epoch can recur for a different moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
     pub epoch: u64,
@@ -42,21 +42,21 @@ impl Mark {
     }
 }
 
-/// Some of a checkpoint, on its way to a copy.
+/// Part of a checkpoint, on its way to a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
     pub mark: Mark,
-    /// What it tells the changes since; `None`: it stands for itself.
+    /// The checkpoint that it is an increment on, or `None` for a full checkpoint.
     pub base: Option<Mark>,
-    /// The newest that the copy had when this was sent.
+    /// The copy's newest checkpoint when this was sent.
     pub after: Option<Mark>,
     pub(super) lanes: u32,
-    /// Of the whole checkpoint.
+    /// The size of the whole checkpoint.
     pub(super) bytes: u64,
-    /// From 0.
+    /// Counted from 0.
     pub(super) number: u32,
     pub(super) last: bool,
-    /// Bytes of parts, by their numbers, in their order.
+    /// The bytes of parts, with their part numbers, in order.
     pub(super) parts: Vec<(u32, Vec<u8>)>,
 }
 
@@ -83,7 +83,7 @@ impl Piece {
     }
 
     /// # Errors
-    /// Where the bytes are not what [`Piece::to_bytes`] made.
+    /// If the bytes do not come from [`Piece::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Piece, Error> {
         let bad = |what: &str| Error::Piece(what.into());
         let mut from = Reader(unseal(PIECE_KEY, bytes).map_err(Error::Piece)?);
@@ -103,13 +103,13 @@ impl Piece {
         read().ok_or_else(|| bad("is cut short"))
     }
 
-    /// Whether the checkpoint is whole with it.
+    /// Returns whether this piece completes the checkpoint.
     pub fn is_last(&self) -> bool {
         self.last
     }
 }
 
-/// What stands where there is no mark.
+/// The encoding of a missing mark.
 const NO_MARK: Mark = Mark { epoch: u64::MAX, at_us: u64::MAX };
 
 /// A checkpoint that is being sent.
@@ -118,7 +118,7 @@ pub struct Sending {
     manifest: Arc<Manifest>,
     base: Option<Mark>,
     after: Option<Mark>,
-    /// What comes next: a part, by its place, and a chunk of it.
+    /// The index of the part that comes next, and the next chunk in it.
     part: usize,
     chunk: u32,
     number: u32,
@@ -130,10 +130,10 @@ impl Sending {
         Mark::of(&self.manifest)
     }
 
-    /// The next piece, of about so many bytes; `None` after the last.
+    /// Returns the next piece, of about `bytes` bytes, or `None` after the last.
     ///
     /// # Errors
-    /// Where the checkpoint is damaged, or the disk fails.
+    /// If the checkpoint is damaged, or the disk fails.
     pub fn next(&mut self, bytes: usize) -> Result<Option<Piece>, Error> {
         if self.ended {
             return Ok(None);
@@ -172,24 +172,24 @@ fn push(parts: &mut Vec<(u32, Vec<u8>)>, info: PartInfo, chunk: Vec<u8>) {
 }
 
 impl Checkpoints {
-    /// Which one a device's newest checkpoint is, as far as is known without reading it.
+    /// Returns a device's newest checkpoint, as far as is known without reading it.
     pub fn newest(&self, device: &str) -> Option<Mark> {
         let state = hold(&self.0.state);
         let (_, kept) = state.devices.get(device)?.epochs.last_key_value()?;
         kept.manifest.as_deref().map(Mark::of)
     }
 
-    /// The same, or the one that is written and has yet to be durable.
+    /// Returns the checkpoint that is written but not yet durable, if there is one, or else the newest.
     pub fn newest_written(&self, device: &str) -> Option<Mark> {
         let coming = hold(&self.0.state).coming.get(device).map(|manifest| Mark::of(manifest));
         coming.or_else(|| self.newest(device))
     }
 
-    /// What a copy lacks of a device's [newest written](Checkpoints::newest_written) checkpoint whose own newest is this one: to be
-    /// sent in this order. Where that is not in the newest's chain, it is all of the chain.
+    /// Returns what a copy lacks of a device's [newest written](Checkpoints::newest_written) checkpoint, in the order to send.
+    /// `has` is the copy's newest checkpoint. If that is not in the chain, the copy lacks the whole chain.
     ///
     /// # Errors
-    /// Where the device has no checkpoint, or its newest is damaged.
+    /// If the device has no checkpoint, or its newest is damaged.
     pub fn lacks(&self, device: &str, has: Option<Mark>) -> Result<Vec<Sending>, Error> {
         let chain = {
             let state = hold(&self.0.state);
@@ -209,7 +209,7 @@ impl Checkpoints {
         Ok(self.sendings(&chain[..known.unwrap_or(chain.len())], base, has))
     }
 
-    /// All of these, of which the newest is the first, to be sent in this order; what they stand on and follow is there already.
+    /// Returns the checkpoints of `chain`, which is newest first, in the order to send. The copy already has `base` and `after`.
     pub(super) fn sendings(
         &self,
         chain: &[Arc<Manifest>],
@@ -228,12 +228,12 @@ impl Checkpoints {
         sendings
     }
 
-    /// The devices of which there are copies here, by their numbers.
+    /// Returns the numbers of the devices that have copies here.
     pub fn replicas(&self) -> Vec<u16> {
         hold(&self.0.state).devices.keys().filter_map(|name| replica_of(name)).collect()
     }
 
-    /// Forgets everything there is of a copy.
+    /// Forgets a whole copy.
     pub fn forget_replica(&self, device: u16) -> Result<(), Error> {
         let name = replica_name(device);
         let store = &*self.0;
@@ -257,11 +257,11 @@ impl Checkpoints {
         store.sweep(u64::MAX)
     }
 
-    /// The newest term of a device that its copy of this name here has heard of; 0 where it has heard of none, as where there has never
-    /// been a copy.
+    /// Returns the newest term of a device that the copy with this name has heard of. Returns 0 if it has heard of none, or if
+    /// there has never been a copy.
     ///
     /// # Errors
-    /// Where the disk fails, or what it has of that is damaged.
+    /// If the disk fails, or the stored term is damaged.
     pub fn copy_term(&self, name: &str) -> Result<u64, Error> {
         let key = term_key(name);
         let Some(value) = self.0.blocks.get(&key)? else { return Ok(0) };
@@ -293,7 +293,7 @@ pub struct Replica {
     arriving: Option<Arriving>,
 }
 
-/// A checkpoint of which some has come.
+/// A partly received checkpoint.
 struct Arriving {
     mark: Mark,
     after: Option<Mark>,
@@ -311,31 +311,31 @@ pub enum Taken {
     Some,
     /// The checkpoint is durable.
     Whole,
-    /// It is not what comes next: the copy's newest is this one, and what it lacks is to be sent again.
+    /// The piece is out of order. `newest` is the copy's newest checkpoint, and what the copy lacks must be resent.
     Not { newest: Option<Mark> },
 }
 
 impl Replica {
-    /// The copy of a device's checkpoints, by the device's number. Every byte of its newest one is read and checked.
+    /// Opens the copy of the checkpoints of the device with this number. Reads and checks every byte of its newest checkpoint.
     pub fn open(store: &Checkpoints, device: u16) -> Result<Replica, Error> {
         let name = replica_name(device);
         let term = store.copy_term(&name)?;
         let found = store.latest(&name)?;
-        // Behind damage nothing is built; the next one comes as a whole, and takes the place of all.
+        // Nothing is built on damage. The next checkpoint comes in full, and replaces all others.
         let newest = found.checkpoint.filter(|_| found.passed_over.is_empty()).map(|manifest| Mark::of(&manifest));
         Ok(Replica { store: store.clone(), name, term, newest, arriving: None })
     }
 
-    /// The newest term of the device that it has heard of.
+    /// Returns the newest term of the device that it has heard of.
     pub fn term(&self) -> u64 {
         self.term
     }
 
-    /// Its newest checkpoint, once one who runs the device in this term has asked for it: one of an older term is refused from
+    /// Records that a node runs the device in this term, and returns the copy's newest checkpoint. Older terms are refused from
     /// then on.
     ///
     /// # Errors
-    /// Where it has heard of a newer term, or the disk fails.
+    /// If it has heard of a newer term, or the disk fails.
     pub fn hear(&mut self, term: u64) -> Result<Option<Mark>, Error> {
         if term < self.term {
             return Err(Error::OlderTerm { name: self.name.clone(), term, heard: self.term });
@@ -347,11 +347,10 @@ impl Replica {
         Ok(self.newest)
     }
 
-    /// Takes a piece from one who runs the device in this term.
+    /// Accepts a piece from the node that runs the device in this term.
     ///
     /// # Errors
-    /// Where it has heard of a newer term, the piece is none of a checkpoint, or the disk fails. What had come of the checkpoint is
-    /// given up.
+    /// If it has heard of a newer term, the piece is not valid, or the disk fails. The partly received checkpoint is discarded.
     pub fn take(&mut self, term: u64, piece: Piece) -> Result<Taken, Error> {
         self.hear(term)?;
         let not = Taken::Not { newest: self.newest };
@@ -394,7 +393,7 @@ impl Replica {
         Ok(Taken::Whole)
     }
 
-    /// `None` where the checkpoint has nothing to stand on any more.
+    /// Begins to receive a checkpoint. Returns `None` if its base is no longer usable.
     fn begin(&mut self, piece: &Piece) -> Result<Option<Arriving>, Error> {
         let Piece { mark, base, after, .. } = *piece;
         let newest = hold(&self.store.0.state).newest(&self.name);
@@ -406,7 +405,7 @@ impl Replica {
         };
         match begun {
             Ok(draft) => Ok(Some(Arriving { mark, after, draft, about: Vec::new(), next: 0, bytes: 0 })),
-            // Found to be damaged since.
+            // The copy has since been found to be damaged.
             Err(Error::Base { .. } | Error::Stale { .. }) => {
                 self.newest = None;
                 Ok(None)

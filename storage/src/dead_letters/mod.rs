@@ -1,7 +1,7 @@
-//! Messages that nobody handled, kept with the reason: a bounded queue that the oldest leave.
+//! Messages that were not handled, stored with the reason in a bounded queue that evicts the oldest.
 //!
-//! A letter leaves it in one of three ways: newer ones need its place, it has been sent again, or somebody has dropped it. All
-//! are counted. [`Store`] keeps the queue in a folder; [`InMemory`] is for simulation, and for nodes without one.
+//! A letter leaves the queue in one of three ways: it is evicted by newer ones, resent, or dropped on request. All three are
+//! counted. [`Store`] keeps the queue in a folder. [`InMemory`] is for simulation, and for nodes without a folder.
 
 mod store;
 
@@ -20,7 +20,7 @@ pub use store::Store;
 /// The largest letter: its payload, the device's name, its history and 60 bytes.
 pub const LETTER_BYTES_MAX: usize = 64 * 1024;
 
-/// A message that nobody handled.
+/// A message that was not handled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetter {
     pub header: Header,
@@ -30,29 +30,29 @@ pub struct DeadLetter {
     pub at_us: u64,
     /// The device that gave it up; empty if none had it.
     pub device: String,
-    /// The device hosts that it ended, the first one first.
+    /// The device hosts that it ended, oldest first.
     pub history: Vec<Strike>,
-    /// The layout of the actor's type when the message was given up, where that is known.
+    /// The layout of the actor's type when the message was given up, if known.
     pub layout: Option<u64>,
 }
 
-/// A device host that ended with a message in hand.
+/// A device host that ended while it was handling a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Strike {
     /// Wall time, microseconds since the Unix epoch.
     pub at_us: u64,
     /// Which of its device's hosts, counted from the node's start.
     pub term: u64,
-    /// How it ended, for people.
+    /// How it ended, as readable text.
     pub how: String,
 }
 
-/// Which letters are meant: those that all of it is true of.
+/// Selects the letters that meet all of its conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
     /// Only these numbers.
     pub numbers: Option<BTreeSet<u64>>,
-    /// Only numbers up to this one: what has come since a look at the queue is left alone.
+    /// Only numbers up to this one. This excludes the letters that have arrived since the queue was listed.
     pub newest: Option<u64>,
     /// Only messages to actors of this type.
     pub to_type: Option<TypeId>,
@@ -70,16 +70,16 @@ impl Filter {
             && self.reason.is_none_or(|reason| letter.reason == reason)
     }
 
-    /// Whether it takes every letter up to its newest number, so that none has to be read for it.
+    /// Returns whether it selects by number alone, so that no letter has to be read.
     fn takes_any(&self) -> bool {
         self.to_type.is_none() && self.reason.is_none()
     }
 }
 
-/// Letters that a filter takes.
+/// Letters that match a filter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listed {
-    /// The numbers of all that it takes, the newest first.
+    /// The numbers of all matching letters, newest first.
     pub numbers: Vec<u64>,
     /// The newest of them with their numbers, the newest first.
     pub letters: Vec<(u64, DeadLetter)>,
@@ -90,7 +90,7 @@ pub struct Listed {
 pub enum Removal {
     /// They have been sent again.
     Retried,
-    /// Nobody wants them any more.
+    /// They are no longer wanted.
     Dropped,
 }
 
@@ -115,13 +115,13 @@ impl Totals {
 
 /// A bounded queue of dead letters. Numbers grow by one a letter and are never used again.
 pub trait DeadLetters: Send + Sync {
-    /// Keeps the letters, the oldest first, and lets as many of the oldest kept go as are too many. Does not wait for a disk.
+    /// Appends the letters, oldest first, and evicts the oldest ones that exceed the bound. Does not wait for a disk.
     fn append(&self, letters: &[DeadLetter]) -> Result<(), Error>;
 
-    /// How many are kept now.
+    /// Returns how many letters are kept now.
     fn count(&self) -> u64;
 
-    /// Finds those that the filter takes, and reads the newest of them, so many. May wait for a disk.
+    /// Finds the letters that match the filter, and reads the newest `limit` of them. May wait for a disk.
     fn list(&self, filter: &Filter, limit: usize) -> Result<Listed, Error>;
 
     /// Takes letters out of the queue. Returns how many of them were still there.
@@ -129,12 +129,12 @@ pub trait DeadLetters: Send + Sync {
 
     fn totals(&self) -> Totals;
 
-    /// Why the disk does not take letters now, if it does not: they wait for it in memory.
+    /// Returns why the disk does not accept letters now, if so. They wait in memory meanwhile.
     fn failed(&self) -> Option<String> {
         None
     }
 
-    /// Hands everything to the operating system, and waits for that. Enough against a killed process; no fsync.
+    /// Hands everything to the operating system, and waits for that. The letters then survive a killed process. Does not fsync.
     fn flush(&self) -> Result<(), Error>;
 }
 
@@ -158,10 +158,10 @@ pub enum Error {
     NotFlushed { path: PathBuf, why: String, waiting: u64 },
 }
 
-/// Where the queue stands: what both implementations count in the same way.
+/// The counts of a queue, which both implementations keep in the same way.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Position {
-    /// Those kept.
+    /// The numbers of the letters that are kept.
     numbers: BTreeSet<u64>,
     /// The number of the next letter.
     next: u64,
@@ -169,7 +169,7 @@ struct Position {
 }
 
 impl Position {
-    /// Counts a letter in. Returns its number.
+    /// Counts a new letter. Returns its number.
     fn append(&mut self, letter: &DeadLetter) -> u64 {
         *self.totals.by_reason.entry(letter.reason).or_default() += 1;
         self.numbers.insert(self.next);
@@ -177,14 +177,14 @@ impl Position {
         self.next - 1
     }
 
-    /// Counts the oldest out that are too many. Returns their numbers.
+    /// Evicts the oldest letters that exceed the bound. Returns their numbers.
     fn trim(&mut self, kept_max: u64) -> Vec<u64> {
         let out = (self.numbers.len() as u64).saturating_sub(kept_max);
         self.totals.evicted += out;
         (0..out).filter_map(|_| self.numbers.pop_first()).collect()
     }
 
-    /// Counts those out that are there. Returns their numbers.
+    /// Removes those of the letters that are in the queue. Returns their numbers.
     fn remove(&mut self, numbers: &BTreeSet<u64>, why: Removal) -> Vec<u64> {
         let out: Vec<u64> = numbers.iter().copied().filter(|number| self.numbers.remove(number)).collect();
         *match why {
@@ -195,7 +195,7 @@ impl Position {
     }
 }
 
-/// Refuses all of them where one is too large.
+/// Refuses all the letters if one is too large.
 fn check(letters: &[DeadLetter]) -> Result<(), Error> {
     match letters.iter().map(DeadLetter::bytes).find(|bytes| *bytes > LETTER_BYTES_MAX) {
         Some(bytes) => Err(Error::TooLarge(bytes)),
@@ -261,17 +261,18 @@ impl DeadLetters for InMemory {
     }
 }
 
-/// at_us, header, reason, length of the device's name; the name, the layout and the history where there are any, and the payload follow.
+/// The fixed fields: `at_us`, the header, the reason, and the length of the device's name. The name follows, then the layout and
+/// the history if present, then the payload.
 const FIXED_BYTES: usize = 8 + HEADER_BYTES + 1 + 4;
-/// Beside the reason: a history follows. Releases that kept none never set it.
+/// A flag in the reason's byte: a history follows. Releases that kept no history never set it.
 const HAS_HISTORY: u8 = 0x80;
-/// Likewise, before that: a layout follows.
+/// Another such flag: a layout follows, before the history.
 const HAS_LAYOUT: u8 = 0x40;
-/// Of a strike: at_us, term, length of how.
+/// The fixed fields of a strike: `at_us`, `term`, and the length of `how`.
 const STRIKE_BYTES: usize = 8 + 8 + 4;
 
 impl DeadLetter {
-    /// As it is kept.
+    /// Returns its stored size.
     fn bytes(&self) -> usize {
         let strikes: usize = self.history.iter().map(|strike| STRIKE_BYTES + strike.how.len()).sum();
         let history = if self.history.is_empty() { 0 } else { 1 + strikes };
@@ -336,7 +337,7 @@ impl DeadLetter {
     }
 }
 
-/// A text behind its length, and what follows.
+/// Splits off a length-prefixed text. Returns it and the remaining bytes.
 fn split_text(bytes: &[u8]) -> Option<(String, &[u8])> {
     let (len, bytes) = bytes.split_first_chunk()?;
     let (text, bytes) = bytes.split_at_checked(u32::from_le_bytes(*len) as usize)?;

@@ -1,13 +1,13 @@
-//! The queue in a folder, in sled 0.34, whose edges this module keeps to itself:
+//! The queue in a folder, in sled 0.34. This module hides these quirks of sled:
 //!
 //! - Values over 64 KiB leak space, so a letter has a limit of its own.
-//! - Opening fails while an earlier handle is still closing, so it is tried again.
-//! - A write reaches the operating system with `flush`, and survives a killed process from then on; that is no fsync on Linux,
-//!   so a power cut may cost the last letters. The queue itself stays readable.
-//! - Once a write has failed, sled does nothing any more: it is opened anew.
+//! - Opening fails while an earlier handle is still closing, so it is retried.
+//! - A write reaches the operating system with `flush`, and then survives a killed process. That is not an fsync on Linux, so a
+//!   power cut may lose the last letters. The queue itself stays readable.
+//! - After a failed write, sled refuses everything, so it is reopened.
 //!
-//! A thread writes. Whoever appends leaves letters in memory and goes on; they stay there until they are flushed, so that a
-//! disk that is slow or full holds nobody up, and costs no letter as long as memory allows.
+//! A background thread writes. An append leaves its letters in memory and returns. They stay there until they are flushed, so a
+//! slow or full disk blocks no caller, and loses no letter as long as memory allows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -38,39 +38,39 @@ struct Shared {
     wake: Condvar,
     /// Something has been written, or could not be.
     written: Condvar,
-    /// `None` from a failure on, until it is opened anew.
+    /// `None` after a failure, until it is reopened.
     db: Mutex<Option<sled::Db>>,
 }
 
 #[derive(Default)]
 struct State {
     position: Position,
-    /// What is not known to be flushed.
+    /// Letters that are not known to be flushed.
     waiting: BTreeMap<u64, DeadLetter>,
     waiting_bytes: usize,
-    /// Numbers that may be on the disk still, and are kept no more.
+    /// The numbers of letters that have left the queue, but may still be on the disk.
     removed: BTreeSet<u64>,
-    /// The position is not the one on the disk.
+    /// Whether the position differs from the one on the disk.
     moved: bool,
     failed: Option<String>,
     closing: bool,
 }
 
-/// Letters are under their numbers, big-endian; everything else is under these keys, which are longer.
+/// A letter's key is its number, big-endian. Everything else is under these keys, which are longer.
 const POSITION_KEY: &[u8] = b"queue position";
 const TOTALS_KEY: &[u8] = b"queue totals";
 const CACHE_BYTES: u64 = 16 << 20;
-/// What waits in memory for a disk that takes nothing, at most.
+/// The most bytes that wait in memory for a disk that accepts nothing.
 const WAITING_BYTES_MAX: usize = 64 << 20;
-/// In one go.
+/// The most letters that are written at a time.
 const BATCH_LETTERS: usize = 4_096;
-/// A disk that has failed is tried again so often.
+/// How often a failed disk is retried.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// How long a flush waits for the disk.
 const FLUSH_LIMIT: Duration = Duration::from_secs(10);
 
 impl Store {
-    /// Opens the queue, making it first where there is none. Where it holds more than `kept_max`, the oldest go.
+    /// Opens the queue, and creates it if it does not exist. If it holds more than `kept_max` letters, evicts the oldest.
     pub fn open(path: &Path, kept_max: u64) -> Result<Store, Error> {
         Store::open_sized(path, kept_max, WAITING_BYTES_MAX)
     }
@@ -96,19 +96,19 @@ impl Store {
 }
 
 impl Drop for Store {
-    /// Writes what waits, if the disk takes it.
+    /// Writes the waiting letters, if the disk accepts them.
     fn drop(&mut self) {
         hold(&self.shared.state).closing = true;
         self.shared.wake.notify_all();
         if let Some(writer) = self.writer.take() {
-            // A writer that has panicked has said so.
+            // A writer that has panicked has already reported it.
             let _ = writer.join();
         }
     }
 }
 
 impl Shared {
-    /// Writes what there is to write until the store closes.
+    /// Writes pending changes until the store closes.
     fn write_on(&self) {
         let mut not_before = None;
         loop {
@@ -121,7 +121,7 @@ impl Shared {
         }
     }
 
-    /// Waits until there is something to write and the disk may be tried. True once the store closes.
+    /// Waits until there is something to write and the disk may be tried. Returns true once the store closes.
     fn wait(&self, not_before: Option<Instant>) -> bool {
         let mut state = hold(&self.state);
         loop {
@@ -136,7 +136,7 @@ impl Shared {
         }
     }
 
-    /// Writes a batch, and says whether there is more. What went wrong is in the state, too.
+    /// Writes a batch, and returns whether there is more. Records a failure in the state too.
     fn write(&self) -> Result<bool, ()> {
         let (position, letters, removed) = {
             let state = hold(&self.state);
@@ -164,7 +164,7 @@ impl Shared {
                         state.waiting_bytes -= letter.bytes();
                     }
                 }
-                // What left the queue while it was being written is to be removed with the next batch.
+                // Letters that left the queue during the write are removed with the next batch.
                 state.removed.retain(|number| !removed.contains(number));
                 state.moved = !state.waiting.is_empty()
                     || !state.removed.is_empty()
@@ -182,7 +182,7 @@ impl Shared {
         more
     }
 
-    /// Does something with the store, opened anew if it has failed before.
+    /// Runs `what` on the database, and reopens that first if it has failed.
     fn with_db<T>(
         &self,
         what: impl FnOnce(&sled::Db) -> Result<T, sled::Error>,
@@ -210,7 +210,7 @@ impl DeadLetters for Store {
         let mut state = hold(&shared.state);
         let mut lost = 0;
         for letter in letters {
-            // They wait so long only where the disk does not take them.
+            // This many letters wait only if the disk does not accept them.
             if state.waiting_bytes + letter.bytes() > shared.waiting_bytes_max {
                 lost += 1;
                 continue;
@@ -307,7 +307,7 @@ impl DeadLetters for Store {
 }
 
 impl State {
-    /// Forgets a letter that has left the queue. It may be on the disk, or just be written.
+    /// Forgets a letter that has left the queue. It may be on the disk, or being written right now.
     fn let_go(&mut self, number: u64) {
         if let Some(letter) = self.waiting.remove(&number) {
             self.waiting_bytes -= letter.bytes();
@@ -354,14 +354,14 @@ fn store(doing: &'static str, path: &Path) -> impl FnOnce(sled::Error) -> Error 
 }
 
 impl Position {
-    /// Without the numbers, which stand on the disk by themselves.
+    /// Clones the position without the numbers, which the disk stores as the letters' keys.
     fn clone_counts(&self) -> Position {
         let first = self.numbers.first().copied();
         Position { numbers: first.into_iter().collect(), next: self.next, totals: self.totals.clone() }
     }
 
     fn to_bytes(&self) -> Vec<u8> {
-        // Releases in which letters left the queue only at its front knew by the first word which are there.
+        // Releases that removed letters only from the front of the queue used the first word to know which letters exist.
         let first = self.numbers.first().copied().unwrap_or(self.next);
         let counts = self.totals.by_reason.iter().flat_map(|(reason, count)| [*reason as u64, *count]);
         [first, self.next, self.totals.evicted].into_iter().chain(counts).flat_map(u64::to_le_bytes).collect()

@@ -39,7 +39,7 @@ fn keeps_the_newest(queue: &dyn DeadLetters) {
     queue.append(&letters(3..12)).unwrap();
     check(queue, 12, 10);
     queue.append(&[]).unwrap();
-    // More at once than are kept at all: those in the middle are counted and never stored.
+    // More letters at once than the queue keeps. Those in the middle are counted and never stored.
     queue.append(&letters(12..55)).unwrap();
     check(queue, 55, 10);
     let two = queue.list(&Filter::default(), 2).unwrap();
@@ -107,7 +107,7 @@ fn is_filtered_and_taken_from(queue: &dyn DeadLetters) {
     assert_eq!(queue.remove(&[3, 9, 99].into(), Removal::Dropped), 2);
     assert_eq!(queue.remove(&[3, 4].into(), Removal::Retried), 1, "what is gone is not counted twice");
     assert_eq!(list(&rejected), [7, 5, 1]);
-    // A hole is no letter: the bound is on those that are there.
+    // Holes do not count: the bound applies to the letters that are present.
     queue.append(&letters(10..13)).unwrap();
     assert_eq!(list(&Filter::default()), [12, 11, 10, 8, 7, 6, 5, 2, 1, 0]);
     queue.append(&letters(13..14)).unwrap();
@@ -146,7 +146,7 @@ fn letters_of_a_release_without_histories_are_read() {
     }
 }
 
-/// A small file system in memory; unmounted when dropped. `None` where none can be mounted.
+/// A small file system in memory, which is unmounted when dropped. `mount` returns `None` if it cannot be mounted.
 struct SmallDisk(std::path::PathBuf);
 
 impl SmallDisk {
@@ -172,12 +172,12 @@ fn a_full_disk_costs_no_letter_that_memory_can_keep() {
         return skipped("no tmpfs can be mounted here");
     };
     let (folder, ballast) = (disk.0.join("letters"), disk.0.join("ballast"));
-    // Room in memory for sixty of these, more or less.
+    // Room in memory for about sixty of these letters.
     let queue = Store::open_sized(&folder, 1_000, 600_000).unwrap();
     let big = |n: u64| DeadLetter { payload: vec![n as u8; 10_000], ..letter(n, Reason::Rejected) };
     queue.append(&(0..5).map(big).collect::<Vec<_>>()).unwrap();
     queue.flush().unwrap();
-    // All the room there is; a write that finds none says how much it found.
+    // Fills the disk. A write that runs out of room reports how much it wrote.
     let mut file = std::fs::File::create(&ballast).unwrap();
     while std::io::Write::write_all(&mut file, &[1; 4_096]).is_ok() {}
     drop(file);

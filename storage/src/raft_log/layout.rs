@@ -1,4 +1,4 @@
-//! How a log lies in [`Blocks`](crate::blocks::Blocks): keys, seals, pieces. The table is in `mod.rs`.
+//! How a log is laid out in [`Blocks`](crate::blocks::Blocks): keys, seals, pieces. The table is in `mod.rs`.
 
 use crate::blocks::VALUE_BYTES_MAX;
 
@@ -13,7 +13,7 @@ pub const SNAPSHOT_BYTES_MAX: usize = 64 << 20;
 
 pub(super) const FORMAT_KEY: &[u8] = b"F";
 pub(super) const BOUNDS_KEY: &[u8] = b"B";
-/// The record that says which snapshot counts.
+/// The record that names the current snapshot.
 pub(super) const SNAPSHOT: &str = "snapshot";
 
 const CRC_BYTES: usize = 4;
@@ -25,7 +25,7 @@ pub(super) fn entry_key(index: u64, piece: u32) -> Vec<u8> {
     numbered(b'e', index, piece)
 }
 
-/// The index and the piece in an entry's key.
+/// Returns the index and the piece in an entry's key.
 pub(super) fn entry_of(key: &[u8]) -> Option<(u64, u32)> {
     let (index, piece) = key.strip_prefix(b"e")?.split_first_chunk()?;
     Some((u64::from_be_bytes(*index), u32::from_be_bytes(piece.try_into().ok()?)))
@@ -47,14 +47,14 @@ pub(super) fn snapshot_pieces(bytes: usize) -> u32 {
     bytes.div_ceil(SNAPSHOT_PIECE_BYTES) as u32
 }
 
-/// The number of a snapshot and its bytes, from its record.
+/// Returns the number and the size of a snapshot, from its record.
 pub(super) fn snapshot_of(record: &[u8]) -> Option<(u64, u64)> {
     let (number, bytes) = record.split_first_chunk()?;
     let bytes = u64::from_le_bytes(bytes.try_into().ok()?);
     (bytes <= SNAPSHOT_BYTES_MAX as u64).then_some((u64::from_le_bytes(*number), bytes))
 }
 
-/// A value for a key: its checksum, and the parts.
+/// Builds the value for a key: its checksum, then the parts.
 pub(super) fn seal(key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
     let mut value = vec![0; CRC_BYTES];
     parts.iter().for_each(|part| value.extend_from_slice(part));
@@ -63,7 +63,7 @@ pub(super) fn seal(key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
     value
 }
 
-/// What is sealed in a key's value; `None` where that is damaged or another key's.
+/// Returns the contents of a key's value, or `None` if the value is damaged or belongs to another key.
 pub(super) fn unseal<'a>(key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
     let (crc, rest) = value.split_first_chunk()?;
     (u32::from_le_bytes(*crc) == checksum(key, rest)).then_some(rest)
@@ -76,12 +76,12 @@ fn checksum(key: &[u8], rest: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Which entries there are.
+/// Which entries exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Bounds {
     pub first: u64,
-    /// In memory: the index after the last one. On the disk: what it was when the bounds were last written. Later entries are
-    /// there where they are right and of this generation.
+    /// In memory: the index after the last entry. On the disk: that index when the bounds were last written. Later entries count
+    /// if they are intact and of this generation.
     pub end: u64,
     pub generation: u64,
 }
@@ -127,14 +127,14 @@ impl Piece {
         })
     }
 
-    /// Whether both are of one entry.
+    /// Returns whether both pieces belong to the same entry.
     pub fn belongs(&self, other: &Piece) -> bool {
         (self.generation, self.durable, self.whole) == (other.generation, other.durable, other.whole)
             && !other.bytes.is_empty()
     }
 }
 
-/// The values that hold an entry.
+/// Returns the values that hold an entry.
 pub(super) fn pieces(
     index: u64,
     entry: &[u8],

@@ -1,32 +1,32 @@
 //! A log that is agreed on with other nodes: entries by index, small named records, one snapshot.
 //!
-//! It knows nothing of what is in them. What a call has made durable is there after a power failure; what it was about to
-//! do may be there or not, an append of several entries to any length.
+//! It treats their contents as opaque. What a call has made durable survives a power failure. An interrupted call may or may not
+//! take effect, and an interrupted append may leave any prefix of its entries.
 //!
-//! How a torn write is told from damage: every value has a checksum of its key and of the rest, and every piece of an entry
-//! says which index was durable when it was written. Entries up to the greatest of those must be there and right; where one
-//! is not, that is damage, and [`Error::Damaged`] says so. What is wrong behind them was never acknowledged, and is left out.
-//! Of the last append before a power failure this cannot be known (Alagappan et al., *Protocol-Aware Recovery for
-//! Consensus-Based Storage*, FAST 2018, §3.3.3, has why), but sled itself checks, and [`Blocks::lost_syncs`] tells, what its
-//! file has lost.
+//! How a torn write is distinguished from damage: every value has a checksum over its key and its contents, and every piece of an
+//! entry records which index was durable when it was written. Entries up to the greatest such index must be present and intact.
+//! If one is not, that is damage, reported as [`Error::Damaged`]. Bad entries after that index were never acknowledged, and are
+//! ignored. For the last append before a power failure, the two cases cannot be distinguished (Alagappan et al., *Protocol-Aware
+//! Recovery for Consensus-Based Storage*, FAST 2018, §3.3.3, explains why). But sled checks its own file, and
+//! [`Blocks::lost_syncs`] reports what it has lost.
 //!
-//! How entries that were cut off stay away: a *cut* raises the log's *generation*, which every later entry bears. What is left
-//! behind of an older generation does not count, whether the disk has removed it by then or not. Opening is a cut, too.
+//! How truncated entries stay removed: a *cut* raises the log's *generation*, which every later entry carries. Leftovers of an
+//! older generation are ignored, whether or not the disk has removed them. Opening is a cut, too.
 //!
-//! After a write has failed, as on a full disk, nothing more is written until [`RaftLog::reopen`] has found out what is there. After a failed
-//! *sync*, or any other error of the disk, it never does: what the log shows may not be on the disk, and later syncs succeed all the same. The
-//! process has to end.
+//! After a failed write, as on a full disk, nothing more is written until [`RaftLog::reopen`] has read what is on the disk. After
+//! a failed *sync*, or any other disk error, reopening never succeeds: what the log shows may not be on the disk, yet later syncs
+//! would succeed. The process has to end.
 //!
 //! | key | value, after its crc32 |
 //! |---|---|
 //! | `F` | the format, u32: 1 |
 //! | `B` | the *bounds*: first u64, end u64, generation u64 |
 //! | `e`, index u64, piece u32 | generation u64, durable u64, bytes of the entry u32, the piece |
-//! | `n`, a name | 1, the record; nothing at all where there never was one |
+//! | `n`, a name | 1, the record; empty if there never was one |
 //! | `s`, number u64, piece u32 | a piece of a snapshot |
 //!
-//! Numbers in keys are big-endian, so that they sort, those in values little-endian. The record `snapshot` has the number of
-//! the snapshot, u64, and its bytes, u64.
+//! Numbers in keys are big-endian, so that they sort. Numbers in values are little-endian. The record `snapshot` holds the number
+//! of the snapshot, u64, and its size, u64.
 
 mod layout;
 
@@ -42,23 +42,23 @@ pub use layout::{ENTRY_BYTES_MAX, FORMAT, RECORD_BYTES_MAX, SNAPSHOT_BYTES_MAX};
 /// A log on a disk. Every call blocks on the disk; those that write take turns.
 pub struct RaftLog {
     blocks: Arc<dyn Blocks>,
-    /// Where it is, for errors.
+    /// Its location, for error messages.
     place: PathBuf,
-    /// How often the disk had been opened anew when the log was opened.
+    /// How often the disk had been reopened when the log was opened.
     reopened: AtomicU64,
     /// Held while entries, bounds or records are written.
     writing: Mutex<Writing>,
     /// Held while the snapshot is written or read; taken before `writing`.
     snapshot: Mutex<Option<Snapshot>>,
-    /// What may be read. Held for moments.
+    /// The entries that may be read. Held only briefly.
     bounds: Mutex<Bounds>,
 }
 
-/// Whether the log is written to.
+/// Whether the log accepts writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Writing {
     Works,
-    /// A write has failed, and what is on the disk is known only once the log is opened anew.
+    /// A write has failed, and what is on the disk is unknown until the log is reopened.
     Failed,
     /// A sync has failed, or may have.
     NotSynced,
@@ -67,7 +67,7 @@ enum Writing {
 impl Writing {
     fn after(self, error: &Error) -> Writing {
         match error {
-            // Sled syncs by itself too, and says of that only that the disk has failed.
+            // sled also syncs by itself, and reports a failure of that only as an I/O error.
             Error::Blocks(blocks::Error::NotSynced { .. } | blocks::Error::Io { .. }) => Writing::NotSynced,
             Error::Blocks(_) | Error::Failed(_) => Writing::Failed,
             _ => self,
@@ -119,7 +119,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the reason can pass, so that [`RaftLog::reopen`] may succeed later.
+    /// Returns whether the error is transient, so that [`RaftLog::reopen`] may succeed later.
     pub fn can_pass(&self) -> bool {
         use blocks::Error::{DiskFull, Gone, Shortage};
         matches!(self, Error::Blocks(DiskFull(_) | Gone(_) | Shortage { .. }) | Error::Failed(_))
@@ -127,7 +127,7 @@ impl Error {
 }
 
 impl RaftLog {
-    /// Opens the log, making it first where there is none. `place` is where it is, for errors.
+    /// Opens the log, and creates it if it does not exist. `place` is its location, for error messages.
     pub fn open(blocks: Arc<dyn Blocks>, place: &Path) -> Result<RaftLog, Error> {
         let log = RaftLog {
             blocks,
@@ -141,15 +141,16 @@ impl RaftLog {
         Ok(log)
     }
 
-    /// Why nothing is written before [`RaftLog::reopen`] has succeeded, where a write has failed.
+    /// Returns the error that blocks writes until [`RaftLog::reopen`] succeeds, if a write has failed.
     pub fn failure(&self) -> Option<Error> {
         self.check_usable().err()
     }
 
-    /// Finds out what is on the disk after a write has failed, and goes on with that: all that a call has made durable is there.
+    /// Rereads the disk after a failed write, and continues from its contents. They include everything that a call has made
+    /// durable.
     ///
     /// # Errors
-    /// Where that [can pass](Error::can_pass), it may be tried again. After a failed sync it never succeeds.
+    /// If the error is [transient](Error::can_pass), the call may be retried. After a failed sync it never succeeds.
     pub fn reopen(&self) -> Result<(), Error> {
         let mut snapshot = hold(&self.snapshot);
         let mut writing = hold(&self.writing);
@@ -165,14 +166,14 @@ impl RaftLog {
         Ok(())
     }
 
-    /// Reads what is there, makes it durable, and says which snapshot counts.
+    /// Reads what is on the disk, makes it durable, and returns the current snapshot.
     fn read_anew(&self) -> Result<Option<Snapshot>, Error> {
         let lost = self.blocks.lost_syncs();
         if lost > 0 {
             let writes = if lost == 1 { "write is".to_owned() } else { format!("{lost} writes are") };
             return Err(self.damaged(format!("the last {writes} lost")));
         }
-        // The first read opens a disk that has failed.
+        // The first read reopens a disk that has failed.
         let format = read_format(&*self.blocks, &self.place)?;
         self.reopened.store(self.blocks.reopened(), Ordering::SeqCst);
         if format.is_none() {
@@ -182,14 +183,14 @@ impl RaftLog {
         self.recover(bounds.ok_or_else(|| self.damaged("the log's bounds".into()))?)
     }
 
-    /// The indexes of the entries that are there. Where there are none, its start is the index of the next.
+    /// Returns the indexes of the entries. If there are none, the range starts at the index of the next entry.
     pub fn range(&self) -> Range<u64> {
         let bounds = hold(&self.bounds);
         bounds.first..bounds.end
     }
 
-    /// Appends entries, the first of which has the index `first`: that after the last one. All are durable once this has
-    /// returned.
+    /// Appends entries, which are all durable on return. `first` is the index of the first one, and must follow the log's last
+    /// entry.
     pub fn append(&self, first: u64, entries: &[Vec<u8>]) -> Result<(), Error> {
         if let Some(entry) = entries.iter().find(|entry| entry.len() > ENTRY_BYTES_MAX) {
             return Err(Error::TooLarge { what: "an entry", bytes: entry.len(), most: ENTRY_BYTES_MAX });
@@ -210,7 +211,7 @@ impl RaftLog {
         })
     }
 
-    /// Removes the entry `from` and all that follow; they stay away once this has returned. There need not be any.
+    /// Durably removes the entry `from` and all that follow, if there are any.
     pub fn truncate(&self, from: u64) -> Result<(), Error> {
         self.write(|| {
             let old = *hold(&self.bounds);
@@ -223,8 +224,7 @@ impl RaftLog {
         })
     }
 
-    /// Removes the entry `up_to` and all before it; they stay away once this has returned. Where the log ends before, the
-    /// next entry is the one after `up_to`.
+    /// Durably removes the entry `up_to` and all before it. If the log ends earlier, its next entry is the one after `up_to`.
     pub fn purge(&self, up_to: u64) -> Result<(), Error> {
         self.write(|| {
             let old = *hold(&self.bounds);
@@ -237,14 +237,14 @@ impl RaftLog {
         })
     }
 
-    /// The entries of a range that are there, in order. At least one, and no more than `bytes_max` have room for.
+    /// Returns the existing entries of a range, in order: as many as fit into `bytes_max`, but at least one.
     pub fn read(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<Vec<u8>>, Error> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         let there = self.range();
         for index in range.start.max(there.start)..range.end.min(there.end) {
             let entry = match self.read_entry(index) {
                 Ok(entry) => entry.bytes,
-                // It was cut off meanwhile.
+                // It was removed meanwhile.
                 Err(Error::Damaged { .. }) if !self.range().contains(&index) => break,
                 Err(e) => return Err(e),
             };
@@ -257,7 +257,7 @@ impl RaftLog {
         Ok(entries)
     }
 
-    /// The record of a name, if there ever was one.
+    /// Returns the record with this name, if there ever was one.
     pub fn record(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
         let key = record_key(name);
         let Some(value) = self.blocks.get(&key)? else { return Ok(None) };
@@ -276,13 +276,13 @@ impl RaftLog {
         })
     }
 
-    /// As [`RaftLog::set_record`], but it is durable only once anything else is: until then a power failure leaves the one
-    /// before.
+    /// Replaces a record like [`RaftLog::set_record`], but it becomes durable only with the next durable write. Until then, a
+    /// power failure may leave the previous record.
     pub fn note_record(&self, name: &str, record: &[u8]) -> Result<(), Error> {
         self.write(|| self.put_record(name, record))
     }
 
-    /// The snapshot, if there is one.
+    /// Returns the snapshot, if there is one.
     pub fn snapshot(&self) -> Result<Option<Vec<u8>>, Error> {
         let snapshot = hold(&self.snapshot);
         let Some(Snapshot { number, bytes }) = *snapshot else { return Ok(None) };
@@ -307,7 +307,7 @@ impl RaftLog {
         let mut snapshot = hold(&self.snapshot);
         let old = *snapshot;
         let new = Snapshot { number: old.map_or(0, |old| old.number + 1), bytes: content.len() as u64 };
-        // Beside the old one, and beside entries.
+        // The new snapshot is written beside the old one, and concurrently with entries.
         self.check_usable()?;
         let written = (0..layout::snapshot_pieces(content.len())).zip(content.chunks(layout::SNAPSHOT_PIECE_BYTES));
         for (piece, part) in written {
@@ -331,16 +331,16 @@ impl RaftLog {
         })
     }
 
-    /// Bytes on the disk, about.
+    /// Returns the approximate size on the disk.
     pub fn bytes_on_disk(&self) -> u64 {
         self.blocks.bytes_on_disk()
     }
 
-    /// Finds out what is there, by these bounds, and makes it durable. Returns the snapshot that counts.
+    /// Finds the entries on the disk, given these bounds, and makes them durable. Returns the current snapshot.
     fn recover(&self, old: Bounds) -> Result<Option<Snapshot>, Error> {
         let mut durable = old.end;
         let mut end = old.first;
-        // Entries that are right and no others' leftovers, in their order; a gap ends them.
+        // Collects, in order, the entries that are intact and not leftovers. A gap ends them.
         let mut whole = true;
         let mut loose = Vec::new();
         let mut from = entry_key(0, 0);
@@ -351,7 +351,7 @@ impl RaftLog {
                 Err(Error::Damaged { .. }) => None,
                 Err(e) => return Err(e),
             };
-            // A leftover stands for nothing, whatever it says.
+            // A leftover is ignored, whatever it claims.
             let counts = |entry: &Piece| index < old.end || entry.generation == old.generation;
             match entry.filter(|entry| index >= old.first && counts(entry)) {
                 Some(entry) => {
@@ -421,10 +421,10 @@ impl RaftLog {
         entry.ok_or_else(damaged)
     }
 
-    /// Removes what is there of entries. It does not matter when the disk gets to it.
+    /// Removes whatever exists of these entries. It does not matter when the removal reaches the disk.
     fn remove_entries(&self, range: Range<u64>) -> Result<(), Error> {
         for index in range {
-            // Not by what the first piece says: that one may be gone.
+            // This scans the keys instead of relying on the first piece, which may be gone.
             let mut from = entry_key(index, 0);
             while let Some(key) =
                 self.blocks.first_from(&from)?.filter(|key| key.starts_with(&entry_key(index, 0)[..9]))
@@ -449,14 +449,14 @@ impl RaftLog {
         }
         let key = record_key(name);
         if self.blocks.get(&key)?.is_none() {
-            // A new value may be torn, one that is replaced is not; and this one is too small to be.
+            // A new value may be torn, but a replaced one is not. This new value is too small to tear.
             self.blocks.put(&key, &seal(&key, &[]))?;
             self.sync()?;
         }
         Ok(self.blocks.put(&key, &seal(&key, &[&[1], record]))?)
     }
 
-    /// Writes in turn. Where that fails in the middle nothing is written any more.
+    /// Runs a write under the lock. If it fails midway, further writes are refused.
     fn write(&self, f: impl FnOnce() -> Result<(), Error>) -> Result<(), Error> {
         let mut writing = hold(&self.writing);
         self.check(*writing)?;
@@ -476,7 +476,7 @@ impl RaftLog {
         }
     }
 
-    /// Syncs what was written since the log was opened. Where the disk was opened anew meanwhile some of it may be gone.
+    /// Syncs what was written since the log was opened. Fails if the disk was reopened meanwhile, because some of it may be lost.
     fn sync(&self) -> Result<(), Error> {
         self.blocks.sync()?;
         match self.blocks.reopened() == self.reopened.load(Ordering::SeqCst) {
@@ -485,7 +485,7 @@ impl RaftLog {
         }
     }
 
-    /// The error for a log whose contents, each right by itself, cannot be together.
+    /// Returns the error for a log whose values are each intact, but contradict each other.
     pub fn contradiction(&self, what: &str) -> Error {
         self.damaged(what.into())
     }
@@ -495,11 +495,11 @@ impl RaftLog {
     }
 }
 
-/// Reads the format; `None` where there is no log yet.
+/// Reads the format. Returns `None` if there is no log yet.
 fn read_format(blocks: &dyn Blocks, place: &Path) -> Result<Option<u32>, Error> {
     let damaged = |what: &str| Error::Damaged { place: place.into(), what: what.into() };
     let Some(value) = blocks.get(layout::FORMAT_KEY)? else {
-        // Bounds are written first, and nothing else before the format.
+        // Only the bounds are written before the format.
         let first = blocks.first_from(&[])?;
         return match first.as_deref() {
             None | Some(layout::BOUNDS_KEY) if blocks.first_from(&[layout::BOUNDS_KEY, &[0]].concat())?.is_none() => {

@@ -1,4 +1,4 @@
-//! A power failure at any point of anything, on a disk that loses what was not synced, each write by itself.
+//! A power failure at any point of any operation, on a disk that may lose each unsynced write independently.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use ringhold_storage::checkpoints::{Checkpoints, Error, Options};
 
 use crate::model::{Content, Device, Random, about, read};
 
-/// A disk on which nothing works any more after so many calls.
+/// A disk that fails for good after a number of calls.
 struct Failing {
     disk: Arc<InMemory>,
     left: AtomicI64,
@@ -58,7 +58,7 @@ struct Tracked {
     device: Device,
     /// The newest checkpoint whose commit returned.
     committed: Option<u64>,
-    /// What each checkpoint stands for, committed or begun.
+    /// The content of each checkpoint that was committed or begun.
     contents: BTreeMap<u64, Content>,
 }
 
@@ -80,7 +80,7 @@ impl Tracked {
         Ok(())
     }
 
-    /// After a power failure: what was committed is there, and whole; or something newer that was begun.
+    /// Checks that after a power failure the committed checkpoint is intact, or a newer one that was begun.
     fn check(&mut self, name: &str, store: &Checkpoints, seed: u64) {
         let found = store.latest(name).unwrap();
         assert_eq!(found.passed_over, [], "seed {seed}");
@@ -89,7 +89,7 @@ impl Tracked {
         assert!(newest >= self.committed, "seed {seed}: {newest:?} is older than {:?}", self.committed);
         if let Some(epoch) = newest {
             assert_eq!(read(store, name, epoch).unwrap(), self.contents[&epoch], "seed {seed}");
-            // The device goes on from there.
+            // The device continues from there.
             self.device.content = self.contents[&epoch].clone();
         }
         self.committed = newest;
@@ -109,7 +109,7 @@ fn work(store: &Checkpoints, tracked: &mut [Tracked; 2], random: &mut Random) ->
             tracked[n].checkpoint(name, store, random)?;
             continue;
         }
-        // Commits go on in the middle of a compaction.
+        // Commits continue during a compaction.
         let mut outcome = Ok(());
         let mut at = random.below(40);
         store.compact(name, &mut |_| {
@@ -141,7 +141,7 @@ fn what_was_committed_survives_a_power_failure_at_any_point() {
         let disk = Arc::new(InMemory::default());
         let mut tracked = [Tracked::default(), Tracked::default()];
         for _ in 0..6 {
-            // Half of the failures come at once after work that went well.
+            // Half of the failures come right after successful work.
             let calls = if random.below(2) == 0 { 400 } else { 100_000 };
             let calls = random.below(calls);
             let outcome = open(&disk, calls).and_then(|store| work(&store, &mut tracked, random));
@@ -155,7 +155,7 @@ fn what_was_committed_survives_a_power_failure_at_any_point() {
             for verified in store.verify(&mut |_| ()).unwrap() {
                 assert_eq!(verified.damage, None, "seed {seed}");
             }
-            // Nothing is left of drafts, and of what was removed.
+            // Nothing is left of drafts, or of what was removed.
             for name in store.devices() {
                 store.compact(&name, &mut |_| ()).unwrap();
             }

@@ -1,4 +1,4 @@
-//! Damage: found, named, and gone around.
+//! Damage is detected, reported and bypassed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use ringhold_storage::checkpoints::{Checkpoints, Error, Options};
 
 use crate::model::{Content, Device, Random, about, read};
 
-/// Two restore points of two checkpoints each, 1 ← 2 and 3 ← 4, and what they stand for.
+/// Writes two restore points of two checkpoints each, 1 ← 2 and 3 ← 4, and returns their contents.
 fn filled(disk: &Arc<InMemory>) -> Vec<Content> {
     let store = open(disk).unwrap();
     let random = &mut Random::new(5);
@@ -37,7 +37,7 @@ fn keys(disk: &InMemory) -> Vec<Vec<u8>> {
     keys
 }
 
-/// Which epoch's a key is, by its set or its name; `None` for the format's.
+/// Returns the epoch that a key belongs to, by its set or its name, or `None` for the format's key.
 fn epoch_of(key: &[u8]) -> Option<u64> {
     let word = |bytes: &[u8]| u64::from_be_bytes(bytes.try_into().unwrap());
     match key[0] {
@@ -48,7 +48,7 @@ fn epoch_of(key: &[u8]) -> Option<u64> {
     }
 }
 
-/// After one checkpoint has been damaged: named, and recovered from the newest that does not stand on it.
+/// Checks that the damaged checkpoint is reported, and that recovery uses the newest one that does not depend on it.
 fn check(store: &Checkpoints, damaged: u64, contents: &[Content]) {
     let standing = |epoch: u64| epoch == damaged || (damaged % 2 == 1 && epoch == damaged + 1);
     let whole = (1..=4).rev().find(|epoch| !standing(*epoch)).unwrap();
@@ -66,13 +66,13 @@ fn check(store: &Checkpoints, damaged: u64, contents: &[Content]) {
         Some(cost) => assert!(
             cost.contains("checkpoint 4 of `cpu0` is damaged")
                 && cost.contains(&format!("after checkpoint {whole}, up to 4, is lost"))
-                // Where the newest manifest can still be read, it says how much that is.
+                // If the newest manifest is still readable, the message says how much is lost.
                 && (cost.ends_with(&format!("is lost: {} ms of work.", 4 - whole)) || cost.ends_with("is lost.")),
             "{cost}"
         ),
         None => assert_eq!(whole, 4),
     }
-    // Nothing is built on it, and what is built beside it is whole.
+    // Nothing is built on it, and what is built beside it is intact.
     for epoch in &bad {
         assert!(matches!(store.begin("cpu0", 9, Some(*epoch)), Err(Error::Base { .. })));
         assert!(matches!(store.chain("cpu0", *epoch), Err(Error::Damaged(_))));
@@ -143,7 +143,7 @@ fn chunks_stay_as_long_as_a_manifest_cannot_be_read_and_go_with_it() {
     disk.put(&manifest, b"damaged").unwrap();
     let store = open(&disk).unwrap();
     assert_eq!(keys(&disk).len(), before);
-    // Two restore points later nobody needs to look at it any more.
+    // Two restore points later, it is no longer needed for inspection.
     for epoch in [5, 6] {
         store.begin("cpu0", epoch, None).unwrap().commit(about(epoch)).unwrap();
     }

@@ -1,4 +1,4 @@
-//! sled on a real file system: killed processes, files cut short, space.
+//! sled on a real file system: killed processes, truncated files, disk space.
 
 use std::fs::{self, OpenOptions};
 use std::io::{BufRead, BufReader};
@@ -17,7 +17,7 @@ fn open(path: &Path) -> Result<Checkpoints, Error> {
     Checkpoints::open(Arc::new(Sled::open(path)?), Options::default())
 }
 
-/// The device as it is at an epoch.
+/// Returns the device as it is at an epoch.
 fn device_at(epoch: u64, actors: usize, state_bytes: usize) -> Device {
     let (mut device, mut random) = (Device::default(), Random::new(3));
     while device.epoch < epoch {
@@ -26,7 +26,7 @@ fn device_at(epoch: u64, actors: usize, state_bytes: usize) -> Device {
     device
 }
 
-/// Commits epochs one after the other, increments mostly, from the one after `epoch` on.
+/// Commits the device's next epoch, usually as an increment.
 fn commit(store: &Checkpoints, device: &mut Device, random: &mut Random, actors: usize, state_bytes: usize) {
     device.step(random, actors, state_bytes);
     let base = (device.epoch % 50 > 1).then(|| device.epoch - 1);
@@ -74,12 +74,12 @@ fn ten_thousand_checkpoints_stay_within_bounds_on_disk() {
     println!("at most {largest} bytes on disk, {compactions} compactions, {} checkpoints of {bytes} bytes", kept.len());
     assert!(largest < 64 << 20, "{largest}");
     assert!(compactions > 10 && kept.len() < 2_000, "{compactions} {}", kept.len());
-    // What is not fsynced by name is not there: no file was made since the store was opened, nor a blob.
+    // A file that is not fsynced by name could be lost. So no file or blob may have been created since the store was opened.
     assert_eq!(files(scratch.path()), made);
     assert_eq!(read(&store, "cpu0", device.epoch).unwrap(), device.content);
 }
 
-/// Not a test by itself: the other process of the next one.
+/// Not a test by itself: the next test runs it as its second process.
 #[test]
 fn commits_in_the_folder_named_in_the_environment() {
     let Some(path) = std::env::var_os("RINGHOLD_TEST_COMMIT") else { return };
@@ -176,7 +176,7 @@ fn a_file_cut_short_or_damaged_is_told_and_never_taken_for_whole() {
         };
         let found = store.latest("cpu0").unwrap();
         let epoch = found.checkpoint.as_ref().map_or(0, |manifest| manifest.epoch);
-        // What is there is right, and what is not there is told.
+        // What remains is correct, and what is lost is reported.
         if epoch > 0 {
             assert_eq!(read(&store, "cpu0", epoch).unwrap(), device_at(epoch, 8, 60_000).content);
         }
@@ -246,7 +246,7 @@ fn what_a_commit_costs() {
             let mut lane = Vec::new();
             let mut epoch = 0;
             let over = Arc::new(AtomicBool::new(false));
-            // Beside it another device of 64 MiB is compacted over and over, at half the speed it could be.
+            // Meanwhile another device of 64 MiB is compacted repeatedly, at half the possible speed.
             let beside = compacting.then(|| {
                 let (store, over) = (store.clone(), over.clone());
                 fill(&store, "cpu1", 1, 64 << 20, None);
@@ -287,7 +287,7 @@ fn what_a_commit_costs() {
     }
 }
 
-/// Bytes that this process has written to files.
+/// Returns how many bytes this process has written to files.
 fn written() -> u64 {
     let io = fs::read_to_string("/proc/self/io").unwrap();
     io.lines().find_map(|line| line.strip_prefix("wchar: ")).unwrap().parse().unwrap()

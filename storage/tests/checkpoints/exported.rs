@@ -1,4 +1,4 @@
-//! Checkpoints in a file and back.
+//! Checkpoints are exported to a file and imported again.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ fn store() -> Checkpoints {
     Checkpoints::open(Arc::new(InMemory::default()), Options::default()).unwrap()
 }
 
-/// Two devices with chains, one of them large.
+/// Creates two devices with chains, one of them large.
 fn filled() -> (Checkpoints, [Device; 2]) {
     let store = store();
     let random = &mut Random::new(2);
@@ -80,7 +80,7 @@ fn a_file_that_is_not_whole_is_refused_and_named() {
         match (at, refused(&bad)) {
             (0..8, Error::Foreign) | (8..12, Error::OtherFormat(_)) => {}
             (12.., error @ Error::Damaged(_)) => {
-                // A length that is wrong is the only one that is found out later.
+                // Only a wrong length is detected later.
                 let text = error.to_string();
                 assert!(text.contains("checksum") || text.contains("cut short") || text.contains("too long"), "{text}");
             }
@@ -99,7 +99,7 @@ fn a_file_that_is_not_whole_is_refused_and_named() {
     let mut newer = file.clone();
     newer[8] = 2;
     assert!(refused(&newer).to_string().contains("format 2, and this build of Ringhold reads 1"));
-    // One that breaks off leaves what was there.
+    // An interrupted import leaves what was there.
     let (to, devices) = filled();
     import(&to, &mut &file[..file.len() / 4], &mut |_| ()).unwrap_err();
     assert_eq!(read(&to, "cuda1", 3).unwrap(), devices[1].content);

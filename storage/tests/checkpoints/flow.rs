@@ -37,7 +37,7 @@ fn two_restore_points_that_share_nothing_are_kept() {
         (Some(1), vec![1, 2]),
         (None, vec![1, 2, 3]),
         (Some(3), vec![1, 2, 3, 4]),
-        // A third full one: the oldest chain goes.
+        // A third full checkpoint removes the oldest chain.
         (None, vec![3, 4, 5]),
         (None, vec![5, 6]),
         (Some(6), vec![5, 6, 7]),
@@ -45,7 +45,7 @@ fn two_restore_points_that_share_nothing_are_kept() {
         commit(&store, &mut device, base);
         assert_eq!(epochs(&store), kept);
     }
-    // What is compacted stands for itself, so that its old chain is the older point.
+    // The compacted checkpoint is self-contained, so its old chain becomes the older restore point.
     let compacted = store.compact("cpu0", &mut |_| ()).unwrap().unwrap();
     assert_eq!((compacted.epoch, compacted.checkpoints), (7, 2));
     assert_eq!(epochs(&store), [6, 7]);
@@ -129,7 +129,7 @@ fn a_large_part_leaves_no_key_that_is_not_its_own() {
     store.visit("cpu0", 1, collect).unwrap();
     // Those of the second lane were there already.
     assert!(bytes == states && actors == 40);
-    // One that is given up leaves none at all.
+    // An abandoned draft leaves no keys at all.
     let mut draft = store.begin("cpu0", 2, None).unwrap();
     draft.append(Part::Lane(0), &states).unwrap();
     assert!(keys(&disk) > manifest.chunks() + 100);
@@ -148,7 +148,7 @@ fn a_checkpoint_that_is_being_read_stays_until_it_has_been() {
     let (expected, mut content) = (device.content.clone(), Content::default());
     store
         .visit("cpu0", 3, |part, record, bytes| {
-            // Enough commits that nothing of it is to be kept, and all is swept that may be.
+            // Enough commits to make all of it obsolete, and to sweep everything that can be swept.
             for _ in 0..3 {
                 commit(&store, &mut device, None);
             }
@@ -215,7 +215,7 @@ fn one_in_place_of_all_others_is_the_only_one() {
     draft.commit(about(2)).unwrap();
     assert_eq!(epochs(&store), [2]);
     drop(store);
-    // Durably so.
+    // The change is durable.
     disk.crash(|_| 0);
     let store = Checkpoints::open(disk, Options::default()).unwrap();
     assert_eq!((epochs(&store), read(&store, "cpu0", 2).unwrap()), (vec![2], device.content));
@@ -284,7 +284,7 @@ fn types_that_this_binary_runs_otherwise_are_refused_by_name_once_there_are_acto
     let text = commit(4, None, 1, NAME, Some(TypeId::of(NAME))).unwrap_err();
     assert!(text.contains(&format!("`{NAME}` has the layout 0000000000000001 there and {built:016x} here")), "{text}");
     let text = commit(5, Some(4), 2, "gone", Some(TypeId::of("gone"))).unwrap_err();
-    // Also what the chain holds.
+    // The types in the rest of the chain are checked too.
     assert!(text.contains("`gone` (layout 0000000000000002) is not in this binary") && text.contains(NAME), "{text}");
 }
 
@@ -303,7 +303,7 @@ fn what_cannot_be_a_checkpoint_is_refused_and_leaves_nothing() {
     let mut draft = store.begin("cpu0", 2, None).unwrap();
     let text = draft.append(Part::Node, &[99, 0, 0, 0, 0, 0, 0, 0]).unwrap_err().to_string();
     assert!(text.contains("the node's part of checkpoint 2 of `cpu0`") && text.contains("kind 99"), "{text}");
-    // One that ends in the middle of a record.
+    // A draft that ends in the middle of a record.
     let mut draft = store.begin("cpu0", 2, None).unwrap();
     let mut bytes = Vec::new();
     checkpoint::push_actor(&mut bytes, ActorId::new(TypeId(1), Key(1)), 1, 0, 200_000);
@@ -314,7 +314,7 @@ fn what_cannot_be_a_checkpoint_is_refused_and_leaves_nothing() {
     checkpoint::push_removed(&mut removed, ActorId::new(TypeId(1), Key(1)));
     let many = (0..=PARTS_MAX as u32).find_map(|lane| draft.append(Part::Lane(lane), &removed).err());
     assert!(matches!(many, Some(Error::Parts { .. })));
-    // Another was quicker.
+    // Another draft commits first.
     let mut late = store.begin("cpu0", 2, None).unwrap();
     late.append(Part::Lane(0), &bytes).unwrap();
     commit(&store, &mut device, None);

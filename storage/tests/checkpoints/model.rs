@@ -1,4 +1,4 @@
-//! What the store is held against: devices whose state is known at each epoch.
+//! The model that the store is compared with: devices whose state is known at each epoch.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ impl Random {
     }
 }
 
-/// A device at an epoch: what its checkpoint stands for.
+/// A device at an epoch: the content of its checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Content {
     pub actors: BTreeMap<u64, Vec<u8>>,
@@ -40,12 +40,12 @@ pub struct Content {
 pub struct Device {
     pub epoch: u64,
     pub content: Content,
-    /// What was changed since the base; a state, or that it was removed.
+    /// The changes since the base: a new state, or `None` for a removal.
     changed: BTreeMap<u64, Option<Vec<u8>>>,
 }
 
 impl Device {
-    /// The next epoch: some actors changed, some gone, other messages under way.
+    /// Advances to the next epoch: changes some actors, removes some, and replaces the messages in flight.
     pub fn step(&mut self, random: &mut Random, actors: usize, state_bytes: usize) {
         self.epoch += 1;
         self.changed.clear();
@@ -53,7 +53,7 @@ impl Device {
             let key = random.below(actors) as u64;
             let state = vec![self.epoch as u8; random.below(state_bytes)];
             let gone = random.below(4) == 0;
-            // One that never was is not removed.
+            // An actor that does not exist is not removed.
             if gone && !self.content.actors.contains_key(&key) {
                 continue;
             }
@@ -124,7 +124,7 @@ pub fn about(epoch: u64) -> About {
     About { at_us: epoch * 1_000, lanes: LANES, types: vec![kept], node: epoch.to_le_bytes().to_vec() }
 }
 
-/// What the store says a checkpoint stands for.
+/// Reads the content of a checkpoint from the store.
 pub fn read(checkpoints: &Checkpoints, device: &str, epoch: u64) -> Result<Content, Error> {
     let mut content = Content::default();
     checkpoints.visit(device, epoch, |part, record, bytes| {

@@ -1,4 +1,4 @@
-//! Shards that move between devices, as the store has them.
+//! How the store keeps shards that move between devices.
 
 use std::sync::Arc;
 
@@ -25,11 +25,11 @@ fn an_adoption_is_whole_or_not_there_and_goes_when_it_is_forgotten() {
     store.put_adoption("cpu-2", 1, b"another's").unwrap();
     assert_eq!(open(&disk).adoptions_after("cpu", 0).unwrap(), [(1, large.clone()), (2, vec![])]);
     assert_eq!(numbers(&store, 1), [2]);
-    // One that was called off goes with the next, and so does what was behind it.
+    // The next adoption replaces one that was cancelled, and removes all later ones.
     store.put_adoption("cpu", 1, b"once more").unwrap();
     assert_eq!(store.adoptions_after("cpu", 0).unwrap(), [(1, b"once more".to_vec())]);
     store.put_adoption("cpu", 3, &large).unwrap();
-    // Its head is the last that was written.
+    // Its head is written last.
     let head = [&b"acpu\0"[..], &3u64.to_be_bytes(), &[0xff; 4]].concat();
     disk.remove(&head).unwrap();
     assert_eq!(numbers(&open(&disk), 0), [1]);

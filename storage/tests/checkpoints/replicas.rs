@@ -1,4 +1,4 @@
-//! Copies of a device's checkpoints on other disks: what comes there, through power failures on either side and calls that get lost.
+//! Copies of a device's checkpoints on other disks: what they receive despite power failures on either side and lost calls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::model::{Content, Device, Random, about, read};
 const WELL: usize = usize::MAX >> 1;
 const DEVICE: u16 = 7;
 
-/// Commits the device's next epoch, on top of this one.
+/// Commits the device's next epoch, on top of `base`.
 fn commit(store: &Checkpoints, device: &mut Device, base: Option<u64>, random: &mut Random) -> Result<u64, Error> {
     let state_bytes = if random.below(4) == 0 { 60_000 } else { 300 };
     device.step(random, 6, state_bytes);
@@ -24,7 +24,7 @@ fn commit(store: &Checkpoints, device: &mut Device, base: Option<u64>, random: &
     Ok(device.epoch)
 }
 
-/// Sends all that a copy lacks, and says what it has then.
+/// Sends all that a copy lacks, and returns what it has then.
 fn send(store: &Checkpoints, replica: &mut Replica, term: u64) -> Result<Option<Mark>, Error> {
     let has = replica.hear(term)?;
     for mut sending in store.lacks("cpu0", has)? {
@@ -45,7 +45,7 @@ fn stores() -> [(Arc<InMemory>, Checkpoints); 2] {
     })
 }
 
-/// What a copy's newest checkpoint stands for.
+/// Returns the epoch and the content of a copy's newest checkpoint.
 fn newest(store: &Checkpoints) -> (u64, Content) {
     let epoch = store.latest(&replica_name(DEVICE)).unwrap().checkpoint.unwrap().epoch;
     (epoch, read(store, &replica_name(DEVICE), epoch).unwrap())
@@ -71,7 +71,7 @@ fn a_copy_is_brought_up_to_date_with_what_it_lacks_and_no_more() {
     assert_eq!(store.about(&own[0]).unwrap(), there.about(&copy[0]).unwrap());
     assert!(store.lacks("cpu0", Some(mark)).unwrap().is_empty());
 
-    // Each side compacts by itself.
+    // Each side compacts independently.
     store.compact("cpu0", &mut |_| ()).unwrap().unwrap();
     last = Some(commit(&store, &mut device, last, random).unwrap());
     assert_eq!(store.lacks("cpu0", replica.hear(1).unwrap()).unwrap().len(), 1, "what it stands on is the same there");
@@ -81,10 +81,10 @@ fn a_copy_is_brought_up_to_date_with_what_it_lacks_and_no_more() {
     send(&store, &mut replica, 1).unwrap();
     assert_eq!(newest(&there), (device.epoch, device.content.clone()));
 
-    // What it has is in the chain no more: all of that is sent.
+    // The copy's checkpoint is no longer in the chain, so the whole chain is sent.
     let behind = Some(Mark { epoch: 3, at_us: 3_000 });
     assert_eq!(store.lacks("cpu0", behind).unwrap().len(), 3);
-    // They are nobody's own.
+    // Copies are not listed as the store's own devices.
     assert_eq!((there.devices().len(), there.replicas()), (0, vec![DEVICE]));
     assert_eq!((replica_of(&name), replica_of("cpu0")), (Some(DEVICE), None));
     there.forget_replica(DEVICE).unwrap();
@@ -118,7 +118,7 @@ fn a_copy_may_have_a_checkpoint_before_the_device_has_it_durable() {
             assert!(store.lacks("cpu0", second).unwrap().is_empty());
             break;
         }
-        // It never is: the copy goes back to what there is. Who still sends it can do so to its end.
+        // It is never committed, so the copy reverts to the existing checkpoint. A transfer in progress can still finish.
         let mut late = store.lacks("cpu0", first).unwrap().remove(0);
         drop(written);
         store.begin("cpu1", 1, None).unwrap().commit(about(1)).unwrap();
@@ -185,7 +185,7 @@ fn one_who_ran_the_device_in_an_older_term_is_refused_for_ever() {
     send(&store, &mut replica, 3).unwrap();
     commit(&store, &mut device, Some(1), random).unwrap();
     let mut late = store.lacks("cpu0", replica.hear(3).unwrap()).unwrap();
-    // Another node begins to run it, and has asked for nothing but what there is.
+    // Another node begins to run the device, and has only asked what the copy has.
     replica.hear(4).unwrap();
     let piece = late[0].next(1 << 20).unwrap().unwrap();
     let refused = replica.take(3, piece.clone()).unwrap_err();
@@ -215,7 +215,7 @@ fn a_damaged_copy_is_made_anew_and_a_damaged_checkpoint_is_not_sent() {
         let _ = store.latest(name).unwrap();
     };
     damage(&disk, &there, &replica_name(DEVICE));
-    // While it is in use: what comes next has nothing to stand on. And after a restart: it is found.
+    // While the copy is in use, the next checkpoint has no base. After a restart, the damage is detected.
     commit(&store, &mut device, Some(3), random).unwrap();
     let mut next = store.lacks("cpu0", replica.hear(1).unwrap()).unwrap();
     let piece = next[0].next(1 << 20).unwrap().unwrap();
@@ -230,13 +230,13 @@ fn a_damaged_copy_is_made_anew_and_a_damaged_checkpoint_is_not_sent() {
 
     damage(&own, &store, "cpu0");
     assert!(matches!(store.lacks("cpu0", None), Err(Error::Damaged(_))));
-    // The next full one is sent to all.
+    // The next full checkpoint can be sent to every copy.
     commit(&store, &mut device, None, random).unwrap();
     send(&store, &mut replica, 1).unwrap();
     assert_eq!(newest(&open(&disk, WELL).unwrap()), (5, device.content));
 }
 
-/// An import puts older epochs in the place of newer ones.
+/// An import replaces newer epochs with older ones.
 #[test]
 fn a_copy_follows_an_import() {
     let [(_, store), (_, there)] = stores();
@@ -256,8 +256,8 @@ fn a_copy_follows_an_import() {
     assert_eq!(there.looked().len(), 1);
 }
 
-/// A device's node and one that has a copy, each of which may fail at any point, and calls that get lost on either way, come late
-/// or twice. The device commits only what the copy has while that is in sync.
+/// A device's node and a node with a copy may each fail at any point. Calls may be lost in either direction, delayed or
+/// duplicated. While the copy is in sync, the device commits only what the copy has.
 #[test]
 fn while_a_copy_is_in_sync_it_has_all_that_is_committed() {
     let (mut crashes, mut lost, mut commits, mut entered) = ([0, 0], 0, 0, 0);
@@ -265,14 +265,14 @@ fn while_a_copy_is_in_sync_it_has_all_that_is_committed() {
         let random = &mut Random::new(seed);
         let disks = [Arc::new(InMemory::default()), Arc::new(InMemory::default())];
         let (mut device, mut contents) = (Device::default(), BTreeMap::new());
-        // The newest that is committed, whether the copy is in sync, and what the device goes on from.
+        // The newest committed epoch, whether the copy is in sync, and the device's base.
         let (mut committed, mut in_sync, mut base) = (None, false, None);
         let mut late: Vec<Piece> = Vec::new();
         let mut stores = [None, None];
         let mut replica: Option<Replica> = None;
         for round in 0..60 {
             for side in 0..2 {
-                // One of several fails after so many calls.
+                // Some of the stores fail after a few calls.
                 if stores[side].is_none() {
                     let calls = if random.below(3) == 0 { 10 + random.below(300) } else { 100_000 };
                     stores[side] = open(&disks[side], calls).ok();
@@ -322,7 +322,7 @@ fn while_a_copy_is_in_sync_it_has_all_that_is_committed() {
                         for mut sending in own.lacks("cpu0", has).map_err(|e| (0, e))? {
                             while let Some(piece) = sending.next(20_000).map_err(|e| (0, e))? {
                                 match random.below(30) {
-                                    // It gets lost, or is there later.
+                                    // The piece is lost, or arrives later.
                                     0 => {
                                         lost += 1;
                                         late.push(piece);
@@ -359,7 +359,7 @@ fn while_a_copy_is_in_sync_it_has_all_that_is_committed() {
                         entered += u32::from(!in_sync);
                         in_sync = true;
                     }
-                    // Without it, it is put out first.
+                    // To commit without the copy, the device first marks it as out of sync.
                     if !has_all && random.below(3) == 0 {
                         in_sync = false;
                     }
@@ -380,7 +380,7 @@ fn while_a_copy_is_in_sync_it_has_all_that_is_committed() {
                     }
                 }
             }
-            // Whoever looks opens it, which nobody may while it is in use.
+            // The check opens the store, which is not allowed while it is in use.
             if in_sync && stores[1].is_none() {
                 let store = open(&disks[1], WELL).unwrap();
                 let found = store.latest(&replica_name(DEVICE)).unwrap();
@@ -413,8 +413,8 @@ fn nothing_of_a_copy_is_left_when_it_is_forgotten() {
     assert!(Checkpoints::open(disk, Options::default()).unwrap().replicas().is_empty());
 }
 
-/// A device's own checkpoints become a copy beside them, and one from another disk takes the place of an older copy: whenever the
-/// power fails, the next attempt has everything.
+/// A device's own checkpoints become a copy in the same store, and a copy from another disk replaces an older one. Whenever the
+/// power fails, the next attempt gets everything.
 #[test]
 fn what_a_store_has_of_a_device_becomes_a_copy_of_it_whenever_that_is_interrupted() {
     let [(own_disk, store), (_, other)] = stores();

@@ -1,4 +1,4 @@
-//! A power failure at any call of anything.
+//! A power failure at any call of any operation.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -51,9 +51,9 @@ impl Content {
 
 /// What may be there after a power failure.
 struct Tracked {
-    /// What has been acknowledged, and is there in any case.
+    /// What has been acknowledged, and must survive.
     content: Content,
-    /// What the call that failed was about to leave: everything else that may be there.
+    /// The other possible states: those that the failed call could have left.
     begun: Vec<Content>,
     /// Records that were noted and need not be durable yet, the oldest first.
     noted: BTreeMap<&'static str, Vec<Vec<u8>>>,
@@ -81,7 +81,7 @@ impl Tracked {
                 log.truncate(from)?;
             }
             6 => {
-                // Past the end now and then, as where a snapshot came.
+                // Sometimes past the end, as when a snapshot has arrived.
                 let up_to = (old.first + random.below(old.entries.len() + 3) as u64).saturating_sub(1);
                 new.purge(up_to);
                 self.begun.push(new.clone());
@@ -113,7 +113,7 @@ impl Tracked {
         Ok(())
     }
 
-    /// What is there is a state that may be, and from there it goes on.
+    /// Checks that the log is in one of the possible states, and continues from that state.
     fn check(&mut self, found: Content, seed: u64) {
         let mut plain = found.clone();
         for (name, noted) in &self.noted {
@@ -144,7 +144,7 @@ fn brief(content: &Content) -> String {
     format!("{:?} {records:?} snapshot {snapshot:?}", content.range())
 }
 
-/// Mostly a few bytes, now and then several pieces, all different.
+/// Returns distinct contents: usually a few bytes, sometimes several pieces.
 fn some_bytes(random: &mut Random) -> Vec<u8> {
     let bytes = match random.below(6) {
         0 => random.below(100_000),
@@ -160,7 +160,7 @@ fn open(disk: &Disk, calls: usize) -> Result<RaftLog, Error> {
     RaftLog::open(Arc::new(disk.clone()), Path::new("the folder"))
 }
 
-/// Works on a log with power failures; says how many there were.
+/// Works on a log with power failures, and returns how many there were.
 fn run(seed: u64, disk: &Disk) -> usize {
     let random = &mut Random::new(seed);
     let mut tracked = Tracked { content: Content::default(), begun: Vec::new(), noted: BTreeMap::new() };
@@ -206,7 +206,7 @@ fn nothing_is_written_once_a_write_has_failed() {
     log.append(0, &[b"one".to_vec()]).unwrap();
     disk.power(1);
     assert!(matches!(log.append(1, &[b"two".to_vec(), b"three".to_vec()]), Err(Error::Blocks(_))));
-    // It works again, but what the log has there is not known.
+    // The disk works again, but the log's contents on it are unknown.
     disk.power(100);
     assert_eq!(log.range(), 0..1);
     assert!(matches!(log.append(1, &[b"2".to_vec()]), Err(Error::Failed(_))));

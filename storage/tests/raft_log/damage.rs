@@ -7,7 +7,7 @@ use ringhold_storage::raft_log::{Error, RaftLog};
 
 use crate::disk::Disk;
 
-/// A log whose entries 3 to 7 are durable and known to be, with entry 7 of several pieces, and 8 appended last.
+/// Creates a log whose entries 3 to 7 are known to be durable. Entry 7 has several pieces, and entry 8 is appended last.
 fn disk() -> Disk {
     let disk = Disk::default();
     disk.power(usize::MAX);
@@ -31,7 +31,7 @@ fn any_damage_is_told_and_named() {
     let values = disk().values();
     assert_eq!(values.len(), 15);
     for (key, value) in &values {
-        // A bit in each byte of a small value, and a few of a large one; then the value is gone.
+        // Flips a bit in each byte of a small value, and in a few bytes of a large one. Then removes the value.
         let places = (0..value.len()).step_by(value.len().div_ceil(50)).map(Some);
         for place in places.chain([None]) {
             let mut values = values.clone();
@@ -64,7 +64,7 @@ fn any_damage_is_told_and_named() {
                 b"nsnapshot" if place.is_none() => "no snapshot",
                 b"nsnapshot" => "the record `snapshot`",
                 [b's', ..] => "the snapshot",
-                // Whether the last append was ever acknowledged, nobody can say.
+                // It is impossible to tell whether the last append was ever acknowledged.
                 [b'e', 0, 0, 0, 0, 0, 0, 0, 8, ..] => "cut short",
                 [b'e', 0, 0, 0, 0, 0, 0, 0, index, ..] => &format!("entry {index}"),
                 other => panic!("{other:?}"),
@@ -108,7 +108,7 @@ fn what_is_another_s_is_left_alone() {
     assert!(matches!(open(&Disk::with(values)), Err(Error::OtherFormat { found: 2, .. })));
 }
 
-/// Bit by bit, as the standard has it: the log's own is a crate's.
+/// Computes the crc32 bit by bit, as the standard defines it. The log itself uses a crate.
 fn crc32(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0, |crc, byte| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| if crc & 1 == 1 { (crc >> 1) ^ 0xedb8_8320 } else { crc >> 1 })

@@ -1,4 +1,4 @@
-//! A disk whose power fails at any call, that loses each write since the last sync by itself, and tears what is new.
+//! A disk whose power can fail at any call. It loses each unsynced write independently, and tears new values.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -29,9 +29,9 @@ struct Inner {
     unsynced: BTreeMap<Vec<u8>, Vec<Option<Vec<u8>>>>,
     /// How many calls it has power for.
     left: usize,
-    /// A mistake on purpose: a sync does nothing.
+    /// A deliberate bug: a sync does nothing.
     forgetful: bool,
-    /// The next sync fails, and what it was for is taken for synced from then on.
+    /// The next sync fails, and its writes are treated as synced from then on.
     fails_to_sync: bool,
 }
 
@@ -44,12 +44,12 @@ impl Disk {
         self.0.lock().unwrap().forgetful = true;
     }
 
-    /// Has the next sync fail, as fsync does on Linux: only once.
+    /// Makes the next sync fail. Like fsync on Linux, it fails only once.
     pub fn fail_to_sync(&self) {
         self.0.lock().unwrap().fails_to_sync = true;
     }
 
-    /// What a power failure leaves.
+    /// Simulates a power failure.
     pub fn crash(&self, random: &mut Random) {
         let mut inner = self.0.lock().unwrap();
         for (key, mut writes) in std::mem::take(&mut inner.unsynced) {
@@ -67,7 +67,7 @@ impl Disk {
         }
     }
 
-    /// Every value, as it is now.
+    /// Returns all current values.
     pub fn values(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let inner = self.0.lock().unwrap();
         let mut values = inner.synced.clone();
@@ -80,7 +80,7 @@ impl Disk {
         values
     }
 
-    /// A disk with these values.
+    /// Creates a disk with these values.
     pub fn with(values: BTreeMap<Vec<u8>, Vec<u8>>) -> Disk {
         Disk(Arc::new(Mutex::new(Inner { synced: values, left: usize::MAX, ..Inner::default() })))
     }
