@@ -1,7 +1,7 @@
-//! TLS that repeats: ring's ciphers and signatures, with all randomness from the seed.
+//! Deterministic TLS: ring's ciphers and signatures, with all randomness from the seed.
 //!
-//! The key exchange is X25519 as everywhere, but ring's draws its own randomness, so the group here is built on
-//! `x25519-dalek`. Signatures are Ed25519, which needs none.
+//! The key exchange is the usual X25519. ring's implementation draws its own randomness, so this group is built on
+//! `x25519-dalek`. Signatures are Ed25519, which needs no randomness.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use x25519_dalek::{PublicKey, StaticSecret};
 
 use crate::random::secrets;
 
-/// The provider that every simulated machine uses.
+/// Returns the provider that every simulated machine uses.
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { secure_random: &Seeded, kx_groups: vec![&X25519], ..network::provider() })
 }
@@ -69,7 +69,7 @@ impl ActiveKeyExchange for Exchange {
     }
 }
 
-/// The time at which certificates are judged: when the world began.
+/// The time at which certificates are validated: the start of the simulation.
 #[derive(Debug)]
 pub struct Fixed(pub Duration);
 

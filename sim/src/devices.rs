@@ -1,8 +1,7 @@
-//! Device hosts that are tasks: the workers that ship, on simulated time, with the mishaps of real hosts.
+//! Device hosts as tasks: the production workers in simulated time, with the mishaps of real hosts.
 //!
-//! A host can die between two steps of a worker, in the middle of a handler, or in the middle of a step, where a
-//! worker rings a bell; whatever it had in its own memory is then gone, and what is in the segment stays. It can
-//! hang for a while or for ever, and fail to start.
+//! A host can die between two steps of a worker, in the middle of a handler, or in the middle of a step when a worker rings a
+//! bell. Its own memory is then lost, and the segment survives. A host can also hang, for a while or forever, or fail to start.
 
 use std::collections::VecDeque;
 use std::io;
@@ -34,39 +33,39 @@ use crate::trace::Trace;
 /// How a device behaves.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// After so many of a thousand busy steps a worker pauses, for up to `pause_max`.
+    /// How many in a thousand busy steps of a worker are followed by a pause of up to `pause_max`.
     pub pause_per_mille: u64,
     pub pause_max: Duration,
-    /// What befalls each host in turn; hosts after the last are spared.
+    /// The mishap of each host in turn. Later hosts have none.
     pub mishaps: VecDeque<Mishap>,
     pub fallback: Option<Fallback>,
-    /// Its own hosts do not go on by another shard table, as those of a ring kernel: it stands still while its shards move.
+    /// Its own hosts cannot switch shard tables, like those of a ring kernel: the device quiesces while its shards move.
     pub stands: bool,
 }
 
-/// What a device goes on with where its own hosts fail.
+/// The backend that a device falls back to when its own hosts fail.
 #[derive(Clone, Debug)]
 pub struct Fallback {
     pub workers: u32,
-    /// What befalls each of its hosts in turn.
+    /// The mishap of each of its hosts in turn.
     pub mishaps: VecDeque<Mishap>,
-    /// One of the device's own hosts that dies says that there is to be no other.
+    /// When one of the device's own hosts dies, it reports that no other such host should be started.
     pub untrusted: bool,
 }
 
-/// What befalls one host of a device.
+/// What happens to one host of a device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mishap {
     None,
-    /// Dead on reaching this point.
+    /// It dies on reaching this point.
     Crash(Point),
-    /// A worker stops where it would begin the `step`-th step of its host, for a while or for ever.
+    /// A worker stops just before the `step`-th step of its host, for a while or forever.
     Hang {
         step: u64,
         pause: Option<Duration>,
     },
     FailsToStart,
-    /// It starts, and is dead before its workers are up.
+    /// It starts, but dies before its workers are up.
     DiesStarting,
 }
 
@@ -77,7 +76,7 @@ pub enum Point {
     Step(u64),
     /// Inside a handler.
     Message(u64),
-    /// Where a worker rings a bell, in the middle of a step.
+    /// When a worker rings a bell, in the middle of a step.
     Ring(u64),
 }
 
@@ -87,9 +86,9 @@ pub struct SimDevices {
     trace: Trace,
     seed: u64,
     plans: Mutex<VecDeque<Plan>>,
-    /// Of devices that begin while the node runs: of how many workers they are, and how they behave.
+    /// The worker count and the plan of devices that start while the node runs.
     later: Option<(u32, Plan)>,
-    /// Of the device whose host was made last.
+    /// The fallback plan of the device whose host was created last.
     fallback: Mutex<Option<Plan>>,
     shared: Arc<Mutex<Shared>>,
 }
@@ -100,14 +99,14 @@ struct Shared {
     terms: Vec<u32>,
     /// Whether a host of the device has died.
     crashed: Vec<bool>,
-    /// Which backend each device's last host was of, and how often that was another than the one before.
+    /// The backend of each device's last host. `moves` counts how often it differed from the previous one.
     backends: Vec<u32>,
     moves: u64,
     armed: bool,
 }
 
 impl SimDevices {
-    /// `plans` are those of the node's devices, in their order.
+    /// Creates the devices of a machine. `plans` has one plan for each of the node's devices, in order.
     pub fn new(seed: u64, machine: Arc<Machine>, trace: Trace, plans: Vec<Plan>) -> SimDevices {
         let shared = Arc::new(Mutex::new(Shared {
             terms: Vec::new(),
@@ -120,33 +119,33 @@ impl SimDevices {
         SimDevices { machine, trace, seed, plans, later: None, fallback, shared }
     }
 
-    /// Has any number of devices more begin while the node runs, of so many workers each, that all behave like this.
+    /// Allows any number of further devices to start while the node runs, each with this worker count and plan.
     pub fn with_later(self, workers: u32, plan: Plan) -> SimDevices {
         SimDevices { later: Some((workers, plan)), ..self }
     }
 
-    /// Spares all hosts from now on.
+    /// Disables all mishaps from now on.
     pub fn disarm(&self) {
         self.shared.lock().armed = false;
     }
 
-    /// Whether a host of each device has died.
+    /// Returns, for each device, whether one of its hosts has died.
     pub fn crashed(&self) -> Vec<bool> {
         self.shared.lock().crashed.clone()
     }
 
-    /// How often a host was started of another backend than the one before.
+    /// Returns how often a host started on a different backend from its predecessor's.
     pub fn moves(&self) -> u64 {
         self.shared.lock().moves
     }
 
-    /// How many hosts each device has had.
+    /// Returns how many hosts each device has had.
     pub fn terms(&self) -> Vec<u32> {
         self.shared.lock().terms.clone()
     }
 }
 
-/// Of a simulated device: its own backend, and that which it falls back to.
+/// The backends of a simulated device: its own, and its fallback.
 const OWN: u32 = 0;
 const FALLBACK: u32 = 1;
 
@@ -235,7 +234,7 @@ struct Running {
 }
 
 impl Running {
-    /// Whether its workers have all been up, and the node has had the time to see it.
+    /// Returns whether all its workers have been up, and the node has had time to see that.
     fn was_up(&self) -> bool {
         self.life.inner.lock().messages > 0 && self.segment.device().running_term.load(Acquire) == self.life.term
     }
@@ -259,14 +258,14 @@ struct Counts {
     death: Option<String>,
 }
 
-/// How a host ended that was asked to.
+/// The cause of death of a host that was asked to end.
 const LEFT: &str = "left";
 
-/// What a worker is unwound with when its host dies under it.
+/// The payload with which a worker unwinds when its host dies.
 struct Died;
 
 impl Life {
-    /// What is to befall it, if anything still is.
+    /// Returns the host's mishap, unless mishaps are disabled.
     fn mishap(&self) -> Mishap {
         if self.shared.lock().armed { self.inner.lock().mishap } else { Mishap::None }
     }
@@ -285,7 +284,7 @@ impl Life {
         }
     }
 
-    /// Counts a handler's run, which may be the last.
+    /// Counts a run of a handler, and kills the host if that is its crash point.
     pub fn at_message(&self) {
         let messages = count(&mut self.inner.lock().messages);
         if self.mishap() == Mishap::Crash(Point::Message(messages)) {
@@ -300,7 +299,7 @@ impl Life {
         }
     }
 
-    /// It ends because its node has asked it to: so that the device stands still, or because it hangs, which is as if it had died.
+    /// Ends the host at its node's request: to quiesce the device, or because the host hangs. A hang counts as a crash.
     fn leave(&self) {
         let mut inner = self.inner.lock();
         inner.death.get_or_insert_with(|| LEFT.into());
@@ -323,7 +322,7 @@ fn count(counter: &mut u64) -> u64 {
     *counter
 }
 
-/// A bell as workers ring it: they may die of it.
+/// The bell that workers ring. Their host may die at any ring.
 struct WorkersBell {
     bell: Arc<NotifyBell>,
     life: Arc<Life>,
@@ -403,7 +402,7 @@ impl DeviceHost for SimHost {
             });
         }
         if mishap != Mishap::DiesStarting && segment.node().restores.load(Relaxed) == 0 {
-            // Workers with nothing to load are up when they are there: one that hangs from then on is stalled.
+            // Workers with nothing to load are up as soon as they exist. One that hangs after that is stalled.
             let (segment, node) = (segment.clone(), self.node.clone());
             tasks.spawn(async move {
                 sleep(start_up).await;
@@ -422,7 +421,7 @@ impl DeviceHost for SimHost {
             let how = loop {
                 let death = running.life.inner.lock().death.clone();
                 if let Some(how) = death {
-                    // A device that has not been up begins nowhere else.
+                    // A device that has never been up does not fall back.
                     if how != LEFT && running.was_up() && std::mem::take(&mut self.untrusted) {
                         remedy = Remedy::GiveUp;
                     }
@@ -438,7 +437,7 @@ impl DeviceHost for SimHost {
                     }
                 }
             };
-            // Their memory goes with them, before anybody looks at what they left.
+            // Drop the workers and their memory before anything inspects what they left.
             running.tasks.shutdown().await;
             self.running = None;
             Over { remedy, ..how.into() }
@@ -499,7 +498,7 @@ impl Runner {
                     tokio::task::yield_now().await;
                 }
             } else if !step.idle {
-                // It waits for room on the other side, which rings no bell.
+                // The worker waits for room on the other side, and no bell signals that.
                 sleep(Duration::from_millis(1)).await;
             } else if worker.park() {
                 match step.next_timer_us {
@@ -518,14 +517,14 @@ impl Runner {
         }
     }
 
-    /// Before a step: false where the host is dead, or dies now.
+    /// Applies any mishap that is due before a step. Returns false if the host is dead or dies now.
     async fn lives_on(&self, worker: usize) -> bool {
         let step = count(&mut self.life.inner.lock().steps);
         match self.life.mishap() {
             Mishap::Crash(Point::Step(at)) if at == step => self.life.die("between two steps"),
             Mishap::Hang { step: at, pause } if at == step => {
                 self.life.trace.event(format_args!("device {} hangs for {pause:?}", self.life.device));
-                // As it stands in the segment when a worker has begun a step and does not end it.
+                // This is what the segment shows when a worker has begun a step and does not finish it.
                 self.segment.worker(worker).telemetry.pulse.store(Pulse::Busy as u32, Relaxed);
                 match pause {
                     Some(pause) => sleep(pause).await,

@@ -1,7 +1,7 @@
-//! A disk for checkpoints and logs that loses what power failures lose, and the jobs that wait for it, on simulated time.
+//! A simulated disk for checkpoints and logs that loses data in power failures, and the jobs that wait for it.
 //!
-//! Until it is synced each write is lost or kept by itself, and what was written where nothing had been may be there in
-//! part. The disk can fail in the middle of a checkpoint, at any of its writes, and be full for a while.
+//! Until a sync, each write is lost or kept independently, and the value of a new key may be torn. The disk can fail at any write
+//! in the middle of a checkpoint, and it can be full for a while.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,28 +20,28 @@ use tokio::time::sleep;
 use crate::random::{Random, Stream};
 use crate::trace::Trace;
 
-/// A disk. It stays while machines lose their power; clones are the same disk.
+/// A disk, which survives its machine's power failures. Clones are the same disk.
 #[derive(Clone)]
 pub struct SimDisk {
     inner: Arc<Mutex<Inner>>,
-    /// The power has failed at a write.
+    /// Notified when the power fails at a write.
     failed: Arc<Notify>,
-    /// It is held no more.
+    /// Notified when a hold ends.
     goes_on: Arc<Notify>,
 }
 
 /// How a disk behaves.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// There is no room on it at these times.
+    /// The disk is full at these times.
     pub full: Vec<Range<Duration>>,
-    /// A job takes up to so long.
+    /// The longest time that a job takes.
     pub job_max: Duration,
     /// A planted fault: manifests are synced, and the chunks before them are not.
     pub manifests_first: bool,
-    /// A planted fault: what has keys that begin so is never synced, whatever a sync says.
+    /// A planted fault: keys with this prefix are never synced, whatever a sync reports.
     pub forgets: Option<&'static [u8]>,
-    /// A planted fault: when its power fails it has what it had some syncs before, as a backup that is taken for the disk.
+    /// A planted fault: a power failure rolls the disk back by some syncs, as if a backup had replaced it.
     pub goes_back: bool,
 }
 
@@ -50,21 +50,21 @@ struct Inner {
     random: Random,
     trace: Trace,
     synced: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// What was written to a key since, the oldest first; `None` is a removal.
+    /// The writes to each key since its last sync, oldest first. `None` is a removal.
     unsynced: BTreeMap<Vec<u8>, Vec<Option<Vec<u8>>>>,
-    /// What it goes back to, where it does.
+    /// The contents that `Plan::goes_back` rolls back to.
     before: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// How often the power was there; handles of earlier times are dead.
+    /// How often the disk was powered on. Handles from earlier times are dead.
     life: u64,
     powered: bool,
-    /// It begins no job.
+    /// It runs no jobs.
     held: bool,
-    /// So many writes more, and the power fails.
+    /// The power fails after this many more writes.
     fails_after: Option<u64>,
     off: Box<dyn Fn() + Send>,
     /// The newest epoch of each device whose manifest was synced.
     epochs: BTreeMap<Vec<u8>, u64>,
-    /// Epochs that did not grow.
+    /// Epochs that did not increase.
     violations: Vec<String>,
     figures: Figures,
 }
@@ -73,14 +73,14 @@ struct Inner {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Figures {
     pub syncs: u64,
-    /// Writes that a power failure cost, and those of which it left a part.
+    /// Writes that a power failure lost. `torn` counts those that it left incomplete.
     pub lost: u64,
     pub torn: u64,
     pub full: u64,
 }
 
 impl SimDisk {
-    /// An empty disk without power; `off` is called the moment it fails.
+    /// Creates an empty disk without power. `off` is called at the moment of each power failure.
     pub fn new(seed: u64, plan: Plan, trace: Trace, off: Box<dyn Fn() + Send>) -> SimDisk {
         let inner = Inner {
             plan,
@@ -101,7 +101,7 @@ impl SimDisk {
         SimDisk { inner: Arc::new(Mutex::new(inner)), failed: Arc::default(), goes_on: Arc::default() }
     }
 
-    /// Gives it power. `fails_after`: at which write from now on the power fails.
+    /// Powers the disk on. `fails_after` is the write, counted from now, at which the power fails.
     pub fn power_on(&self, fails_after: Option<u64>) -> Handle {
         let mut inner = self.inner.lock();
         inner.life += 1;
@@ -112,12 +112,12 @@ impl SimDisk {
         Handle { disk: self.clone(), life: inner.life }
     }
 
-    /// Has the power fail at a write: so many from now on.
+    /// Makes the power fail at this write, counted from now.
     pub fn fail_at_write(&self, writes: u64) {
         self.inner.lock().fails_after = Some(writes);
     }
 
-    /// Has it do no job, or go on with those that wait.
+    /// Suspends the disk's jobs, or resumes those that wait.
     pub fn hold(&self, hold: bool) {
         self.inner.lock().held = hold;
         self.goes_on.notify_waiters();
@@ -133,7 +133,7 @@ impl SimDisk {
         }
     }
 
-    /// Takes its power away.
+    /// Cuts the power.
     pub fn power_off(&self) {
         let mut inner = self.inner.lock();
         if inner.powered {
@@ -152,12 +152,12 @@ impl SimDisk {
         }
     }
 
-    /// A number up to this one, of the disk's own.
+    /// Draws a number up to and including `most` from the disk's random stream.
     pub fn draw(&self, most: u64) -> u64 {
         self.inner.lock().random.below(most + 1)
     }
 
-    /// The newest epoch of a device of which the disk has said that it is durable.
+    /// Returns the newest epoch of a device that the disk has reported as durable.
     pub fn epoch(&self, device: &str) -> u64 {
         self.inner.lock().epochs.get(device.as_bytes()).copied().unwrap_or(0)
     }
@@ -171,7 +171,7 @@ impl SimDisk {
     }
 }
 
-/// The disk as one start of a machine has it.
+/// Access to the disk during one start of a machine.
 #[derive(Clone)]
 pub struct Handle {
     disk: SimDisk,
@@ -179,7 +179,7 @@ pub struct Handle {
 }
 
 impl Inner {
-    /// What the power failure leaves: of each key what was synced or any one of the later writes.
+    /// Applies a power failure: each key keeps its synced value or any one of the later writes.
     fn fail(&mut self) {
         self.powered = false;
         let mut kept = 0;
@@ -195,8 +195,8 @@ impl Inner {
                     self.synced.remove(&key);
                 }
                 Some(mut value) => {
-                    // A value is replaced as a whole, but one that is new may be there in part. What says the format is
-                    // written before there is anything else, and too small to be torn.
+                    // A value is replaced atomically, but a new one may be torn. The format marker is written before anything
+                    // else, and is too small to be torn.
                     if !self.synced.contains_key(&key) && value.len() > 8 && self.random.per_mille(200) {
                         value.truncate(self.random.below(value.len() as u64) as usize);
                         self.figures.torn += 1;
@@ -219,7 +219,7 @@ impl Inner {
         }
     }
 
-    /// What was written to keys that begin so is durable.
+    /// Makes the writes to keys with this prefix durable.
     fn sync(&mut self, folder: &[u8]) {
         self.figures.syncs += 1;
         if self.plan.goes_back && self.figures.syncs.is_multiple_of(20) {
@@ -241,7 +241,7 @@ impl Inner {
                 Some(value) => {
                     if let Some((device, epoch)) = manifest_of(&key) {
                         let newest = self.epochs.entry(device.to_vec()).or_default();
-                        // A compaction writes the manifest of its newest once more.
+                        // A compaction rewrites the manifest of its newest checkpoint.
                         let again = self.synced.contains_key(&key);
                         if epoch < *newest || (epoch == *newest && !again) {
                             self.violations.push(format!("checkpoint {epoch} was made after {newest}"));
@@ -255,7 +255,7 @@ impl Inner {
     }
 }
 
-/// The device and the epoch in a manifest's key.
+/// Returns the device and the epoch in a manifest's key.
 fn manifest_of(key: &[u8]) -> Option<(&[u8], u64)> {
     let (name, epoch) = key.strip_prefix(b"m")?.split_last_chunk()?;
     Some((name.strip_suffix(b"\0")?, u64::from_be_bytes(*epoch)))
@@ -266,7 +266,7 @@ fn path() -> PathBuf {
 }
 
 impl Handle {
-    /// Whether its power has not failed.
+    /// Returns whether the power has stayed on since this handle was created.
     pub fn has_power(&self) -> bool {
         let inner = self.disk.inner.lock();
         inner.powered && inner.life == self.life
@@ -280,14 +280,14 @@ impl Handle {
         Ok(f(&mut inner))
     }
 
-    /// As [`Handle::with`], for what may be the last that the disk does.
+    /// Like [`Handle::with`], for an operation at which the power may fail.
     fn write(&self, doing: &'static str, f: impl FnOnce(&mut Inner) -> Result<(), Error>) -> Result<(), Error> {
         let failed = self.with(doing, |inner| {
             if let Some(left) = &mut inner.fails_after {
                 *left = left.saturating_sub(1);
             }
             let fails = inner.fails_after == Some(0);
-            // Where the power fails while it syncs nothing was synced for sure.
+            // If the power fails during a sync, nothing is guaranteed to be synced.
             if !fails || doing != "sync" {
                 f(inner)?;
             }
@@ -313,10 +313,10 @@ impl Handle {
     }
 }
 
-/// A folder of a disk, which is synced by itself.
+/// A folder of a disk, which is synced separately.
 pub struct Folder {
     pub disk: Handle,
-    /// No other folder's begins with it.
+    /// No other folder's name begins with this one.
     pub name: &'static str,
 }
 
@@ -395,7 +395,7 @@ impl Blocks for Handle {
     }
 }
 
-/// Jobs are done in one go, after a while; without power never.
+/// A job runs in one go after a delay, and never without power.
 impl Jobs for Handle {
     fn run(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
         let handle = self.clone();
@@ -414,6 +414,6 @@ impl Jobs for Handle {
         })
     }
 
-    // A job takes no simulated time but what it was given before.
+    // A job takes no simulated time beyond the delay before it.
     fn rest(&self, _: Duration) {}
 }

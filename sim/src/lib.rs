@@ -1,14 +1,14 @@
-//! Whole nodes in one thread, on simulated time: a run is a seed.
+//! Runs whole nodes in one thread, in simulated time. A seed determines a run.
 //!
-//! The code that runs is the code that ships: node, router, server, client, QUIC with TLS, rings and workers. What is
-//! simulated is what lies outside it: time, the network, randomness, and the processes that serve devices.
+//! The simulator runs the production code: node, router, server, client, QUIC with TLS, rings and workers. It simulates what lies
+//! outside that code: time, the network, randomness, and the processes that serve devices.
 //!
-//! There are four scenarios: [`scenario`] has a node and its clients in bad weather while devices crash; [`recovery`] has
-//! a node go on from its checkpoints when devices crash and when its power fails; [`cluster`] has the control planes of several
-//! nodes agree while these crash and lose each other; [`nodes`] has whole nodes go on with each other's devices.
+//! There are four scenarios. In [`scenario`], a node serves its clients over a bad network while devices crash. In [`recovery`],
+//! a node recovers from its checkpoints after device crashes and power failures. In [`cluster`], the control planes of several
+//! nodes must agree through crashes and partitions. In [`nodes`], whole nodes take over each other's devices.
 //!
-//! Read [`scenario::run`] first, which runs a seed and says what was not kept; then [`scenario::check`], which
-//! decides that; then [`network::Net`], [`devices::SimDevices`] and [`disk::SimDisk`], the world it happens in.
+//! Read [`scenario::run`] first, which runs a seed and reports the violations. Then read [`scenario::check`], which finds them,
+//! and [`network::Net`], [`devices::SimDevices`] and [`disk::SimDisk`], which make up the simulated world.
 
 pub mod cluster;
 pub mod crypto;

@@ -16,7 +16,7 @@ use ringhold_sim::{cluster, nodes, recovery, scenario};
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Map, Value, json};
 
-/// Runs whole nodes in simulated time, one run a seed, and checks what they promise.
+/// Runs whole nodes in simulated time, one run per seed, and checks what they promise.
 #[derive(Parser)]
 #[command(name = "ringhold-sim", version)]
 struct Arguments {
@@ -40,11 +40,11 @@ struct Arguments {
     #[arg(long, requires = "seed")]
     trace: bool,
 
-    /// Seeds that run at the same time, each on a thread of its own: as many as there are cores, where none is given.
+    /// How many seeds run at the same time, each on its own thread. The default is the number of cores.
     #[arg(long, value_name = "N")]
     jobs: Option<std::num::NonZeroUsize>,
 
-    /// Fail where less simulated time passes than so many times the processor time of this process.
+    /// Fail if the simulated time is less than this multiple of the processor time of this process.
     #[arg(long, value_name = "TIMES")]
     at_least: Option<f64>,
 
@@ -58,13 +58,13 @@ type Figures = Vec<(&'static str, u64)>;
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Scenario {
-    /// A node through bad weather and crashes of its devices, without checkpoints.
+    /// A node on a bad network whose devices crash, without checkpoints.
     Node,
-    /// A node that goes on from its checkpoints when devices crash and when its power fails.
+    /// A node that recovers from its checkpoints after device crashes and power failures.
     Recovery,
-    /// The control plane of a cluster whose nodes crash, lose each other, move, come and go.
+    /// The control plane of a cluster whose nodes crash, are partitioned, move, join and leave.
     Cluster,
-    /// Whole nodes of a cluster, which go on with each other's devices.
+    /// Whole nodes of a cluster, which take over each other's devices.
     Nodes,
 }
 
@@ -94,7 +94,7 @@ impl Scenario {
         }
     }
 
-    /// What the command line needs to replay a seed of it.
+    /// Returns the command-line flag that replays a seed of this scenario.
     fn flag(self) -> &'static str {
         match self {
             Scenario::Node => "",
@@ -144,7 +144,7 @@ fn main() -> ExitCode {
     if sum.failures.is_empty() && too_slow.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs seeds, several at a time; their reports come in the order of the seeds.
+/// Runs several seeds at a time, and passes their reports to `done` in seed order.
 fn run(arguments: &Arguments, seeds: std::ops::Range<u64>, mut done: impl FnMut(Report<Figures>)) {
     let jobs = arguments.jobs.or(available_parallelism().ok()).map_or(1, |jobs| jobs.get() as u64);
     let (next, (reports, finished)) = (AtomicU64::new(seeds.start), channel());
@@ -172,7 +172,7 @@ fn run(arguments: &Arguments, seeds: std::ops::Range<u64>, mut done: impl FnMut(
     });
 }
 
-/// How long a run took: by the clock, and on a processor, which is the same on a machine that does nothing else.
+/// How long a run took in wall time and in processor time. They are the same on an otherwise idle machine.
 struct Spent {
     wall: Duration,
     cpu: Duration,
@@ -220,12 +220,12 @@ impl Sum {
             self.figures = report.figures.iter().map(|(name, _)| (*name, 0)).collect();
         }
         for ((name, sum), (_, value)) in self.figures.iter_mut().zip(&report.figures) {
-            // Spans are the longest of their runs.
+            // For a duration, keep the longest of all runs.
             *sum = if name.ends_with("_ms") { (*sum).max(*value) } else { *sum + value };
         }
     }
 
-    /// How much faster than real time it was.
+    /// Returns how many times faster than real time the runs were.
     fn speed(&self, took: Duration) -> f64 {
         self.simulated.as_secs_f64() / took.as_secs_f64()
     }

@@ -1,4 +1,4 @@
-//! UDP between simulated machines: datagrams take their time, get lost, come twice, overtake each other.
+//! UDP between simulated machines: datagrams are delayed, lost, duplicated and reordered.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -29,15 +29,15 @@ pub const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 /// What the network does to datagrams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Weather {
-    /// A datagram is on its way for between the two, which is what makes datagrams overtake each other.
+    /// A datagram's delay is between `delay_min` and `delay_max`, which is why datagrams overtake each other.
     pub delay_min: Duration,
     pub delay_max: Duration,
     pub loss_per_mille: u64,
     pub duplicate_per_mille: u64,
-    /// So many are held up for `straggle` more.
+    /// How many in a thousand datagrams are delayed by an extra `straggle`.
     pub straggle_per_mille: u64,
     pub straggle: Duration,
-    /// Larger datagrams vanish, as they do where a path is narrow.
+    /// Larger datagrams vanish, as they do on a path with a small MTU.
     pub datagram_bytes_max: usize,
 }
 
@@ -50,20 +50,20 @@ struct Inner {
     trace: Trace,
     started: Instant,
     weather: Weather,
-    /// From which machine to which nothing gets through.
+    /// Pairs of source and destination between which nothing gets through.
     cut: BTreeSet<(IpAddr, IpAddr)>,
-    /// What datagrams from a machine, and those to it, take more.
+    /// The extra delay of datagrams from and to a machine.
     slow: BTreeMap<IpAddr, Duration>,
-    /// Machines that stand still, each with what comes to it and what it sends meanwhile.
+    /// Paused machines, each with the datagrams that it was sent or has sent meanwhile.
     held: BTreeMap<IpAddr, Vec<Datagram>>,
-    /// What is on its way, by when it arrives and which was sent first.
+    /// Datagrams in flight, by arrival time and then by send order.
     flying: BTreeMap<(Instant, u64), Datagram>,
     sent: u64,
     sockets: BTreeMap<SocketAddr, Inbox>,
     next_port: u16,
-    /// Numbers sockets: one that is bound again is another.
+    /// Numbers the sockets, so that a rebound address counts as a new socket.
     bound: u64,
-    /// Wakes the task that delivers: something may be due earlier than what it waits for.
+    /// Wakes the delivery task: a datagram may be due earlier than the one that it waits for.
     earlier: Arc<Notify>,
 }
 
@@ -80,11 +80,11 @@ struct Inbox {
     waker: Option<Waker>,
 }
 
-/// A socket drops what arrives while so many datagrams wait, as the system's do when their buffer is full.
+/// A socket drops new datagrams while this many are queued, as a real socket does when its buffer is full.
 const INBOX_DATAGRAMS_MAX: usize = 4096;
 
 impl Net {
-    /// A network without machines, and the task that delivers on it. Runs on the current runtime.
+    /// Creates a network without machines, and spawns its delivery task on the current runtime.
     pub fn start(seed: u64, weather: Weather, trace: Trace) -> Net {
         let net = Net(Arc::new(Mutex::new(Inner {
             random: Random::new(seed, Stream::Network, 0),
@@ -105,7 +105,7 @@ impl Net {
         net
     }
 
-    /// A machine of this network. `skew` is how far its wall clock is ahead of the world's.
+    /// Creates a machine on this network. `skew_us` is how far its wall clock is ahead of the world's.
     pub fn machine(&self, number: u8, skew_us: i64) -> Arc<Machine> {
         let address = Ipv4Addr::new(10, 0, 0, number).into();
         let started = self.0.lock().started;
@@ -119,13 +119,13 @@ impl Net {
         })
     }
 
-    /// Lets nothing through between two machines, or lets it through again. What is on its way arrives.
+    /// Cuts or restores the link between two machines. Datagrams in flight still arrive.
     pub fn cut(&self, a: &Machine, b: &Machine, cut: bool) {
         self.cut_one_way(a, b, cut);
         self.cut_one_way(b, a, cut);
     }
 
-    /// The same from one to the other only.
+    /// Cuts or restores the link in one direction only.
     pub fn cut_one_way(&self, from: &Machine, to: &Machine, cut: bool) {
         let mut inner = self.0.lock();
         let (from, to) = (from.address, to.address);
@@ -137,15 +137,15 @@ impl Net {
         inner.trace.event(format_args!("network {} {from} -> {to}", if cut { "cut" } else { "mended" }));
     }
 
-    /// Has what a machine sends, and what it is sent, take so much longer from now on.
+    /// Adds this delay to all datagrams from and to a machine from now on.
     pub fn slow_down(&self, machine: &Machine, by: Duration) {
         let mut inner = self.0.lock();
         inner.trace.event(format_args!("{} is {} ms away", machine.address, by.as_millis()));
         inner.slow.insert(machine.address, by);
     }
 
-    /// Has a machine lose its power: its sockets send and receive nothing any more, though the program that had them may not
-    /// know it yet, and others can be bound in their place.
+    /// Cuts a machine's power. Its sockets no longer send or receive, although their program may not know it yet. New sockets can
+    /// be bound in their place.
     pub fn power_off(&self, machine: &Machine) {
         let mut inner = self.0.lock();
         inner.sockets.retain(|address, _| address.ip() != machine.address);
@@ -154,8 +154,8 @@ impl Net {
         }
     }
 
-    /// Has a machine stand still, as seen from others: what it sends goes out once it goes on, and what comes to it comes then. Its
-    /// tasks go on meanwhile: all machines share a thread.
+    /// Pauses or resumes a machine, as other machines see it: datagrams from and to it wait until it resumes. Its tasks keep
+    /// running, because all machines share a thread.
     pub fn hold(&self, machine: &Machine, hold: bool) {
         let mut inner = self.0.lock();
         inner.trace.event(format_args!("{} {}", machine.address, if hold { "stands still" } else { "goes on" }));
@@ -171,7 +171,7 @@ impl Net {
         }
     }
 
-    /// Datagrams sent so far.
+    /// Returns the number of datagrams sent so far.
     pub fn datagrams(&self) -> u64 {
         self.0.lock().sent
     }
@@ -249,7 +249,7 @@ impl Inner {
         }
     }
 
-    /// The first datagram on its way reaches its socket, if that is still there.
+    /// Delivers the first datagram in flight to its socket, if that still exists.
     fn arrive(&mut self) {
         let Some((_, datagram)) = self.flying.pop_first() else { return };
         match self.held.get_mut(&datagram.to.ip()) {
@@ -277,23 +277,23 @@ pub struct Machine {
     /// How far its wall clock is ahead of the world's: now, and when its process started.
     skew_us: AtomicI64,
     steady_skew_us: AtomicI64,
-    /// By how much its clock is fast, of a thousand parts; below zero it is slow.
+    /// How much its clock runs fast, in parts per thousand. A negative value means slow.
     fast_per_mille: AtomicI64,
     started: Instant,
 }
 
 impl Machine {
-    /// Has its steady clock run faster than the world's, or slower, by parts of a thousand.
+    /// Makes its steady clock run faster or slower than the world's, in parts per thousand.
     pub fn set_drift(&self, fast_per_mille: i64) {
         self.fast_per_mille.store(fast_per_mille, Relaxed);
     }
 
-    /// Sets its wall clock ahead, or back.
+    /// Moves its wall clock forward or back.
     pub fn set_clock(&self, by_us: i64) {
         self.skew_us.fetch_add(by_us, Relaxed);
     }
 
-    /// A process starts on it, and takes the time from its wall clock.
+    /// Records the start of a process, whose steady clock starts from the machine's wall clock.
     pub fn begin_process(&self) {
         self.steady_skew_us.store(self.skew_us.load(Relaxed), Relaxed);
     }
@@ -396,7 +396,7 @@ struct Socket {
 }
 
 impl Inner {
-    /// The inbox of a socket, unless its machine has lost its power since.
+    /// Returns the inbox of a socket, unless its machine has lost power since the socket was bound.
     fn inbox(&mut self, socket: &Socket) -> Option<&mut Inbox> {
         self.sockets.get_mut(&socket.address).filter(|inbox| inbox.socket == socket.number)
     }

@@ -1,8 +1,8 @@
-//! Where every choice of a run comes from: its seed.
+//! The source of every choice in a run: its seed.
 //!
-//! Each part of the world draws from a stream of its own, so that a change in one (a device that takes one more
-//! step) does not shift the choices of all the others. TLS reaches its randomness through statics, so that stream
-//! belongs to the thread: a thread runs one simulation at a time.
+//! Each part of the world draws from its own stream, so that a change in one part (a device that takes one more step) does not
+//! shift the choices of the others. TLS gets its randomness through statics, so that stream is thread-local: a thread runs one
+//! simulation at a time.
 
 use std::cell::RefCell;
 
@@ -20,13 +20,13 @@ pub enum Stream {
     Disk = 5,
     /// What happens to nodes, and when.
     Chaos = 6,
-    /// Messages between nodes, where no datagrams carry them.
+    /// Messages between nodes, when they do not travel as datagrams.
     Wires = 7,
-    /// Of shards; each start of a node adds its number.
+    /// Shard moves. Each start of a node adds its number.
     Moves = 2 << 32,
     /// Clients; each adds its own number.
     Client = 1 << 32,
-    /// What they look at; the same.
+    /// What clients look at. Each adds its own number.
     ObservedTime = 3 << 32,
 }
 
@@ -49,13 +49,13 @@ impl Random {
         self.0.next_u64()
     }
 
-    /// From 0 up to, and not including, `bound`, which is not 0.
+    /// Returns a number from 0 up to, but not including, `bound`, which must not be 0.
     pub fn below(&mut self, bound: u64) -> u64 {
-        // The bias of a remainder is far below what any scenario could notice.
+        // The modulo bias is far below what any scenario could notice.
         self.0.next_u64() % bound
     }
 
-    /// From `low` to `high`, both included.
+    /// Returns a number from `low` to `high`, inclusive.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }
@@ -73,7 +73,7 @@ thread_local! {
     static SECRETS: RefCell<Random> = RefCell::new(Random::new(0, Stream::Secrets, 0));
 }
 
-/// Starts the stream of this thread's secrets anew.
+/// Reseeds the stream of this thread's secrets.
 pub fn seed_secrets(seed: u64) {
     SECRETS.with(|secrets| *secrets.borrow_mut() = Random::new(seed, Stream::Secrets, 0));
 }

@@ -1,4 +1,4 @@
-//! What happened in a run, as a running hash, and as text where somebody wants to read it.
+//! What happened in a run, as a running hash and optionally as text.
 
 use std::fmt::{self, Write as _};
 use std::io::Write as _;
@@ -25,7 +25,7 @@ struct Inner {
 }
 
 impl Trace {
-    /// A trace that starts now; with `print` every event also goes to standard output.
+    /// Creates a trace that starts now. With `print`, every event also goes to standard output.
     pub fn new(print: bool) -> Trace {
         Trace(Arc::new(Mutex::new(Inner {
             started: Instant::now(),
@@ -51,12 +51,12 @@ impl Trace {
         }
     }
 
-    /// Simulated time since the trace began.
+    /// Returns the simulated time since the trace began.
     pub fn elapsed(&self) -> Duration {
         self.0.lock().started.elapsed()
     }
 
-    /// FNV-1a over every event so far.
+    /// Returns the FNV-1a hash of all events so far.
     pub fn hash(&self) -> u64 {
         self.0.lock().hash
     }
@@ -65,30 +65,30 @@ impl Trace {
         self.0.lock().events
     }
 
-    /// Messages and timers that the node has said were lost with devices' hosts.
+    /// Returns how many messages and timers the node has reported as lost with device hosts.
     pub fn reported_lost(&self) -> u64 {
         self.0.lock().lost
     }
 
-    /// Takes in what the thread's code logs, for as long as the guard lives.
+    /// Captures this thread's log events for as long as the guard lives.
     pub fn take_logs(&self) -> tracing::subscriber::DefaultGuard {
         tracing::subscriber::set_default(Logs(self.clone()))
     }
 }
 
-/// Prints a line. Where nobody reads any more, as behind `| head`, the process ends.
+/// Prints a line. Exits the process if the output is closed, as it is behind `| head`.
 pub fn say(line: fmt::Arguments<'_>) {
     if writeln!(std::io::stdout(), "{line}").is_err() {
         std::process::exit(1);
     }
 }
 
-/// FNV-1a, continued from `hash`.
+/// Continues an FNV-1a hash from `hash`.
 pub fn fnv1a(hash: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3))
 }
 
-/// What the node and the clients log is part of the trace.
+/// Adds what the node and the clients log to the trace.
 struct Logs(Trace);
 
 impl Subscriber for Logs {
@@ -122,7 +122,7 @@ impl Subscriber for Logs {
 #[derive(Default)]
 struct Fields {
     text: String,
-    /// Messages and timers, where the event tells of a loss.
+    /// The number of messages and timers, if the event reports a loss.
     lost: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! What clients asked of the control plane and heard, as operations of objects; and what was seen of nodes.
+//! The history of clients' calls to the control plane, as operations on objects, and what was observed of the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -9,39 +9,39 @@ use ringhold_cluster::control::{Error, Role};
 use super::linear::{self, Call, Operation, Verdict};
 use super::plan::SHARDS;
 
-/// Configurations that the search for a story may look at.
+/// The most configurations that the search for a linearization may visit.
 const STEPS_MAX: usize = 400_000;
 
 /// What a client asks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ask {
-    /// A shard's owner is exchanged, if it is who it was thought to be.
+    /// Replaces a shard's owner, if the owner is the expected one.
     Move {
         shard: u32,
         from: DeviceNumber,
         to: DeviceNumber,
     },
-    /// A token is used, if it was not yet.
+    /// Uses a token, if it is still unused.
     Use {
         token: u64,
     },
     Read,
 }
 
-/// What it heard.
+/// The answer that a client received.
 #[derive(Clone, Debug)]
 pub enum Heard {
     Done,
-    /// It could not be, as things were.
+    /// The current state did not allow it.
     Refused,
     Read(Box<Seen>),
-    /// It may have been done, or not.
+    /// It may or may not have been done.
     Unknown,
     /// It was not done.
     Failed,
 }
 
-/// What is looked at of a state.
+/// The part of a state that the checks observe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
     pub shards: Vec<Shard>,
@@ -59,9 +59,9 @@ impl Seen {
     }
 }
 
-/// A number for a state: another one for what differs in anything that commands of this scenario change.
+/// Returns a hash of everything in the state that this scenario's commands change.
 pub fn digest(state: &State) -> u64 {
-    // Its keys are fixed.
+    // This hasher has fixed keys.
     let mut hasher = DefaultHasher::new();
     for (number, member) in &state.nodes {
         (number, &member.id, &member.address, member.draining).hash(&mut hasher);
@@ -76,7 +76,7 @@ pub fn digest(state: &State) -> u64 {
 }
 
 impl Ask {
-    /// `state` is what its client knows; `None` where it changes nothing.
+    /// Returns the command for this call, or `None` if the call changes nothing. `state` is what its client knows.
     pub fn command(&self, state: &State) -> Option<Command> {
         match *self {
             Ask::Move { shard, from, to } => {
@@ -93,13 +93,13 @@ impl Ask {
     }
 }
 
-/// What the answer to a command comes to. An answer that none of them can have is a violation.
+/// Classifies the answer to a command. An answer that none of these commands can get is a violation.
 pub fn heard(answer: Result<Result<Outcome, Refused>, Error>) -> Result<Heard, String> {
     match answer {
         Ok(Ok(Outcome::Done)) => Ok(Heard::Done),
         Ok(Err(Refused::NotOwner { .. } | Refused::TokenUsed)) => Ok(Heard::Refused),
-        // A node that is leaving may have been given the device, or one that has left when the device had no shards; and one may have
-        // started since its client has heard of it.
+        // The target device's node may be draining, or may have left while the device had no shards. A node may also have
+        // restarted since the client last heard of it.
         Ok(Err(Refused::ToDraining { .. } | Refused::NoSuchDevice(_) | Refused::StartedAgain(_))) => Ok(Heard::Failed),
         Ok(other) => Err(format!("a client was answered {other:?}")),
         Err(Error::Unknown { .. }) => Ok(Heard::Unknown),
@@ -107,7 +107,7 @@ pub fn heard(answer: Result<Result<Outcome, Refused>, Error>) -> Result<Heard, S
     }
 }
 
-/// A shard, as a register that is exchanged.
+/// An operation on a shard, modelled as a compare-and-swap register.
 #[derive(Clone, Debug)]
 enum OfShard {
     Move {
@@ -115,7 +115,7 @@ enum OfShard {
         to: DeviceNumber,
         done: Option<bool>,
     },
-    /// Its term may have grown so often besides, with its device on another node.
+    /// A read. The number says how often the term may also have grown because the shard's device failed over.
     Read(Shard, u64),
 }
 
@@ -137,7 +137,7 @@ impl Operation for OfShard {
     }
 }
 
-/// A token, as a bit that is set once.
+/// An operation on a token, modelled as a bit that is set once.
 #[derive(Clone, Debug)]
 enum OfToken {
     Use { done: Option<bool> },
@@ -156,7 +156,7 @@ impl Operation for OfToken {
     }
 }
 
-/// Everything that clients did, in the order in which it ended.
+/// All calls of the clients, in the order in which they ended.
 #[derive(Debug, Default)]
 pub struct History {
     clock: u64,
@@ -172,7 +172,7 @@ impl History {
     pub fn add(&mut self, began: u64, ask: Ask, heard: Heard) {
         let ended = match heard {
             Heard::Failed => return,
-            // A read that came to nothing did nothing.
+            // A read without an answer has no effect.
             Heard::Unknown if ask == Ask::Read => return,
             Heard::Unknown => None,
             Heard::Done | Heard::Refused | Heard::Read(_) => Some(self.now()),
@@ -188,7 +188,8 @@ impl History {
         self.calls.iter().filter(|(_, ended, ..)| ended.is_none()).count()
     }
 
-    /// What no story explains; and how many objects it was given up for. So often has a device begun on another node.
+    /// Returns the violations of linearizability, and the number of objects for which the search gave up. `failovers` is how
+    /// often a device has started on another node.
     pub fn judge(&self, start: &Seen, failovers: u64) -> (Vec<String>, u64) {
         let (mut violations, mut undecided) = (Vec::new(), 0);
         let mut note = |what: String, verdict: Verdict| match verdict {
@@ -232,7 +233,7 @@ impl History {
         self.calls.iter().filter_map(of).collect()
     }
 
-    /// Tokens whose use was acknowledged and that are not in the state.
+    /// Returns the tokens whose use was acknowledged but that are not in the state.
     pub fn lost(&self, state: &Seen) -> Vec<u64> {
         let used = self.calls.iter().filter(|(.., heard)| matches!(heard, Heard::Done));
         used.filter_map(|(_, _, ask, _)| asked_token(ask)).filter(|token| !state.tokens.contains(token)).collect()
@@ -246,7 +247,7 @@ fn asked_token(ask: &Ask) -> Option<u64> {
     }
 }
 
-/// Whether it was done, where that is known.
+/// Returns whether the command was done, if that is known.
 fn done(heard: &Heard) -> Option<bool> {
     match heard {
         Heard::Done => Some(true),
@@ -255,13 +256,13 @@ fn done(heard: &Heard) -> Option<bool> {
     }
 }
 
-/// What was seen of nodes, all of which has to fit.
+/// Observations of the nodes, which must all be consistent.
 #[derive(Debug, Default)]
 pub struct Nodes {
-    /// By index: the hash of the state that the entry left, and the node where that was first seen.
+    /// By log index: the hash of the state after the entry, and the node on which it was first seen.
     states: BTreeMap<u64, (u64, u64)>,
     leaders: BTreeMap<u64, u64>,
-    /// The last term of each device that there ever was.
+    /// The last term of each device that has ever existed.
     terms_of: BTreeMap<DeviceNumber, u64>,
     pub violations: Vec<String>,
 }
@@ -284,7 +285,7 @@ impl Nodes {
         }
     }
 
-    /// Takes in what devices there are.
+    /// Records the state's devices and their terms.
     pub fn devices(&mut self, state: &State) {
         for (device, about) in &state.devices {
             let term = self.terms_of.entry(*device).or_default();
@@ -292,12 +293,12 @@ impl Nodes {
         }
     }
 
-    /// How often a device has begun on another node.
+    /// Returns how often a device has started on another node.
     pub fn failovers(&self) -> u64 {
         self.terms_of.values().map(|term| term - 1).sum()
     }
 
-    /// Terms in which somebody led.
+    /// Returns the number of terms that had a leader.
     pub fn terms(&self) -> usize {
         self.leaders.len()
     }
@@ -306,7 +307,7 @@ impl Nodes {
         self.states.keys().next_back().map_or(0, |last| last + 1)
     }
 
-    /// Once is enough: what follows from it would fill pages.
+    /// Records only the first few violations: their consequences would fill pages.
     fn note(&mut self, violation: String) {
         if self.violations.len() < 5 {
             self.violations.push(violation);

@@ -1,4 +1,4 @@
-//! Leases of the nodes: what each does for its own, whether two ever hold a device, and whether those of the dead begin elsewhere.
+//! Node leases: how each node keeps its own, and checks that no two nodes hold a device and that a dead node's devices fail over.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,27 +12,27 @@ use tokio::time::{Instant, sleep};
 use super::site::{Order, Site};
 use super::{PATIENCE, World};
 
-/// How often it is looked whether two nodes hold a device.
+/// The interval between checks that no two nodes hold a device.
 const LOOK: Duration = Duration::from_millis(5);
-/// How often a node looks which of its replicas has everything now.
+/// The interval at which a node checks which of its replicas have caught up.
 const REPLICATE: Duration = Duration::from_millis(300);
-/// Once all is well it is waited so long for three voters, and for replicas that are in sync.
+/// How long to wait for three voters and for in-sync replicas once the faults have stopped.
 const REPLICATED_BUDGET: Duration = Duration::from_secs(10);
-/// A process that has ended because its node was given up is started again after so long.
+/// The delay before a process restarts that ended because its node was given up.
 const RESTART: Duration = Duration::from_millis(200);
-/// A node that has ended has so long to say so.
+/// How long a node that has ended has to report it.
 const ENDED_LIMIT: Duration = Duration::from_millis(1_500);
-/// A device of a dead node is another's so soon after its lease is over, where the leader goes on,
+/// A dead node's device must fail over within this time after the lease expires, if the leader stays the same.
 const FAILOVER_BUDGET: Duration = Duration::from_millis(600);
-/// so much later where another is elected meanwhile,
+/// The extra time for a failover if another leader is elected meanwhile.
 const ELECTION_BUDGET: Duration = Duration::from_secs(4);
-/// and so much where calls are lost: Raft waits a second for the answer to one before it asks again.
+/// The extra time for a failover if calls get lost: Raft waits a second for an answer before it retries.
 const LOSS_BUDGET: Duration = Duration::from_secs(10);
 
-/// What a node does about leases, for as long as it lives.
+/// Runs a node's part of the lease protocol for as long as the node lives.
 pub async fn take_part(site: Arc<Site>, world: Arc<World>, node: Control) {
     let part = async {
-        // What a process knows that has just started, before it runs anything.
+        // A process that has just started learns the current state before it runs anything.
         while node.read(PATIENCE).await.is_err() {}
         come_back(&site, &world, &node).await;
         tokio::select! {
@@ -55,7 +55,7 @@ fn start(site: &Site, node: &Control) -> Start {
     Start { run: site.run(), given_up: node.state().times_given_up(site.number as NodeNumber) }
 }
 
-/// A node that has ended is taken in again, as one that was started since; unless it was removed meanwhile.
+/// Readmits a node that has ended, as a new incarnation, unless it was removed meanwhile.
 async fn come_back(site: &Site, world: &World, node: &Control) {
     let number = site.number as NodeNumber;
     while node.state().nodes.get(&number).is_some_and(|member| member.incarnation != site.run()) {
@@ -64,7 +64,7 @@ async fn come_back(site: &Site, world: &World, node: &Control) {
     }
 }
 
-/// Ends a node in good order: nothing runs in it from then on, and whoever leads is told so.
+/// Shuts a node down gracefully: nothing runs on it from then on, and the leader is told so.
 pub async fn end(site: &Site, world: &World, node: &Control) {
     let start = start(site, node);
     node.will_end();
@@ -75,7 +75,7 @@ pub async fn end(site: &Site, world: &World, node: &Control) {
     world.figures.lock().ended += u64::from(said.is_ok());
 }
 
-/// Replicas of its devices are in sync after a while. It does not end.
+/// Marks the replicas of the node's devices as in sync after a while. Never returns.
 async fn replicate(node: &Control) {
     loop {
         sleep(REPLICATE).await;
@@ -90,14 +90,14 @@ async fn replicate(node: &Control) {
                     node: *late,
                     in_sync: true,
                 };
-                // What is refused, or lost, is tried again with what is known then.
+                // A command that is refused or lost is retried later, with the state of that time.
                 let _ = node.propose(command, PATIENCE).await;
             }
         }
     }
 }
 
-/// Looks all the time whether two nodes hold a device. It does not end.
+/// Keeps checking that no two nodes hold a device. Never returns.
 pub async fn watch(world: Arc<World>) {
     loop {
         check(&world);
@@ -105,7 +105,7 @@ pub async fn watch(world: Arc<World>) {
     }
 }
 
-/// At most one node thinks that it holds each device.
+/// Checks that at most one node considers itself the holder of each device.
 pub fn check(world: &World) {
     let mut held: BTreeMap<DeviceNumber, u64> = BTreeMap::new();
     for site in world.all() {
@@ -118,7 +118,8 @@ pub fn check(world: &World) {
     }
 }
 
-/// Once all is well: a node dies that runs a device of which another has everything, and the device is another's soon.
+/// Kills a node that runs a device with an in-sync replica, once the faults have stopped, and checks that the device fails over
+/// soon.
 pub async fn check_failover(world: &Arc<World>) {
     let live = |number: NodeNumber| {
         let site = world.all().into_iter().find(|site| site.number == u64::from(number))?;
@@ -131,7 +132,8 @@ pub async fn check_failover(world: &Arc<World>) {
     let since = Instant::now();
     let (number, site) = loop {
         let state = world.read_somewhere().await;
-        // Of one voter the loss is the end; and while one is followed by three, as long as not all know that it has been.
+        // The loss of the only voter is fatal. That also holds during a change from one voter to three, until all nodes know that
+        // the change is complete.
         let three = |members: Members| members.voters.len() >= 3 && !members.changing;
         let survives = world.all().iter().all(|site| site.node().is_none_or(|node| three(node.members())));
         if let Some(found) = state.and_then(|state| state.devices.iter().find_map(replicated)).filter(|_| survives) {
@@ -180,7 +182,7 @@ pub async fn check_failover(world: &Arc<World>) {
     world.trace.event(format_args!("device {number} was another's after {took} ms"));
 }
 
-/// Every live node holds its lease.
+/// Returns a node that should hold its lease and does not, if there is one.
 pub fn missing(world: &World) -> Option<u64> {
     let holds = |site: &Arc<Site>| site.wiped.load(Relaxed) || site.node().is_some_and(|node| node.lease().holds());
     world.all().iter().find(|site| !holds(site)).map(|site| site.number)

@@ -1,9 +1,9 @@
-//! Whether what clients heard of an object can be told as one story: calls one after the other, each at some moment between its
-//! beginning and its end.
+//! Checks that the history of an object is linearizable: that its calls can be put in a sequence in which each takes effect at
+//! some moment between its start and its end.
 //!
-//! J. Wing and C. Gong, *Testing and Verifying Concurrent Objects* (1993): try every call that may come next, and go back where
-//! none fits. G. Lowe, *Testing for linearizability* (2017): do not try again what has been tried, which is known by the calls
-//! that were told and by the state they left.
+//! J. Wing and C. Gong, *Testing and Verifying Concurrent Objects* (1993): try every call that may come next, and backtrack if
+//! none fits. G. Lowe, *Testing for linearizability* (2017): skip configurations that were already tried. A configuration is the
+//! set of linearized calls and the state after them.
 
 use std::collections::HashSet;
 use std::fmt::Debug;
@@ -13,8 +13,8 @@ use std::hash::Hash;
 pub trait Operation: Debug {
     type State: Clone + Debug + Eq + Hash;
 
-    /// The state after it, where what was heard of it is what it would have said; `None` where it is not. Of a call that nobody
-    /// heard the end of: the state that it would leave.
+    /// Returns the state after the operation, or `None` if its observed result is impossible in `state`. For a call without an
+    /// answer, returns the state that it would leave.
     fn step(&self, state: &Self::State) -> Option<Self::State>;
 }
 
@@ -22,7 +22,7 @@ pub trait Operation: Debug {
 #[derive(Clone, Debug)]
 pub struct Call<O> {
     pub began: u64,
-    /// `None` where its end was not heard of: it may have been done at any later moment, or never.
+    /// `None` if no answer arrived: the call may have taken effect at any later moment, or never.
     pub ended: Option<u64>,
     pub operation: O,
 }
@@ -30,24 +30,24 @@ pub struct Call<O> {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
     Linearizable,
-    /// What could be told, at best, and what it stopped at.
+    /// Describes the longest prefix that could be linearized, and the calls at which it stopped.
     Not(String),
-    /// It was given up after so many steps.
+    /// The search reached its step limit.
     Undecided,
 }
 
-/// What has been told so far, and the state it left.
+/// The calls that are linearized so far, and the state after them.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Told<S> {
-    /// Of the calls with an end, in the order of their beginnings: so many from the first on, and these of the others.
+    /// The linearized calls that have an end, indexed in order of their starts: all below `first`, and those in `others`.
     first: usize,
     others: Vec<usize>,
-    /// Those of the calls without an end.
+    /// The linearized calls that have no end.
     open: Vec<usize>,
     state: S,
 }
 
-/// Looks for a story that begins with this state. Calls may be in any order.
+/// Searches for a linearization from the state `start`. `calls` may be in any order.
 pub fn check<O: Operation>(start: &O::State, calls: &[Call<O>], steps_max: usize) -> Verdict {
     let (mut ended, mut open): (Vec<&Call<O>>, Vec<_>) = calls.iter().partition(|call| call.ended.is_some());
     ended.sort_by_key(|call| call.began);
@@ -60,7 +60,7 @@ pub fn check<O: Operation>(start: &O::State, calls: &[Call<O>], steps_max: usize
         if told.first == ended.len() {
             return Verdict::Linearizable;
         }
-        // Nothing that began after another has ended is told before it.
+        // A call that began after another ended cannot be linearized before it.
         let mut next = Vec::new();
         let mut first_end = u64::MAX;
         for (number, call) in ended.iter().enumerate().skip(told.first) {
@@ -84,7 +84,7 @@ pub fn check<O: Operation>(start: &O::State, calls: &[Call<O>], steps_max: usize
                 format!("{count} of {all} calls can be told, up to {state:?}, and then none of {next:?}"),
             ));
         }
-        // What was put last is tried first: that with an end, in the order of the beginnings.
+        // The last one pushed is tried first: so calls with an end come first, in order of their starts.
         let mut try_later = |told: Told<O::State>| {
             if seen.insert(told.clone()) {
                 untried.push(told);
@@ -116,7 +116,7 @@ pub fn check<O: Operation>(start: &O::State, calls: &[Call<O>], steps_max: usize
 mod tests {
     use super::*;
 
-    /// A register of a number.
+    /// A register that holds a number.
     #[derive(Clone, Copy, Debug)]
     enum Register {
         Write(u8),

@@ -1,4 +1,4 @@
-//! The third scenario: the control plane of a cluster, while nodes crash, lose each other, move, come and go.
+//! The third scenario: the control plane of a cluster whose nodes crash, are partitioned, move, join and leave.
 
 pub mod history;
 mod leases;
@@ -35,7 +35,7 @@ use crate::trace::Trace;
 pub struct Options {
     /// Print the trace as it grows.
     pub print: bool,
-    /// Plant a fault, to see that it is noticed.
+    /// Plant a fault, to test that the checks detect it.
     pub plant: Option<Plant>,
 }
 
@@ -44,27 +44,27 @@ pub struct Options {
 pub enum Plant {
     /// Entries are acknowledged before they are durable.
     ForgetsEntries,
-    /// Votes are.
+    /// Votes are acknowledged before they are durable.
     ForgetsVotes,
-    /// A node that starts has forgotten the last things that it did, and nothing shows that it has.
+    /// A restarted node has silently lost its latest writes.
     GoesBack,
-    /// Who believes that it leads is read from, and nobody else asked.
+    /// Reads go to a node that considers itself the leader, without confirmation from any other node.
     ReadsTheLeader,
-    /// Any node is.
+    /// Reads use the local state of any node.
     ReadsAnyNode,
-    /// A command that may have been done is said not to have been.
+    /// A command that may have been done is reported as failed.
     DeniesTheUnknown,
-    /// A node that has lost its disk is taken for the one it was.
+    /// A node that has lost its disk keeps its old identity.
     SameIdentity,
-    /// A node gets another command than the others.
+    /// One node receives a different command from the others.
     AltersCommands,
     /// A client is told that its command was done before it was.
     AnswersEarly,
-    /// A node makes one about leases.
+    /// A node makes a mistake in the lease protocol.
     Leases(Failpoint),
 }
 
-/// What happened in a run: whether it was worth running.
+/// What happened in a run, which shows whether it was worth running.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     pub operations: u64,
@@ -81,11 +81,11 @@ pub struct Figures {
     pub left: u64,
     pub wiped: u64,
     pub paused: u64,
-    /// Nodes that ended in good order, and of which others took notice.
+    /// Nodes that shut down gracefully and whose notice the others received.
     pub ended: u64,
-    /// Devices that began on another node.
+    /// Devices that started on another node.
     pub failovers: u64,
-    /// The longest that a device of a dead node was nobody's, at the end.
+    /// The longest time for which a dead node's device had no holder, in the final check.
     pub failover_ms: u64,
     pub failover_of_leader_ms: u64,
     pub undecided: u64,
@@ -117,19 +117,19 @@ impl Figures {
     }
 }
 
-/// In simulated time: once nothing goes wrong any more, commands are done within this, though nodes may still have to come up,
+/// Once the faults stop, commands must succeed within this simulated time, even if nodes still have to come up.
 const SERVES_BUDGET: Duration = Duration::from_secs(30);
-/// and all nodes are the same within this.
+/// Once the faults stop, all nodes must agree within this simulated time.
 const AGREE_BUDGET: Duration = Duration::from_secs(90);
-/// In simulated time: a whole run ends within this.
+/// A whole run must end within this simulated time.
 const RUN_BUDGET: Duration = Duration::from_secs(900);
 /// How long a client waits.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Tokens of one client.
+/// The number of tokens for each client.
 const TOKENS: u64 = 40;
 const CLUSTER: [u8; 16] = [9; 16];
 
-/// Runs one seed. A panic anywhere in it is one of its violations.
+/// Runs one seed. Any panic during the run counts as a violation.
 pub fn run(seed: u64, options: Options) -> Report<Figures> {
     failpoint::plant(match options.plant {
         Some(Plant::Leases(failpoint)) => Some(failpoint),
@@ -179,15 +179,15 @@ pub struct World {
     options: Options,
     plan: Plan,
     trace: Trace,
-    /// It gives machines their randomness; nothing goes over it.
+    /// Only provides the machines' randomness: it carries no traffic.
     net: Net,
     wires: Wires,
-    /// By number. Those that have left are gone.
+    /// By node number. Nodes that have left are removed.
     sites: Mutex<BTreeMap<u64, Arc<Site>>>,
     nodes: Mutex<Nodes>,
     history: Mutex<History>,
     figures: Mutex<Figures>,
-    /// Nothing goes wrong any more.
+    /// The faults have stopped.
     calm: AtomicBool,
 }
 
@@ -201,7 +201,7 @@ impl World {
         self.nodes.lock().violations.push(violation);
     }
 
-    /// The same once, whatever follows from it.
+    /// Records a violation, unless the same one is already recorded.
     fn once(&self, violation: String) {
         if !self.nodes.lock().violations.contains(&violation) {
             self.violation(violation);
@@ -212,7 +212,7 @@ impl World {
         site::disk(self, number, which)
     }
 
-    /// The identity of a log, on another disk: a planted fault.
+    /// Copies the identity of a log to another disk, as a planted fault.
     fn copy_identity(&self, from: &SimDisk, to: &SimDisk) {
         let (old, new) = (from.power_on(None), to.power_on(None));
         let identity = old.get(b"nidentity").expect("it has power").expect("it had one");
@@ -223,7 +223,7 @@ impl World {
         to.power_off();
     }
 
-    /// Has a site, and a node on it.
+    /// Adds a site and starts a node on it.
     fn add_site(self: &Arc<World>, number: u64) -> Arc<Site> {
         let site = Site::new(self, number);
         self.sites.lock().insert(number, site.clone());
@@ -231,7 +231,7 @@ impl World {
         site
     }
 
-    /// Where the configuration of a node says that others are: where the next one is now.
+    /// Returns the peer addresses in a node's configuration: the current address of the next node.
     fn places(&self, number: u64) -> Vec<String> {
         let sites = self.sites.lock();
         let next = sites.range(number + 1..).chain(sites.iter()).find(|(other, _)| **other != number);
@@ -242,7 +242,7 @@ impl World {
         self.sites.lock().values().cloned().collect()
     }
 
-    /// One of them all; for some numbers, the one that leads.
+    /// Picks a site by a random number. Some numbers select the leader.
     fn pick(&self, number: u64) -> Arc<Site> {
         let all = self.all();
         let leads = |site: &&Arc<Site>| site.node().is_some_and(|node| node.leader() == Some(site.number));
@@ -254,7 +254,7 @@ impl World {
         .clone()
     }
 
-    /// One of those that may leave.
+    /// Picks one of the sites that may leave.
     fn pick_mobile(&self, number: u64) -> Option<Arc<Site>> {
         let mobile: Vec<_> =
             self.all().into_iter().filter(|site| site.number > STAYS && !site.wiped.load(Relaxed)).collect();
@@ -295,14 +295,14 @@ impl World {
         watch.abort();
     }
 
-    /// The first nodes, and a cluster of them.
+    /// Starts the first nodes and forms a cluster of them.
     async fn found(self: &Arc<World>) {
         let first = self.add_site(1);
         let name = "simulated".to_owned();
         let found = Command::Found { cluster: Cluster { id: CLUSTER, name }, shards: 16 };
         loop {
             if let Some(node) = first.node() {
-                // It may have been done already, when the node crashed over it.
+                // This may already have been done, if the node crashed during an earlier attempt.
                 let _ = node.initialize(&first.address()).await;
                 if node.propose(found.clone(), PATIENCE).await.is_ok() {
                     break;
@@ -320,12 +320,12 @@ impl World {
         }
     }
 
-    /// Has a node admitted in this start of it, by its id; says its number.
+    /// Admits the node with this id in its incarnation `run`, and returns its number.
     async fn admit(&self, id: u8, address: &str, run: u64) -> Option<u64> {
         self.admit_as((run > 1).then_some(id.into()), id, address, run).await
     }
 
-    /// The same; with `number`, one that has been a member before is the same or none.
+    /// Like `admit`. With `number`, a former member is admitted as the same node or not at all.
     async fn admit_as(&self, number: Option<u32>, id: u8, address: &str, run: u64) -> Option<u64> {
         let member = Member {
             id: [id; 16],
@@ -354,7 +354,7 @@ impl World {
         }
     }
 
-    /// Has a command done that may be done twice, if it can be within a minute.
+    /// Proposes an idempotent command, and retries for about a minute.
     async fn settle(&self, command: Command) -> Option<Outcome> {
         for attempt in 0..100 {
             let site = self.pick(attempt);
@@ -391,7 +391,7 @@ impl World {
         None
     }
 
-    /// Everything is well again: all nodes come to the same, and that is what clients were told.
+    /// Checks, once the faults have stopped, that all nodes converge on a state that matches what the clients were told.
     async fn end(self: &Arc<World>, start: &Seen) {
         let (last, failovers) = match self.come_together().await {
             Ok(state) => (Some(Seen::of(&state)), self.nodes.lock().failovers()),
@@ -433,7 +433,7 @@ impl World {
         }
     }
 
-    /// Waits until commands are done, and all nodes have the same; says what.
+    /// Waits until commands succeed and all nodes agree, and returns their state.
     async fn come_together(&self) -> Result<Arc<State>, String> {
         let began = Instant::now();
         while self.settle(Command::Set { name: "voters_max".into(), value: "3".into() }).await.is_none() {
@@ -457,7 +457,7 @@ impl World {
         self.read_somewhere().await.ok_or_else(|| "nothing can be read from a cluster that is well".into())
     }
 
-    /// Whether all nodes have applied the same, know the same leader and the same members; else what differs.
+    /// Checks that all nodes have applied the same entries and know the same leader and members. The error says what differs.
     fn agree(&self) -> Result<(), String> {
         let mut first = None;
         for site in self.all().into_iter().filter(|site| !site.wiped.load(Relaxed)) {
@@ -483,7 +483,7 @@ impl World {
     }
 }
 
-/// A client: one call after the other, at one node or another.
+/// Runs a client, which makes one call at a time to varying nodes.
 async fn client(world: Arc<World>, number: u64) {
     let mut random = Random::new(world.seed, Stream::Client, number);
     let until = Instant::now() + world.plan.span;
@@ -507,7 +507,7 @@ async fn client(world: Arc<World>, number: u64) {
                 let to = (from + random.between(1, STAYS - 1) as u16) % STAYS as u16;
                 Ask::Move { shard, from, to }
             }
-            // One of one's own, or one that others use too.
+            // A token of any client, so that others may use it too.
             4 if random.per_mille(300) => {
                 Ask::Use { token: (random.below(world.plan.clients) << 32) + random.below(TOKENS) }
             }
@@ -565,7 +565,7 @@ async fn call(world: &World, node: &Control, ask: &Ask) -> Heard {
     }
 }
 
-/// Has something happen, and waits until it is over.
+/// Injects a mishap and waits until it is over.
 async fn happen(world: Arc<World>, mishap: Mishap) {
     let cut = async |pairs: Vec<(u64, u64)>, span: Duration| {
         pairs.iter().for_each(|(from, to)| world.wires.cut(*from, *to));
@@ -611,7 +611,7 @@ async fn happen(world: Arc<World>, mishap: Mishap) {
             let site = world.pick(node);
             crash(&world, &site, Order::Move { down });
             sleep(down + Duration::from_millis(500)).await;
-            // What a node does when it starts: it says where it is.
+            // A node announces its address when it starts.
             world.admit(site.number as u8, &site.address(), site.run()).await;
         }
         Mishap::MoveAll { down } => {
@@ -628,7 +628,7 @@ async fn happen(world: Arc<World>, mishap: Mishap) {
         }
         Mishap::Wipe { node } => {
             let Some(site) = world.pick_mobile(node).filter(|site| site.is_in()) else { return };
-            // One after the other: of three voters two without their disks are a disaster that nothing cures.
+            // One at a time: nothing can recover a cluster in which two of three voters have lost their disks.
             if world.all().iter().any(|site| site.wiped.load(Relaxed)) {
                 return;
             }
@@ -651,7 +651,7 @@ async fn happen(world: Arc<World>, mishap: Mishap) {
     }
 }
 
-/// Has nodes do nothing for a while, again and again.
+/// Pauses nodes repeatedly, as planned.
 async fn pause(world: Arc<World>) {
     let until = Instant::now() + world.plan.span;
     for (after, node, span) in world.plan.pauses.clone() {
@@ -667,7 +667,7 @@ async fn pause(world: Arc<World>) {
     }
 }
 
-/// Has nodes end in good order, and be started again.
+/// Shuts nodes down gracefully and restarts them, as planned.
 async fn end(world: Arc<World>) {
     let until = Instant::now() + world.plan.span;
     for (after, node, down) in world.plan.ends.clone() {
@@ -691,7 +691,7 @@ fn crash(world: &World, site: &Site, order: Order) {
 
 async fn join(world: &Arc<World>) {
     let newest = world.sites.lock().last_key_value().map_or(0, |(number, _)| *number);
-    // Its id and its address are of the number that it is likely to get; which it gets the cluster says.
+    // The id and the address derive from the number that the node is likely to get. The cluster assigns the actual number.
     let id = newest as u8 + 1;
     if id > 60 {
         return;
@@ -704,7 +704,7 @@ async fn join(world: &Arc<World>) {
     }
 }
 
-/// Drains a node, and removes it when it does not vote any more.
+/// Drains a node, and removes it once it no longer votes.
 async fn leave(world: &Arc<World>, site: &Arc<Site>) {
     let node = site.number as u32;
     if world.settle(Command::Drain { node, draining: true }).await.is_none() {
@@ -721,7 +721,7 @@ async fn leave(world: &Arc<World>, site: &Arc<Site>) {
     while votes() && began.elapsed() < Duration::from_secs(40) {
         sleep(Duration::from_millis(500)).await;
     }
-    // It may be refused because it was done already, and the answer was lost.
+    // This may be refused because an earlier attempt succeeded and its answer was lost.
     let removed = world.settle(Command::Remove { node }).await.is_some();
     let gone = async || world.read_somewhere().await.is_some_and(|state| !state.nodes.contains_key(&node));
     if (removed || gone().await) && world.sites.lock().remove(&site.number).is_some() {

@@ -1,4 +1,4 @@
-//! What a seed stands for: the nodes, their wires and disks, what happens to them, and what clients do.
+//! What a seed determines: the nodes, their wires and disks, their mishaps, and what the clients do.
 
 use std::time::Duration;
 
@@ -8,61 +8,61 @@ use ringhold_cluster::control::lease::DRIFT_PER_MILLE;
 use super::wires::Weather;
 use crate::random::{Random, Stream};
 
-/// Nodes that stay members: theirs are the devices between which clients move shards.
+/// The number of nodes that stay members. Clients move shards between the devices of these nodes.
 pub const STAYS: u64 = 3;
-/// Shards that clients move.
+/// The number of shards that clients move.
 pub const SHARDS: u32 = 4;
 
 /// Everything that is decided before a run begins.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Nodes that it begins with.
+    /// The initial number of nodes.
     pub nodes: u64,
     pub weather: Weather,
     pub timing: Timing,
-    /// A disk's job takes up to so long.
+    /// The longest time that a disk job takes.
     pub job_max: Duration,
-    /// Out of a thousand starts of a node, so many end in a power failure at one of its disk's writes.
+    /// How many in a thousand starts of a node end in a power failure at one of its disk writes.
     pub failing_per_mille: u64,
     pub clients: u64,
-    /// A client waits up to so long between two of its calls.
+    /// The longest time that a client waits between two calls.
     pub think_max: Duration,
-    /// Clients go on for so long.
+    /// How long the clients run.
     pub span: Duration,
-    /// What happens, and how long after the one before.
+    /// The mishaps, each with its delay after the previous one.
     pub mishaps: Vec<(Duration, Mishap)>,
-    /// Nodes that are paused, drawn as those are, and for how long: beside all that.
+    /// Pauses, independent of the mishaps: the delay, a number that picks the node as for a mishap, and the duration.
     pub pauses: Vec<(Duration, u64, Duration)>,
-    /// Nodes that end in good order, drawn as those are, and for how long they are down: beside all that.
+    /// Graceful shutdowns, independent of the mishaps: the delay, a number that picks the node, and the downtime.
     pub ends: Vec<(Duration, u64, Duration)>,
 }
 
-/// What happens to nodes. A node is drawn from those that there are then, by a number.
+/// What happens to nodes. A number picks the node from those that exist at the time.
 #[derive(Clone, Copy, Debug)]
 pub enum Mishap {
     /// Its power fails, and comes back after a while.
     Crash { node: u64, down: Duration },
-    /// That of all of them, at once.
+    /// The power of all nodes fails at once.
     CrashAll { down: Duration },
-    /// It reaches nobody, or nobody reaches it, or both.
+    /// It cannot reach the other nodes, or they cannot reach it, or both.
     CutOff { node: u64, deaf: bool, mute: bool, span: Duration },
-    /// Half of them do not reach the others; from the node on, around.
+    /// Half of the nodes are partitioned from the others. That half starts at `node` and wraps around.
     Split { node: u64, span: Duration },
-    /// Two of them lose each other again and again.
+    /// Two nodes lose their connection repeatedly.
     Flap { node: u64, other: u64, times: u32, span: Duration },
     /// Its messages take longer.
     Slow { node: u64, by: Duration, span: Duration },
     /// It comes back at another address.
     Move { node: u64, down: Duration },
-    /// All of them do, at once, and each is told where one of the others is.
+    /// All nodes come back at other addresses at once, and each is given the address of one other node.
     MoveAll { down: Duration },
-    /// Its disk is lost, and it comes back under its old number with an empty one. Later it is removed, and another comes.
+    /// Its disk is lost, and it comes back under its old number with an empty one. Later it is removed, and a new node joins.
     Wipe { node: u64 },
-    /// Somebody sets how many vote.
+    /// The maximum number of voters changes.
     Voters { most: u32 },
     /// A new node joins.
     Join,
-    /// A node is drained, and removed when it does not vote any more.
+    /// A node is drained, and removed once it no longer votes.
     Leave { node: u64 },
 }
 
@@ -108,13 +108,13 @@ impl Plan {
                 (ms(r.between(0, 5_000)), mishap)
             })
             .collect();
-        // Nodes that all come back at other addresses while they are cut off from each other never find each other again.
+        // If all nodes come back at other addresses while they are cut off from each other, they never find each other again.
         let mut moves = 0;
         mishaps.retain(|(_, mishap)| {
             moves += u64::from(matches!(mishap, Mishap::Move { .. }));
             !matches!(mishap, Mishap::Move { .. }) || moves <= (nodes - 1) / 2
         });
-        // This came later: the other seeds go on standing for what they stood for.
+        // Only some seeds get this, from a separate stream, so that the other seeds keep their meaning.
         if seed % 6 == 4 {
             let mut random = Random::new(seed, Stream::Plan, 6);
             let all = Mishap::MoveAll { down: ms(random.between(100, 3_000)) };
@@ -135,12 +135,12 @@ impl Plan {
         }
     }
 
-    /// In some of the seeds whose weather allows it leases are long and elections are quick, so that there are leases in force that
-    /// leaders before have granted.
+    /// Returns the timing of a seed. Some seeds whose weather allows it get long leases and quick elections, so that leases from
+    /// earlier leaders are still in force.
     fn timing(seed: u64, weather: &Weather) -> Timing {
         let ms = Duration::from_millis;
         let near = weather.loss_per_mille == 0 && weather.delay_max <= ms(5);
-        // Those that nodes have. This came later: the other seeds go on standing for what they stood for.
+        // The timing that real nodes use. Only some seeds get it, so that the other seeds keep their meaning.
         if near && seed.is_multiple_of(5) {
             return Timing::of_lease(Timing::default().lease);
         }
@@ -165,7 +165,7 @@ impl Plan {
         (0..random.between(2, 8)).map(|_| pause(&mut random)).collect()
     }
 
-    /// These came later: the other seeds go on standing for what they stood for.
+    /// Plans graceful shutdowns. Only some seeds get them, so that the other seeds keep their meaning.
     fn ends(seed: u64) -> Vec<(Duration, u64, Duration)> {
         if seed % 4 != 3 {
             return Vec::new();
@@ -176,13 +176,13 @@ impl Plan {
         (0..random.between(1, 6)).map(|_| end(&mut random)).collect()
     }
 
-    /// By how much the clock of a node is fast, of a thousand parts.
+    /// Returns how much a node's clock runs fast, in parts per thousand.
     pub fn drift_of(&self, seed: u64, number: u64) -> i64 {
         let most = DRIFT_PER_MILLE;
         Random::new(seed, Stream::Chaos, 200 + number).below(2 * most + 1) as i64 - most as i64
     }
 
-    /// The timing of one node: some are faster or slower than others by up to a tenth, but in what leases count on.
+    /// Returns the timing of one node. It is up to a tenth faster or slower, except for the values that leases rely on.
     pub fn timing_of(&self, seed: u64, number: u64) -> Timing {
         let rate = Random::new(seed, Stream::Chaos, 1 + number).between(900, 1_100) as f64 / 1_000.0;
         let Timing { heartbeat, election_min, .. } = self.timing;

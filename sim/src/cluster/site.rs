@@ -1,4 +1,4 @@
-//! A node's machine: what stays of it when its power fails, and the node that is started on it again and again.
+//! A node's machine: what survives a power failure, and the loop that restarts the node on it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,18 +19,18 @@ use crate::disk::{self, Figures, Handle, SimDisk};
 use crate::network::Machine;
 use crate::random::{Random, Stream};
 
-/// See the module.
+/// A node's machine.
 pub struct Site {
     pub number: u64,
     network: Arc<Machine>,
     timing: Timing,
     state: Mutex<State>,
-    /// The number of the start of the node of which its cluster knows: another one after each that has ended in good order.
+    /// The incarnation of the node that its cluster knows. It grows after each graceful shutdown.
     run: AtomicU64,
-    /// The node has died.
+    /// Notified when the node dies.
     dead: Notify,
     ordered: Notify,
-    /// Its disk was lost, so it must not take part any more.
+    /// Its disk was lost, so it must no longer take part.
     pub wiped: AtomicBool,
 }
 
@@ -38,14 +38,14 @@ struct State {
     address: String,
     moves: u16,
     disk: SimDisk,
-    /// Those of disks that were lost.
+    /// The figures of disks that were lost.
     figures: Vec<Figures>,
     node: Option<Control>,
     order: Option<Order>,
     random: Random,
 }
 
-/// What is to become of a node.
+/// What should happen to a node.
 #[derive(Clone, Copy, Debug)]
 pub enum Order {
     Crash {
@@ -55,11 +55,11 @@ pub enum Order {
         down: Duration,
     },
     Wipe,
-    /// In good order.
+    /// Shut down gracefully.
     End {
         down: Duration,
     },
-    /// For ever.
+    /// Stop permanently.
     Stop,
 }
 
@@ -88,7 +88,7 @@ impl Site {
         })
     }
 
-    /// The node, while it runs.
+    /// Returns the node, if it is running.
     pub fn node(&self) -> Option<Control> {
         self.state.lock().node.clone()
     }
@@ -101,7 +101,7 @@ impl Site {
         self.state.lock().address.clone()
     }
 
-    /// From its next start on it is at another address.
+    /// Gives the node another address from its next start on.
     pub fn relocate(&self) {
         let mut state = self.state.lock();
         state.moves += 1;
@@ -113,12 +113,12 @@ impl Site {
         self.ordered.notify_one();
     }
 
-    /// Whether its log has anything that others count on.
+    /// Returns whether the node's log has entries that other nodes rely on.
     pub fn is_in(&self) -> bool {
         self.node().is_some_and(|node| node.status().last_log.is_some())
     }
 
-    /// Resolves once this node is not the running one any more.
+    /// Resolves once `node` is no longer the running node.
     pub async fn death(&self, node: &Control) {
         loop {
             let dead = self.dead.notified();
@@ -140,7 +140,7 @@ impl Site {
         sum
     }
 
-    /// Starts the node, again after each time that its power has failed, until it is told to stop.
+    /// Starts the node and restarts it after each power failure, until it is told to stop.
     pub async fn keep(self: Arc<Site>, world: Arc<World>) {
         loop {
             let (disk, fails) = {
@@ -161,7 +161,7 @@ impl Site {
         }
     }
 
-    /// A life of the node; how long it is down after it.
+    /// Runs the node once. Returns how long it then stays down, or `None` if it stops permanently.
     async fn live(self: &Arc<Site>, world: &Arc<World>, handle: Handle) -> Option<Duration> {
         match self.start(world, handle).await {
             Ok(node) => {
@@ -183,9 +183,9 @@ impl Site {
             if let Order::End { down } = order {
                 if let Some(node) = self.node() {
                     world.wires.while_awake(self.number, leases::end(self, world, &node)).await;
-                    // What it said is of this start of it, also where nobody has heard it.
+                    // Its notice applies to this incarnation, even if no node received it.
                     self.run.fetch_add(1, Relaxed);
-                    // That it has been given up, as it may have heard, is nothing to its next start.
+                    // The node may have learned that it was given up. That does not apply to its next start.
                     self.state.lock().order.take_if(|order| matches!(order, Order::Crash { .. }));
                 }
                 return Some(down);
@@ -214,7 +214,7 @@ impl Site {
         let log = RaftLog::open(Arc::new(handle.clone()), Path::new("the simulated disk")).map_err(|e| e.to_string());
         let log = match log {
             Ok(log) => log,
-            // Its power has failed meanwhile.
+            // Its power has failed in the meantime.
             Err(_) if !handle.has_power() => return std::future::pending().await,
             Err(e) => return Err(e),
         };
@@ -242,7 +242,7 @@ impl Site {
     }
 }
 
-/// Looks at every change of a node.
+/// Checks every change of a node.
 async fn watch(site: Arc<Site>, world: Arc<World>, node: Control) {
     let empty = site.wiped.load(Relaxed);
     let look = async {
@@ -264,7 +264,7 @@ async fn watch(site: Arc<Site>, world: Arc<World>, node: Control) {
             drop(nodes);
             leases::check(&world);
             let mut nodes = world.nodes.lock();
-            // Without power it has to.
+            // A node without power is expected to stop.
             if role == Role::Stopped && site.state.lock().disk.has_power() {
                 let why = node.status().stopped;
                 nodes.violations.push(format!("the control plane of node {} has stopped: {why:?}", site.number));
@@ -291,7 +291,7 @@ async fn keep_members(site: Arc<Site>, wires: Wires, node: Control) {
     }
 }
 
-/// The disk of a node.
+/// Creates a disk for a node.
 pub fn disk(world: &World, number: u64, which: u64) -> SimDisk {
     let plan = disk::Plan {
         full: Vec::new(),

@@ -1,6 +1,6 @@
-//! Calls between nodes on simulated time: they take theirs, get lost, and reach one side and not the other.
+//! Calls between nodes in simulated time. They are delayed, get lost, and may get through in one direction only.
 //!
-//! This stands where `ringhold_cluster::peers` is in a node: a message is a call or its answer, whole, and not datagrams.
+//! This replaces `ringhold_cluster::peers` in a node. A message is a whole call or a whole answer: there are no datagrams.
 
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
@@ -23,11 +23,11 @@ use crate::trace::{Trace, fnv1a};
 pub struct Weather {
     pub delay_min: Duration,
     pub delay_max: Duration,
-    /// Of a call, once for it and once for its answer. A call that is lost is not sent again: its caller does that.
+    /// Applies once to a call and once to its answer. The wires do not resend a lost call: its caller does.
     pub loss_per_mille: u64,
 }
 
-/// The wires between all nodes. Clones are the same.
+/// The wires between all nodes. Clones share the same wires.
 #[derive(Clone)]
 pub struct Wires(Arc<Mutex<Inner>>);
 
@@ -35,17 +35,17 @@ struct Inner {
     random: Random,
     trace: Trace,
     weather: Weather,
-    /// Who is where.
+    /// The node at each address.
     there: BTreeMap<String, (u64, Control)>,
-    /// Pairs of which the first does not reach the second, and how often that was wanted.
+    /// Pairs in which the first node cannot reach the second, each with its number of active cuts.
     cut: BTreeMap<(u64, u64), u32>,
-    /// What a node's messages, and those to it, take more.
+    /// The extra delay of messages from and to a node.
     slow: BTreeMap<u64, Duration>,
-    /// Until when nodes are paused that were.
+    /// When each node's latest pause ends.
     paused: BTreeMap<u64, Instant>,
     calls: u64,
     lost: u64,
-    /// A planted fault: these bytes become others in calls to a node.
+    /// A planted fault: in calls to this node, the first bytes are replaced with the second.
     alters: Option<(u64, Vec<u8>, Vec<u8>)>,
 }
 
@@ -65,17 +65,17 @@ impl Wires {
         })))
     }
 
-    /// A node is at this address from now on.
+    /// Makes a node reachable at this address.
     pub fn connect(&self, address: &str, control: &Control) {
         self.0.lock().there.insert(address.into(), (control.number(), control.clone()));
     }
 
-    /// A node is nowhere any more.
+    /// Removes a node from its address.
     pub fn disconnect(&self, number: u64) {
         self.0.lock().there.retain(|_, (there, _)| *there != number);
     }
 
-    /// Nothing goes from the one to the other, until it was mended as often.
+    /// Blocks messages from one node to the other, until each cut has been mended.
     pub fn cut(&self, from: u64, to: u64) {
         *self.0.lock().cut.entry((from, to)).or_default() += 1;
     }
@@ -94,7 +94,7 @@ impl Wires {
         self.0.lock().slow.insert(number, by);
     }
 
-    /// For so long a node does nothing: what comes to it waits, and so does what it would send.
+    /// Pauses a node for `span`. Its incoming and outgoing messages wait meanwhile.
     pub fn pause(&self, number: u64, span: Duration) {
         let mut inner = self.0.lock();
         let until = inner.paused.entry(number).or_insert_with(Instant::now);
@@ -112,7 +112,7 @@ impl Wires {
         }
     }
 
-    /// Does what a node does, but for when it is paused.
+    /// Runs a task of a node, and suspends it while the node is paused.
     pub async fn while_awake<T>(&self, number: u64, task: impl Future<Output = T>) -> T {
         let mut task = pin!(task);
         let mut waits: Option<Pin<Box<Sleep>>> = None;
@@ -132,13 +132,13 @@ impl Wires {
         self.0.lock().alters = Some((to, from, into));
     }
 
-    /// Calls that were made, and messages that did not arrive.
+    /// Returns the number of calls made and of messages lost.
     pub fn figures(&self) -> (u64, u64) {
         let inner = self.0.lock();
         (inner.calls, inner.lost)
     }
 
-    /// Takes as long as a message does; false if it does not arrive.
+    /// Waits for a message's delay. Returns false if the message is lost.
     async fn travel(&self, from: u64, to: u64, what: &str, bytes: &[u8]) -> bool {
         let (delay, arrives) = {
             let mut inner = self.0.lock();
@@ -180,7 +180,7 @@ impl Calls for From {
                 inner.there.get(address).map(|(number, _)| *number)
             };
             let Some(to) = there else {
-                // Its machine says so, or nothing does: the address stands for nobody then, and nobody is cut off from it.
+                // The machine refuses the call, or stays silent. The address belongs to no node, so no cut applies to it.
                 let says = wires.travel(from, 0, "call", &request).await;
                 return if says { Err("connection refused".into()) } else { std::future::pending().await };
             };
@@ -196,7 +196,7 @@ impl Calls for From {
                 inner.there.get(address).map(|(_, control)| control.clone())
             };
             let Some(there) = there else { return Err("connection lost".into()) };
-            // What was begun is done, also when the caller does not wait any more.
+            // A call that has started runs to its end, even if the caller no longer waits.
             let (done, answer) = oneshot::channel();
             tokio::spawn(async move {
                 let _ = done.send(there.answer(request).await);

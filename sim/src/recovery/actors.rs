@@ -1,16 +1,16 @@
-//! The actors of the scenario: each writes down everything that it was told, in its order.
+//! The actors of the scenario. Each logs everything that it receives, in order.
 //!
-//! Of two types that do the same, one is `committed` in most runs. What is written down says which client sent it and which
-//! of its operations it was; what follows from it is one more (see [`what`]).
+//! Two types behave alike, and one of them is `committed` in most runs. A log entry is a word that identifies a client and one of
+//! its operations. The follow-up of an operation is that word plus one (see [`what`]).
 
 use ringhold::actor;
 
-/// An operation of a client, as a word. The next word is what follows from it.
+/// Encodes a client's operation as a word. The next word stands for its follow-up.
 pub fn what(source: u32, seq: u32) -> u32 {
     source << 24 | seq << 1
 }
 
-/// What is said to be kept is kept.
+/// The type that is usually `committed`: what it acknowledges is durable.
 #[actor]
 pub mod journal {
     use super::sketch;
@@ -19,7 +19,7 @@ pub mod journal {
         pub count: u32,
         pub trail: u64,
         pub entries: [u32; 256],
-        /// Who waits, and for what.
+        /// The asker that is waiting, and the word that it waits for.
         pub waits: Asker,
         pub waits_for: u32,
     }
@@ -28,41 +28,41 @@ pub mod journal {
         Put {
             what: u32,
         },
-        /// Puts it, and has an actor of the other type put it too.
+        /// Logs the word, and sends the follow-up to an actor of the other type.
         Forward {
             what: u32,
             to: u64,
         },
-        /// Puts it, and once more after a while.
+        /// Logs the word, and the follow-up after a delay.
         Later {
             what: u32,
             delay_us: u32,
         },
-        /// Puts it, and hands on the right to answer it to an actor of this type, which puts it too.
+        /// Logs the word, and delegates the reply to an actor of this type, which logs the follow-up.
         Hand {
             what: u32,
             to: u64,
         },
-        /// The same, to an actor of the other type.
+        /// Like `Hand`, but delegates to an actor of the other type.
         Have {
             what: u32,
             to: u64,
         },
-        /// Puts it, for somebody who asked an actor of the other type.
+        /// Logs the word for an asker that asked an actor of the other type.
         For {
             what: u32,
             asker: sketch::Asker,
         },
-        /// Puts it, and once more after a while: only then it answers, unless it lets somebody else wait.
+        /// Logs the word, and the follow-up after a delay. Replies only then, unless another asker is already waiting.
         Wait {
             what: u32,
             delay_us: u32,
         },
-        /// Puts it, and ends.
+        /// Logs the word, and stops.
         Close {
             what: u32,
         },
-        /// Puts nothing, and says what there is.
+        /// Logs nothing, and replies with the log's length and hash.
         Look,
     }
 
@@ -132,7 +132,7 @@ pub mod journal {
     }
 }
 
-/// The same, and it is never said to be kept.
+/// Like `journal`, but never `committed`.
 #[actor]
 pub mod sketch {
     use super::journal;
@@ -141,7 +141,7 @@ pub mod sketch {
         pub count: u32,
         pub trail: u64,
         pub entries: [u32; 256],
-        /// Who waits, and for what.
+        /// The asker that is waiting, and the word that it waits for.
         pub waits: Asker,
         pub waits_for: u32,
     }
@@ -150,41 +150,41 @@ pub mod sketch {
         Put {
             what: u32,
         },
-        /// Puts it, and has an actor of the other type put it too.
+        /// Logs the word, and sends the follow-up to an actor of the other type.
         Forward {
             what: u32,
             to: u64,
         },
-        /// Puts it, and once more after a while.
+        /// Logs the word, and the follow-up after a delay.
         Later {
             what: u32,
             delay_us: u32,
         },
-        /// Puts it, and hands on the right to answer it to an actor of this type, which puts it too.
+        /// Logs the word, and delegates the reply to an actor of this type, which logs the follow-up.
         Hand {
             what: u32,
             to: u64,
         },
-        /// The same, to an actor of the other type.
+        /// Like `Hand`, but delegates to an actor of the other type.
         Have {
             what: u32,
             to: u64,
         },
-        /// Puts it, for somebody who asked an actor of the other type.
+        /// Logs the word for an asker that asked an actor of the other type.
         For {
             what: u32,
             asker: journal::Asker,
         },
-        /// Puts it, and once more after a while: only then it answers, unless it lets somebody else wait.
+        /// Logs the word, and the follow-up after a delay. Replies only then, unless another asker is already waiting.
         Wait {
             what: u32,
             delay_us: u32,
         },
-        /// Puts it, and ends.
+        /// Logs the word, and stops.
         Close {
             what: u32,
         },
-        /// Puts nothing, and says what there is.
+        /// Logs nothing, and replies with the log's length and hash.
         Look,
     }
 

@@ -1,4 +1,4 @@
-//! What a run must have kept, judged from what the clients heard and what the actors had written down in the end.
+//! Checks the guarantees of a run against the clients' answers and the actors' final logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,38 +19,38 @@ use crate::cluster::linear::Verdict;
 use crate::observed::Run;
 use crate::scenario::check::Said;
 
-/// Everything that was seen of a run.
+/// Everything that was observed in a run.
 pub struct Evidence {
-    /// The types of which nothing goes out before it is durable.
+    /// The types whose output is held back until it is durable.
     pub committed: BTreeSet<TypeId>,
-    /// To how many devices shards were dealt out, and stayed; `None` where they may have moved.
+    /// The number of devices over which the shards were statically distributed, or `None` if shards may have moved.
     pub devices: Option<usize>,
-    /// What each client did, in its order, and what it heard.
+    /// Each client's operations in order, with their answers.
     pub operations: Vec<Vec<(Operation, Said)>>,
-    /// When.
+    /// When the calls began and ended.
     pub moments: Moments,
-    /// Every run of a handler, in the order in which they were.
+    /// Every run of a handler, in order.
     pub runs: Vec<Run>,
-    /// What the node refused to do, because it was short of something.
+    /// The operations that the node refused because it lacked resources.
     pub refused: BTreeSet<u32>,
-    /// What each actor had written down at the end; `None` where there is no such actor.
+    /// Each actor's final state, or `None` if the actor does not exist.
     pub states: Vec<(ActorId, Option<Vec<u8>>)>,
-    /// How often a node's power failed, and whether a device's host died.
+    /// How often a node's power failed. `crashed` says whether a device's host died.
     pub failures: u64,
-    /// Nodes were stopped in good order while clients went on: each refuses what it cannot let in within its time.
+    /// Nodes were stopped gracefully while clients kept working. Such a node refuses what it cannot admit in time.
     pub stops: bool,
     pub crashed: bool,
 }
 
-/// What an actor has written down.
+/// An actor's log.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Log {
     pub(super) entries: Vec<u32>,
-    /// The hash that it had after each.
+    /// The hash after each entry.
     pub(super) trails: Vec<u64>,
 }
 
-/// A message that followed another: at what place its sender has the first and its receiver the second, and which the first is.
+/// A follow-up message: its cause's position in the sender's log, its own position in the receiver's log, and the cause's word.
 type Sent = (usize, usize, u32);
 
 impl Log {
@@ -87,15 +87,15 @@ fn place_of(id: ActorId) -> Place {
 struct Judge<'a> {
     evidence: &'a Evidence,
     logs: BTreeMap<Place, Log>,
-    /// Where each word was put.
+    /// Where each word was logged.
     places: BTreeMap<u32, Vec<(Place, usize)>>,
     violations: Vec<String>,
 }
 
-/// Violations that are told of one run: the first ones say what is to be known.
+/// The most violations reported for one run. The first ones are the informative ones.
 const VIOLATIONS_MAX: usize = 12;
 
-/// Judges a run. What it says is empty where everything was kept.
+/// Checks a run and returns its violations.
 pub fn check(evidence: &Evidence) -> Vec<String> {
     let mut judge = Judge { evidence, logs: BTreeMap::new(), places: BTreeMap::new(), violations: Vec::new() };
     judge.begin();
@@ -116,7 +116,7 @@ impl Judge<'_> {
         }
     }
 
-    /// All operations, in the order of each client.
+    /// Returns all operations, each client's in order.
     fn operations(&self) -> impl Iterator<Item = &(Operation, Said)> {
         self.evidence.operations.iter().flatten()
     }
@@ -139,8 +139,8 @@ impl Judge<'_> {
         }
     }
 
-    /// What a type that need not wait for it has sent to another device may be lost or come twice, where a node's power fails or a
-    /// host dies.
+    /// Returns whether the follow-up may be lost or duplicated. That can happen to what an uncommitted type sends to another
+    /// device, if a node's power fails or a host dies.
     fn is_between_devices(&self, operation: &Operation) -> bool {
         let Does::Follow(next) = operation.does else { return false };
         let held = self.evidence.committed.contains(&operation.to.type_id);
@@ -148,13 +148,13 @@ impl Judge<'_> {
         let (from, to) = (shard_of(operation.to.key), shard_of(next.key));
         let apart = match self.evidence.devices {
             Some(devices) => from % devices != to % devices,
-            // They may have been anywhere, but those of one shard together.
+            // The actors may have been on any device, but those of one shard stay together.
             None => from != to,
         };
         !kept && apart
     }
 
-    /// The answer comes from another device, and may be lost on either way.
+    /// Returns whether the answer comes from another device and may be lost in either direction.
     fn may_be_lost(&self, operation: &Operation) -> bool {
         let Does::Follow(next) = operation.does else { return false };
         let back = Operation { to: next, does: Does::Follow(operation.to), ..operation.clone() };
@@ -162,7 +162,7 @@ impl Judge<'_> {
             && (self.is_between_devices(operation) || self.is_between_devices(&back))
     }
 
-    /// Everything was put where it was sent to, and once.
+    /// Checks that each word was logged once, by the actor that it was sent to.
     fn places(&mut self) {
         let mut known: BTreeMap<u32, (Place, bool)> = BTreeMap::new();
         for (operation, said) in self.operations() {
@@ -190,7 +190,7 @@ impl Judge<'_> {
         wrong.into_iter().for_each(|wrong| self.violated(wrong));
     }
 
-    /// What follows from an operation is there if the operation is, and not otherwise.
+    /// Checks that an operation's follow-up is logged if and only if the operation is.
     fn follow(&mut self) {
         let mut wrong = Vec::new();
         for (operation, _) in self.operations() {
@@ -205,7 +205,7 @@ impl Judge<'_> {
         wrong.into_iter().for_each(|wrong| self.violated(wrong));
     }
 
-    /// Which actor's word the answer to an operation is about, if that says it was put at this place.
+    /// Returns the actor and the word that an operation's answer refers to, given the position that the answer reports.
     fn about(&self, operation: &Operation, at: u32) -> (ActorId, u32) {
         let (itself, next) = ((operation.to, operation.what), operation.what + 1);
         match (operation.does, operation.answered) {
@@ -219,7 +219,7 @@ impl Judge<'_> {
         }
     }
 
-    /// What was answered is kept where that was promised, and as it was said to be.
+    /// Checks that each answered operation is in the log where that was promised, and matches its answer.
     fn answers(&mut self) {
         let evidence = self.evidence;
         let mut wrong = Vec::new();
@@ -229,7 +229,7 @@ impl Judge<'_> {
             let (at, trail) = match said {
                 Said::Deadline if lost => continue,
                 Said::Told | Said::NotSent | Said::Error(Reason::Overloaded) => continue,
-                // It had not been let in, or was on its way to another node, which may have it.
+                // It was not admitted, or it was on its way to another node, which may have received it.
                 Said::Error(Reason::Stopping) if evidence.stops => continue,
                 Said::Reply(bytes) => match journal::Reply::from_bytes(bytes) {
                     Some(journal::Reply::Put { at, trail }) => (at, trail),
@@ -253,7 +253,7 @@ impl Judge<'_> {
                 wrong.push(format!("{what} was answered, and is not there"));
             }
             let exact = committed || (evidence.failures == 0 && !evidence.crashed);
-            // It may have come twice where it could also be lost.
+            // A message that could be lost may also have arrived twice.
             let there = |places: &Vec<(Place, usize)>| places.iter().find(|(_, put)| *put == at as usize).copied();
             if exact && let Some((id, place)) = places.map(|places| there(places).unwrap_or(places[0])) {
                 let kept = self.logs[&id].trails[place];
@@ -265,7 +265,7 @@ impl Judge<'_> {
         wrong.into_iter().for_each(|wrong| self.violated(wrong));
     }
 
-    /// What one sends another is put in its order, all of it.
+    /// Checks that all messages from one sender to one receiver are logged, in order.
     fn orders(&mut self) {
         let mut wrong = Vec::new();
         let mut last: BTreeMap<(usize, Place), usize> = BTreeMap::new();
@@ -288,7 +288,7 @@ impl Judge<'_> {
                 }
             }
         }
-        // From one actor to another: in the order in which the first has them.
+        // Messages between two actors must follow the order of the sender's log.
         let mut sent: BTreeMap<(Place, Place), Vec<Sent>> = BTreeMap::new();
         for (operation, _) in self.operations() {
             let Does::Follow(next) = operation.does else { continue };
@@ -320,10 +320,11 @@ impl Judge<'_> {
         wrong.into_iter().for_each(|wrong| self.violated(wrong));
     }
 
-    /// Actors with one client each, that end now and then: they have what came after the last end.
+    /// Checks the actors that have a single client and stop now and then: each must hold what came after its last stop.
     fn own(&mut self) {
         let mut wrong = Vec::new();
-        // What was refused before a power failure may come again after it. An end leaves no entry, only its run.
+        // An operation that was refused before a power failure may be resent after it. A stop leaves no entry, only a handler
+        // run.
         let ran: BTreeSet<u32> = self.evidence.runs.iter().filter_map(|run| word_of(&run.message)).collect();
         for (id, _) in self.evidence.states.iter().filter(|(id, _)| id.key >= Key(OWN)) {
             let entries = self.logs.get(&place_of(*id)).map(|log| log.entries.as_slice()).unwrap_or_default();
@@ -346,7 +347,7 @@ impl Judge<'_> {
         wrong.into_iter().for_each(|wrong| self.violated(wrong));
     }
 
-    /// Of each actor that keeps what it was told, and never ends, clients heard one story.
+    /// Checks that the history of each actor that keeps its state and never stops is linearizable.
     fn stories(&mut self) {
         let evidence = self.evidence;
         let calm = evidence.failures == 0 && !evidence.crashed;
@@ -378,11 +379,12 @@ impl Judge<'_> {
         wrong.into_iter().for_each(|wrong| self.violated(wrong));
     }
 
-    /// Whatever follows from a run of a handler has a later stamp, wherever it runs: what was sent there, and what its actor did next.
-    /// Only after a clock was far ahead for a while, stamps begin from the right time again.
+    /// Checks that whatever follows from a handler run has a later stamp, wherever it runs: the messages that it sent, and its
+    /// actor's next run. Stamps only reset to the correct time after a clock has been far ahead for a while.
     fn stamps(&mut self) {
         let mut wrong = Vec::new();
-        // The earliest run of each word, and the earliest that left an actor with what has this hash: some ran again after a crash.
+        // The earliest run of each word, and the earliest that left an actor with each hash. Some runs were repeated after a
+        // crash.
         let mut of_words: BTreeMap<u32, u64> = BTreeMap::new();
         let mut of_states: BTreeMap<(Place, u64), u64> = BTreeMap::new();
         for run in &self.evidence.runs {

@@ -1,4 +1,4 @@
-//! What clients of journals and sketches do, and what can be seen of these: of one node, or of several.
+//! The clients of journals and sketches, and how to inspect these actors, on one node or on several.
 
 use std::collections::BTreeSet;
 use std::future::{Future, poll_fn};
@@ -27,24 +27,24 @@ use crate::scenario::check::Said;
 use crate::scenario::{ask_node, said};
 use crate::trace::Trace;
 
-/// How often an actor is looked at whose shard moves at that very time.
+/// The most attempts to inspect an actor whose shard is moving.
 const LOOKS_MAX: u32 = 20;
-/// Out of a thousand operations of a client that looks at journals, so many are followed by a look.
+/// How many in a thousand operations are followed by a look, for a client that looks at journals.
 const LOOKS_PER_MILLE: u64 = 300;
 /// How long an ask waits.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// What a client has done and heard.
+/// A client's operations and their answers.
 pub type Log = Arc<Mutex<Vec<(Operation, Said)>>>;
 
-/// What became a dead letter for this reason.
+/// Returns the words of the messages that became dead letters for this reason.
 pub fn refused(letters: &dyn DeadLetters, reason: Reason) -> BTreeSet<u32> {
     let filter = dead_letters::Filter { reason: Some(reason), ..dead_letters::Filter::default() };
     let listed = letters.list(&filter, usize::MAX).expect("letters in memory can be read");
     listed.letters.iter().filter_map(|(_, letter)| word_of(&letter.payload)).collect()
 }
 
-/// What a message has its actor put, if anything.
+/// Returns the word that a message makes its actor log, if any.
 pub fn word_of(payload: &[u8]) -> Option<u32> {
     // Both types have the same messages.
     match journal::Message::from_bytes(payload).expect("only messages of these types are sent") {
@@ -60,7 +60,7 @@ pub fn word_of(payload: &[u8]) -> Option<u32> {
     }
 }
 
-/// The state of every actor there may be; `Err` where one cannot be looked at.
+/// Returns the state of every possible actor, or `Err` for one that cannot be inspected.
 pub async fn look(client: &Client, clients: u64) -> Vec<Result<(ActorId, Option<Vec<u8>>), String>> {
     let keys = (0..SHARED).chain((0..clients).map(|source| OWN + source));
     let mut states = Vec::new();
@@ -70,7 +70,7 @@ pub async fn look(client: &Client, clients: u64) -> Vec<Result<(ActorId, Option<
         let answer = loop {
             tries += 1;
             match ask_node(client, request.clone()).await {
-                // Its shard has just moved, or is about to, until that is called off.
+                // Its shard has just moved, or is about to move until the move is aborted.
                 Err(Error::Failed(failed))
                     if matches!(failed.reason(), Some(Reason::NoDevice | Reason::DeadlineExceeded))
                         && tries < LOOKS_MAX =>
@@ -82,7 +82,7 @@ pub async fn look(client: &Client, clients: u64) -> Vec<Result<(ActorId, Option<
         };
         states.push(match answer {
             Ok(Response::Inspected(mut found)) => {
-                // What the next release has behind it is no concern of the checks.
+                // The checks ignore what the next release appends to the state.
                 found.state.truncate(journal::State::SIZE);
                 Ok((id, Some(found.state)))
             }
@@ -100,7 +100,7 @@ pub fn registry() -> Registry {
     registry
 }
 
-/// A node that is down comes up again.
+/// Connects, and retries until it succeeds: a node that is down comes up again.
 pub async fn connect(options: ClientOptions) -> Client {
     loop {
         match Client::connect(options.clone()).await {
@@ -110,17 +110,17 @@ pub async fn connect(options: ClientOptions) -> Client {
     }
 }
 
-/// What a client does from its first operation to its last.
+/// Drives a client from its first operation to its last.
 pub struct Driver {
     pub source: u32,
     pub plan: plan::Client,
     pub random: Random,
     pub log: Log,
-    /// Those of all clients.
+    /// Shared by all clients.
     pub moments: Arc<Mutex<Moments>>,
-    /// It also looks at journals, beside its operations.
+    /// If set, the client also looks at journals between its operations.
     pub looks: Option<Random>,
-    /// Its asks are also answered by others than those that it asks.
+    /// Its asks may be answered by an actor other than the one that it asked.
     pub hands: bool,
     pub trace: Trace,
 }
@@ -128,7 +128,7 @@ pub struct Driver {
 type Asking = Pin<Box<dyn Future<Output = Said> + Send>>;
 
 impl Driver {
-    /// Does it all, and waits for the answers.
+    /// Performs all operations and waits for their answers.
     pub async fn run(mut self, options: ClientOptions) -> Client {
         let client = connect(options).await;
         let mut asks = JoinSet::new();
@@ -157,7 +157,7 @@ impl Driver {
         client
     }
 
-    /// Sends one message, in the order of these calls, and leaves its answer to a task.
+    /// Sends one message, in call order, and spawns a task to wait for its answer.
     async fn perform(&mut self, client: &Client, operation: Operation, payload: Vec<u8>, asks: &mut JoinSet<()>) {
         let (what, to) = (operation.what, operation.to);
         self.trace.event(format_args!("client {} sends {operation:?}", self.source));
@@ -171,13 +171,13 @@ impl Driver {
             return self.log.lock().push((operation, said));
         }
         let client = client.clone();
-        // What a type that does not wait for it hands to another device may be lost.
+        // An ask that an uncommitted type delegates to another device may be lost.
         let patience = match operation.answered {
             Answered::WhatFollows if to.type_id == sketch::Actor::TYPE => PATIENCE / 10,
             _ => PATIENCE,
         };
         let mut asking: Asking = Box::pin(async move { said(client.ask_raw(to, &payload, patience).await) });
-        // It is sent when it is first polled: here, so that the order is this one.
+        // An ask is sent when it is first polled. Polling it here fixes the order.
         let first = poll_fn(|cx| Poll::Ready(asking.as_mut().poll(cx))).await;
         self.log.lock().push((operation, Said::Left));
         let (log, moments, trace) = (self.log.clone(), self.moments.clone(), self.trace.clone());
@@ -194,7 +194,7 @@ impl Driver {
         });
     }
 
-    /// Looks at a journal while other things are asked. What fails says nothing: whether asks may fail is seen of operations.
+    /// Looks at a journal concurrently with other asks. A failure is ignored: the operations already check whether asks may fail.
     fn look(&self, client: &Client, at: ActorId, asks: &mut JoinSet<()>) {
         let (client, moments, trace) = (client.clone(), self.moments.clone(), self.trace.clone());
         let source = self.source;

@@ -1,4 +1,4 @@
-//! The second scenario: a node that goes on from its checkpoints, when its devices crash and when its power fails.
+//! The second scenario: a node recovers from its checkpoints after device crashes and power failures.
 
 pub mod actors;
 pub mod check;
@@ -48,7 +48,7 @@ use crate::trace::Trace;
 pub struct Options {
     /// Print the trace as it grows.
     pub print: bool,
-    /// Plant a fault, to see that it is noticed.
+    /// Plant a fault, to test that the checks detect it.
     pub plant: Option<Plant>,
 }
 
@@ -59,16 +59,16 @@ pub enum Plant {
     Node(Failpoint),
     /// The manifest of a checkpoint is durable before its chunks are.
     ManifestsFirst,
-    /// Whoever looks at an actor hears what the first one did.
+    /// Every look at an actor returns what the first look saw.
     LooksBack,
 }
 
-/// What happened in a run: whether it was worth running.
+/// What happened in a run, which shows whether it was worth running.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     pub answers: u64,
     pub device_restarts: u64,
-    /// Hosts started of another backend than the one before.
+    /// Hosts that started on a different backend from their predecessor's.
     pub device_moves: u64,
     pub power_failures: u64,
     pub syncs: u64,
@@ -77,7 +77,7 @@ pub struct Figures {
     pub writes_without_room: u64,
     pub reconnects: u64,
     pub clock_jumps: u64,
-    /// Times that shards moved from one device to another, and that it was called off.
+    /// How often shards moved from one device to another. The next field counts aborted moves.
     pub migrations: u64,
     pub migrations_called_off: u64,
 }
@@ -101,14 +101,14 @@ impl Figures {
     }
 }
 
-/// In simulated time: everything is handled, and the node has drained, within this.
+/// Everything must be handled, and the node drained, within this simulated time.
 const SETTLE_BUDGET: Duration = Duration::from_secs(60);
-/// In simulated time: a node that starts on a disk is up, and then answers a client that it has not seen before, within this.
+/// A node that starts from a disk must be up, and then answer a new client, within this simulated time.
 const UP_BUDGET: Duration = Duration::from_secs(10);
-/// In simulated time: a whole run ends within this.
+/// A whole run must end within this simulated time.
 const RUN_BUDGET: Duration = Duration::from_secs(1_800);
 
-/// Runs one seed. A panic anywhere in it is one of its violations.
+/// Runs one seed. Any panic during the run counts as a violation.
 pub fn run(seed: u64, options: Options) -> Report<Figures> {
     failpoint::plant(match options.plant {
         Some(Plant::Node(failpoint)) => Some(failpoint),
@@ -160,28 +160,28 @@ struct World {
     plan: Plan,
     trace: Trace,
     net: Net,
-    /// Those of each start of the node.
+    /// The devices of each start of the node.
     devices: Vec<Arc<SimDevices>>,
-    /// Those of each client.
+    /// The log of each client.
     logs: Vec<Log>,
-    /// Clients that have done what they wanted: what they keep, they send again where the node dies.
+    /// Clients that have finished their operations. They resend what they retain if the node dies.
     clients: Vec<Client>,
-    /// How often shards have moved, and how often that was called off.
+    /// How many shard moves succeeded, and how many were aborted.
     moves: Arc<Mutex<(u64, u64)>>,
-    /// When what clients asked began and ended.
+    /// When the clients' calls began and ended.
     moments: Arc<Mutex<Moments>>,
     violations: Vec<String>,
     figures: Figures,
 }
 
-/// The node's machine, and what stays of it when its power fails.
+/// The node's machine, and what survives its power failures.
 struct Site {
     machine: Arc<Machine>,
     authority: Authority,
     identity: Identity,
     disk: SimDisk,
     letters: Arc<dyn DeadLetters>,
-    /// The Raft log of the node's cluster. It has a disk of its own, which does not fail.
+    /// The Raft log of the node's cluster. It has its own disk, which never fails.
     log: Arc<blocks::InMemory>,
 }
 
@@ -216,7 +216,7 @@ impl World {
                 Failure::Write(write) => (Some(write), RUN_BUDGET),
             };
             let handle = site.disk.power_on(writes);
-            // Where it has come to the end of its work first, its power fails then.
+            // If the node finishes its work first, its power fails at that point.
             tokio::select! {
                 biased;
                 () = site.disk.failure() => {}
@@ -224,7 +224,7 @@ impl World {
                 _ = self.live(&site, handle, &mut working) => {}
             }
             self.stay_dark(&site).await;
-            // One who comes while the node still does what those before had asked for.
+            // A new client arrives while the node is still working for the earlier ones.
             self.begin(&site, self.plan.newcomer.clone(), &mut working);
         }
         let handle = site.disk.power_on(None);
@@ -242,7 +242,7 @@ impl World {
         self.violations.extend(site.disk.violations());
     }
 
-    /// Has one more client do what it wants.
+    /// Starts one more client.
     fn begin(&mut self, site: &Site, plan: plan::Client, working: &mut JoinSet<Client>) {
         let source = self.logs.len() as u32;
         let log = Log::default();
@@ -260,7 +260,7 @@ impl World {
         self.logs.push(log);
     }
 
-    /// A start of the node, until the clients have done all they wanted and it has handled that.
+    /// Starts the node, and runs it until the clients have finished and it has handled all their messages.
     async fn live(&mut self, site: &Site, handle: Handle, working: &mut JoinSet<Client>) -> Option<Node> {
         let node = self.start(site, handle).await?;
         let _moving = self.begin_moves(&node);
@@ -269,7 +269,7 @@ impl World {
             self.clients.push(client.expect("a client's panic is noted where it happens"));
         }
         for client in &self.clients {
-            // An answer of this node says that the client has come to it; then, that what it had kept is there too.
+            // An answer shows that the client has reached this node. The flush then shows that its retained messages have too.
             let request = Request::Inspect { type_id: sketch::id(0).type_id, key: sketch::id(0).key.into() };
             match ask_node(client, request).await {
                 Ok(_) | Err(Error::Failed(_)) => {}
@@ -283,7 +283,7 @@ impl World {
         Some(node)
     }
 
-    /// Has shards move between the devices of a node from now on, until what this returns is dropped.
+    /// Keeps moving shards between the node's devices until the returned set is dropped.
     fn begin_moves(&self, node: &Node) -> JoinSet<()> {
         let mut moving = JoinSet::new();
         if let Some(moves) = self.plan.moves {
@@ -293,7 +293,7 @@ impl World {
             let mut random = Random::new(self.seed, Stream::Moves, self.devices.len() as u64);
             let control = node.cluster().expect("it has a control plane").control().clone();
             moving.spawn(async move {
-                // No others are to move. If the power fails first, the next start says so again.
+                // No other shards should move. If the power fails first, the next start repeats this setting.
                 let manual = Command::Set { name: "rebalance".into(), value: "manual".into() };
                 let _ = control.propose(manual, Duration::from_secs(1)).await;
                 loop {
@@ -319,7 +319,7 @@ impl World {
         moving
     }
 
-    /// Starts the node on what its disk has.
+    /// Starts the node from the contents of its disk.
     async fn start(&mut self, site: &Site, handle: Handle) -> Option<Node> {
         let began = Instant::now();
         site.machine.begin_process();
@@ -328,7 +328,7 @@ impl World {
         let store = loop {
             match Checkpoints::open(Arc::new(handle.clone()), options.clone()) {
                 Ok(store) => break store,
-                // It says so, and whoever starts it tries again.
+                // The node reports the full disk, and its operator would retry.
                 Err(checkpoints::Error::Blocks(blocks::Error::DiskFull(_))) => sleep(Duration::from_millis(100)).await,
                 Err(error) => {
                     self.not_started(site, &error);
@@ -370,7 +370,7 @@ impl World {
         Some(node)
     }
 
-    /// Without power it need not.
+    /// Records that the node did not start. That is a violation only if it has power.
     fn not_started(&mut self, site: &Site, error: &dyn std::error::Error) {
         self.trace.event(format_args!("the node did not start: {error}"));
         if site.disk.has_power() {
@@ -378,7 +378,7 @@ impl World {
         }
     }
 
-    /// Of each device the newest checkpoint that was durable is there.
+    /// Checks that each device's newest durable checkpoint still exists.
     fn look_back(&mut self, site: &Site, store: &Checkpoints) {
         for index in 0..self.plan.config.devices.0.len() {
             let device = self.plan.config.device_name(index);
@@ -391,7 +391,7 @@ impl World {
         }
     }
 
-    /// A client that the node has not seen before is served.
+    /// Checks that the node serves a client that it has not seen before.
     async fn probe(&mut self, site: &Site) {
         let options = self.client_options(site, 100 + self.devices.len() as u8);
         let served = async {
@@ -402,13 +402,13 @@ impl World {
             answer
         };
         match timeout(UP_BUDGET, served).await {
-            // That there is no such actor, or that it is too busy to be looked at, the node has answered, too.
+            // "No such actor" and "too busy to be inspected" also count as answers from the node.
             Ok(Ok(_) | Err(Error::Failed(_))) => {}
             other => self.violations.push(format!("a node that had started did not serve a new client: {other:?}")),
         }
     }
 
-    /// Takes the power away, if it is there still, and waits a while.
+    /// Cuts the power, if it is still on, and waits a while.
     async fn stay_dark(&mut self, site: &Site) {
         site.disk.power_off();
         self.figures.power_failures += 1;
@@ -421,11 +421,11 @@ impl World {
         }
     }
 
-    /// Once all is done: looks at what there is, and whether a drain and another start change anything of it.
+    /// Inspects the final states, and checks that a drain and a restart do not change them.
     async fn end(&mut self, site: &Site, node: Node) {
         let failures = self.figures.power_failures;
         self.devices.last().expect("one is running").disarm();
-        // Past every timer; and a device that is just being restarted is up again.
+        // Wait until every timer has fired, and any restarting device is up again.
         sleep(DELAY_MAX + Duration::from_secs(1)).await;
         self.settle(&node).await;
         let states = self.look(site).await;
@@ -487,7 +487,7 @@ impl World {
         self.violations.extend(check::check(&evidence));
     }
 
-    /// The state of every actor there may be.
+    /// Returns the state of every possible actor.
     async fn look(&mut self, site: &Site) -> Vec<(ActorId, Option<Vec<u8>>)> {
         let client = connect(self.client_options(site, 200 + self.devices.len() as u8)).await;
         let looked = look(&client, self.logs.len() as u64).await;

@@ -1,4 +1,4 @@
-//! What a seed stands for: the node, its disk, when its power fails, and what the clients do.
+//! What a seed determines: the node, its disk, when its power fails, and what the clients do.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -20,57 +20,58 @@ use crate::scenario::plan::{PORT, mishaps};
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub config: Config,
-    /// How each start of the node ends, but for the last one. There are as many device plans as starts.
+    /// How each start of the node ends, except the last. There are as many device plans as starts.
     pub failures: Vec<Failure>,
     pub devices: Vec<Vec<devices::Plan>>,
     pub disk: disk::Plan,
-    /// When the wall clock of the node's machine is set, and by how many microseconds.
+    /// When the wall clock of the node's machine jumps, and by how many microseconds.
     pub clock_jumps: Vec<(Duration, i64)>,
     pub weather: Weather,
     pub clients: Vec<Client>,
-    /// The client that comes each time that the node starts again.
+    /// The client that arrives at each restart of the node.
     pub newcomer: Client,
     /// Clients look at journals too.
     pub looks: bool,
-    /// Not only the actor that was asked answers.
+    /// Actors may delegate their replies to other actors.
     pub hands: bool,
-    /// How shards move between the devices, where they do.
+    /// How shards move between the devices, if they do.
     pub moves: Option<Moves>,
 }
 
-/// Shards move all the time, with pauses between.
+/// Shards move continually, with pauses in between.
 #[derive(Clone, Copy, Debug)]
 pub struct Moves {
     pub pause_max: Duration,
-    /// Out of a thousand shards of a device, so many move at a time.
+    /// How many in a thousand shards of a device move at a time.
     pub shards_per_mille: u64,
 }
 
 /// When the power of the node's machine fails.
 #[derive(Clone, Copy, Debug)]
 pub enum Failure {
-    /// So long after it came.
+    /// This long after it came on.
     After(Duration),
-    /// At a write of the disk.
+    /// At this write to the disk.
     Write(u64),
 }
 
 #[derive(Clone, Debug)]
 pub struct Client {
     pub operations: u32,
-    /// Out of a thousand operations, so many are asks.
+    /// How many in a thousand operations are asks.
     pub asks_per_mille: u64,
-    /// Out of a thousand operations, so many are followed by a pause of up to `pause_max`.
+    /// How many in a thousand operations are followed by a pause of up to `pause_max`.
     pub pause_per_mille: u64,
     pub pause_max: Duration,
     pub asks_max: usize,
 }
 
-/// Actors of each type that all clients send to; beside them each client has one of each for itself, which it also ends.
+/// The number of actors of each type that all clients send to. Each client also has a private actor of each type, which it stops
+/// now and then.
 pub const SHARED: u64 = 4;
-/// The key of the first of those that have one client.
+/// The key of the first private actor.
 pub const OWN: u64 = 100;
-/// Timers are set for so long at most.
+/// The longest delay of a timer.
 pub const DELAY_MAX: Duration = Duration::from_millis(400);
 
 impl Plan {
@@ -84,7 +85,7 @@ impl Plan {
             devices = m.pick(&[2, 2, 3]);
             Moves { pause_max: ms(m.pick(&[5, 50, 300])), shards_per_mille: m.pick(&[200, 500, 1_000]) }
         });
-        // Those that stand still for it, as a ring kernel's do.
+        // The devices that quiesce for a move, as those with a ring kernel do.
         let k = &mut Random::new(seed, Stream::Plan, 3);
         let stand: Vec<bool> = (0..devices).map(|_| moves.is_some() && k.per_mille(400)).collect();
         let interval = ms(r.pick(&[5, 10, 30, 80, 200]));
@@ -134,7 +135,7 @@ impl Plan {
             .collect();
         let pause_per_mille = r.pick(&[0, 50, 300, 900]);
         let pause_max = ms(r.between(1, 20));
-        // One start more: after the drain.
+        // There is one more start, after the drain.
         let devices = (0..failures.len() + 2)
             .map(|_| {
                 let unlucky = r.per_mille(500).then(|| r.below(devices));
@@ -190,19 +191,19 @@ impl Plan {
             .collect();
         let newcomer =
             Client { operations: 12, asks_per_mille: 900, pause_per_mille: 0, pause_max: Duration::ZERO, asks_max: 12 };
-        // This came later: the other seeds go on standing for what they stood for.
+        // Only some seeds get these, so that the other seeds keep their meaning.
         let looks = seed % 7 == 3;
         let hands = seed % 5 == 2;
         Plan { config, failures, devices, disk, clock_jumps, weather, clients, newcomer, looks, hands, moves }
     }
 
-    /// The types of which nothing goes out before it is durable.
+    /// Returns the types whose output is held back until it is durable.
     pub fn committed(&self) -> BTreeSet<TypeId> {
         self.config.actors.committed.iter().map(|name| TypeId::of(name)).collect()
     }
 }
 
-/// A host that hangs for ever before it is up is not the node's to cure within the time that it has to start.
+/// Postpones hangs: a node is not expected to recover, within its time to start, a host that hangs forever before it is up.
 pub fn spare_the_first(mut mishaps: VecDeque<Mishap>) -> VecDeque<Mishap> {
     for mishap in &mut mishaps {
         if let Mishap::Hang { step, .. } = mishap {
@@ -230,16 +231,16 @@ pub enum Answered {
     Either,
 }
 
-/// What an operation comes to beside being put.
+/// What an operation does besides being logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Does {
     Put,
-    /// An actor puts what follows: the same one after a while, or another at once.
+    /// An actor logs the follow-up: the same actor after a delay, or another one at once.
     Follow(ActorId),
     Close,
 }
 
-/// The next operation of a client, and its message.
+/// Returns the next operation of a client, and its message.
 pub fn operation(r: &mut Random, source: u32, seq: u32, asks_per_mille: u64, hands: bool) -> (Operation, Vec<u8>) {
     let what = what(source, seq);
     let durable = r.per_mille(600);

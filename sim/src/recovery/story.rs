@@ -1,7 +1,8 @@
-//! Whether what clients heard of an actor can be told as one story: asks of a `committed` type are linearizable.
+//! Checks that the asks to an actor of a `committed` type are linearizable.
 //!
-//! The search is the control plane's ([`linear`]). What the actor has in the end says where each call belongs in the story, so that there
-//! is one order to try: what is left to be found is a call that would have to be told before it began, or after it had ended.
+//! It uses the same search as the control plane's scenario ([`linear`]). The actor's final log fixes the position of each call,
+//! so there is only one order to try. The search only has to find a call that would take effect before it began or after it
+//! ended.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +11,17 @@ use ringhold::ActorId;
 use super::check::{Log, word};
 use crate::cluster::linear::{self, Call, Operation, Verdict};
 
-/// Configurations that a search may look at: some for each of an actor's calls.
+/// The most configurations that a search may visit: a few for each of an actor's calls.
 const STEPS_MAX: usize = 100_000;
 
-/// When what clients asked began and ended: that of all clients of a run, numbered in one order.
+/// When the calls of all clients in a run began and ended, numbered in one sequence.
 #[derive(Clone, Debug, Default)]
 pub struct Moments {
     last: u64,
-    /// Of operations, by their words: an end is an answer.
+    /// The start and the end of each operation, by its word. An operation ends with its answer.
     spans: BTreeMap<u32, (u64, Option<u64>)>,
     looks: Vec<Look>,
-    /// A planted fault: whoever looks at an actor hears what the first one did.
+    /// A planted fault: every look at an actor returns what the first look saw.
     pub stale: bool,
 }
 
@@ -42,13 +43,13 @@ impl Moments {
         self.last
     }
 
-    /// An operation is about to be sent.
+    /// Records that an operation is about to be sent.
     pub fn begins(&mut self, what: u32) {
         let now = self.now();
         self.spans.insert(what, (now, None));
     }
 
-    /// Its answer was heard.
+    /// Records that an operation was answered.
     pub fn ends(&mut self, what: u32) {
         let now = self.now();
         if let Some(span) = self.spans.get_mut(&what) {
@@ -56,17 +57,17 @@ impl Moments {
         }
     }
 
-    /// A client that has looked at an actor since then has seen this.
+    /// Records what a client saw in a look at an actor that started at `began`.
     pub fn saw(&mut self, at: ActorId, began: u64, seen: Seen) {
         let first = self.looks.iter().find(|look| self.stale && look.at == at);
         let (seen, ended) = (first.map_or(seen, |first| first.seen), self.now());
         self.looks.push(Look { at, began, ended, seen });
     }
 
-    /// Looks for a story of an actor that ends with this log of it. `answers` say after which words, and which hash, each was put.
+    /// Searches for a linearization that ends with this log. `answers` has each word's reported position and hash.
     pub(super) fn check(&self, id: ActorId, log: &Log, answers: &BTreeMap<u32, Seen>) -> Verdict {
         let mut looks: Vec<&Look> = self.looks.iter().filter(|look| look.at == id).collect();
-        // Those that saw the same change nothing for each other.
+        // Looks that saw the same state do not affect each other.
         looks.sort_by_key(|look| (look.seen.0, look.began));
         let mut looks = looks.into_iter().peekable();
         let mut calls = Vec::new();
@@ -81,9 +82,9 @@ impl Moments {
                 tell(look.seen.1 == hash, (look.began, Some(look.ended)), format!("a look at {count} words"));
             }
             let Some(what) = log.entries.get(count) else { break };
-            // What follows from an operation came at some time after that had begun.
+            // A follow-up arrived at some time after its operation began.
             let Some((began, ended)) = self.spans.get(&(what & !1)) else { continue };
-            // One that came twice was answered once.
+            // An operation that arrived twice was answered only once.
             let elsewhere = |said: &&Seen| said.0 != count && log.entries.get(said.0) == Some(what);
             let said = answers.get(what).filter(|said| !elsewhere(said));
             let fits = said.is_none_or(|said| *said == (count, log.trails[count]));
@@ -100,11 +101,11 @@ impl Moments {
     }
 }
 
-/// A call of an actor, with its place in the story; `None` where it fits nowhere.
+/// A call to an actor, with its position in the linearization, or `None` if it fits nowhere.
 #[derive(Clone, Debug)]
 struct OfActor {
     place: Option<usize>,
-    /// For people.
+    /// A description for reports.
     #[allow(dead_code, reason = "it is printed")]
     what: String,
 }
@@ -122,7 +123,7 @@ mod tests {
     use super::super::actors::{journal, what};
     use super::*;
 
-    /// Clients put two words, one after the other, and then somebody looks.
+    /// Checks a history in which clients log two words in sequence, and then a client looks.
     fn looked(second_ends: bool, seen: usize) -> Verdict {
         let (first, second) = (what(0, 1), what(1, 1));
         let log = Log::of(vec![first, second]);

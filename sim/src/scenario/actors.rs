@@ -1,7 +1,7 @@
 //! The actors of the scenario, written to make trouble: chains across devices, bursts, faults, timers, stops.
 //!
-//! Every message bears who began it (`source`, a client), which of its operations that was (`seq`), and, where it
-//! follows from another message, which of those it is (`part`, `hop`): so each can be told from all others.
+//! Every message carries the client that started it (`source`) and the number of that client's operation (`seq`). A message that
+//! another one caused also carries an index (`part`, `hop`). Together these identify each message.
 
 use ringhold::actor;
 
@@ -17,7 +17,7 @@ pub mod ledger {
         pub credits: u32,
         pub transfers: u32,
         pub marks: u32,
-        /// A hash of what came from each source, in its order; the last is for bursts.
+        /// A hash of the messages from each source, in order. The last one is for bursts.
         pub trail: [u64; 8],
     }
 
@@ -27,7 +27,7 @@ pub mod ledger {
             seq: u32,
             amount: i64,
         },
-        /// Goes on along `route`, four bits a hop, for `hops` hops.
+        /// Travels along `route`, four bits per hop, for `hops` hops.
         Transfer {
             source: u32,
             seq: u32,
@@ -49,13 +49,13 @@ pub mod ledger {
             part: u32,
             amount: i64,
         },
-        /// Tells a sequencer first, and then divides: by zero, none of it has happened.
+        /// Tells a sequencer first, and then divides. A division by zero undoes all of it.
         Divide {
             source: u32,
             seq: u32,
             by: i64,
         },
-        /// Faults where `at` is no index.
+        /// Faults if `at` is out of bounds.
         Mark {
             source: u32,
             seq: u32,
@@ -146,7 +146,7 @@ pub mod ledger {
     }
 }
 
-/// Writes down the order in which it was told.
+/// Records the order in which its messages arrive.
 #[actor]
 pub mod sequencer {
     pub struct State {

@@ -1,8 +1,8 @@
-//! What a run must have kept, judged from everything that was seen of it.
+//! Checks the guarantees of a run against everything that was observed in it.
 //!
-//! The runs of handlers, in the order in which they happened, are one possible order of the whole. The model goes
-//! through them one by one, and says of each what it must have come to and what it must have sent; afterwards each
-//! message that was sent has to have had exactly one fate.
+//! The handler runs, in the order in which they happened, are one valid serialization of the whole run. The model replays them
+//! one by one, and predicts the result of each and the messages that it sends. Afterwards, each sent message must have had
+//! exactly one fate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,43 +20,43 @@ use super::model::{Id, Message, State};
 use super::plan::{Operation, PATIENCE, Plan, UNKNOWN, Wish};
 use crate::observed::Run;
 
-/// What a client heard of one of its messages.
+/// What a client learned about one of its messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Said {
-    /// A tell that the client took.
+    /// A tell that the client accepted.
     Told,
     /// The client refused it.
     NotSent,
     Reply(Vec<u8>),
     Error(Reason),
     Deadline,
-    /// Nobody listened any more.
+    /// The caller had stopped waiting.
     Left,
-    /// The client says that the reply was no reply.
+    /// The client reports that the reply was invalid.
     Nonsense(String),
 }
 
-/// Everything that was seen of a run.
+/// Everything that was observed in a run.
 pub struct Evidence<'a> {
     pub plan: &'a Plan,
-    /// What each client did, in its order, and what it heard.
+    /// Each client's operations in order, with their answers.
     pub operations: Vec<Vec<(Operation, Said)>>,
     pub stats: Vec<Stats>,
     pub runs: Vec<Run>,
     pub letters: Vec<DeadLetter>,
-    /// What the node said was lost with devices' hosts.
+    /// What the node reported as lost with device hosts.
     pub reported_lost: u64,
     /// How many hosts each device had.
     pub terms: Vec<u32>,
-    /// Whether a host of the device came to an end that was not asked for.
+    /// For each device, whether one of its hosts ended unexpectedly.
     pub crashed: Vec<bool>,
-    /// The state of each actor at the end; `None` where there is none. Empty if nobody could look.
+    /// Each actor's final state, or `None` if the actor does not exist. Empty if the states could not be inspected.
     pub states: Vec<(ActorId, Option<Vec<u8>>)>,
     /// The model is wrong on purpose.
     pub wrong_model: bool,
 }
 
-/// Who sent a message: a client, or an actor.
+/// The sender of a message: a client or an actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Sender {
     Client(u32),
@@ -66,18 +66,18 @@ enum Sender {
 /// One message, and what became of it.
 struct Sent {
     by: Sender,
-    /// Of the device that sent it.
+    /// The device that sent it.
     from_device: Option<u16>,
-    /// It was sent beyond doubt: by a handler whose step came to its end, or by a client.
+    /// It was certainly sent: by a handler whose step completed, or by a client.
     certain: bool,
-    /// Its place among the messages of its sender to its receiver; `None` for timers.
+    /// Its position among the messages from its sender to its receiver, or `None` for a timer.
     order: Option<u64>,
-    /// It is handled after this stamp, and not before this time.
+    /// It must be handled after this stamp, and not before `not_before`.
     stamp: u64,
     not_before: Duration,
     wrong_type: bool,
     is_ask: bool,
-    /// Runs that came to their end without a fault; with one; that did not come to their end.
+    /// Runs that completed without a fault. `faulted` counts those with a fault, and `broken` those that did not complete.
     handled: u32,
     faulted: u32,
     broken: u32,
@@ -102,18 +102,18 @@ struct Judge<'a> {
     evidence: &'a Evidence<'a>,
     sent: BTreeMap<Key, Sent>,
     states: BTreeMap<Place, (State, u16, u32)>,
-    /// Messages each actor has sent to each other so far.
+    /// How many messages each actor has sent to each other actor so far.
     pairs: BTreeMap<(Place, Place), u64>,
-    /// Up to where each receiver has each sender's messages.
+    /// How far each receiver has got with each sender's messages.
     orders: BTreeMap<(Sender, Place), u64>,
     stamps: BTreeMap<(u16, u32, usize), u64>,
     violations: Vec<String>,
 }
 
-/// Violations that are told of one run: the first ones say what is to be known.
+/// The most violations reported for one run. The first ones are the informative ones.
 const VIOLATIONS_MAX: usize = 12;
 
-/// Judges a run. What it says is empty where everything was kept.
+/// Checks a run and returns its violations.
 pub fn check(evidence: &Evidence<'_>) -> Vec<String> {
     let mut judge = Judge {
         evidence,
@@ -151,7 +151,7 @@ impl Judge<'_> {
         self.evidence.crashed[device]
     }
 
-    /// What the clients sent.
+    /// Records what the clients sent.
     fn begin(&mut self) {
         for (operation, said) in self.evidence.operations.iter().flatten() {
             let root = Sent {
@@ -319,7 +319,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Whether what each asker heard is what happened.
+    /// Checks that each asker's answer matches what happened.
     fn answers(&mut self) {
         let policy = self.evidence.plan.config.queues.overflow;
         for (operation, said) in self.evidence.operations.iter().flatten() {
@@ -356,7 +356,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Whether each message had one fate, and those without one are among what was reported lost.
+    /// Checks that each message had one fate, and that those without one are among the reported losses.
     fn fates(&mut self) {
         let lost_with_connections: Vec<u64> = self.evidence.stats.iter().map(|s| s.unconfirmed).collect();
         let (mut missing_from_clients, mut missing) = (vec![0; lost_with_connections.len()], 0);
@@ -400,7 +400,7 @@ impl Judge<'_> {
         }
     }
 
-    /// A device to which nothing happened is not restarted.
+    /// Checks that no device was restarted without a mishap.
     fn restarts(&mut self) {
         for (device, (plan, terms)) in self.evidence.plan.devices.iter().zip(&self.evidence.terms).enumerate() {
             let most = plan.mishaps.len() as u32 + 1;
@@ -421,7 +421,7 @@ impl Judge<'_> {
             let state = self.states.get(&actor(*id)).filter(|(.., term)| *term == self.evidence.terms[device]);
             let mut model = state.map(|(state, ..)| state.bytes());
             if model.is_none() && self.was_sent_nonsense(*id) {
-                // What is no message makes an actor too, and then changes nothing in it.
+                // A malformed message also creates an actor, but changes nothing in it.
                 model = found.is_some().then(|| State::new(*id).bytes());
             }
             if *found != model {

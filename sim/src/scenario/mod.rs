@@ -1,4 +1,4 @@
-//! The first scenario: a node, its devices and its clients, through bad weather and crashes.
+//! The first scenario: a node, its devices and its clients, with a bad network and crashes.
 
 pub mod actors;
 pub mod check;
@@ -42,32 +42,32 @@ use crate::trace::Trace;
 pub struct Options {
     /// Print the trace as it grows.
     pub print: bool,
-    /// Plant a fault, to see that it is noticed.
+    /// Plant a fault, to test that the checks detect it.
     pub plant: Option<Plant>,
 }
 
 /// A planted fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
-    /// A handler is not run, run twice, or run with a stamp of long ago.
+    /// A handler is skipped, run twice, or run with a very old stamp.
     Handler(Slip),
     /// A dead letter is not kept.
     Undelivered,
     /// A client sends two messages in the wrong order.
     Order,
-    /// A reply reaches the client changed.
+    /// A reply reaches the client corrupted.
     Reply,
     /// The model is wrong about faults.
     Model,
-    /// The node has lost something with a device and does not say how much.
+    /// The node loses messages with a device and does not report how many.
     Report,
 }
 
-/// What came of a seed.
+/// The result of a seed.
 #[derive(Clone, Debug)]
 pub struct Report<F = Figures> {
     pub seed: u64,
-    /// What was not kept; empty if everything was.
+    /// The guarantees that were violated, if any.
     pub violations: Vec<String>,
     /// The hash of the trace, and how many events it has.
     pub hash: u64,
@@ -77,14 +77,14 @@ pub struct Report<F = Figures> {
 }
 
 impl<F> Report<F> {
-    /// The same with other figures.
+    /// Returns the same report with other figures.
     pub fn with<G>(self, figures: G) -> Report<G> {
         let Report { seed, violations, hash, events, simulated, .. } = self;
         Report { seed, violations, hash, events, simulated, figures }
     }
 }
 
-/// What happened in a run: whether it was worth running.
+/// What happened in a run, which shows whether it was worth running.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     pub handled: u64,
@@ -122,16 +122,16 @@ impl Figures {
 
 /// The id of a scenario's only node.
 pub(crate) const NODE_ID: &str = "00000000-0000-0000-0000-000000000001";
-/// In simulated time: everything is handled, and the node has drained, within this.
+/// Everything must be handled, and the node drained, within this simulated time.
 const SETTLE_BUDGET: Duration = Duration::from_secs(30);
-/// In simulated time: a whole run ends within this.
+/// A whole run must end within this simulated time.
 const RUN_BUDGET: Duration = Duration::from_secs(1_800);
 
 thread_local! {
     static PANICS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
-/// Has panics on threads that run simulations kept for their reports, instead of printed. Once for a process.
+/// Installs a hook, once per process, that collects panics on simulation threads for their reports instead of printing them.
 fn watch_panics() {
     static ONCE: std::sync::Once = std::sync::Once::new();
     ONCE.call_once(|| {
@@ -151,12 +151,12 @@ fn watch_panics() {
     });
 }
 
-/// Runs one seed. A panic anywhere in it is one of its violations.
+/// Runs one seed. Any panic during the run counts as a violation.
 pub fn run(seed: u64, options: Options) -> Report {
     in_runtime(seed, simulate(seed, options))
 }
 
-/// Runs a simulation on a runtime of its own, whose every choice is the seed's.
+/// Runs a simulation on its own runtime, in which the seed determines every choice.
 pub(crate) fn in_runtime<F: Default>(seed: u64, simulation: impl Future<Output = Report<F>>) -> Report<F> {
     watch_panics();
     PANICS.with(|panics| *panics.borrow_mut() = Some(Vec::new()));
@@ -232,7 +232,7 @@ struct World {
     violations: Vec<String>,
 }
 
-/// What a client has done and heard.
+/// A client's operations and their answers.
 type Log = Arc<Mutex<Vec<(Operation, Said)>>>;
 
 impl World {
@@ -307,7 +307,7 @@ impl World {
         if let Some(after) = self.plan.drain_early {
             sleep(after).await;
             self.drain(node).await;
-            // What clients still want is refused now, or waits for a node that does not come.
+            // The clients' remaining operations are now refused, or wait for a node that never comes back.
             for client in &clients {
                 self.close(client).await;
             }
@@ -316,7 +316,7 @@ impl World {
             while working.join_next().await.is_some() {}
             self.settle(&node).await;
             devices.disarm();
-            // Past every timer; and a device that is just being restarted is up again.
+            // Wait until every timer has fired, and any restarting device is up again.
             sleep(DELAY_MAX + Duration::from_secs(1)).await;
             self.settle(&node).await;
             states = self.look(&clients[0]).await;
@@ -358,7 +358,7 @@ impl World {
         figures
     }
 
-    /// Cuts the network between two machines at a time, for a while.
+    /// Cuts the network between two machines after `at`, for the duration `lasts`.
     fn cut(&self, a: &Arc<Machine>, b: &Arc<Machine>, at: Duration, lasts: Duration) {
         let (net, a, b) = (self.net.clone(), a.clone(), b.clone());
         tokio::spawn(async move {
@@ -379,7 +379,7 @@ impl World {
         self.trace.event(format_args!("drain begins"));
         let drained = node.drain().await;
         self.trace.event(format_args!("{drained:?}"));
-        // A client behind a cut network, and a device that crashes meanwhile, may keep a drain from being complete.
+        // A partitioned client, or a device that crashes meanwhile, may keep a drain from completing.
         let undisturbed = self.plan.drain_early.is_none();
         if undisturbed && !drained.complete {
             self.violations.push(format!("the drain was not complete: {drained:?}"));
@@ -395,7 +395,7 @@ impl World {
         }
     }
 
-    /// The state of every actor there may be.
+    /// Returns the state of every possible actor.
     async fn look(&mut self, client: &Client) -> Vec<(ActorId, Option<Vec<u8>>)> {
         let ledgers = (0..16).map(ledger::id);
         let sequencers = (0..SEQUENCERS).map(sequencer::id);
@@ -426,7 +426,7 @@ fn registry() -> Registry {
     registry
 }
 
-/// Bad weather may eat a handshake; a node that listens is reached in the end.
+/// Connects with retries: a bad network may lose a handshake, but a listening node is reached eventually.
 async fn connect(options: ClientOptions) -> Result<Client, Error> {
     let mut attempts = 1;
     loop {
@@ -437,7 +437,7 @@ async fn connect(options: ClientOptions) -> Result<Client, Error> {
     }
 }
 
-/// A request goes with its connection; this asks again on the next.
+/// Sends a request, and retries it on the next connection if it is lost with its connection.
 pub(crate) async fn ask_node(client: &Client, request: Request) -> Result<Response, Error> {
     loop {
         match client.request(request.clone(), Duration::from_secs(60)).await {
@@ -447,7 +447,7 @@ pub(crate) async fn ask_node(client: &Client, request: Request) -> Result<Respon
     }
 }
 
-/// What a client does from its first operation to its last.
+/// Drives a client from its first operation to its last.
 struct Driver {
     client: Client,
     source: u32,
@@ -469,7 +469,7 @@ impl Driver {
         while u64::from(seq) < self.plan.operations {
             let mut next: Vec<Operation> = vec![self.next(&mut seq)];
             if self.swaps && seq == 10 {
-                // Two that go to one actor, the second first.
+                // Two operations for one actor, sent in reverse order.
                 let later = self.next_to_same(&next[0], &mut seq);
                 next.insert(0, later);
             }
@@ -507,7 +507,7 @@ impl Driver {
         }
     }
 
-    /// Sends one message, in the order of these calls, and leaves its answer to a task.
+    /// Sends one message, in call order, and spawns a task to wait for its answer.
     async fn perform(&mut self, operation: Operation, asks: &mut JoinSet<()>) {
         let (id, to, payload) = (operation.id, operation.to, operation.payload.clone());
         self.trace.event(format_args!("client {} {:?} {id:?} to {to:?}", self.source, operation.wish));
@@ -526,7 +526,7 @@ impl Driver {
         };
         let client = self.client.clone();
         let mut asking: Asking = Box::pin(async move { said(client.ask_raw(to, &payload, limit).await) });
-        // It is sent when it is first polled: here, so that the order is this one.
+        // An ask is sent when it is first polled. Polling it here fixes the order.
         let first = poll_fn(|cx| Poll::Ready(asking.as_mut().poll(cx))).await;
         let left = leaves.map(|leaves| Instant::now() + leaves);
         self.log.lock().push((operation, Said::Left));
@@ -567,7 +567,7 @@ pub(crate) fn said(answer: Result<Vec<u8>, AskError>) -> Said {
     }
 }
 
-/// Dead letters in memory; on purpose, one may be forgotten.
+/// Dead letters in memory. A planted fault may drop one.
 struct Letters {
     kept: InMemory,
     forgets: bool,

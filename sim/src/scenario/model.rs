@@ -1,4 +1,4 @@
-//! What the actors should do, written a second time and plainly: one message after the other, no device.
+//! A second, plain implementation of the actors: one message at a time, without a device.
 
 use ringhold::ActorId;
 use ringhold_kernels::actor::Actor;
@@ -7,7 +7,7 @@ use ringhold_kernels::plain::Plain;
 
 use super::actors::{ledger, sequencer};
 
-/// Which message: the client that began it, which of its operations, and which that follows from it.
+/// Identifies a message: the client that started it, that client's operation, and the index among its follow-ups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Id {
     pub source: u32,
@@ -29,7 +29,7 @@ pub enum Message {
 }
 
 impl Message {
-    /// The message these bytes are to an actor of the id's type.
+    /// Decodes the bytes as a message for an actor of this id's type.
     pub fn read(to: ActorId, bytes: &[u8]) -> Option<Message> {
         if to.type_id == ledger::Actor::TYPE && bytes.len() == ledger::Message::SIZE {
             return ledger::Message::from_bytes(bytes).map(Message::Ledger);
@@ -70,7 +70,7 @@ impl Message {
     }
 }
 
-/// What one message came to.
+/// The result of handling one message.
 #[derive(Default)]
 pub struct Outcome {
     pub fault: Option<Reason>,
@@ -83,7 +83,7 @@ pub struct Send {
     pub to: ActorId,
     pub message: Message,
     pub delay_us: u64,
-    /// The id is of another type than the message: it becomes a dead letter.
+    /// The id's type differs from the message's, so the message becomes a dead letter.
     pub wrong_type: bool,
 }
 
@@ -124,7 +124,7 @@ pub struct Sequencer {
 }
 
 impl State {
-    /// That of an actor to which nothing was sent yet.
+    /// Returns the state of an actor that has not received a message yet.
     pub fn new(id: ActorId) -> State {
         if id.type_id == ledger::Actor::TYPE {
             State::Ledger(Ledger::default())
@@ -133,7 +133,7 @@ impl State {
         }
     }
 
-    /// In the layout of the actor's state.
+    /// Encodes the state in the actor's layout.
     pub fn bytes(&self) -> Vec<u8> {
         match self {
             State::Ledger(Ledger { balance, quotient, posts, credits, transfers, marks, trail }) => ledger::State {
@@ -152,7 +152,7 @@ impl State {
         }
     }
 
-    /// Handles a message. On a fault the state is as before.
+    /// Handles a message. A fault leaves the state unchanged.
     pub fn handle(&mut self, me: ActorId, message: Message) -> Outcome {
         match (self, message) {
             (State::Ledger(state), Message::Ledger(message)) => state.handle(message),

@@ -1,4 +1,4 @@
-//! What a seed stands for: the node, its devices, the weather, the mishaps, and what the clients do.
+//! What a seed determines: the node, its devices, the network's weather, the mishaps, and what the clients do.
 
 use std::time::Duration;
 
@@ -24,25 +24,25 @@ pub struct Plan {
     /// How far the node's wall clock is ahead of the world's, in microseconds.
     pub skew_us: i64,
     pub clients: Vec<Client>,
-    /// The node is drained while the clients still work.
+    /// The node is drained while the clients are still working.
     pub drain_early: Option<Duration>,
 }
 
 #[derive(Clone, Debug)]
 pub struct Client {
     pub operations: u64,
-    /// Out of a thousand operations, so many are followed by a pause of up to `pause_max`.
+    /// How many in a thousand operations are followed by a pause of up to `pause_max`.
     pub pause_per_mille: u64,
     pub pause_max: Duration,
     pub asks_max: usize,
-    /// The network between it and the node is cut at a time, for a while.
+    /// When the network between the client and the node is cut, and for how long.
     pub cuts: Vec<(Duration, Duration)>,
     pub closes_first: bool,
 }
 
 pub const LEDGERS: u64 = 12;
 pub const SEQUENCERS: u64 = 8;
-/// Timers are set for so long at most.
+/// The longest delay of a timer.
 pub const DELAY_MAX: Duration = Duration::from_secs(2);
 /// The node's port.
 pub const PORT: u16 = 7400;
@@ -84,7 +84,7 @@ impl Plan {
                     .collect(),
             ),
             queues,
-            // All are kept, so that each can be looked at.
+            // Keep all dead letters, so that each can be checked.
             dead_letters: config::DeadLetters { kept: 1 << 20 },
             supervision: config::Supervision {
                 stalled_after: Duration::from_millis(r.between(200, 1500)),
@@ -156,27 +156,27 @@ pub struct Operation {
     pub id: Id,
     pub to: ActorId,
     pub payload: Vec<u8>,
-    /// `None` where the payload is no message of the actor's type.
+    /// `None` if the payload is not a message of the actor's type.
     pub message: Option<Message>,
     pub wish: Wish,
 }
 
-/// What a client wants of a message.
+/// How a client sends a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wish {
     Tell,
-    /// With its deadline.
+    /// An ask, with its deadline.
     Ask(Duration),
-    /// An ask that is given up after a while.
+    /// An ask that is abandoned after a while.
     AskAndLeave(Duration),
 }
 
-/// A type of which the node knows nothing.
+/// A type that the node does not know.
 pub const UNKNOWN: TypeId = TypeId::of("simulated.unknown");
-/// How long an ask waits that is meant to be answered.
+/// The deadline of an ask that is meant to be answered.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The next operation of a client.
+/// Returns the next operation of a client.
 pub fn operation(r: &mut Random, source: u32, seq: u32) -> Operation {
     use ledger::Message as L;
     use sequencer::Message as S;
@@ -196,7 +196,7 @@ pub fn operation(r: &mut Random, source: u32, seq: u32) -> Operation {
     let (to, message) = match r.below(1000) {
         0..300 => at_ledger(L::Post { source, seq, amount }),
         300..480 => {
-            // Twelve of sixteen fours of bits name a ledger that posts go to as well; the others too are actors.
+            // Twelve of the sixteen values of a nibble name a ledger that also receives posts. The others are valid actors too.
             let (hops, route) = (r.between(1, 7) as u32, r.word());
             at_ledger(L::Transfer { source, seq, hop: 0, hops, amount, route })
         }
@@ -216,7 +216,7 @@ pub fn operation(r: &mut Random, source: u32, seq: u32) -> Operation {
         }
         930..950 => at_sequencer(r, S::Stop { source, seq }),
         _ => {
-            // No message at all, but its sender can still be read: source and seq are its last bytes.
+            // Not a valid message, but its sender can still be identified: source and seq are its last bytes.
             let to = ActorId::new(r.pick(&[UNKNOWN, ledger::Actor::TYPE]), Key(r.below(LEDGERS)));
             let bytes = r.pick(&[8, 24, ledger::Message::SIZE]);
             let mut payload = vec![0xff; bytes - 8];
