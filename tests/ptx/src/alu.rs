@@ -23,18 +23,18 @@ impl Type {
         self.bits.div_ceil(8) as usize
     }
 
-    /// Returns the bits that a value of this type has.
+    /// Truncates the value to the bits of this type.
     pub fn cut(self, value: u64) -> u64 {
         if self.bits >= 64 { value } else { value & ((1 << self.bits) - 1) }
     }
 
-    /// Returns the value as a number with a sign.
+    /// Returns the value as a signed number.
     pub fn signed(self, value: u64) -> i64 {
         let unused = 64 - self.bits.min(64);
         ((value << unused) as i64) >> unused
     }
 
-    /// Returns the value as a register of 64 bits has it.
+    /// Extends the value to 64 bits, as a register holds it.
     pub fn widen(self, value: u64) -> u64 {
         if self.kind == Kind::Signed { self.signed(value) as u64 } else { self.cut(value) }
     }
@@ -48,11 +48,11 @@ pub enum Unary {
     Ones,
     LeadingZeros,
     Reverse,
-    /// The place of the highest bit set, or how far it is from the top.
+    /// The position of the highest set bit. `HighestShift` is its distance from the top.
     Highest,
     HighestShift,
     Root,
-    /// Of a float of 32 bits; a GPU is off by one bit at most, which the code around it corrects.
+    /// The reciprocal of a 32-bit float. A GPU is off by at most one bit, which the surrounding code corrects.
     Reciprocal,
 }
 
@@ -107,7 +107,7 @@ impl Unary {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Binary {
     Add,
-    /// Of floats, rounded towards zero.
+    /// Adds floats, rounding towards zero.
     AddToZero,
     Subtract,
     Multiply,
@@ -172,7 +172,7 @@ impl Binary {
             true => (i128::from(x as i64) * i128::from(y as i64)) as u128,
             false => u128::from(x) * u128::from(y),
         };
-        // A shift takes its distance from 32 bits, and one by all bits or more leaves nothing but the sign.
+        // A shift distance has 32 bits. A shift by the full width or more leaves only the sign.
         let by = b as u32;
         let value = match self {
             Binary::Add | Binary::AddToZero => x.wrapping_add(y),
@@ -180,7 +180,7 @@ impl Binary {
             Binary::Multiply => x.wrapping_mul(y),
             Binary::MultiplyHigh => (wide(x, y) >> ty.bits) as u64,
             Binary::MultiplyWide => return wide(x, y) as u64,
-            // What it comes to for zero is not defined; GPUs give all ones.
+            // Division by zero is undefined; GPUs return all ones.
             Binary::Divide | Binary::Remainder if y == 0 => u64::MAX,
             Binary::Divide if is_signed => (x as i64).wrapping_div(y as i64) as u64,
             Binary::Divide => x / y,
@@ -213,7 +213,7 @@ impl Binary {
     }
 }
 
-/// A comparison: which orders of its two operands hold, and whether it holds where one is not a number.
+/// A comparison: for which orderings of its two operands it holds, and whether it holds if one is NaN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compare {
     less: bool,
@@ -224,7 +224,7 @@ pub struct Compare {
 
 impl Compare {
     pub fn read(name: &str) -> Result<Compare, String> {
-        // With a `u` behind it, a comparison of floats holds for what is not a number too.
+        // With the suffix `u`, a float comparison also holds for NaN.
         let (name, unordered) = match name {
             "equ" | "neu" | "ltu" | "leu" | "gtu" | "geu" => (&name[..2], true),
             _ => (name, name == "nan"),
@@ -258,7 +258,7 @@ impl Compare {
     }
 }
 
-/// Returns four bytes of eight. Each is chosen by four bits, of which the highest asks for its sign alone.
+/// Selects four of eight bytes. Each has a four-bit selector, whose highest bit selects only the byte's sign.
 pub fn permute(a: u64, b: u64, which: u64) -> u64 {
     let bytes = (b << 32 | a & 0xffff_ffff).to_le_bytes();
     let chosen = |at: u64| {
@@ -269,14 +269,14 @@ pub fn permute(a: u64, b: u64, which: u64) -> u64 {
     (0..4).map(chosen).sum()
 }
 
-/// Shifts 64 bits, `low` below `high`. Half of them is the result.
+/// Shifts the 64 bits formed by `high` and `low`, and returns one half of them.
 pub fn funnel(left: bool, wraps: bool, low: u64, high: u64, by: u64) -> u64 {
     let (all, by) = (high << 32 | low & 0xffff_ffff, by as u32);
     let by = if wraps { by % 32 } else { by.min(32) };
     if left { all << by >> 32 } else { all >> by & 0xffff_ffff }
 }
 
-/// How a float becomes a whole number.
+/// How a float is rounded to an integer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Round {
     Nearest,
@@ -301,7 +301,7 @@ impl Round {
     }
 }
 
-/// Returns `a` with `len` of its bits, from `at` on, replaced by those of `with`.
+/// Returns `into` with `len` of its bits, from `at` on, replaced by those of `with`.
 pub fn insert(ty: Type, [with, into, at, len]: [u64; 4]) -> u64 {
     let (at, len) = ((at & 0xff).min(64) as u32, (len & 0xff).min(64) as u32);
     let ones = if len == 64 { u64::MAX } else { (1 << len) - 1 };
@@ -313,12 +313,12 @@ pub fn convert(to: Type, from: Type, round: Option<Round>, value: u64) -> u64 {
     let rounded = || round.map_or_else(|| as_float(from, value), |round| round.of(as_float(from, value)));
     match (from.kind, to.kind) {
         (Kind::Float, Kind::Float) => from_float(to, rounded()),
-        // What is too large becomes the largest there is.
+        // A value that is too large saturates.
         (Kind::Float, Kind::Signed) if to.bits == 32 => to.cut(rounded() as i32 as u64),
         (Kind::Float, Kind::Signed) => to.cut(rounded() as i64 as u64),
         (Kind::Float, _) if to.bits == 32 => u64::from(rounded() as u32),
         (Kind::Float, _) => to.cut(rounded() as u64),
-        // Rounded once, to the width that is wanted.
+        // Round only once, to the target width.
         (Kind::Signed, Kind::Float) if to.bits == 32 => u64::from((from.signed(value) as f32).to_bits()),
         (_, Kind::Float) if to.bits == 32 => u64::from((from.cut(value) as f32).to_bits()),
         (Kind::Signed, Kind::Float) => from_float(to, from.signed(value) as f64),
@@ -327,15 +327,15 @@ pub fn convert(to: Type, from: Type, round: Option<Round>, value: u64) -> u64 {
     }
 }
 
-/// Adds two numbers, and rounds the sum towards zero, to a float of 32 bits.
+/// Adds two numbers, and rounds the sum towards zero to a 32-bit float.
 fn sum_to_zero(a: f64, b: f64) -> u64 {
     let sum = a + b;
-    // What the sum lacks, exactly (Knuth's two-sum).
+    // The exact rounding error of the sum (Knuth's two-sum).
     let (of_b, of_a) = (sum - a, sum - (sum - a));
     let lacks = (a - of_a) + (b - of_b);
     let near = sum as f32;
     let is_beyond = f64::from(near).abs() > sum.abs() || f64::from(near) == sum && lacks * sum < 0.0;
-    // The next one towards zero has the bits of a number that is less by one.
+    // Subtracting one from the bits gives the next float towards zero.
     u64::from(near.to_bits() - u32::from(is_beyond && near.is_finite() && near != 0.0))
 }
 
@@ -347,7 +347,7 @@ fn from_float(ty: Type, value: f64) -> u64 {
     if ty.bits == 32 { u64::from((value as f32).to_bits()) } else { value.to_bits() }
 }
 
-/// Computes with floats. Of two numbers of 32 bits, the result is the same when computed with 64 and rounded once.
+/// Computes with floats. For two 32-bit operands, computing with 64 bits and rounding once gives the same result.
 fn float(ty: Type, f: impl Fn([f64; 3]) -> f64, of: [u64; 3]) -> u64 {
     from_float(ty, f(of.map(|value| as_float(ty, value))))
 }

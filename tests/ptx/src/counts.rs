@@ -1,18 +1,18 @@
-//! What a kernel did, in what costs time on a GPU.
+//! Counts the operations of a kernel that cost time on a GPU.
 
 use std::ops::{AddAssign, Sub};
 
-/// Bytes that a memory transaction has: a sector of a GPU's caches, and a row of shared memory's banks.
+/// The bytes in a memory transaction: a sector of a GPU's caches, and a row of shared memory's banks.
 const SECTOR: u64 = 32;
 const ROW: u64 = 128;
 
-/// Where memory is, by how long it takes to get there.
+/// The levels of memory, by access time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// A block's own, and what each of its threads has for itself.
+    /// A block's own memory. `Local` is private to each thread.
     Shared,
     Local,
-    /// Of the device, of which the block has a copy.
+    /// Device memory of which the block has a cached copy.
     Cached,
     Device,
     Host,
@@ -21,19 +21,19 @@ pub enum Level {
 /// What the warps of a block have done.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Instructions, each for all threads that ran it together.
+    /// Warp instructions: each counts once for all threads that ran it together.
     pub instructions: u64,
-    /// The same for each thread. With 32 in each instruction no threads had parted.
+    /// Instructions counted per thread. 32 per warp instruction means that no threads diverged.
     pub of_threads: u64,
-    /// Transactions: rows of shared memory, sectors of the rest.
+    /// Transactions: rows for shared memory, and sectors for the other levels.
     pub shared: u64,
     pub local: u64,
     pub device: u64,
     pub host: u64,
-    /// In memory of the device or the host, and in shared memory.
+    /// Atomics in device or host memory. `atomics_shared` counts those in shared memory.
     pub atomics: u64,
     pub atomics_shared: u64,
-    /// Barriers of a block, for each warp; and of a warp.
+    /// Block barriers, counted per warp. `warp_barriers` counts the barriers within a warp.
     pub barriers: u64,
     pub warp_barriers: u64,
 }
@@ -42,7 +42,7 @@ impl Counts {
     /// Counts an access of a warp's threads.
     pub fn access(&mut self, level: Level, places: &[u64], bytes: u64) {
         if level == Level::Local {
-            // A GPU lays the threads' own memory side by side.
+            // A GPU interleaves the local memory of the threads.
             self.local += (places.len() as u64 * bytes).div_ceil(SECTOR);
             return;
         }

@@ -1,15 +1,16 @@
-//! Runs the PTX that NVIDIA's compiler makes of a ring kernel, on the processor: what a GPU would run, on machines that have none.
+//! Interprets the PTX that NVIDIA's compiler generates for a ring kernel, so that machines without a GPU can run the GPU's code.
 //!
-//! [`Module::read`] reads a program, and [`Machine`] runs a kernel of it. All blocks are resident; threads of a warp run together while
-//! they are at one place of the code, and meet at barriers and in the instructions of their warp. Memory is that of the process, so the
-//! kernel talks to the host as it would on a GPU.
+//! [`Module::read`] parses a program, and [`Machine`] runs one of its kernels. All blocks are resident. The threads of a warp run
+//! together while they are at the same instruction, and synchronize at barriers and warp-level instructions. The kernel uses the
+//! memory of the process, so it talks to the host as it would on a GPU.
 //!
-//! A kernel ends with a [`Fault`] where hardware would go on or fail without a word: an access to memory that is not its own or where
-//! nothing was stored, a misaligned one, a barrier that some threads never reach. An instruction that is not known is an error when the
-//! program is read.
+//! A kernel ends with a [`Fault`] where hardware would continue or fail silently: on an access to foreign or uninitialized
+//! memory, on a misaligned access, and at a barrier that some threads never reach. An unknown instruction is an error when the
+//! program is parsed.
 //!
-//! [`Pace`] says which warp runs when. With [`Options::late_stores`] a store is seen late by other blocks and by the host, and behind later
-//! ones, unless a fence, a release or a barrier forbids it. Loads are not reordered, so a missing acquire is not found.
+//! [`Pace`] decides which warp runs when. With [`Options::late_stores`], other blocks and the host see a store late, and after
+//! later stores, unless a fence, a release or a barrier forbids it. Loads are not reordered, so a missing acquire is not
+//! detected.
 
 mod alu;
 mod counts;

@@ -1,6 +1,6 @@
 //! Runs a kernel: all blocks are resident, and threads wait for each other where the code says so.
 //!
-//! One thread of the host runs all of them in turns.
+//! One host thread runs all of them in turns.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -13,16 +13,16 @@ use crate::model::{self, SCHEDULERS};
 use crate::parse::Module;
 use crate::warp::{Core, LANES, State, Warp};
 
-/// Instructions that a warp runs before it is another's turn, at most.
+/// The most instructions that a warp runs in one turn.
 const TURN: u64 = 400;
-/// What the host does while all threads sleep.
+/// How long the host idles while all threads sleep.
 const IDLE: Duration = Duration::from_micros(10);
 
-/// Why a kernel did not end well.
+/// Why a kernel failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     pub why: String,
-    /// Where: the function, and the line of the text.
+    /// The function in which it failed. `line` is the line in the program's text.
     pub function: String,
     pub line: u32,
     pub block: u32,
@@ -36,15 +36,15 @@ impl fmt::Display for Fault {
     }
 }
 
-/// What decides which warp has its turn, and what a clock says.
+/// How warps are scheduled, and which clock is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
-    /// All in turn, by the host's clock: for a host that goes on meanwhile.
+    /// Round robin, by the host's clock. This is for a host that runs concurrently.
     Host,
-    /// Chance: any warp may run at any moment, stand still for long, and part from itself. The clock is the machine's own, so the same
-    /// seed does the same again.
+    /// Random: any warp may run at any moment, stall for a long time, and diverge. The machine has its own clock, so the same
+    /// seed repeats the same run.
     Chance,
-    /// The warp that is behind, by the clock that `model` gives each warp.
+    /// The warp that is furthest behind runs next, by the clock that `model` gives each warp.
     Model,
 }
 
@@ -52,14 +52,14 @@ pub enum Pace {
 pub struct Options {
     pub pace: Pace,
     pub seed: u64,
-    /// Stores may be seen late, and in another order, where nothing forbids it.
+    /// Stores may become visible late and out of order, unless something forbids it.
     pub late_stores: bool,
-    /// What the machine's own clock says at the launch.
+    /// The time on the machine's own clock at the launch.
     pub start_ns: u64,
 }
 
 impl Options {
-    /// For a host that goes on meanwhile.
+    /// Returns the options for a host that runs concurrently.
     pub fn beside_the_host(seed: u64) -> Options {
         Options { pace: Pace::Host, seed, late_stores: false, start_ns: 0 }
     }
@@ -73,7 +73,7 @@ pub struct Machine {
     threads: u32,
     options: Options,
     random: Random,
-    /// By the machine's own clock, since the launch.
+    /// Cycles since the launch, by the machine's own clock.
     cycles: u64,
 }
 
@@ -87,7 +87,7 @@ struct Block {
     spent: Spent,
 }
 
-/// For a line of the C++ and the one that called the function it is in: instructions, and cycles that they took.
+/// Instructions and their cycles, by C++ line and the line that called its function.
 pub type Spent = HashMap<(u32, u32), (u64, u64)>;
 
 pub struct Random(u64);
@@ -105,24 +105,25 @@ impl Random {
     }
 }
 
-/// How warps are.
+/// The state in which warps were found.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Found {
     Ready,
-    /// Until then by the clock that is used.
+    /// Asleep until this time, by the clock in use.
     Asleep(u64),
     Waits,
     Ended,
 }
 
 impl Machine {
-    /// Launches a kernel with these arguments. `ranges`: the memory that it was given.
+    /// Launches a kernel with these arguments. `ranges` is the memory that it may access.
     ///
     /// # Errors
-    /// The program has no such kernel.
+    /// If the program has no such kernel.
     ///
     /// # Safety
-    /// The ranges are memory for as long as the machine is, and nothing else there relies on what the kernel writes.
+    /// The ranges must be valid memory for as long as the machine exists, and nothing else there may rely on what the kernel
+    /// writes.
     pub unsafe fn launch(
         module: Arc<Module>,
         kernel: &str,
@@ -156,13 +157,13 @@ impl Machine {
     /// Runs until all threads have ended.
     ///
     /// # Errors
-    /// A thread did what a GPU does not allow, or all wait for each other.
+    /// If a thread does something that a GPU does not allow, or if the threads deadlock.
     pub fn run(&mut self) -> Result<(), Fault> {
         while !self.go_on(u64::MAX / 4)? {}
         Ok(())
     }
 
-    /// Lets so much time pass by the machine's own clock. Whether all threads have ended.
+    /// Runs for `ns` by the machine's own clock. Returns whether all threads have ended.
     ///
     /// # Errors
     /// As [`Machine::run`].
@@ -186,22 +187,22 @@ impl Machine {
         }
     }
 
-    /// What the machine's own clock says.
+    /// Returns the time on the machine's own clock.
     pub fn now_ns(&self) -> u64 {
         self.options.start_ns + model::nanoseconds(self.cycles)
     }
 
-    /// What the warps of a block have done so far.
+    /// Returns what the warps of a block have done so far.
     pub fn counts(&self, block: u32) -> Counts {
         self.blocks[block as usize].counts
     }
 
-    /// What the warps of a block have spent their time on, where that is modelled.
+    /// Returns what the warps of a block have spent their time on, if time is modelled.
     pub fn spent(&self, block: u32) -> &Spent {
         &self.blocks[block as usize].spent
     }
 
-    /// Returns how a warp is, by the clock that is used.
+    /// Returns the state of a warp, by the clock in use.
     fn look(&mut self, block: usize, warp: usize) -> Found {
         let now = match self.options.pace {
             Pace::Host => now_ns(),
@@ -227,7 +228,7 @@ impl Machine {
         found
     }
 
-    /// Lets every warp have a turn.
+    /// Gives every warp a turn.
     fn round(&mut self) -> Result<Found, Fault> {
         let (is_chance, warps) = (self.options.pace == Pace::Chance, self.blocks[0].warps.len());
         let count = self.blocks.len() * warps;
@@ -255,7 +256,7 @@ impl Machine {
                     continue;
                 }
                 turn = 1 << self.random.below(9);
-                // Now and then one stands still for long, or all but a few do.
+                // Now and then one warp stalls for a long time, or all but a few do.
                 if self.random.below(300) == 0 {
                     *held = 1 << self.random.below(10);
                 }
@@ -277,7 +278,7 @@ impl Machine {
         })
     }
 
-    /// Lets the warp run that is behind all others, until it is not any more.
+    /// Runs the warp that is furthest behind, until it has caught up with another.
     fn step(&mut self, until: u64) -> Result<Found, Fault> {
         let (mut first, mut second, mut waits) = ((u64::MAX, 0, 0), u64::MAX, false);
         for block in 0..self.blocks.len() {
@@ -313,12 +314,12 @@ impl Machine {
                 strand.state = State::Ready;
             }
         }
-        // At least one instruction, though others are at the same time.
+        // Run at least one instruction, even if other warps have the same time.
         self.turn(block, warp, TURN, second.min(until).max(at + 1))?;
         Ok(Found::Ready)
     }
 
-    /// Lets a warp run, and returns how many instructions that were.
+    /// Runs a warp, and returns how many instructions it executed.
     fn turn(&mut self, block: usize, warp: usize, turn: u64, until: u64) -> Result<u64, Fault> {
         let Machine { module, memory, blocks, threads, options, random, cycles } = self;
         let count = blocks.len() as u32;
@@ -347,7 +348,7 @@ impl Machine {
         Ok(ran)
     }
 
-    /// Lets the threads of a block go on if all have come to a barrier.
+    /// Releases the threads of a block if all have reached a barrier.
     fn meet(&mut self, block: usize) -> Result<(), Fault> {
         let there = &mut self.blocks[block];
         let strands = || there.warps.iter().flat_map(|warp| &warp.strands);
@@ -383,7 +384,7 @@ impl Machine {
         self.waits(block, format!("no thread can go on; {} of the block have ended", self.threads - live))
     }
 
-    /// Says why a block does not go on, and where its first thread is.
+    /// Returns a fault that says why a block is stuck, and where its first thread is.
     fn waits(&self, block: usize, why: String) -> Fault {
         let warp = self.blocks[block].warps.iter().find(|warp| warp.live != 0).expect("one waits");
         let strand = &warp.strands[0];

@@ -1,7 +1,7 @@
-//! What a kernel reads and writes: its own memory, and the device's and the host's, where a store may be seen late.
+//! The memory that a kernel accesses: its own, and that of the device and the host, where a store may become visible late.
 //!
-//! Addresses are the process's own and mean the same in all spaces. The memory of a kernel that runs is shared with the host, whose
-//! threads go on meanwhile: so each access is an atomic one.
+//! Addresses are those of the process, and are the same in all address spaces. A running kernel shares its memory with the host,
+//! whose threads run concurrently, so every access is atomic.
 
 use std::ptr::with_exposed_provenance_mut as pointer;
 use std::sync::atomic::Ordering::{Release, SeqCst};
@@ -14,7 +14,7 @@ use crate::parse::Scope;
 pub struct Range {
     pub from: u64,
     pub to: u64,
-    /// It lies in the host.
+    /// Whether it is host memory.
     pub is_host: bool,
 }
 
@@ -24,19 +24,19 @@ impl Range {
     }
 }
 
-/// Returns memory of zeros, and where so many bytes of it begin that lie as a GPU would have them: at the start of a page.
+/// Returns zeroed memory, and the address of `bytes` bytes in it that start at a page boundary, as they would on a GPU.
 pub fn aligned(bytes: usize) -> (Vec<u128>, u64) {
     let mut memory = vec![0u128; bytes.div_ceil(16) + 4096 / 16];
     let from = (memory.as_mut_ptr().expose_provenance() as u64).next_multiple_of(4096);
     (memory, from)
 }
 
-/// Memory of a block's or a warp's own. A load of what was never stored is found.
+/// The private memory of a block or a warp. It detects loads of uninitialized memory.
 pub struct Own {
-    /// Only reached by its address.
+    /// Only accessed through its address.
     _memory: Vec<u128>,
     range: Range,
-    /// A bit for each four bytes.
+    /// One bit for every four bytes.
     written: Vec<u64>,
 }
 
@@ -65,7 +65,7 @@ impl Own {
         self.written[word] |= bits;
     }
 
-    /// Whether anything of it was ever stored. Structs are copied with the gaps between their fields.
+    /// Returns whether any of these bytes was ever stored. One is enough, because structs are copied with their padding.
     pub fn was_stored(&self, at: u64, bytes: u64) -> bool {
         let (word, bits) = self.bits(at, bytes);
         self.written[word] & bits != 0
@@ -79,7 +79,7 @@ struct Store {
     bytes: u64,
     value: u128,
     is_host: bool,
-    /// The threads of its block that see it: these of a warp, or all.
+    /// The threads of its block that see it: `lanes` of this warp, or all.
     warp: u32,
     lanes: u32,
     all: bool,
@@ -94,7 +94,7 @@ impl Store {
         self.at < at + bytes && at < self.at + self.bytes
     }
 
-    /// Returns a value as a thread that sees this store loads it.
+    /// Returns the loaded value as a thread that sees this store observes it.
     fn over(&self, value: u128, at: u64, bytes: u64) -> u128 {
         if !self.meets(at, bytes) {
             return value;
@@ -110,22 +110,22 @@ impl Store {
 #[derive(Default)]
 pub struct Late(Vec<Store>);
 
-/// So many at once, at most.
+/// The most late stores at a time.
 const LATE_MAX: usize = 48;
 
 impl Late {
-    /// All threads of the block have met: each sees what any has stored.
+    /// Records a block barrier: each thread now sees the stores of all others in the block.
     pub fn met(&mut self) {
         self.0.iter_mut().for_each(|store| store.all = true);
     }
 
-    /// These threads of a warp have met.
+    /// Records a barrier between these threads of a warp.
     pub fn met_in_warp(&mut self, warp: u32, members: u32) {
         let seen = self.0.iter_mut().filter(|store| store.warp == warp && store.lanes & members != 0);
         seen.for_each(|store| store.lanes |= members);
     }
 
-    /// Takes out what is due. What the same place was given before goes first: all agree on the order there.
+    /// Removes and returns the stores that are due, after any earlier stores to the same place: all threads agree on their order.
     fn take(&mut self, is_due: impl Fn(&Store) -> bool) -> Vec<Store> {
         let mut due = vec![false; self.0.len()];
         for at in (0..self.0.len()).rev() {
@@ -150,7 +150,7 @@ impl Late {
 /// The memory that all blocks share.
 pub struct Shared {
     ranges: Vec<Range>,
-    /// Whether stores are seen late.
+    /// Whether stores become visible late.
     pub is_late: bool,
     /// Stores to host memory that the device sees and the host does not.
     to_host: Vec<Store>,
@@ -161,15 +161,15 @@ impl Shared {
         Shared { ranges, is_late, to_host: Vec::new() }
     }
 
-    /// Returns whether the kernel was given this memory, and then whether it lies in the host.
+    /// Returns whether this is host memory, or `None` if the kernel was not given it.
     pub fn find(&self, at: u64, bytes: u64) -> Option<bool> {
         self.ranges.iter().find(|range| range.has(at, bytes)).map(|range| range.is_host)
     }
 
     /// # Safety
-    /// It was found, and is aligned.
+    /// `find` must have found the memory, and the address must be aligned.
     pub unsafe fn load(&self, late: &Late, who: (u32, u32), at: u64, bytes: u64, is_host: bool) -> u128 {
-        // SAFETY: as the caller says.
+        // SAFETY: the caller guarantees it.
         let mut value = unsafe { read(at, bytes) };
         if is_host {
             value = self.to_host.iter().fold(value, |value, store| store.over(value, at, bytes));
@@ -178,7 +178,7 @@ impl Shared {
     }
 
     /// # Safety
-    /// It was found, and is aligned.
+    /// `find` must have found the memory, and the address must be aligned.
     pub unsafe fn store(
         &mut self,
         late: &mut Late,
@@ -189,7 +189,7 @@ impl Shared {
         is_host: bool,
     ) {
         if !self.is_late {
-            // SAFETY: as the caller says.
+            // SAFETY: the caller guarantees it.
             return unsafe { write(at, bytes, value) };
         }
         late.0.push(Store { at, bytes, value, is_host, warp, lanes: 1 << lane, all: false });
@@ -200,10 +200,10 @@ impl Shared {
         }
     }
 
-    /// Changes a value at once, for all. What this thread has seen of the place comes before.
+    /// Updates a value atomically for all threads. The stores to this place that this thread has seen take effect first.
     ///
     /// # Safety
-    /// It was found, and is aligned.
+    /// `find` must have found the memory, and the address must be aligned.
     pub unsafe fn change(
         &mut self,
         late: &mut Late,
@@ -219,11 +219,11 @@ impl Shared {
                 self.show_host();
             }
         }
-        // SAFETY: as the caller says.
+        // SAFETY: the caller guarantees it.
         unsafe { change(at, bytes, f) }
     }
 
-    /// What a thread has seen of stores comes before what it does next, for those that look at that.
+    /// Orders the stores that a thread has seen before its next operations, for the observers in `scope`.
     pub fn release(&mut self, late: &mut Late, who: (u32, u32), scope: Scope) {
         if !self.is_late {
             return;
@@ -238,7 +238,7 @@ impl Shared {
         }
     }
 
-    /// Some stores get where all see them, as a random number has it.
+    /// Makes some stores visible. `random` selects which.
     pub fn settle(&mut self, late: &mut Late, random: u64) {
         if !late.0.is_empty() && random.is_multiple_of(3) {
             let gone = late.take(|store| random >> (8 + store.at % 4096 / 16 % 56) & 1 == 1);
@@ -249,7 +249,7 @@ impl Shared {
         }
     }
 
-    /// The kernel has ended: everything is seen by all.
+    /// Makes all stores visible everywhere, once the kernel has ended.
     pub fn show_all(&mut self, late: &mut Late) {
         let all = late.take(|_| true);
         self.show(all, Scope::System);
@@ -265,7 +265,7 @@ impl Shared {
             if store.is_host {
                 self.show_host();
             }
-            // SAFETY: it was found when it was stored, and the ranges are memory for as long as the machine is.
+            // SAFETY: `find` found it at the time of the store, and the ranges are valid for as long as the machine exists.
             unsafe { write(store.at, store.bytes, store.value) };
         }
     }
@@ -279,10 +279,10 @@ impl Shared {
 }
 
 /// # Safety
-/// There are so many bytes of memory at the address, which is aligned: 1, 2, 4, 8 or 16.
+/// The address must be aligned and valid for `bytes` bytes, which is 1, 2, 4, 8 or 16.
 pub unsafe fn read(at: u64, bytes: u64) -> u128 {
     let to = at as usize;
-    // SAFETY: as the caller says; others may write it at the same time.
+    // SAFETY: the caller guarantees it. Other threads may write it concurrently.
     unsafe {
         match bytes {
             1 => (*pointer::<AtomicU8>(to)).load(SeqCst).into(),
@@ -298,7 +298,7 @@ pub unsafe fn read(at: u64, bytes: u64) -> u128 {
 /// As for [`read`].
 pub unsafe fn write(at: u64, bytes: u64, value: u128) {
     let to = at as usize;
-    // SAFETY: as the caller says; others may read it at the same time.
+    // SAFETY: the caller guarantees it. Other threads may read it concurrently.
     unsafe {
         match bytes {
             1 => (*pointer::<AtomicU8>(to)).store(value as u8, Release),
@@ -310,13 +310,13 @@ pub unsafe fn write(at: u64, bytes: u64, value: u128) {
     }
 }
 
-/// Returns what was there before.
+/// Updates a value atomically, and returns the previous one.
 ///
 /// # Safety
 /// As for [`read`], with 4 or 8 bytes.
 pub unsafe fn change(at: u64, bytes: u64, f: impl Fn(u64) -> u64) -> u64 {
     let to = at as usize;
-    // SAFETY: as the caller says.
+    // SAFETY: the caller guarantees it.
     unsafe {
         match bytes {
             4 => (*pointer::<AtomicU32>(to))
@@ -328,7 +328,7 @@ pub unsafe fn change(at: u64, bytes: u64, f: impl Fn(u64) -> u64) -> u64 {
     }
 }
 
-/// Accesses of 16 bytes at once, as GPUs make them.
+/// Single accesses of 16 bytes, as GPUs make them.
 mod flit {
     use std::mem::transmute;
     use std::ptr::with_exposed_provenance_mut as pointer;
@@ -339,16 +339,16 @@ mod flit {
     use u128 as Flit;
 
     /// # Safety
-    /// There are 16 bytes of memory at the address, which is aligned.
+    /// The address must be aligned and valid for 16 bytes.
     pub unsafe fn load(at: u64) -> u128 {
-        // SAFETY: as the caller says. Processors with AVX do it in one access.
+        // SAFETY: the caller guarantees it. Processors with AVX do it in one access.
         unsafe { transmute::<Flit, u128>(pointer::<Flit>(at as usize).read_volatile()) }
     }
 
     /// # Safety
     /// As for [`load`].
     pub unsafe fn store(at: u64, value: u128) {
-        // SAFETY: as the caller says.
+        // SAFETY: the caller guarantees it.
         unsafe { pointer::<Flit>(at as usize).write_volatile(transmute::<u128, Flit>(value)) }
     }
 }

@@ -1,9 +1,9 @@
-//! What an H200 is taken to need for an instruction, so that the time that a kernel takes can be predicted.
+//! The assumed cost of each instruction on an H200, which is used to predict how long a kernel takes.
 //!
-//! A warp issues its instructions in order, at most one in a cycle. Arithmetic is taken to be in the best order that there is; what
-//! accesses memory, branches or meets others waits for the results that it needs. Latencies of
-//! memory are those measured on a GPU of the same architecture (Luo et al., arXiv 2402.13499, table IV: an H800 at 1,755 MHz). Where a
-//! GPU has no single instruction for one of PTX, it is taken to issue several.
+//! A warp issues its instructions in order, at most one per cycle. The model assumes that arithmetic is scheduled optimally. An
+//! instruction that accesses memory, branches or synchronizes waits for the results that it needs. Memory latencies were measured
+//! on a GPU of the same architecture (Luo et al., arXiv 2402.13499, table IV: an H800 at 1,755 MHz). Where a GPU has no single
+//! instruction for a PTX instruction, the model assumes that it issues several.
 
 use crate::alu::{Binary, Kind, Type, Unary};
 use crate::counts::Level;
@@ -19,14 +19,14 @@ pub const fn nanoseconds(cycles: u64) -> u64 {
     (cycles as u128 * 1_000 / MHZ as u128) as u64
 }
 
-/// Until the result of arithmetic can be used.
+/// Cycles until the result of arithmetic can be used.
 const ARITHMETIC: u64 = 4;
-/// Until all go on when the last warp has come to a barrier.
+/// Cycles from the last warp's arrival at a barrier until all continue.
 pub const BARRIER: u64 = 20;
-/// Warps that a multiprocessor issues for at once.
+/// How many warps a multiprocessor can issue for at once.
 pub const SCHEDULERS: usize = 4;
 
-/// Until a load of it can be used, or a store to it is known to be there.
+/// Returns the cycles until a load from this level can be used, or a store to it is known to be complete.
 pub fn latency(level: Level) -> u64 {
     match level {
         Level::Shared => 29,
@@ -37,7 +37,7 @@ pub fn latency(level: Level) -> u64 {
     }
 }
 
-/// Instructions that a GPU issues for one, and cycles until its result can be used.
+/// Returns how many instructions a GPU issues for `op`, and the cycles until its result can be used.
 pub fn of(op: &Op, level: Option<Level>) -> (u64, u64) {
     let is_wide = |ty: &Type| ty.bits == 64 && ty.kind != Kind::Float;
     let issues = match op {
@@ -51,13 +51,13 @@ pub fn of(op: &Op, level: Option<Level>) -> (u64, u64) {
         Op::Binary(Binary::Multiply | Binary::MultiplyHigh, ty, ..) | Op::MulAdd(ty, ..) if is_wide(ty) => 4,
         Op::Unary(Unary::Root | Unary::Reciprocal, ..) => 8,
         Op::Binary(_, ty, ..) | Op::Unary(_, ty, ..) | Op::Compare(_, ty, ..) | Op::Select(ty, ..) if is_wide(ty) => 2,
-        // A store to a parameter or a load of one, and a value under another name, is a register's.
+        // Storing or loading a parameter, or renaming a value, only involves registers.
         Op::Pack(..) => 0,
         Op::Load { .. } | Op::Store { .. } if level.is_none() => 0,
         _ => 1,
     };
     let latency = match op {
-        // By the same way as to shared memory.
+        // These take the same path as accesses to shared memory.
         Op::Shuffle { .. } | Op::Match { .. } => latency(Level::Shared),
         _ => level.map_or(issues.max(1) - 1 + ARITHMETIC, latency),
     };

@@ -1,4 +1,4 @@
-//! Reads PTX, as NVRTC writes it, into instructions whose operands are resolved.
+//! Parses PTX, as NVRTC writes it, into instructions with resolved operands.
 
 use std::collections::HashMap;
 use std::iter::Peekable;
@@ -12,9 +12,9 @@ pub use crate::program::*;
 pub struct Module {
     pub functions: Vec<Function>,
     pub by_name: HashMap<String, usize>,
-    /// Variables in global and constant memory: their addresses, and their sizes.
+    /// The address and size of each variable in global and constant memory.
     pub globals: HashMap<String, (u64, usize)>,
-    /// Where the variables are; never moved.
+    /// The storage of the variables. It never moves.
     memory: Vec<Box<[AtomicU64]>>,
     /// Bytes of shared memory that a block needs.
     pub shared_bytes: usize,
@@ -66,18 +66,18 @@ struct Parser {
     tokens: Vec<(Token, u32)>,
     at: usize,
     module: Module,
-    /// Of the instruction that is being read.
+    /// The registers that the current instruction reads, and those that it writes.
     reads: Vec<u32>,
     writes: Vec<u32>,
     source: (u32, u32),
 }
 
-/// What is known in the function that is being read.
+/// The names that are known in the current function.
 #[derive(Default)]
 struct Names {
     function: Function,
     registers: HashMap<String, u32>,
-    /// Registers that were declared as `%r<9>`: the name before the number, and the first.
+    /// Registers that were declared like `%r<9>`: the name's prefix, and the first register.
     ranges: HashMap<String, u32>,
     params: HashMap<String, Span>,
     shared: HashMap<String, u32>,
@@ -96,7 +96,7 @@ struct Declared {
 }
 
 impl Module {
-    /// Returns where a variable is, and its size.
+    /// Returns the address and size of a variable.
     pub fn variable(&self, name: &str) -> Option<(u64, usize)> {
         self.globals.get(name).copied()
     }
@@ -111,7 +111,7 @@ impl Module {
     /// Reads a program.
     ///
     /// # Errors
-    /// It has something that is not known here: the line, and what.
+    /// If the program contains something unsupported. The error says what, and on which line.
     pub fn read(text: &str) -> Result<Module, Refused> {
         let tokens = Lexer { text: text.chars().peekable(), line: 1 }.collect();
         let module = Module {
@@ -169,7 +169,7 @@ impl Parser {
         Ok(if negative { value.wrapping_neg() } else { value })
     }
 
-    /// Passes over the rest of what is on this line.
+    /// Skips the rest of the current line.
     fn skip_line(&mut self) {
         let line = self.tokens[self.at - 1].1;
         while self.tokens.get(self.at).is_some_and(|token| token.1 == line) {
@@ -204,7 +204,7 @@ impl Parser {
             }
             ".func" | ".entry" => self.function(shared)?,
             ".file" => self.skip_line(),
-            // What debuggers read.
+            // Debug information.
             ".section" => self.until('}'),
             _ => return Err(format!("`{word}` is not known outside of functions")),
         }
@@ -254,7 +254,7 @@ impl Parser {
         Ok(())
     }
 
-    /// Reads the parameters in parentheses into the function's own.
+    /// Reads the parenthesized parameters and adds them to the function's own.
     fn params(&mut self, scope: &mut Names) -> Result<Vec<Span>, Refused> {
         let mut all = Vec::new();
         while !self.is(')') {
@@ -287,7 +287,7 @@ impl Parser {
             }
         };
         scope.function.name = name;
-        // What a kernel is launched with, and what a function never does.
+        // Skip a kernel's launch directives, and attributes that say what a function never does.
         while !matches!(self.peek(), Token::Mark('{' | ';')) {
             self.at += 1;
         }
@@ -495,7 +495,7 @@ impl Parser {
                 into
             }};
         }
-        // What would change a result, and is not computed.
+        // These modifiers would change the result, and are not implemented.
         let is_refused = ["sat", "rm", "rp", "f16", "f16x2", "bf16"].into_iter().any(has);
         if is_refused || name == "mad" && (has("wide") || has("hi")) || name == "mul" && has("rz") {
             return Err("this instruction is not known".into());
@@ -646,7 +646,7 @@ impl Parser {
     }
 }
 
-/// Where results go that are not wanted.
+/// The destination of unwanted results.
 pub const NOWHERE: u32 = u32::MAX;
 
 impl Names {
@@ -660,7 +660,7 @@ impl Names {
         Ok(first + number.parse::<u32>().map_err(|_| format!("`{name}` is no register"))?)
     }
 
-    /// Makes room for a parameter. One of a name that was there before takes its place.
+    /// Allocates a parameter. It replaces an earlier one of the same name.
     fn param(&mut self, declared: &Declared) -> Span {
         if let Some(span) = self.params.get_mut(&declared.name).filter(|span| span.1 as usize >= declared.bytes) {
             span.1 = declared.bytes as u32;

@@ -1,4 +1,4 @@
-//! What a program is made of, once it is read.
+//! The parts of a parsed program.
 
 use crate::alu::{Binary, Compare, Round, Type, Unary};
 
@@ -9,7 +9,7 @@ pub struct Function {
     pub code: Vec<Instruction>,
     pub registers: usize,
     pub local_bytes: usize,
-    /// Bytes of its own parameters, and of those that it calls others with.
+    /// The bytes of its own parameters, and of those that it passes to other functions.
     pub param_bytes: usize,
     pub params: Vec<Span>,
     pub result: Option<Span>,
@@ -19,20 +19,20 @@ pub struct Function {
 pub type Span = (u32, u32);
 
 pub struct Instruction {
-    /// A predicate register, and the value with which it is run.
+    /// A predicate register, and the value that it must have for the instruction to run.
     pub guard: Option<(u32, bool)>,
     pub op: Op,
     /// Its line in the text.
     pub line: u32,
-    /// The line of the C++ that it was made of, and the one that called the function which that is in, where it was inlined. 0 where
-    /// the compiler does not say so.
+    /// The C++ line that it was compiled from and, if its function was inlined, the line of the call. 0 if the compiler does not
+    /// say.
     pub source: (u32, u32),
     /// The registers that it reads, and those that it writes.
     pub reads: Box<[u32]>,
     pub writes: Box<[u32]>,
 }
 
-/// Which threads an access to memory is in order for.
+/// The threads for which a memory access is ordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
     Block,
@@ -40,10 +40,10 @@ pub enum Scope {
     System,
 }
 
-/// What an access to memory orders besides itself.
+/// The ordering that a memory access imposes on other accesses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Order {
-    /// Others may look at the same place meanwhile. What a block has loaded without this may be in its own cache.
+    /// Other threads may access the same place concurrently. Without this, a block may keep what it loads in its own cache.
     pub is_strong: bool,
     pub acquires: bool,
     pub releases: bool,
@@ -111,7 +111,7 @@ pub enum Atomic {
 pub enum Op {
     Unary(Unary, Type, u32, Source),
     Binary(Binary, Type, u32, Source, Source),
-    /// Rounded towards zero, if so.
+    /// The flag selects rounding towards zero.
     MulAdd(Type, bool, u32, [Source; 3]),
     Insert(Type, u32, [Source; 4]),
     Select(Type, u32, Source, Source, Source),
@@ -124,7 +124,7 @@ pub enum Op {
         of: Source,
     },
     Permute(u32, Source, Source, Source),
-    /// Shifts 64 bits, the second operand above the first; to the left if so. Half of them is the result.
+    /// Shifts 64 bits, with the second operand above the first, to the left if `left`. The result is one half of them.
     Funnel {
         left: bool,
         wraps: bool,
@@ -184,5 +184,5 @@ pub enum Op {
     Trap,
 }
 
-/// Addresses of functions begin here; nothing else does.
+/// The base of function addresses. No other addresses lie there.
 pub const FUNCTIONS: u64 = 1 << 62;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::*;
 
-/// Runs a kernel `test` of so many blocks of 64 threads with this body, on some numbers.
+/// Runs a kernel `test` with this body on `numbers`, in `blocks` blocks of 64 threads.
 fn run(blocks: u32, body: &str, numbers: &mut [u32], options: Options) -> Result<(), Fault> {
     let registers = ".reg .pred %p<4>; .reg .b32 %r<20>; .reg .b64 %rd<8>;";
     let begin = "ld.param.u64 %rd0, [out]; mov.u32 %r0, %tid.x; mul.wide.u32 %rd1, %r0, 4; add.s64 %rd2, %rd0, %rd1;";
@@ -33,7 +33,7 @@ fn threads_that_take_different_ways_meet_again() {
     for (pace, seed) in PACES.into_iter().flat_map(|pace| (0..50).map(move |seed| (pace, seed))) {
         let mut numbers = [0; 64];
         run(1, body, &mut numbers, options(pace, seed)).unwrap();
-        // What lane 1 has, and how many even lanes have the same as this one.
+        // The value of lane 1, plus the number of even lanes that have the same value as this one.
         let expected: Vec<u32> = (0..64).map(|thread| 20 + if thread % 2 == 0 { 16 } else { 0 }).collect();
         assert_eq!(numbers[..], expected, "{pace:?}, {seed}");
     }
@@ -83,7 +83,7 @@ fn a_barrier_that_some_threads_never_reach_is_found() {
     }
 }
 
-/// One block leaves a number and then a word for another, which takes the number once it has seen the word.
+/// One block stores a number and then a flag. Another block loads the number once it has seen the flag.
 #[test]
 fn a_store_that_nothing_orders_is_seen_late() {
     let body = |store: &str| {
@@ -106,7 +106,7 @@ fn a_store_that_nothing_orders_is_seen_late() {
     assert_eq!(wrong("fence.acq_rel.gpu; st.relaxed.gpu.global.u32"), 0);
 }
 
-/// Half of a warp calls a function from one place, half from another: a vote in it is one of all.
+/// The two halves of a warp call a function from different places. A vote in it includes all threads.
 #[test]
 fn threads_meet_in_a_function_that_they_have_called_from_different_places() {
     let text = ".func (.param .b32 votes) count(.param .b32 yes) { .reg .pred %p<2>; .reg .b32 %r<3>; ld.param.u32 %r0, [yes];\n\

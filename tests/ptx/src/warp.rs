@@ -1,7 +1,7 @@
-//! A warp: threads that run together while they are at one place of the code.
+//! A warp: threads that run together while they are at the same instruction.
 //!
-//! Where they part, each group is a [`Strand`] until it comes to where another is. Registers and parameters have a column for each
-//! thread, so that strands go on without regard to each other.
+//! When they diverge, each group is a [`Strand`] until it reconverges with another. Registers and parameters have a column for
+//! each thread, so that strands run independently.
 
 mod access;
 
@@ -16,10 +16,10 @@ use crate::parse::{Address, FUNCTIONS, Instruction, Module, NOWHERE, Op, Order, 
 pub const LANES: usize = 32;
 /// Bytes that each thread has for its local variables.
 const LOCAL_BYTES: u64 = 32 << 10;
-/// Lines of which a warp finds a copy in its block's cache, where time is modelled.
+/// The number of cache lines that a warp can find in its block's cache, if time is modelled.
 const CACHED: usize = 1024;
 
-/// What is wrong where a thread goes by it.
+/// The error for a thread that depends on uninitialized memory.
 const UNKNOWN: &str = "it goes by a value from memory where nothing was stored";
 
 /// A value for each thread.
@@ -31,27 +31,27 @@ pub struct Warp {
     /// Threads that have not ended.
     pub live: u32,
     registers: Vec<Lanes>,
-    /// For each register, the threads whose value is of memory where nothing was stored, or was made of such a one. That is no fault as
-    /// long as nothing depends on it: compilers load before they know whether they need it.
+    /// For each register, the threads whose value comes from uninitialized memory, directly or indirectly. That is not a fault as
+    /// long as nothing depends on the value, because compilers load speculatively.
     unknown: Vec<u32>,
-    /// Whether there ever was one.
+    /// Whether there has ever been such a value.
     has_unknown: bool,
-    /// The threads whose last load was one of those.
+    /// The threads whose last load read uninitialized memory.
     not_stored: u32,
     /// Words of eight bytes.
     params: Vec<Lanes>,
     local: Own,
     pub strands: Vec<Strand>,
-    /// For so many of its turns it stands still.
+    /// It stalls for this many of its turns.
     pub held: u32,
-    /// Where time is modelled, all in cycles: its own clock, when each register has its value, and when its last store is there.
+    /// If time is modelled, in cycles: its own clock, when each register is ready, and when its last store completes.
     pub clock: u64,
     ready: Vec<u64>,
     stored: u64,
     cached: Vec<u64>,
 }
 
-/// Threads of a warp that are at one place.
+/// Threads of a warp that are at the same instruction.
 #[derive(Clone, Debug)]
 pub struct Strand {
     pub mask: u32,
@@ -75,14 +75,14 @@ struct Frame {
 pub enum State {
     Ready,
     Asleep(u64),
-    /// At a barrier of the block, or of these threads of the warp.
+    /// Waiting at a barrier of the block. `WarpBarrier` is a barrier of these threads of the warp.
     Barrier(u64),
     WarpBarrier(u32),
-    /// At an instruction that others are to run together with these.
+    /// Waiting at an instruction that other threads must run together with these.
     Waits,
 }
 
-/// What a warp runs in.
+/// The context in which a warp runs.
 pub struct Core<'a> {
     pub module: &'a Module,
     pub memory: &'a mut Shared,
@@ -95,14 +95,14 @@ pub struct Core<'a> {
     pub pace: Pace,
     pub start_ns: u64,
     pub cycles: u64,
-    /// Until when it may run, where time is modelled.
+    /// The time until which it may run, if time is modelled.
     pub until: u64,
     pub random: &'a mut Random,
     pub issued: &'a mut u64,
     pub spent: &'a mut Spent,
 }
 
-/// What a thread did that it may not, and which.
+/// A thread, and the illegal thing that it did.
 type Wrong = (u32, String);
 
 /// What comes after a stretch of code.
@@ -112,7 +112,7 @@ enum After {
     Return,
 }
 
-/// The threads of a mask, by their places in the warp.
+/// Iterates over the lanes in a mask.
 struct Those(u32);
 
 impl Iterator for Those {
@@ -141,13 +141,13 @@ fn each(mask: u32, f: impl Fn(usize) -> u64) -> Lanes {
 }
 
 impl Op {
-    /// Whether threads go on elsewhere after it, or wait.
+    /// Returns whether threads jump or wait after this instruction.
     fn moves(&self) -> bool {
         let waits = matches!(self, Op::Barrier(_) | Op::SyncWarp(_) | Op::Sleep(_));
         waits || self.is_exchange() || matches!(self, Op::Branch(_) | Op::Call { .. } | Op::Return)
     }
 
-    /// Whether the threads of a warp run it together.
+    /// Returns whether the threads of a warp must run this instruction together.
     fn is_exchange(&self) -> bool {
         matches!(self, Op::Ballot { .. } | Op::Shuffle { .. } | Op::Match { .. })
     }
@@ -190,7 +190,7 @@ impl Warp {
         Fault { why, function, line, block, thread: self.first + lane }
     }
 
-    /// Runs so many instructions, or fewer if all its threads wait, and returns how many.
+    /// Runs `turn` instructions, or fewer if all its threads wait. Returns how many it ran.
     pub fn turn(&mut self, core: &mut Core<'_>, turn: u64) -> Result<u64, Fault> {
         let mut ran = 0;
         while ran < turn && (core.pace != Pace::Model || self.clock < core.until) {
@@ -219,11 +219,11 @@ impl Warp {
             let count = ready.clone().count();
             return ready.clone().nth(core.random.below(count));
         }
-        // The one that is behind: so they meet where a branch ends.
+        // Pick the strand that is furthest behind, so that strands reconverge where a branch ends.
         ready.min_by(|a, b| self.strands[*a].order(&self.strands[*b]))
     }
 
-    /// Brings together those that are at one place.
+    /// Merges strands that are at the same place.
     fn join(&mut self, is_chance: bool) {
         let joins = |of: &Strand| of.state == State::Waits || of.state == State::Ready && !is_chance;
         let mut at = 0;
@@ -243,7 +243,7 @@ impl Warp {
         }
     }
 
-    /// Runs an instruction together for which all have come, by different calls. Whether there was one.
+    /// Runs a collective instruction that all its threads have reached through different calls. Returns whether there was one.
     fn meet_by_calls(&mut self, core: &mut Core<'_>) -> bool {
         let place = |strand: &Strand| strand.frames.last().map(|frame| (frame.function, frame.next));
         for strand in self.strands.iter().filter(|strand| strand.state == State::Waits) {
@@ -275,7 +275,7 @@ impl Warp {
         false
     }
 
-    /// Lets threads go on that have met at a barrier of their own.
+    /// Releases the threads that have all reached a warp barrier.
     fn meet(&mut self, core: &mut Core<'_>) {
         while let Some(members) = self.strands.iter().find_map(|strand| match strand.state {
             State::WarpBarrier(members) => {
@@ -291,7 +291,7 @@ impl Warp {
         }
     }
 
-    /// Runs threads until they wait, part, meet others, or have run so many instructions.
+    /// Runs threads until they wait, diverge, reconverge, or have run `turn` instructions.
     fn go(&mut self, strand: &mut Strand, core: &mut Core<'_>, turn: u64) -> Result<u64, Wrong> {
         if core.pace == Pace::Chance && strand.mask.count_ones() > 1 && core.random.below(200) == 0 {
             let rest = strand.mask & core.random.bits() as u32;
@@ -328,7 +328,7 @@ impl Warp {
                     strand.frames.pop();
                     let Some(above) = strand.frames.last().copied() else {
                         self.live &= !strand.mask;
-                        // Those that wait for these wait no more.
+                        // Threads that were waiting for these stop waiting.
                         let waits = self.strands.iter_mut().filter(|other| other.state == State::Waits);
                         waits.for_each(|other| other.state = State::Ready);
                         return Ok(ran);
@@ -351,7 +351,7 @@ impl Warp {
             frame.local = caller.local + of.local_bytes.next_multiple_of(16) as u64;
         }
         let of = &module.functions[to];
-        // Others may have gone deeper: what they have there stays.
+        // Other strands may be in deeper calls, so their data must stay.
         self.registers.resize(self.registers.len().max(frame.registers + of.registers), [0; LANES]);
         self.unknown.resize(self.registers.len(), 0);
         self.ready.resize(self.registers.len(), 0);
@@ -363,7 +363,7 @@ impl Warp {
         Ok(())
     }
 
-    /// Copies a parameter from one function's to another's.
+    /// Copies a parameter from one function's parameters to another's.
     fn copy(&mut self, mask: u32, from_base: usize, (from, bytes): Span, to_base: usize, to: u32) {
         for word in 0..bytes.div_ceil(8) as usize {
             let value = self.params[from_base + from as usize / 8 + word];
@@ -408,7 +408,7 @@ impl Warp {
         [same; LANES]
     }
 
-    /// By the clock that is used for sleep.
+    /// Returns the time on the clock that is used for sleeping.
     fn now(&self, core: &Core<'_>) -> u64 {
         match core.pace {
             Pace::Host => now_ns(),
@@ -417,7 +417,7 @@ impl Warp {
         }
     }
 
-    /// Parts from these threads those that are not in the mask, which go on from `next`.
+    /// Splits off the threads that are not in `mask`. They continue at `next`.
     fn part(&mut self, strand: &mut Strand, frame: &Frame, mask: u32, next: usize) {
         let rest = strand.mask & !mask;
         if rest != 0 {
@@ -428,11 +428,11 @@ impl Warp {
         }
     }
 
-    /// Whether all threads are here that run this instruction together. If not, these wait.
+    /// Returns whether all threads that run this instruction together have arrived. If not, these threads wait.
     fn are_here(&mut self, strand: &mut Strand, frame: &mut Frame, members: &Lanes, core: &mut Core<'_>) -> bool {
         let members = members[strand.mask.trailing_zeros() as usize] as u32 & self.live;
         if members & !strand.mask != 0 {
-            // It counts when it is run.
+            // The instruction is counted when it runs.
             core.counts.instructions -= 1;
             core.counts.of_threads -= u64::from(strand.mask.count_ones());
             frame.next -= 1;
@@ -458,7 +458,7 @@ impl Warp {
         while *ran < turn {
             if *ran > began {
                 let is_over = is_modelled && self.clock >= core.until;
-                // Others that are here go on together with these.
+                // Other threads at this instruction continue together with these.
                 if is_over || self.strands.iter().any(|other| other.is_at(depth, frame)) {
                     break;
                 }
@@ -503,7 +503,7 @@ impl Warp {
         Ok(After::Rest)
     }
 
-    /// Notes whose results are made of what is not known.
+    /// Tracks which threads' results derive from uninitialized memory.
     fn note_unknown(&mut self, frame: &Frame, mask: u32, instruction: &Instruction) -> Result<(), Wrong> {
         let of = |register: &u32| self.unknown[frame.registers + *register as usize] & mask;
         let unknown = match &instruction.op {
@@ -532,7 +532,7 @@ impl Warp {
         Ok(())
     }
 
-    /// Runs what has threads go on elsewhere or wait for each other. Returns nothing if they go on with the next instruction.
+    /// Runs an instruction that makes threads jump or wait for each other. Returns `None` if they continue with the next one.
     fn go_elsewhere(
         &mut self,
         strand: &mut Strand,
@@ -545,7 +545,7 @@ impl Warp {
             Op::Branch(to) => {
                 frame.next = *to;
                 let depth = strand.frames.len() + 1;
-                // One of those may be behind now.
+                // One of the other strands may be behind now.
                 let others =
                     self.strands.iter().any(|other| other.state == State::Ready && other.frames.len() == depth);
                 return Ok(others.then_some(After::Rest));
@@ -592,7 +592,7 @@ impl Warp {
         Ok(Some(After::Rest))
     }
 
-    /// Gives each of these threads what it gets from the others. They may have come there by different calls.
+    /// Exchanges values between these threads. They may have arrived through different calls.
     fn exchange(&mut self, there: &[(Frame, u32)], op: &Op, core: &Core<'_>) {
         let mask = there.iter().fold(0, |all, (_, mask)| all | mask);
         let get = |source: &Source| {
@@ -626,7 +626,7 @@ impl Warp {
         }
     }
 
-    /// Runs any other instruction. Returns where the memory is that it accesses.
+    /// Runs any other instruction. Returns the level of the memory that it accesses.
     fn compute(&mut self, frame: &Frame, mask: u32, op: &Op, core: &mut Core<'_>) -> Result<Option<Level>, Wrong> {
         let get = |source: &Source| self.get(*source, frame, core);
         let (into, value) = match op {
@@ -638,7 +638,7 @@ impl Warp {
                 let (a, b, cut) = (get(a), get(b), ty.cut(u64::MAX));
                 let value = match binary {
                     _ if ty.kind == Kind::Float => each(mask, |lane| binary.of(*ty, a[lane], b[lane])),
-                    // What there is most of.
+                    // The most frequent operations.
                     Binary::Add => each(mask, |lane| a[lane].wrapping_add(b[lane]) & cut),
                     Binary::Subtract => each(mask, |lane| a[lane].wrapping_sub(b[lane]) & cut),
                     Binary::And => each(mask, |lane| a[lane] & b[lane] & cut),
@@ -698,7 +698,7 @@ impl Warp {
 
     fn pack(&mut self, frame: &Frame, mask: u32, into: &[u32], of: &[Source], ty: Type, core: &Core<'_>) {
         match (into, of) {
-            // Of 128 bits: a register has two places.
+            // A 128-bit register occupies two slots.
             ([into], [low, high]) if ty.bits == 128 => {
                 let (low, high) = (self.get(*low, frame, core), self.get(*high, frame, core));
                 self.set(frame, *into, mask, &low);
@@ -730,7 +730,7 @@ impl Warp {
         }
     }
 
-    /// Counts the time that an instruction takes.
+    /// Accounts for the time that an instruction takes.
     fn charge(&mut self, frame: &Frame, instruction: &Instruction, level: Option<Level>, core: &mut Core<'_>) {
         let (issues, latency) = model::of(&instruction.op, level);
         let at = |register: &u32| frame.registers + *register as usize;
@@ -743,7 +743,7 @@ impl Warp {
         };
         let mut issued = before.max(*core.issued);
         if issues > 0 {
-            // Arithmetic that waits lets others pass: assemblers see to that.
+            // Arithmetic that waits does not block other instructions: assemblers see to that.
             if level.is_some() || order.is_some() || instruction.op.moves() {
                 issued = issued.max(needed);
             }
@@ -774,7 +774,7 @@ impl Strand {
             && matches!(self.state, State::Ready | State::Waits)
     }
 
-    /// Which comes first, by the text of the program: within a call before behind it.
+    /// Compares two strands by their position in the program. One inside a call comes before one after that call.
     fn order(&self, other: &Strand) -> std::cmp::Ordering {
         let pairs = self.frames.iter().zip(&other.frames);
         let first = pairs.map(|(a, b)| a.next.cmp(&b.next)).find(|order| order.is_ne());

@@ -1,6 +1,6 @@
-//! kameo's remote actors: two libp2p swarms over QUIC, which is encrypted. The actor is looked up by name. Each tell and each ask is a
-//! request of libp2p, on a stream of its own, of which a peer takes 100 at a time and drops the others: so tells wait for their
-//! acknowledgement, [`WINDOW`] of them at a time.
+//! kameo's remote actors: two libp2p swarms over QUIC, which is encrypted. The actor is looked up by name. Each tell and each ask
+//! is a libp2p request on its own stream. A peer accepts 100 of those at a time and drops the rest. So tells wait for their
+//! acknowledgement, with [`WINDOW`] of them in flight.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use crate::{Failure, PATIENCE, Remote, until_orphaned};
 
 const NAME: &str = "counter";
-/// Tells that are under way at a time.
+/// The number of tells in flight.
 const WINDOW: usize = 64;
 
 #[derive(Actor, RemoteActor)]
@@ -67,14 +67,14 @@ fn swarm() -> Result<Swarm<remote::Behaviour>, Failure> {
         .with_tokio()
         .with_quic()
         .with_behaviour(|key| remote::Behaviour::new(key.public().to_peer_id(), messaging::Config::default()))?
-        // Between repetitions nothing is sent.
+        // Nothing is sent between repetitions.
         .with_swarm_config(|config| config.with_idle_connection_timeout(Duration::from_secs(3_600)))
         .build();
     swarm.behaviour().try_init_global()?;
     Ok(swarm)
 }
 
-/// Drives a swarm for as long as the process lives; says the first address that it listens at, and the first peer that connects.
+/// Drives a swarm for the life of the process. Reports its first listening address, and the first peer that connects.
 fn drive(mut swarm: Swarm<remote::Behaviour>) -> (oneshot::Receiver<Multiaddr>, oneshot::Receiver<PeerId>) {
     let ((listens, listening), (meets, met)) = (oneshot::channel(), oneshot::channel());
     let (mut listens, mut meets) = (Some(listens), Some(meets));
@@ -105,7 +105,7 @@ pub async fn serve() -> Result<(), Failure> {
     let (listening, met) = drive(swarm);
     println!("{}/p2p/{peer}", listening.await?);
     let counter = Counter::spawn(Counter { count: 0 });
-    // With nobody to tell it to a registration is not made.
+    // A registration needs a peer to announce it to.
     met.await?;
     counter.register(NAME).await?;
     until_orphaned().await;

@@ -1,13 +1,13 @@
-//! Remote actors of other frameworks, for the bench program `cluster`, which calls this one: an actor of one process is told or
-//! asked by another process on this machine.
+//! Remote actors of other frameworks, for the bench program `cluster`, which runs this one. One process tells or asks an actor in
+//! another process on this machine.
 //!
 //! ```text
 //! ringhold-remote-peers ractor|kameo tell --messages N --bytes B
 //! ringhold-remote-peers ractor|kameo ask  --messages N --bytes B
 //! ```
 //!
-//! Each starts itself as the process that has the actor, warms up, measures, and prints one JSON object: `{"elapsed_s": …}` from the
-//! first tell until it is known that all have been handled, or `{"asks_us": […]}`, one for each ask in turn.
+//! Each command starts a copy of itself to host the actor, warms up, measures, and prints one JSON object. `{"elapsed_s": …}` is
+//! the time from the first tell until all are known to be handled. `{"asks_us": […]}` has the time of each ask, in order.
 
 mod kameo;
 mod ractor;
@@ -26,7 +26,7 @@ struct Arguments {
     framework: Framework,
     #[arg(value_enum)]
     part: Part,
-    /// Messages that are counted; a tenth of them goes before, uncounted.
+    /// The number of measured messages. A tenth as many are sent first as a warm-up.
     #[arg(long, default_value_t = 1_000)]
     messages: u64,
     /// Bytes of a message's payload.
@@ -44,19 +44,19 @@ enum Framework {
 enum Part {
     Tell,
     Ask,
-    /// Has the actor, until its standard input ends: its first line is where it is.
+    /// Hosts the actor until standard input ends. The first line of output is its address.
     #[value(hide = true)]
     Serve,
 }
 
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// How long anything may take that comes before what is measured.
+/// The timeout for each step before the measurement.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
 /// What one process does with the actor of another.
 pub trait Remote {
-    /// Tells the actor so many messages and waits until it has handled them: it says how many it has had.
+    /// Sends the actor `messages` tells and waits until it has handled them. Returns the count that the actor reports.
     async fn tell(&self, messages: u64, payload: &[u8]) -> Result<u64, Failure>;
     async fn ask(&self, payload: &[u8]) -> Result<(), Failure>;
 }
@@ -138,7 +138,7 @@ async fn measure(remote: &impl Remote, arguments: &Arguments) -> Result<(), Fail
     Ok(())
 }
 
-/// Waits until whoever has started this process is gone.
+/// Waits until the parent process is gone.
 pub async fn until_orphaned() {
     let _ = tokio::io::stdin().read_to_end(&mut Vec::new()).await;
 }

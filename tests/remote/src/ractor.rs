@@ -1,5 +1,5 @@
-//! ractor_cluster: two node servers over TCP, unencrypted as it is by default. The actor is found by its process group, and is told
-//! by `cast`, which has no bound, and asked by `call`.
+//! ractor_cluster: two node servers over TCP, unencrypted, which is its default. The actor is found through its process group.
+//! Tells use `cast`, which is unbounded, and asks use `call`.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::{Duration, Instant};
@@ -84,7 +84,7 @@ impl Remote for Connected {
         for _ in 0..messages {
             self.counter.cast(Told::Tell(payload.into()))?;
         }
-        // Behind them, for what one sends arrives in order.
+        // This arrives after the tells, because one sender's messages arrive in order.
         let limit = Some(Duration::from_secs(120));
         let count = self.counter.call(Told::Count, limit).await?;
         Ok(count.success_or("no count came")?)

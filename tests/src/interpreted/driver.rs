@@ -1,5 +1,5 @@
-//! A made-up CUDA driver and compiler, with the interpreter of this process as the GPU: so a node's own path is tried, from the compiler to
-//! the end of a device host. `kernels/tests/fake/ptx.c` has the other side.
+//! A fake CUDA driver and compiler, with this process's interpreter as the GPU. It tests a node's own path, from the compiler to
+//! the end of a device host. The other side is in `kernels/tests/fake/ptx.c`.
 
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::io::{Read, Write};
@@ -15,10 +15,10 @@ use crate::differential::nvrtc::Nvrtc;
 /// Where the driver finds [`FUNCTIONS`], and where they find NVIDIA's compiler.
 const FUNCTIONS_VARIABLE: &str = "FAKE_PTX";
 const NVRTC_VARIABLE: &str = "FAKE_PTX_NVRTC";
-/// So few that an interpreter gets through.
+/// Few enough for an interpreter to cope with.
 const MULTIPROCESSORS: u32 = 12;
 
-/// `Range` of `ptx.c`. Some places of the list are empty.
+/// `Range` of `ptx.c`. Some entries of the list are empty.
 #[repr(C)]
 struct Given {
     from: u64,
@@ -38,21 +38,21 @@ struct Functions {
 
 static FUNCTIONS: Functions = Functions { compile, load, unload, variable, run };
 
-/// What a driver returns for a kernel that did what it may not, and a compiler for a program that it refuses.
+/// The driver's error for a kernel that did something illegal, and the compiler's for a program that it refuses.
 const ILLEGAL_ADDRESS: c_int = 700;
 const REFUSED: c_int = 6;
 
-/// Lets a made-up driver that this process loads find what it needs.
+/// Lets a fake driver that this process loads find what it needs.
 ///
 /// # Safety
-/// No other thread runs yet.
+/// No other thread may be running yet.
 pub unsafe fn serve() {
-    // SAFETY: as the caller says.
+    // SAFETY: the caller guarantees it.
     unsafe { std::env::set_var(FUNCTIONS_VARIABLE, (&raw const FUNCTIONS as usize).to_string()) };
 }
 
-/// Writes the driver and the compiler into a folder, and has a command take them from there. The command calls [`serve`]. `nvrtc` is the
-/// folder with NVIDIA's compiler.
+/// Writes the driver and the compiler into a folder, and makes a command load them from there. The command calls [`serve`].
+/// `nvrtc` is the folder with NVIDIA's compiler.
 ///
 /// # Panics
 /// If there is no C compiler.
@@ -72,16 +72,16 @@ pub fn install(folder: &Path, nvrtc: &Path, command: &mut Command) {
     command.env_remove("CUDA_VISIBLE_DEVICES");
 }
 
-/// Returns a text that the driver keeps.
+/// Returns a C string that the driver keeps.
 fn text(of: impl Into<Vec<u8>>) -> *mut c_char {
     CString::new(of).unwrap_or_default().into_raw()
 }
 
-/// What [`serve`]'s program is started as to compile what it reads.
+/// The role in which [`serve`]'s program is started to compile its input.
 pub const COMPILER: &str = "compile-ptx";
 
-/// Compiles standard input to PTX, on standard output. NVRTC takes a driver where it finds one, and crashes over one that is made up: so
-/// this is a process of its own, which finds none.
+/// Compiles standard input to PTX on standard output. NVRTC uses any driver that it finds, and crashes on a fake one. So this
+/// runs in a separate process, which finds none.
 pub fn compile_here() -> ExitCode {
     let mut source = String::new();
     let read = std::io::stdin().read_to_string(&mut source).map_err(|e| e.to_string());
@@ -107,7 +107,7 @@ fn compile_apart(source: &[u8]) -> std::io::Result<Output> {
 }
 
 unsafe extern "C" fn compile(source: *const c_char, ptx: *mut *mut c_char, log: *mut *mut c_char) -> c_int {
-    // SAFETY: the driver gives a text, and places for two.
+    // SAFETY: the driver passes a C string, and places for two more.
     let (source, ptx, log) = unsafe { (CStr::from_ptr(source), &mut *ptx, &mut *log) };
     match compile_apart(source.to_bytes()) {
         Ok(output) if output.status.success() => (*ptx, *log) = (text(output.stdout), text("")),
@@ -118,7 +118,7 @@ unsafe extern "C" fn compile(source: *const c_char, ptx: *mut *mut c_char, log: 
 }
 
 unsafe extern "C" fn load(ptx: *const c_char) -> *const Module {
-    // SAFETY: the driver gives what `compile` has made.
+    // SAFETY: the driver passes the output of `compile`.
     match Module::read(&unsafe { CStr::from_ptr(ptx) }.to_string_lossy()) {
         Ok(module) => Arc::into_raw(Arc::new(module)),
         Err(why) => {
@@ -134,7 +134,7 @@ unsafe extern "C" fn unload(module: *const Module) {
 }
 
 unsafe extern "C" fn variable(module: *const Module, name: *const c_char, bytes: *mut usize) -> u64 {
-    // SAFETY: the driver gives a module that is loaded, a text, and a place for a number.
+    // SAFETY: the driver passes a loaded module, a C string, and a place for a number.
     let (module, name, bytes) = unsafe { (&*module, CStr::from_ptr(name).to_string_lossy(), &mut *bytes) };
     let (at, size) = module.variable(&name).unwrap_or_default();
     *bytes = size;
@@ -149,7 +149,8 @@ unsafe extern "C" fn run(
     arguments: *const u64,
     given: *const Given,
 ) -> c_int {
-    // SAFETY: the driver gives a module that is loaded until the kernel is over, a text, three arguments, and its list of memory.
+    // SAFETY: the driver passes a module that stays loaded until the kernel ends, a C string, three arguments, and its list of
+    // memory.
     let (module, kernel, arguments, given) = unsafe {
         Arc::increment_strong_count(module);
         let (arguments, given) = (std::slice::from_raw_parts(arguments, 3), std::slice::from_raw_parts(given, GIVEN));

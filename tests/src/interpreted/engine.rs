@@ -1,4 +1,4 @@
-//! A ring kernel that goes on only when it is told to, by a clock of its own: the same seed does the same again.
+//! A ring kernel that runs only when it is told to, on its own clock. The same seed repeats the same run.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -14,18 +14,18 @@ use crate::differential::nvrtc::Nvrtc;
 
 /// How long a kernel runs while its host does one thing.
 const MOMENT_NS: u64 = 2_000;
-/// How long it has for its end, once it is asked to.
+/// How long a kernel may take to end once it is asked to.
 const END_NS: u64 = 2_000_000_000;
 
-/// What the next kernels of this thread are run with.
+/// The settings for this thread's next kernels.
 #[derive(Clone, Default)]
 pub struct Trial {
     pub seed: u64,
-    /// A text of the kernel's C++, and what is to be there instead.
+    /// A text in the kernel's C++, and its replacement.
     pub planted: Option<(String, String)>,
-    /// What the clock says. It goes on from one kernel to the next.
+    /// The time on the clock, which continues from one kernel to the next.
     pub now_ns: u64,
-    /// Instructions that they have run, each for all threads that ran it together.
+    /// The warp instructions that the kernels have run.
     pub instructions: u64,
 }
 
@@ -33,7 +33,7 @@ thread_local! {
     static TRIAL: RefCell<Trial> = RefCell::default();
 }
 
-/// Runs something with kernels of a seed, and returns what became of the trial.
+/// Calls `run` with this trial's kernels, and returns the trial's final state.
 pub fn with_trial(trial: Trial, run: impl FnOnce()) -> Trial {
     // In the year 2033.
     TRIAL.set(Trial { now_ns: 2_000_000_000_000_000_000, ..trial });
@@ -41,10 +41,10 @@ pub fn with_trial(trial: Trial, run: impl FnOnce()) -> Trial {
     TRIAL.take()
 }
 
-/// Compiles a ring kernel's text, or takes what was made of it before.
+/// Compiles a ring kernel's source, or returns the cached result.
 ///
 /// # Errors
-/// There is no NVRTC, or it refuses the text; an instruction that the interpreter does not know.
+/// If there is no NVRTC, if it refuses the source, or if the interpreter does not know an instruction.
 pub fn compile(source: &str) -> Result<Arc<Module>, String> {
     static MADE: Mutex<Option<HashMap<String, Arc<Module>>>> = Mutex::new(None);
     let mut made = MADE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -59,14 +59,14 @@ pub fn compile(source: &str) -> Result<Arc<Module>, String> {
     Ok(module)
 }
 
-/// One that runs.
+/// A running kernel.
 pub struct Kernel {
     launched: Launched,
     over: bool,
 }
 
 impl Kernel {
-    /// Starts the kernel of this text, which has so many threads in a block.
+    /// Starts the kernel of this source, with `threads` threads per block.
     pub fn start(source: &str, threads: u32, segment: &Arc<Segment>, _node: Arc<dyn Bell>) -> Kernel {
         let options = TRIAL.with_borrow_mut(|trial| {
             trial.seed = trial.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -94,7 +94,7 @@ impl Kernel {
         self.over
     }
 
-    /// Waits until it has ended, as it was asked to.
+    /// Waits until the kernel has ended, after it was asked to.
     pub fn join(mut self) {
         for _ in 0..END_NS / 1_000_000 {
             if self.over {

@@ -1,4 +1,4 @@
-//! Ring kernels whose code is the PTX that NVIDIA's compiler makes for a GPU, run by an interpreter.
+//! Runs ring kernels in an interpreter, from the PTX that NVIDIA's compiler generates for a GPU.
 
 pub mod driver;
 pub mod engine;
@@ -34,19 +34,19 @@ pub const ARCHITECTURE: u32 = 90;
 /// A ring kernel that was launched for a segment, with its memory.
 pub struct Launched {
     pub machine: Machine,
-    /// Only reached by its address.
+    /// Only accessed through its address.
     _arena: Vec<u128>,
     pub segment: Arc<Segment>,
 }
 
 impl Launched {
-    /// Lets it run for so long by its own clock. Whether it has ended.
+    /// Runs the kernel for `ns` by its own clock. Returns whether it has ended.
     ///
     /// # Errors
-    /// What it did that a GPU does not allow.
+    /// If it does something that a GPU does not allow.
     pub fn go_on(&mut self, ns: u64) -> Result<bool, Fault> {
         let over = self.machine.go_on(ns)?;
-        // As the host does that waits for it.
+        // Do what a host does that waits for the kernel.
         if self.segment.kernel().up.load(Acquire) != 0 {
             self.segment.device().running_term.store(self.segment.node().term.load(Acquire) as u32, Release);
         }
@@ -61,7 +61,7 @@ impl Launched {
             Range { from: arena, to: arena + bytes, is_host: false },
             Range { from: mapped, to: mapped + segment.shape().bytes() as u64, is_host: true },
         ];
-        // The clock tells the time since the Unix epoch, so nothing is to be added to it.
+        // The clock counts from the Unix epoch, so it needs no offset.
         let (grid, arguments) = ((blocks(segment.shape()), threads), [arena, mapped, 0]);
         // SAFETY: arena and segment outlive the machine. In the segment, both sides keep to the protocol of its rings.
         let launched = unsafe { Machine::launch(module, KERNEL, grid, &arguments, &ranges, options) };
@@ -70,7 +70,7 @@ impl Launched {
     }
 }
 
-/// A device that runs beside the test. The segment's stop word ends it.
+/// A device that runs concurrently with the test. The segment's stop word ends it.
 pub struct Host(JoinHandle<Result<(), Fault>>);
 
 impl Host {
@@ -97,7 +97,7 @@ impl Host {
     /// Waits until the kernel has ended.
     ///
     /// # Errors
-    /// What it did that a GPU does not allow.
+    /// If it did something that a GPU does not allow.
     pub fn join(self) -> Result<(), Fault> {
         self.0.join().expect("the pump does not panic")
     }

@@ -1,7 +1,7 @@
 //! What a message costs in the machine code of a ring kernel, and how long it would take an H200: predicted, not measured.
 //!
-//! The kernel runs by a clock that counts each instruction and each trip to memory (`tests/ptx/src/model.rs`). Each figure is the
-//! difference between a long run and a short one, so that what both have is not in it.
+//! The kernel runs on a clock that counts each instruction and each memory access (`tests/ptx/src/model.rs`). Each figure is the
+//! difference between a long run and a short one, which cancels their fixed costs.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use super::engine::compile;
 /// Passes a ball between two actors, or among many, and tells the host when that is over.
 #[ringhold::actor]
 pub mod player {
-    /// Its shard is the host's. No other of the crowd is there.
+    /// An actor whose shard belongs to the host. No other actor of the crowd is in that shard.
     pub const HOST: u64 = 1025;
 
     pub struct State {
@@ -35,13 +35,13 @@ pub mod player {
     }
 
     pub enum Message {
-        /// To the one, from there to the other, and so on.
+        /// Passes the ball back and forth between `one` and `other`.
         Pass {
             left: u32,
             one: u64,
             other: u64,
         },
-        /// To another of so many each time.
+        /// Passes the ball to a different one of `of` actors each time.
         Roam {
             left: u32,
             of: u64,
@@ -82,18 +82,18 @@ pub struct Cost {
     /// Warp instructions, and how many threads ran each of them together.
     pub instructions: f64,
     pub threads: f64,
-    /// Memory transactions, by where they go: of 128 bytes for shared memory, otherwise of 32.
+    /// Memory transactions by destination: 128 bytes each for shared memory, otherwise 32.
     pub shared: f64,
     pub local: f64,
     pub device: f64,
     pub host: f64,
     pub atomics: f64,
-    /// Of a block, for each warp, and of a warp.
+    /// Block barriers, counted per warp. `warp_barriers` counts the barriers within a warp.
     pub barriers: f64,
     pub warp_barriers: f64,
     /// How long it would take an H200.
     pub predicted_ns: f64,
-    /// The lines of the C++ that take the most of it, for each block that is counted.
+    /// The most expensive C++ lines, for each block that is counted.
     #[serde(skip)]
     pub lines: Vec<Line>,
 }
@@ -101,14 +101,14 @@ pub struct Cost {
 /// A line of the kernel's C++.
 #[derive(Clone, Debug)]
 pub struct Line {
-    /// Cycles that the warps of a block wait for it, and instructions.
+    /// The cycles that a block's warps wait for this line, and its instructions.
     pub cycles: f64,
     pub instructions: f64,
-    /// The number of the line, and that of the one that calls the function which it is in.
+    /// The number of the line, and that of the line that calls its function.
     pub at: (u32, u32),
 }
 
-/// All that were measured.
+/// All measured paths.
 pub struct Paths {
     pub costs: Vec<(&'static str, Cost)>,
     /// The kernel's C++.
@@ -116,7 +116,7 @@ pub struct Paths {
 }
 
 impl Paths {
-    /// What each path costs, with so many of the lines that take the most time.
+    /// Formats the cost of each path, with its `lines` most expensive lines.
     pub fn table(&self, lines: usize) -> String {
         let mut table = format!(
             "{:44}{:>9}{:>9}{:>8}{:>8}{:>8}{:>8}{:>9}{:>10}\n",
@@ -149,7 +149,7 @@ struct Span {
 }
 
 impl Span {
-    /// The cost of each of so many, of which the other span had none.
+    /// Returns the cost of each of the `count` units of work that this span has in addition to `other`.
     fn more_than(&self, other: &Span, count: u64) -> Cost {
         let more = |own: u64, others: u64| own as f64 - others as f64;
         let of = |what: fn(&Counts) -> u64| more(what(&self.counts), what(&other.counts)) / count as f64;
@@ -169,7 +169,7 @@ impl Span {
         }
     }
 
-    /// The lines that take more time than in the other span, those that take most first.
+    /// Returns each line's extra time over the other span, most expensive first.
     fn lines(&self, other: &Span, count: u64) -> Vec<Line> {
         let line = |(at, (instructions, cycles)): (&(u32, u32), &(u64, u64))| {
             let others = other.spent.get(at).copied().unwrap_or_default();
@@ -189,13 +189,13 @@ impl Bell for NoBell {
 }
 
 const WORKERS: u32 = 2;
-/// How often the host looks.
+/// How often the host polls.
 const LOOK_NS: u64 = 20;
-/// How long a store of the device takes to the host's memory: half of a round trip over PCIe.
+/// How long a device's store takes to reach host memory: half of a round trip over PCIe.
 const STORE_NS: f64 = 550.0;
 const MEMORY_BYTES: u64 = 256 << 20;
 const ASKS: u64 = 50;
-/// Actors that talk to each other, and messages that are always under way among them.
+/// The number of actors that talk to each other, and of messages that are always in flight among them.
 const CROWD: u32 = 1_024;
 const TOKENS: usize = 512;
 
@@ -206,12 +206,12 @@ struct Bench {
     link: Link,
 }
 
-/// The keys of a worker's actors.
+/// Returns the keys of a worker's actors.
 fn keys(worker: u32) -> impl Iterator<Item = u64> {
     (1..).filter(move |key| owner(shard_of(Key(*key))) == worker as u16)
 }
 
-/// The host has one shard, and the workers have the others in turn.
+/// Returns a shard's owner. The host has one shard, and the workers have the others round robin.
 fn owner(shard: usize) -> u16 {
     if shard == shard_of(Key(player::HOST)) { AWAY } else { (shard % WORKERS as usize) as u16 }
 }
@@ -255,14 +255,14 @@ impl Bench {
         Err(format!("it takes too long: {:?}", self.link.read()))
     }
 
-    /// What these blocks have done: the workers, the control block, one for ingress, one for egress.
+    /// Returns what these blocks have done. Blocks are numbered in this order: workers, control, ingress, egress.
     fn counts(&self, blocks: &[u32]) -> Counts {
         let mut all = Counts::default();
         blocks.iter().for_each(|block| all += self.launched.machine.counts(*block));
         all
     }
 
-    /// What they have spent their time on.
+    /// Returns what these blocks have spent their time on.
     fn spent(&self, blocks: &[u32]) -> Spent {
         let mut all = Spent::new();
         for (line, (instructions, cycles)) in blocks.iter().flat_map(|block| self.launched.machine.spent(*block)) {
@@ -272,7 +272,7 @@ impl Bench {
         all
     }
 
-    /// What has happened since then.
+    /// Returns what has happened since `before`.
     fn since(&self, blocks: &[u32], before: &Span) -> Span {
         let mut spent = self.spent(blocks);
         for (line, then) in &before.spent {
@@ -292,7 +292,7 @@ impl Bench {
         self.link.push(&header, &message.to_bytes()).map_err(|refused| format!("{refused:?}"))
     }
 
-    /// Does something, and waits until so many messages have come back.
+    /// Calls `act`, and waits until `answers` messages have come back.
     fn time(
         &mut self,
         blocks: &[u32],
@@ -309,7 +309,7 @@ impl Bench {
         Ok(self.since(blocks, &before))
     }
 
-    /// What each of more messages costs: `many` instead of `few`.
+    /// Returns the marginal cost of a message, from runs with `few` and with `many`.
     fn each(
         &mut self,
         blocks: &[u32],
@@ -322,7 +322,7 @@ impl Bench {
         Ok(more.more_than(&less, u64::from(many - few)))
     }
 
-    /// Cuts the device and returns how long it stood still.
+    /// Cuts the device and returns how long it paused.
     fn cut(&mut self, epoch: u64) -> Result<Span, String> {
         let before = self.now(&[FIRST]);
         self.link.ask_cut(epoch, epoch == 1);
@@ -340,10 +340,10 @@ const SECOND: u32 = 1;
 const INGRESS: u32 = WORKERS + 1;
 const EGRESS: u32 = WORKERS + 2;
 
-/// The paths, each with its name and its cost. What a block does while it waits for the next message is in it.
+/// Measures all paths, each with its name and its cost. A cost includes what a block does while it waits for the next message.
 ///
 /// # Errors
-/// There is no NVRTC, or the kernel does not do what it is to.
+/// If there is no NVRTC, or the kernel misbehaves.
 pub fn all() -> Result<Paths, String> {
     let mut bench = Bench::new(false)?;
     let [one, other, there] =
@@ -353,13 +353,13 @@ pub fn all() -> Result<Paths, String> {
             bench.push(Kind::Tell, one, player::Message::Pass { left: times, one: to, other: one })
         }
     };
-    // The first messages make the actors.
+    // The first messages create the actors.
     bench.time(&[], 1, |bench| pass(other)(bench, 20))?;
     bench.time(&[], 1, |bench| pass(there)(bench, 20))?;
     let mut costs = vec![("hop in a block", bench.each(&[FIRST], (100, 300), 1, pass(other))?)];
     costs.push(("hop to another block", bench.each(&[FIRST, SECOND], (100, 300), 1, pass(there))?));
 
-    // One after the other: each finds the device at another moment.
+    // One ask at a time, so that each finds the device at a different moment.
     let blocks = [FIRST, INGRESS, EGRESS];
     let before = bench.now(&blocks);
     for _ in 0..ASKS {

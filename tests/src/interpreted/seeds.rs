@@ -1,4 +1,4 @@
-//! Actors at work on kernels that chance runs: any warp at any moment, with stores that are seen late.
+//! Runs actors on randomly scheduled kernels: any warp may run at any moment, and stores become visible late.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -9,15 +9,15 @@ use super::world::{Engine, Random};
 /// A short life is enough: there are many seeds.
 const LIFE: Life = Life { rounds: 600, walks: 25, crash_one_in: 150, cuts: 12 };
 
-/// What became of a seed.
+/// The result of a seed.
 pub struct Ran {
     /// Why it failed.
     pub failed: Option<String>,
-    /// None if no kernel has run at all.
+    /// Zero if no kernel has run at all.
     pub instructions: u64,
 }
 
-/// Blocks of a warp and of two, one worker and more.
+/// Picks a kernel: blocks of one or two warps, and one or more workers.
 fn any_kernel(random: &mut Random) -> Engine {
     match random.below(3) {
         0 => Engine::Kernel { workers: 1, lanes: 1, threads: 32 },
@@ -26,8 +26,8 @@ fn any_kernel(random: &mut Random) -> Engine {
     }
 }
 
-/// Has actors walk: through inboxes that are always full, cuts, and devices that die and go on from the last of them. Their order,
-/// their number and what they come to is checked. `planted`: a text of the kernel's C++, and what is to be there instead.
+/// Runs the actors' walks through full inboxes, cuts, and devices that die and recover from the last cut. Checks their order,
+/// their number and their results. `planted` is a text in the kernel's C++, and its replacement.
 pub fn run(seed: u64, planted: Option<(String, String)>) -> Ran {
     let mut failed = None;
     let trial = with_trial(Trial { seed, planted, ..Trial::default() }, || {

@@ -1,4 +1,4 @@
-//! The code that NVIDIA's compiler makes of a ring kernel for a GPU, run by an interpreter.
+//! Runs the GPU code that NVIDIA's compiler generates for a ring kernel in an interpreter.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -8,7 +8,7 @@ use ringhold_tests::differential::nvrtc::{HOW_TO_GET_IT, Nvrtc};
 use ringhold_tests::interpreted::{driver, seeds};
 use serde_json::Value;
 
-/// Whether there is a compiler. If not, says so.
+/// Returns whether there is a compiler, and reports a skip if not.
 fn has_compiler() -> bool {
     let found = Nvrtc::find().is_some();
     if !found {
@@ -45,7 +45,7 @@ fn a_fence_that_is_missing_is_found() {
     assert!((0..20).any(finds), "no seed has found it");
 }
 
-/// A node with a CUDA device: the compiler, the driver, the device host and the ring kernel's own code, with a made-up GPU behind.
+/// Runs a node with a CUDA device on a fake GPU: the compiler, the driver, the device host and the ring kernel's own code.
 #[test]
 fn the_demos_flights_come_to_what_they_are_to() {
     let Some(nvrtc) = std::env::var_os("RINGHOLD_NVRTC") else {

@@ -1,4 +1,4 @@
-//! How a warp's threads load, store and change memory.
+//! Loads, stores and atomic updates by a warp's threads.
 
 use super::{CACHED, Core, Frame, LANES, LOCAL_BYTES, Lanes, Those, Warp, Wrong, each};
 use crate::alu::{Binary, Type};
@@ -16,7 +16,7 @@ enum Place {
 }
 
 impl Warp {
-    /// Says where so many bytes are, if the thread may use them.
+    /// Locates `bytes` bytes at an address, and checks that the thread may access them.
     fn place(&mut self, lane: usize, at: u64, bytes: u64, loads: bool, core: &Core<'_>) -> Result<Place, Wrong> {
         let wrong = |what: &str| Err((lane as u32, format!("{bytes} bytes at {at:#x}, {what}")));
         if !at.is_multiple_of(bytes) {
@@ -40,7 +40,7 @@ impl Warp {
         Ok(place)
     }
 
-    /// Returns where memory is, by how long a load waits for it.
+    /// Returns the level of the memory, which determines how long a load waits.
     fn level(&mut self, place: Place, at: u64, order: Order, core: &Core<'_>) -> Level {
         match place {
             Place::Shared => Level::Shared,
@@ -90,7 +90,7 @@ impl Warp {
             level = level.max(self.level(place, at, order, core));
             for (index, into) in into.iter().enumerate() {
                 let at = at + index as u64 * bytes;
-                // SAFETY: it is memory that the kernel was given, and aligned.
+                // SAFETY: the kernel was given this memory, and the address is aligned.
                 let value = unsafe {
                     match place {
                         Place::Given { is_host } if core.memory.is_late => {
@@ -169,7 +169,7 @@ impl Warp {
             }
             for (index, (low, high)) in values.iter().enumerate() {
                 let (at, value) = (at + index as u64 * bytes, u128::from(low[lane]) | u128::from(high[lane]) << 64);
-                // SAFETY: it is memory that the kernel was given, and aligned.
+                // SAFETY: the kernel was given this memory, and the address is aligned.
                 unsafe {
                     match place {
                         Place::Given { is_host } => {
@@ -196,7 +196,7 @@ impl Warp {
             let place = self.place(lane, at, bytes, true, core)?;
             level = level.max(self.level(place, at, Order { is_strong: true, ..*order }, core));
             let change = |old: u64| kind.of(*ty, old, by[lane], with[lane]);
-            // SAFETY: it is memory that the kernel was given, and aligned.
+            // SAFETY: the kernel was given this memory, and the address is aligned.
             old[lane] = unsafe {
                 match place {
                     Place::Given { .. } => {

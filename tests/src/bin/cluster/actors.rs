@@ -1,30 +1,30 @@
-//! The actors that everything is measured on.
+//! The actors that all measurements use.
 
 /// Two of these talk, on two nodes. A message is 24 bytes, and 64 with its header.
 #[ringhold::actor]
 pub mod pair {
-    /// Messages that the other acknowledges together.
+    /// The number of messages that the other actor acknowledges at once.
     pub const BURST: u64 = 4096;
-    /// Microseconds that are told apart. What takes longer counts as this.
+    /// The range of the histogram in microseconds. Longer times are clamped to it.
     pub const MICROS: u32 = 4096;
 
     pub struct State {
         pub other: u64,
-        /// Of the one that tells: bursts to send, and to be acknowledged.
+        /// In the sender: the bursts still to send. `to_come` counts those still to be acknowledged.
         pub to_send: u32,
         pub to_come: u32,
-        /// Of the one that is told.
+        /// In the receiver: the tells received.
         pub told: u64,
-        /// When what is timed began, and how long it took: microseconds of this node's clock.
+        /// When the timed work began, and how long it took, in microseconds of this node's clock.
         pub began: u64,
         pub took: u64,
-        /// Round trips to make, and how many took how many microseconds.
+        /// The round trips still to make. `micros` is a histogram of their times.
         pub trips: u32,
         pub micros: [u32; 4096],
     }
 
     pub enum Message {
-        /// Sends the other so many bursts, of which so many are under way at a time.
+        /// Sends `bursts` bursts to the other actor, with `window` of them in flight.
         Send {
             other: u64,
             bursts: u32,
@@ -35,7 +35,7 @@ pub mod pair {
             padding: u64,
         },
         Acknowledge,
-        /// Makes so many round trips, one after the other.
+        /// Makes `trips` round trips, one after the other.
         Travel {
             other: u64,
             trips: u32,
@@ -51,7 +51,7 @@ pub mod pair {
             padding: u64,
         },
         Read,
-        /// How long so many of a thousand round trips took at most.
+        /// Asks for a percentile of the round-trip times, in parts per thousand.
         Percentile {
             per_mille: u32,
         },
@@ -153,7 +153,7 @@ pub mod cell {
 
     pub enum Message {
         Touch,
-        /// The same, and answers.
+        /// Like `Touch`, but replies.
         Count,
         Read,
     }

@@ -1,6 +1,6 @@
-//! A bare quinn stream between two processes: what carries messages between nodes, and nothing else.
+//! A bare quinn stream between two processes: the transport between nodes, and nothing else.
 //!
-//! Both ends are set up by the functions that set up a node's, so that certificates, ciphers, datagram sizes and windows are the same.
+//! Both ends are set up by the same functions as a node's, so that certificates, ciphers, datagram sizes and windows match.
 
 use std::io::{BufRead, BufReader, Write, stdin, stdout};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -21,10 +21,10 @@ use crate::Failure;
 pub const ROLE: &str = "bare-quinn";
 /// A message on the wire: a header and a small payload.
 const MESSAGE_BYTES: usize = 64;
-/// What the sender gives the stream at once.
+/// The size of each write to the stream.
 const WRITE_BYTES: usize = 64 * 1024;
 
-/// The other end: it runs until its standard input ends.
+/// Runs the other end until its standard input ends.
 pub fn serve() -> Result<(), Failure> {
     let folder = std::env::args().nth(2).ok_or("which certificates?")?;
     std::thread::spawn(|| {
@@ -43,7 +43,7 @@ pub fn serve() -> Result<(), Failure> {
     })
 }
 
-/// Echoes what comes on the first stream; says of each later one how many bytes it brought.
+/// Echoes the first stream, and answers each later stream with the number of bytes that it carried.
 async fn answer(endpoint: Endpoint) -> Result<(), Failure> {
     let connection = endpoint.accept().await.ok_or("the endpoint closed")?.await?;
     widen(&connection);
@@ -64,19 +64,19 @@ async fn answer(endpoint: Endpoint) -> Result<(), Failure> {
     Ok(())
 }
 
-/// As connections between nodes are.
+/// Sets the windows that connections between nodes have.
 fn widen(connection: &Connection) {
     connection.set_receive_window(PEER_WINDOW_BYTES.into());
     connection.set_send_window(PEER_WINDOW_BYTES.into());
 }
 
-/// What one turn of the bare program took.
+/// The results of one turn of the bare program.
 pub struct Turn {
     pub asks_us: Vec<f64>,
     pub messages_per_s: f64,
 }
 
-/// One turn: a tenth of each goes before, uncounted. On one thread, where the bare program is at its best.
+/// Runs one turn, after a warm-up of a tenth of each kind. It uses one thread, on which the bare program is fastest.
 pub fn turn(tls: &Path, asks: usize, messages: u64) -> Result<Turn, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
@@ -98,7 +98,7 @@ struct Bare {
 }
 
 impl Bare {
-    /// With the certificates of a node's data folder.
+    /// Starts the other end and connects to it, with the certificates of a node's data folder.
     async fn connect(tls: &Path) -> Result<Bare, Failure> {
         let mut process = Command::new(std::env::current_exe()?)
             .arg(ROLE)
@@ -118,7 +118,7 @@ impl Bare {
         Ok(Bare { process, _endpoint: endpoint, connection, echo })
     }
 
-    /// Round trips of one message at a time, in microseconds.
+    /// Times round trips of one message at a time, in microseconds.
     async fn echoes(&mut self, count: usize) -> Result<Vec<f64>, Failure> {
         let (send, receive) = &mut self.echo;
         let mut taken = Vec::with_capacity(count);
@@ -133,7 +133,7 @@ impl Bare {
         Ok(taken)
     }
 
-    /// From the first write until the receiver has said that it has read everything.
+    /// Times a stream from the first write until the receiver confirms that it has read everything.
     async fn stream(&self, messages: u64) -> Result<Duration, Failure> {
         let bytes = messages * MESSAGE_BYTES as u64;
         let block = vec![0xa5; WRITE_BYTES];

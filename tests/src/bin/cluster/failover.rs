@@ -1,4 +1,4 @@
-//! From the end of one of three nodes, by SIGKILL or by SIGTERM, to the first answer from each shard.
+//! Measures the time from a SIGKILL or SIGTERM of one of three nodes to the first answer from each shard.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -17,11 +17,11 @@ use crate::machine::{Cluster, PATIENCE, Settings, shard, status};
 use crate::report::{Report, progress};
 use crate::{Failure, percentile};
 
-/// Actors that clients count on all the time, to see that nothing is lost or done twice.
+/// The number of actors that clients keep incrementing, to check that nothing is lost or duplicated.
 const COUNTED: u64 = 12;
-/// The first of them: a number that no other actor has.
+/// The key of the first of them. No other actor has such a key.
 const FIRST_COUNTED: u64 = 1 << 40;
-/// Clusters that may be made in vain.
+/// The most failed attempts to set up a cluster.
 const NOT_MADE_MAX: usize = 3;
 
 const METHOD: &str = "\
@@ -55,20 +55,20 @@ impl End {
     }
 }
 
-/// One run. Seconds since the signal.
+/// The results of one run, in seconds since the signal.
 struct Run {
     end: End,
-    /// The first answer from a shard that the dead node had, and the last shard's.
+    /// The first answer from a shard of the dead node. `last` is that of its slowest shard.
     first: f64,
     last: f64,
-    /// The last of all shards.
+    /// The answer of the slowest of all shards.
     last_of_all: f64,
 }
 
 pub async fn run(quick: bool, runs: usize, report: &mut Report) -> Result<(), Failure> {
     let actors = if quick { 2_000 } else { 100_000 };
     report.section("Failover", METHOD);
-    // A machine that does other things too takes live nodes for dead.
+    // On a busy machine, live nodes are mistaken for dead.
     let lease = Duration::from_millis(if quick { 3_000 } else { 400 });
     let mut all = Vec::new();
     let mut not_made = Vec::new();
@@ -76,7 +76,7 @@ pub async fn run(quick: bool, runs: usize, report: &mut Report) -> Result<(), Fa
         let cluster = Cluster::start(3, Settings::new(lease, true)).await?;
         let prepared = match prepare(&cluster, actors, End::ALL[all.len() % End::ALL.len()]).await {
             Ok(prepared) => prepared,
-            // A machine that stands still for a moment may cost a node its lease before anything is killed.
+            // If the machine stalls for a moment, a node may lose its lease before anything is killed.
             Err(e) if not_made.len() < NOT_MADE_MAX => {
                 not_made.push(e.to_string());
                 continue;
@@ -129,14 +129,14 @@ pub async fn run(quick: bool, runs: usize, report: &mut Report) -> Result<(), Fa
     Ok(())
 }
 
-/// A cluster in use, and which of its nodes is to end.
+/// A cluster in use, and the node that will be ended.
 struct Prepared {
-    /// Its place among the nodes.
+    /// Its index among the nodes.
     victim: usize,
     end: End,
-    /// The node that has each shard.
+    /// The node that owns each shard.
     owners: Vec<NodeNumber>,
-    /// An actor of each shard, and the client that is to ask them.
+    /// One actor of each shard, and the client that will ask them.
     probes: Vec<u64>,
     probing: Client,
     counts: JoinSet<Result<(), Failure>>,
@@ -154,7 +154,7 @@ async fn prepare(cluster: &Cluster, actors: u64, end: End) -> Result<Prepared, F
         return Err("the actors did not settle".into());
     }
     client.close().await?;
-    // Once a device is in sync with a copy it commits nothing that the copy does not have.
+    // Once a replica is in sync, the device commits nothing that the replica does not have.
     let state = cluster.until("each device has a copy", |status| {
         status.devices.iter().all(|device| device.shards == 0 || device.in_sync.len() == 2)
     });
@@ -204,7 +204,7 @@ async fn kill(cluster: &Cluster, mut prepared: Prepared, actors: u64) -> Result<
     })
 }
 
-/// An actor of each shard: the first one.
+/// Returns the first actor of each shard.
 fn probes() -> Vec<u64> {
     let mut probes = vec![None; SHARDS];
     let mut missing = SHARDS;
@@ -221,7 +221,7 @@ fn probes() -> Vec<u64> {
     probes.into_iter().flatten().collect()
 }
 
-/// Asks each of these once, all at the same time, and says how many seconds after that moment each has answered.
+/// Asks all these actors once, concurrently. Returns how many seconds after `since` each answered.
 async fn answers(client: &Client, probes: &[u64], actors: u64, since: Instant) -> Result<Vec<f64>, Failure> {
     let mut asks = JoinSet::new();
     for (shard, key) in probes.iter().copied().enumerate() {
@@ -243,7 +243,7 @@ async fn answers(client: &Client, probes: &[u64], actors: u64, since: Instant) -
     Ok(answered)
 }
 
-/// Has an actor count until it is told to stop. Each count is the one before and one.
+/// Keeps incrementing an actor until `stop` is set. Checks that each count is the previous one plus one.
 async fn count(client: Client, key: u64, stop: Arc<AtomicBool>) -> Result<(), Failure> {
     let mut expected = 0;
     while !stop.load(Relaxed) {

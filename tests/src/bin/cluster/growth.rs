@@ -1,4 +1,4 @@
-//! What an idle control plane says, by the number of nodes.
+//! The traffic of an idle control plane, by the number of nodes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -43,7 +43,7 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Who is where, and what each has said and heard: messages and bytes.
+/// The node at each address, and the messages and bytes that each has sent and received.
 #[derive(Clone, Default)]
 struct Wires(Arc<Mutex<Inner>>);
 
@@ -83,7 +83,7 @@ impl Calls for From {
     }
 }
 
-/// By what a node is to the others: messages and bytes a second of one of these.
+/// Returns the messages and bytes per second of one node, by its role.
 async fn measure(count: u64, span: Duration) -> Result<BTreeMap<&'static str, (f64, f64)>, Failure> {
     let wires = Wires::default();
     let first = start(1, &wires).await?;
@@ -109,7 +109,7 @@ async fn measure(count: u64, span: Duration) -> Result<BTreeMap<&'static str, (f
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // What follows from the last change is over then.
+    // Wait until the effects of the last change have settled.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let leader = nodes[0].leader();
     wires.0.lock().expect("nobody panics with it").said.clear();
@@ -151,7 +151,7 @@ async fn start(number: u64, wires: &Wires) -> Result<Control, Failure> {
     Ok(control)
 }
 
-/// Does what a node does for its cluster.
+/// Runs a node's background work for its cluster.
 async fn take_part(node: Control) {
     while node.read(PATIENCE).await.is_err() {}
     let start = Start { run: node.number(), given_up: 0 };

@@ -1,4 +1,4 @@
-//! Nodes on this machine, each a process with device hosts of its own, and clients of theirs.
+//! Nodes on this machine, each a process with its own device hosts, and their clients.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,23 +19,23 @@ use crate::actors::{cell, pair};
 
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A cluster in a folder of its own, which goes with it.
+/// A cluster in its own folder, which is removed with it.
 pub struct Cluster {
-    // Before its folder.
+    // Dropped before the folder.
     pub nodes: Vec<Node>,
     folder: tempfile::TempDir,
     settings: Settings,
 }
 
-/// What all its nodes are told.
+/// The settings of all its nodes.
 #[derive(Clone)]
 pub struct Settings {
     pub lease: Duration,
     /// Whether cells are of a committed type.
     pub committed: bool,
-    /// Of each node's device.
+    /// The workers of each node's device.
     pub workers: u32,
-    /// More of the configuration, as `section.field = value`.
+    /// Further configuration, as `section.field = value`.
     pub more: Vec<String>,
 }
 
@@ -54,13 +54,13 @@ pub struct Node {
 }
 
 impl Cluster {
-    /// So many nodes that know each other, three of which vote if there are three. The shards are all of the first one's.
+    /// Starts a cluster of `count` nodes. Three of them vote if there are that many. The first node owns all shards.
     pub async fn start(count: usize, settings: Settings) -> Result<Cluster, Failure> {
         let mut cluster = Cluster { nodes: Vec::new(), folder: tempfile::tempdir()?, settings };
         for number in 1..=count {
             let node = cluster.start_node(number as NodeNumber).await.map_err(|e| cluster.with_logs(e))?;
             if number == 1 {
-                // Only those shards move that a measurement moves.
+                // Shards must move only when a measurement moves them.
                 let manual = admin::Request::Set { name: "rebalance".into(), value: "manual".into() };
                 ask(&node.client().await?, manual).await?;
             }
@@ -115,7 +115,7 @@ impl Cluster {
         Ok(Node { process, address, data, number })
     }
 
-    /// An error with what the nodes have logged.
+    /// Adds the nodes' logs to an error.
     pub fn with_logs(&self, error: impl std::fmt::Display) -> Failure {
         let logs: String = (1..=self.nodes.len() + 1)
             .filter_map(|number| {
@@ -126,24 +126,24 @@ impl Cluster {
         format!("{error}{logs}").into()
     }
 
-    /// The folder with the certificates of the first node.
+    /// Returns the folder with the certificates of the first node.
     pub fn tls(&self) -> PathBuf {
         self.nodes[0].data.join("tls")
     }
 
-    /// A client of these nodes, the first of them first, that knows where the others are.
+    /// Connects a client that has the addresses of these nodes and tries them in this order.
     pub async fn client(&self, nodes: &[usize]) -> Result<Client, Failure> {
         Ok(Client::connect(self.options(nodes)?).await?)
     }
 
-    /// What such a client is made with.
+    /// Returns the options of such a client.
     pub fn options(&self, nodes: &[usize]) -> Result<Options, Failure> {
         let mut options = options(&self.nodes[0])?;
         options.addresses = nodes.iter().map(|node| self.nodes[*node].address.clone()).collect();
         Ok(options)
     }
 
-    /// Looks at the cluster until this is so.
+    /// Polls the cluster's status until `is_so` holds.
     pub async fn until(&self, what: &str, is_so: impl Fn(&Status) -> bool) -> Result<Status, Failure> {
         let client = self.nodes[0].client().await?;
         let since = Instant::now();
@@ -160,7 +160,7 @@ impl Cluster {
         }
     }
 
-    /// Deals all shards out among the devices, as many to each, and says who has which by their first ones.
+    /// Distributes the shards evenly among the devices, in consecutive ranges.
     pub async fn deal(&self) -> Result<(), Failure> {
         let client = self.nodes[0].client().await?;
         let devices = status(&client).await?.devices;
@@ -171,7 +171,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The node that has each shard.
+    /// Returns the node that owns each shard.
     pub async fn owners(&self) -> Result<Vec<NodeNumber>, Failure> {
         let client = self.nodes[0].client().await?;
         let nodes: BTreeMap<DeviceNumber, NodeNumber> =
@@ -210,7 +210,7 @@ fn options(node: &Node) -> Result<Options, Failure> {
     Ok(options)
 }
 
-/// Asks the cluster.
+/// Sends an admin request to the cluster.
 pub async fn ask(client: &Client, request: admin::Request) -> Result<admin::Response, Failure> {
     match client.request(Request::Cluster(request), PATIENCE).await? {
         Response::Cluster(response) => Ok(response),
@@ -232,7 +232,7 @@ pub async fn migrate(client: &Client, shards: std::ops::Range<u32>, to: DeviceNu
     }
 }
 
-/// The shard of an actor.
+/// Returns the shard of an actor.
 pub fn shard(key: u64) -> usize {
     shard_of(Key(key)) as usize
 }

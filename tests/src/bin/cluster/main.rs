@@ -1,10 +1,10 @@
-//! What a cluster does and costs: messages between nodes beside a bare quinn stream and other frameworks' remote actors, failover,
-//! moving shards, and what the control plane takes.
+//! Benchmarks a cluster: messages between nodes (compared with a bare quinn stream and other frameworks' remote actors),
+//! failover, shard migration, and the cost of the control plane.
 //!
 //! `cargo run --release -p ringhold-tests --bin cluster -- [--quick] [--only SECTION]... [--runs N] [--out FOLDER]`
 //!
-//! What is measured, and why it is fair, is in `docs/benchmarks.md`; each module says how it times. Nodes are processes of this
-//! program on this machine. Figures taken while anything else runs on the machine are worth nothing.
+//! `docs/benchmarks.md` says what is measured and why it is fair, and each module says how it times. Nodes are processes of this
+//! program on this machine. Figures are worthless if anything else runs on the machine.
 
 mod actors;
 mod bare;
@@ -27,7 +27,7 @@ use ringhold::device::host;
 
 use report::Report;
 
-/// A cluster, measured.
+/// Benchmarks a cluster.
 #[derive(Parser)]
 #[command(name = "cluster")]
 struct Arguments {
@@ -40,7 +40,7 @@ struct Arguments {
     /// How often a node is killed: 20, or 1 with --quick.
     #[arg(long)]
     runs: Option<usize>,
-    /// A folder for report.md and cluster.json, which has every figure that was taken.
+    /// A folder for report.md and for cluster.json, which has all raw figures.
     #[arg(long)]
     out: Option<PathBuf>,
 }
@@ -48,24 +48,24 @@ struct Arguments {
 /// The parts of the program.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Section {
-    /// Tells and asks between two nodes, beside bare quinn, ractor_cluster and kameo.
+    /// Tells and asks between two nodes, compared with bare quinn, ractor_cluster and kameo.
     Messages,
     /// From the SIGKILL of one of three nodes to the first answer from every shard.
     Failover,
     /// How long a client waits while the shard of its actor moves to another node.
     Migration,
-    /// Commands a second that a control plane of three nodes agrees on.
+    /// Commands per second that a control plane of three nodes commits.
     Writes,
-    /// A control plane of 1,000 nodes: its bytes, its snapshot, its start.
+    /// A control plane of 1,000 nodes: its size, its snapshot and its startup time.
     Size,
-    /// What an idle control plane says, of 3 to 50 nodes.
+    /// The traffic of an idle control plane of 3 to 100 nodes.
     Growth,
 }
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 fn main() -> ExitCode {
-    // The nodes, their device hosts and the other end of the bare program are this program too.
+    // This program also serves as the nodes, their device hosts and the other end of the bare program.
     match std::env::args().nth(1).as_deref() {
         Some(host::ROLE | "node") => return ringhold::cli::main(registry()),
         Some(bare::ROLE) => return ended(bare::serve()),
@@ -108,7 +108,7 @@ async fn measure(arguments: &Arguments) -> Result<(), Failure> {
             Section::Size => size::run(quick, &mut report).await,
             Section::Growth => growth::run(quick, &mut report).await,
         };
-        // The others are worth having all the same.
+        // The other sections are still worth running.
         if let Err(error) = done {
             report.say(&format!("**This part failed**: {}\n", error.to_string().lines().next().unwrap_or_default()));
             failed = Some(error);
@@ -120,7 +120,7 @@ async fn measure(arguments: &Arguments) -> Result<(), Failure> {
     failed.map_or(Ok(()), Err)
 }
 
-/// Of sorted figures, the one with this part of them at or below it.
+/// Returns the value with the fraction `part` of the sorted figures at or below it.
 fn percentile<T: Copy>(sorted: &[T], part: f64) -> T {
     sorted[((sorted.len() as f64 * part).ceil() as usize).clamp(1, sorted.len()) - 1]
 }

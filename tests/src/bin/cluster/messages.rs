@@ -1,7 +1,8 @@
-//! Tells and asks between two nodes, as actors and clients see them; beside a bare quinn stream and other frameworks' remote actors.
+//! Tells and asks between two nodes, as actors and clients see them, compared with bare quinn and other frameworks' remote
+//! actors.
 //!
-//! Each is two processes that talk over loopback, ours with a device host each, with the same 24 bytes of payload. They take turns: a
-//! disturbance hits all.
+//! Each candidate is two processes that talk over loopback with the same 24 bytes of payload. Ours also have a device host each.
+//! The candidates take turns, so that a disturbance hits all of them.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -15,11 +16,11 @@ use crate::machine::{Cluster, PATIENCE, Settings, shard};
 use crate::report::{Report, grouped, median, progress, spread};
 use crate::{Failure, bare, peers, percentile};
 
-/// How much of each in a turn.
+/// The number of turns, and the load in each.
 struct Load {
     turns: usize,
     asks: usize,
-    /// Ours and the bare stream's.
+    /// The tells for Ringhold and for the bare stream.
     tells: u64,
     peer_tells: [(&'static str, u64); 2],
 }
@@ -27,7 +28,7 @@ struct Load {
 const FULL: Load = Load { turns: 7, asks: 2_000, tells: 4 << 20, peer_tells: [("ractor", 400_000), ("kameo", 20_000)] };
 const QUICK: Load = Load { turns: 1, asks: 100, tells: 1 << 17, peer_tells: [("ractor", 2_000), ("kameo", 500)] };
 
-/// Bursts that are under way between the two actors at a time.
+/// The number of bursts in flight between the two actors.
 const WINDOW: u32 = 16;
 
 const METHOD: &str = "\
@@ -44,7 +45,7 @@ receiver has said that it has read all. Asks: 64 bytes echoed. One thread at eac
 - *ractor_cluster* 0.16: TCP, unencrypted as it is by default; `cast`, then a `call` behind them. Asks: `call`.
 - *kameo* 0.22, remote actors: libp2p over QUIC. `tell().send_ack()`, 64 under way, for a peer drops more than 100. Asks: `ask`.";
 
-/// One turn's figures of one of them.
+/// The figures of one candidate.
 #[derive(Default)]
 struct Figures {
     tells_per_s: Vec<f64>,
@@ -64,7 +65,7 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
     for turn in 1..=load.turns {
         let (options, key, asks) = (cluster.options(&[0])?, ours.there, load.asks);
         us.asks_us.extend(tokio::task::spawn_blocking(move || client_asks(options, key, asks)).await??);
-        // The actor counts on from turn to turn.
+        // The actor accumulates its counts across turns.
         trip_us = ours.trips(load.asks).await?;
         ours.tells(load.tells / 10).await?;
         us.tells_per_s.push(ours.tells(load.tells).await?);
@@ -132,14 +133,14 @@ fn tell(
     report.raw("messages", Value::Object(raw));
 }
 
-/// p50 and p99.
+/// Returns p50 and p99 of the asks.
 fn asks(figures: &Figures) -> (f64, f64) {
     let mut sorted = figures.asks_us.clone();
     sorted.sort_by(f64::total_cmp);
     (percentile(&sorted, 0.5), percentile(&sorted, 0.99))
 }
 
-/// Asks of a client that has one thread, as the bare program has: a tenth of them first, uncounted. In microseconds.
+/// Times asks in microseconds, after a warm-up of a tenth as many. The client has one thread, like the bare program.
 fn client_asks(options: Options, key: u64, count: usize) -> Result<Vec<f64>, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
@@ -155,12 +156,12 @@ fn client_asks(options: Options, key: u64, count: usize) -> Result<Vec<f64>, Fai
     })
 }
 
-/// An actor of each of the two nodes.
+/// One actor on each of the two nodes.
 struct Ours {
     client: Client,
-    /// Of node A.
+    /// The actor on node A.
     here: u64,
-    /// Of node B.
+    /// The actor on node B.
     there: u64,
 }
 
@@ -174,11 +175,11 @@ impl Ours {
         Ok(Ours { client: cluster.client(&[0]).await?, here: of(0), there: of(1) })
     }
 
-    /// What an actor says once this is so of it.
+    /// Polls an actor until `is_so` holds, and returns its `told` and `took`.
     async fn until(&self, key: u64, is_so: impl Fn(u32, u32) -> bool) -> Result<(u64, u64), Failure> {
         let since = Instant::now();
         loop {
-            // Seldom, for it is in the way of what is measured.
+            // Poll rarely, because it disturbs the measurement.
             tokio::time::sleep(Duration::from_millis(20)).await;
             if let pair::Reply::Is { told, took, to_come, trips } =
                 self.client.ask(Key(key), pair::Message::Read).await?
@@ -192,7 +193,7 @@ impl Ours {
         }
     }
 
-    /// Tells a second between the two actors.
+    /// Measures tells per second between the two actors.
     async fn tells(&self, messages: u64) -> Result<f64, Failure> {
         let bursts = (messages / pair::BURST).max(1) as u32;
         let (before, _) = self.until(self.there, |_, _| true).await?;
@@ -208,7 +209,7 @@ impl Ours {
         Ok(expected as f64 / (took as f64 / 1e6))
     }
 
-    /// p50 and p99 of round trips between the two actors, in microseconds: of all that they have made.
+    /// Makes round trips between the two actors. Returns p50 and p99 of all their trips so far, in microseconds.
     async fn trips(&self, count: usize) -> Result<(f64, f64), Failure> {
         let travel = pair::Message::Travel { other: self.there, trips: count as u32 };
         self.client.tell(Key(self.here), travel).await?;

@@ -15,12 +15,12 @@ use crate::report::{Report, median, progress};
 use crate::{Failure, percentile};
 
 const ACTORS: usize = 1_000;
-/// Shards that move, in turns.
+/// The number of shards that move, in turns.
 const SHARDS_MOVED: usize = 4;
-/// How long the longest gap is looked for before each move, for comparison.
+/// How long to watch for the longest gap before each move, as a baseline.
 const BEFORE: Duration = Duration::from_millis(150);
-/// Asks that are under way beside the one that is watched, and how long each waits for the next: the machine is to have work, and not
-/// to be short of processors.
+/// The number of background asks in flight, and the pause after each. The machine should have work, but not run short of
+/// processors.
 const BESIDE: usize = 8;
 const REST: Duration = Duration::from_millis(2);
 
@@ -84,7 +84,7 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
     Ok(())
 }
 
-/// In milliseconds, one of each for each move.
+/// One value of each kind for each move. Times are in milliseconds.
 #[derive(Default)]
 struct MigrationResponse {
     pauses: Vec<f64>,
@@ -126,7 +126,7 @@ async fn measure(cluster: &Cluster, moves: usize) -> Result<MigrationResponse, F
         let mut watches = Vec::new();
         for watched in [keys[0], others[0]] {
             let watching = cluster.client(&[0, 1]).await?;
-            // It is connected to both nodes before it counts.
+            // Connect to both nodes before the measurement starts.
             for key in [watched, all[0], all[all.len() - 1]] {
                 watching.ask(Key(key), cell::Message::Read).await?;
             }
@@ -154,7 +154,7 @@ async fn measure(cluster: &Cluster, moves: usize) -> Result<MigrationResponse, F
     Ok(done)
 }
 
-/// Shards of the first node, each with the keys of its actors, all of which have been touched.
+/// Picks shards of the first node and touches their actors. Returns each shard with the keys of its actors.
 async fn populate(client: &Client, cluster: &Cluster) -> Result<Vec<(usize, Vec<u64>)>, Failure> {
     let owners = cluster.owners().await?;
     let first = cluster.nodes[0].number;
@@ -180,7 +180,7 @@ async fn populate(client: &Client, cluster: &Cluster) -> Result<Vec<(usize, Vec<
     }
 }
 
-/// Asks one actor, one ask after the other, and says when each answer came.
+/// Asks one actor repeatedly, and returns the time of each answer.
 async fn watch(client: Client, key: u64, stop: Arc<AtomicBool>) -> Result<Vec<Instant>, Failure> {
     let mut answers = Vec::new();
     while !stop.load(Relaxed) {
@@ -191,12 +191,12 @@ async fn watch(client: Client, key: u64, stop: Arc<AtomicBool>) -> Result<Vec<In
     Ok(answers)
 }
 
-/// The longest time between two answers, in milliseconds, of which the second came after `from` and the first before `until`.
+/// Returns the longest gap between two answers that ends after `from` and starts before `until`, in milliseconds.
 fn longest_gap(answers: &[Instant], from: Option<Instant>, until: Option<Instant>) -> f64 {
     let gaps = answers
         .windows(2)
         .filter(|pair| from.is_none_or(|from| pair[1] > from) && until.is_none_or(|until| pair[0] < until));
-    // One that a move begins in counts to the move.
+    // A gap in which a move begins counts towards the move.
     let gaps = gaps.filter(|pair| from.is_some() || until.is_none_or(|until| pair[1] <= until));
     gaps.map(|pair| (pair[1] - pair[0]).as_secs_f64() * 1e3).fold(0.0, f64::max)
 }

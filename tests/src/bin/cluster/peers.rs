@@ -1,4 +1,4 @@
-//! Other frameworks' remote actors: a program of its own, which must have been built (`tests/remote`).
+//! Runs other frameworks' remote actors. They are a separate program (`tests/remote`), which must be built first.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,20 +9,20 @@ use crate::Failure;
 
 pub const HOW: &str = "cargo build --release --manifest-path tests/remote/Cargo.toml --target-dir target";
 
-/// The program, where it lies beside this one.
+/// Returns the path of the program, if it is in the same folder as this one.
 pub fn program() -> Option<PathBuf> {
     let program = std::env::current_exe().ok()?.with_file_name("ringhold-remote-peers");
     program.exists().then_some(program)
 }
 
-/// Tells a second, from the first one sent until all were handled.
+/// Measures tells per second, from the first send until all are handled.
 pub fn tells_per_s(program: &Path, framework: &str, messages: u64) -> Result<f64, Failure> {
     let said = run(program, framework, "tell", messages)?;
     let elapsed = said["elapsed_s"].as_f64().ok_or("it does not say how long it took")?;
     Ok(messages as f64 / elapsed)
 }
 
-/// What asks took, in microseconds.
+/// Returns the time of each ask, in microseconds.
 pub fn asks_us(program: &Path, framework: &str, asks: usize) -> Result<Vec<f64>, Failure> {
     let said = run(program, framework, "ask", asks as u64)?;
     let asks = said["asks_us"].as_array().ok_or("it does not say how long asks took")?;

@@ -1,4 +1,4 @@
-//! What is found: printed as it comes, and kept for a file that people read and one that programs do.
+//! The results. They are printed as they arrive, and kept for one human-readable and one machine-readable file.
 
 use std::fs;
 use std::io::{IsTerminal, stderr};
@@ -15,7 +15,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Begins with the machine, the commit, and how this was called.
+    /// Starts a report with the machine, the commit and the command line.
     pub fn new(quick: bool) -> Report {
         let cpu = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let model =
@@ -46,7 +46,7 @@ impl Report {
         report
     }
 
-    /// A part begins, and how it is measured.
+    /// Starts a section with its title and its method.
     pub fn section(&mut self, title: &str, method: &str) {
         self.say(&format!("## {title}\n\n{method}\n"));
     }
@@ -73,19 +73,19 @@ impl Report {
         self.say(&text);
     }
 
-    /// Says whether a budget is met, in a line of its own.
+    /// Reports on its own line whether a budget is met.
     pub fn budget(&mut self, what: &str, budget: &str, figure: &str, met: bool) {
         let verdict = if met { "met" } else { "**missed**" };
         self.say(&format!("- {what}: {figure}; budget {budget}: {verdict}"));
     }
 
-    /// Keeps figures as they were taken.
+    /// Stores raw figures.
     pub fn raw(&mut self, name: &str, value: Value) {
         self.raw.insert(name.into(), value);
     }
 
     /// # Errors
-    /// What could not be written, and where.
+    /// If a file cannot be written. The error says where.
     pub fn write(&self, folder: &Path) -> Result<(), Failure> {
         let json = format!("{:#}\n", Value::Object(self.raw.clone()));
         let written = fs::create_dir_all(folder)
@@ -95,7 +95,7 @@ impl Report {
     }
 }
 
-/// Says on a terminal how far a part has come.
+/// Shows the progress of a section on a terminal.
 pub fn progress(what: &str, done: usize, of: usize) {
     if stderr().is_terminal() {
         let end = if done == of { "\r\x1b[2K" } else { "" };
@@ -103,7 +103,7 @@ pub fn progress(what: &str, done: usize, of: usize) {
     }
 }
 
-/// The commit of the sources that lie here, if any do.
+/// Returns the commit of the local sources, if there are any.
 fn commit() -> String {
     let git = |arguments: &[&str]| {
         let folder = env!("CARGO_MANIFEST_DIR");
@@ -117,7 +117,7 @@ fn commit() -> String {
     }
 }
 
-/// The middle, and the least and the most in brackets.
+/// Formats the median, with the minimum and the maximum in brackets.
 pub fn spread(figures: &[f64], digits: usize) -> String {
     let mut sorted = figures.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -131,7 +131,7 @@ pub fn median(figures: &[f64]) -> f64 {
     percentile(&sorted, 0.5)
 }
 
-/// 1234567 as `1,234,567`; smaller ones with so many digits behind the point.
+/// Formats 1234567 as `1,234,567`. Values below 1,000 get `digits` decimals.
 pub fn grouped(value: f64, digits: usize) -> String {
     if value < 1_000.0 {
         return format!("{value:.digits$}");

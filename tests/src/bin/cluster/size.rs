@@ -1,4 +1,4 @@
-//! A control plane of 1,000 nodes: what it takes to hold, to keep and to start.
+//! A control plane of 1,000 nodes: what it costs to hold in memory, to persist and to start.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -91,7 +91,7 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
 
 const CLUSTER: [u8; 16] = [3; 16];
 
-/// What such a cluster has agreed on.
+/// Returns the commands that such a cluster has committed.
 fn commands(nodes: u64, shards: u32) -> Vec<Command> {
     let mut commands = vec![Command::Found { cluster: Cluster { id: CLUSTER, name: "large".into() }, shards }];
     commands.extend((1..=nodes).map(|number| admission(number, 10)));
@@ -99,13 +99,13 @@ fn commands(nodes: u64, shards: u32) -> Vec<Command> {
     commands.extend((1..nodes).map(|device| {
         let first = device as u32 * each;
         let shards = std::iter::once(first..first + each).collect();
-        // Each node has one device, and its number for its incarnation.
+        // Each node has one device, and its incarnation equals its number.
         Command::Move { shards, from: 0, to: device as DeviceNumber, runs: (1, device + 1), at_s: 1_700_000_000 }
     }));
     commands
 }
 
-/// A node comes, with one device and so many actor types.
+/// Returns the command that admits a node with one device and `types` actor types.
 pub fn admission(number: u64, types: u64) -> Command {
     let mut id = [0; 16];
     id[..8].copy_from_slice(&number.to_le_bytes());
@@ -136,12 +136,12 @@ pub fn address(number: u64) -> String {
     format!("node-{number}.example:7420")
 }
 
-/// Founds the cluster that the nodes of [`admission`] mean.
+/// Returns the command that founds the cluster for the nodes of [`admission`].
 pub fn found() -> Command {
     Command::Found { cluster: Cluster { id: CLUSTER, name: "idle".into() }, shards: SHARDS as u32 }
 }
 
-/// How long each command took, in microseconds, and what came of all.
+/// Applies the commands. Returns how long each took, in microseconds, and the final state.
 fn applied(commands: &[Command]) -> Result<(Vec<f64>, State), Failure> {
     let mut state = State::default();
     let mut took = Vec::with_capacity(commands.len());
@@ -162,7 +162,7 @@ struct Kept {
     disk_bytes: u64,
 }
 
-/// A control plane that agrees on all of them, ends, and starts again.
+/// Measures a control plane that commits all the commands, stops, and starts again.
 async fn kept(commands: &[Command], expected: &State) -> Result<Kept, Failure> {
     let folder = tempfile::tempdir()?;
     let path = folder.path().join("control");
@@ -171,7 +171,7 @@ async fn kept(commands: &[Command], expected: &State) -> Result<Kept, Failure> {
     for command in commands {
         control.propose(command.clone(), PATIENCE).await??;
     }
-    // Then a snapshot covers nearly all of it: one is made after each thousand entries.
+    // A snapshot then covers nearly everything, because one is made every thousand entries.
     if commands.len() > 1_000 {
         let since = Instant::now();
         while control.status().snapshot.is_none_or(|index| index < 1_000) {
@@ -195,7 +195,7 @@ async fn kept(commands: &[Command], expected: &State) -> Result<Kept, Failure> {
     let disk_bytes = control.status().log_bytes;
     control.shutdown().await;
     drop(control);
-    // What a snapshot of it takes: of the very bytes, or of as many where none was made.
+    // Time a snapshot of the state: the actual bytes, or as many bytes if none was made.
     let log = log(&path)?;
     let bytes = bincode::serde::encode_to_vec(expected, bincode::config::standard())?;
     let timed = |what: &dyn Fn() -> Result<(), Failure>| {

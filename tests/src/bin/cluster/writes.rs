@@ -1,4 +1,4 @@
-//! Commands a second that a control plane of three nodes agrees on.
+//! Commands per second that a control plane of three nodes commits.
 
 use std::fs::File;
 use std::io::Write;
@@ -61,7 +61,7 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Commands a second of so many callers.
+/// Measures commands per second with this many callers.
 async fn writes(client: &Client, callers: usize, span: Duration) -> Result<f64, Failure> {
     let began = Instant::now();
     let mut tasks = JoinSet::new();

@@ -1,7 +1,7 @@
-//! The actors that the suite runs beside the shipped ones.
+//! The actors that the suite runs in addition to the shipped ones.
 //!
-//! Handlers cannot read a multiprocessor's clock or follow a bad address. Two actors here have functions that do nothing where
-//! Rust runs them; devices compile what [`super::by_hand`] puts in their place. No other binary has these actors.
+//! Handlers cannot read a multiprocessor's clock or follow a bad address. So two actors here have functions that are stubs in
+//! Rust, and devices compile the replacements from [`super::by_hand`]. No other binary has these actors.
 
 use ringhold::rt::Actor as _;
 use ringhold::shipped::rod;
@@ -11,10 +11,10 @@ use super::by_hand::{self, ByHand};
 
 pub use super::shared::{circle, listener, talker};
 
-/// What most of the suite's own kernels are made with.
+/// Returns the registry for most of the suite's own kernels.
 ///
 /// # Panics
-/// If two types have one name, or what is written by hand no longer fits: neither depends on the machine.
+/// If two types have the same name, or the handwritten code no longer fits. Neither depends on the machine.
 pub fn for_kernels() -> Registry {
     let mut registry = Registry::new();
     let register = |registry: &mut Registry| -> Result<(), Error> {
@@ -29,7 +29,7 @@ pub fn for_kernels() -> Registry {
     registry
 }
 
-/// What the kernels for wide actors are made with: those of the suite want more threads, or fewer, than those that ship.
+/// Returns the registry for kernels with wide actors. The suite's wide actors want more or fewer threads than the shipped ones.
 ///
 /// # Panics
 /// As [`for_kernels`].
@@ -43,7 +43,7 @@ pub fn wide() -> Registry {
     registry
 }
 
-/// What its nodes and their device hosts are made with: this binary in any role of the library.
+/// Returns the registry for the suite's nodes and their device hosts, that is, for this binary in any of the library's roles.
 ///
 /// # Panics
 /// As [`for_kernels`].
@@ -60,7 +60,7 @@ pub fn for_nodes() -> Registry {
     registry
 }
 
-/// One of many that pass tokens: to anyone, or to the next. Their number is a power of two.
+/// One of many actors that pass tokens, either to a random actor or to the next. Their number is a power of two.
 #[ringhold::actor]
 pub mod hop {
     pub struct State {
@@ -68,7 +68,7 @@ pub mod hop {
     }
 
     pub enum Message {
-        /// `mask` is the number of actors less one.
+        /// `mask` is the number of actors minus one.
         Anyone {
             left: u32,
             mask: u32,
@@ -101,7 +101,7 @@ pub mod hop {
     }
 }
 
-/// Passes tokens to anyone, until it is told to keep those that come.
+/// Passes tokens to random actors, until it is told to keep those that arrive.
 #[ringhold::actor]
 pub mod crowd {
     pub struct State {
@@ -111,7 +111,7 @@ pub mod crowd {
     }
 
     pub enum Message {
-        /// `mask` is the number of actors less one.
+        /// `mask` is the number of actors minus one.
         Token {
             mask: u32,
             random: u32,
@@ -189,7 +189,7 @@ pub mod echo {
     }
 }
 
-/// A row of cells that one warp mixes, in loops that are no multiple of its threads.
+/// A row of cells that one warp mixes, in loops whose lengths are not multiples of its thread count.
 #[ringhold::actor(threads_per_actor = 32)]
 pub mod row {
     const CELLS: u32 = 75;
@@ -206,7 +206,7 @@ pub mod row {
         Mix {
             by: u32,
         },
-        /// Faults where `at` is one of the cells, after some of them were written.
+        /// Faults if `at` is one of the cells, after writing some of them.
         Spoil {
             at: u32,
         },
@@ -252,7 +252,7 @@ pub mod row {
     }
 }
 
-/// Cells that as many threads as a block can have mix, and add up.
+/// Cells that a block of the maximum size mixes and adds up.
 #[ringhold::actor(threads_per_actor = 1024)]
 pub mod slab {
     const CELLS: u32 = 1500;
@@ -262,7 +262,7 @@ pub mod slab {
     }
 
     pub enum Message {
-        /// Faults where `at` is one of the cells, after some of them were written.
+        /// Faults if `at` is one of the cells, after writing some of them.
         Mix { by: u32, at: u32 },
     }
 
@@ -288,14 +288,14 @@ pub mod slab {
     }
 }
 
-/// Times round trips to another of its kind, and ticks of its worker's clock, by the clock of the multiprocessor it runs on.
+/// Times round trips to another stopwatch, and ticks of its worker's clock, with the clock of its multiprocessor.
 #[ringhold::actor]
 pub mod stopwatch {
-    /// Round trips that are kept; a power of two.
+    /// The number of round trips that are kept; a power of two.
     pub const SAMPLES: u32 = 2048;
 
     pub struct State {
-        /// When it sent what it waits for.
+        /// When it sent the message whose answer it awaits.
         pub sent: u64,
         pub peer: u64,
         pub left: u32,
@@ -311,11 +311,11 @@ pub mod stopwatch {
         },
         There,
         Back,
-        /// How many round trips are to come.
+        /// Asks how many round trips remain.
         Left,
-        /// What the clock says, and what the time is.
+        /// Asks for the cycle count and the time.
         Now,
-        /// How long so many ticks of the worker's clock take.
+        /// Asks how long `count` ticks of the worker's clock take.
         Tick {
             count: u32,
         },
@@ -327,23 +327,23 @@ pub mod stopwatch {
         Took { cycles: u64 },
     }
 
-    /// By hand: the multiprocessor's clock.
+    /// Reads the multiprocessor's clock. Handwritten for devices.
     fn cycles() -> u64 {
         0
     }
 
-    /// By hand: the GPU's clock.
+    /// Reads the GPU's clock. Handwritten for devices.
     fn nanoseconds() -> u64 {
         0
     }
 
-    /// By hand: ticks the worker's clock, and says how many cycles that took.
+    /// Ticks the worker's clock, and returns how many cycles that took. Handwritten for devices.
     fn ticks(count: u32, _ctx: &mut Context) -> u64 {
         count as u64
     }
 
-    /// By hand: keeps a sample. An index that is computed could be out of bounds, and a handler that can fault is run over a
-    /// copy of its state.
+    /// Stores a sample. It is handwritten for devices because a computed index could be out of bounds, and a handler that can
+    /// fault runs on a copy of its state.
     fn keep(state: &mut State, sample: u64) {
         state.samples[0] = sample as u32;
     }
@@ -423,7 +423,7 @@ RH_FN rh::u64 suite_cycles() { return suite_nanoseconds(); }
     ],
 };
 
-/// Holds its worker for ever: a sequence without a zero (Marsaglia, "Xorshift RNGs", 2003) is looked through for one.
+/// Blocks its worker forever: it searches for a zero in a sequence that has none (Marsaglia, "Xorshift RNGs", 2003).
 #[ringhold::actor]
 pub mod endless {
     pub struct State {
@@ -450,7 +450,7 @@ pub mod endless {
     }
 }
 
-/// Stores to an address that it is told.
+/// Stores to the address in its message.
 #[ringhold::actor]
 pub mod wild {
     pub struct State {
@@ -461,7 +461,7 @@ pub mod wild {
         Store { address: u64 },
     }
 
-    /// By hand: stores there.
+    /// Stores to the address. Handwritten for devices.
     fn store_to(address: u64) -> u64 {
         address
     }

@@ -1,17 +1,17 @@
-//! Functions of actors, written by hand for devices: what no handler can do.
+//! Handwritten device code for actor functions that do what no handler can.
 //!
-//! The macro's C++ of a module is a text, and devices compile what the registry has of it. Here the bodies of some functions
-//! are replaced in that text. The kernels are those that ship, to the letter; only these actors in them are not.
+//! The macro generates a module's C++ as text, and devices compile the text that is in the registry. This module replaces the
+//! bodies of some functions in that text. The kernels are exactly the shipped ones, except for these actors.
 
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::registry::Registry;
 
-/// What is written by hand for one actor type.
+/// The handwritten code for one actor type.
 pub struct ByHand {
     pub type_id: TypeId,
-    /// C++ for the bodies to stand on.
+    /// C++ that the bodies depend on.
     pub before: &'static str,
-    /// The functions' names in Rust, and what they do instead, in C++.
+    /// Each function's Rust name, and its replacement body in C++.
     pub bodies: &'static [(&'static str, &'static str)],
 }
 
@@ -23,11 +23,12 @@ pub fn write(registry: &mut Registry, by_hand: &ByHand) {
     for (function, body) in by_hand.bodies {
         text = replaced(&text, function, body);
     }
-    // For as long as the process: the registry's texts are those of the binary.
+    // Leak it: the registry's texts are static, as part of the binary.
     actor.cuda_functions = format!("{}{text}", by_hand.before).leak();
 }
 
-/// A function begins with a line such as `RH_FN rh::u64 f0_cycles() {` and ends with the first brace in a line's beginning.
+/// Replaces a function's body, which runs from a line such as `RH_FN rh::u64 f0_cycles() {` to the first brace at the start of a
+/// line.
 fn replaced(text: &str, function: &str, body: &str) -> String {
     let name = format!("_{function}(");
     let is_head = |line: &&str| line.starts_with("RH_FN ") && line.contains(&name) && line.ends_with('{');

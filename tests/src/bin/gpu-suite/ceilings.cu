@@ -1,4 +1,4 @@
-// What the GPU itself can do, with nothing of Ringhold on it. Arguments are 8 bytes each.
+// Measures what the GPU itself can do, without Ringhold. Arguments are 8 bytes each.
 
 typedef unsigned int u32;
 typedef unsigned long long u64;
@@ -13,7 +13,7 @@ __device__ u64 nanoseconds() {
     asm volatile("mov.u64 %0, %%globaltimer;" : "=l"(now)::"memory");
     return now;
 }
-// Of scope gpu they go past the multiprocessor's own cache, to that of all.
+// Accesses of scope gpu bypass the multiprocessor's own cache and go to the one that all share.
 __device__ u64 load_gpu(const u64* at) {
     u64 value;
     asm volatile("ld.relaxed.gpu.global.u64 %0, [%1];" : "=l"(value) : "l"(at) : "memory");
@@ -31,7 +31,7 @@ __device__ void store_sys(u64* at, u64 value) {
     asm volatile("st.relaxed.sys.global.u64 [%0], %1;" ::"l"(at), "l"(value) : "memory");
 }
 
-// Copies `count` times 16 bytes, and that `rounds` times.
+// Copies `count` units of 16 bytes, `rounds` times.
 extern "C" __global__ void suite_copy(const uint4* from, uint4* to, u64 count, u64 rounds) {
     const u64 step = (u64)gridDim.x * blockDim.x, first = (u64)blockIdx.x * blockDim.x + threadIdx.x;
     for (u64 round = 0; round < rounds; round++) {
@@ -39,10 +39,10 @@ extern "C" __global__ void suite_copy(const uint4* from, uint4* to, u64 count, u
     }
 }
 
-// One thread follows addresses through `count` words, a power of two, which stay in the cache: `steps` loads for each of the
-// samples. `out` has the cycles of a sample, and before them the cycles and nanoseconds that all took.
+// One thread chases pointers through `count` words (a power of two), which stay in the cache. Each sample takes `steps` loads.
+// `out` gets the total cycles and nanoseconds, followed by the cycles of each sample.
 extern "C" __global__ void suite_chase(u64* words, u64 count, u64 steps, u64* out, u64 samples) {
-    // Every word once before the first comes again: Hull and Dobell, "Random number generators", 1962.
+    // Visits every word once before it repeats: Hull and Dobell, "Random number generators", 1962.
     for (u64 i = 0; i < count; i++) store_gpu(words + i, (u64)(words + ((i * 1664525u + 1013904223u) & (count - 1))));
     const u64* at = words;
     for (u64 i = 0; i < count; i++) at = (const u64*)load_gpu(at);
@@ -50,7 +50,7 @@ extern "C" __global__ void suite_chase(u64* words, u64 count, u64 steps, u64* ou
     for (u64 sample = 0; sample < samples; sample++) {
         const u64 before = cycles();
         for (u64 i = 0; i < steps; i++) at = (const u64*)load_gpu(at);
-        // The clock is not read before the last load is there.
+        // The clock must not be read before the last load completes.
         const u64 took = cycles() - before + (at == nullptr);
         store_sys(out + 2 + sample, took);
     }
@@ -78,7 +78,7 @@ extern "C" __global__ void suite_flags(u64* flags, u64* out, u64 samples) {
     store_sys(out + 1, nanoseconds() - began_ns);
 }
 
-// The host raises a flag in its memory, one thread answers with another there.
+// The host raises a flag in host memory, and one thread answers with another flag there.
 extern "C" __global__ void suite_bounce(u64* flags, u64 samples) {
     for (u64 sample = 1; sample <= samples; sample++) {
         while (load_sys(flags) != sample) {}

@@ -1,6 +1,6 @@
-//! What the machine itself can do, measured in the same run: printed beside what Ringhold does with it.
+//! Measures the machine's own limits in the same run, to print them beside Ringhold's figures.
 //!
-//! Small kernels of the suite's own (`ceilings.cu`), compiled and launched as a ring kernel is.
+//! It uses small kernels of the suite (`ceilings.cu`), which are compiled and launched like a ring kernel.
 
 use std::alloc::{Layout, alloc_zeroed, dealloc};
 use std::ptr::NonNull;
@@ -17,7 +17,7 @@ use super::device::{Machine, cubin, expect, failed};
 use super::report::Figure;
 use super::speed::Measured;
 
-/// The step.
+/// The name of the step.
 pub const NAME: &str = "the machine's ceilings";
 
 /// Names of the figures.
@@ -32,11 +32,11 @@ const TEXT: &str = include_str!("ceilings.cu");
 const COPIED_BYTES_MAX: u64 = 1 << 30;
 const COPIES: u64 = 8;
 const LAUNCHES: usize = 20;
-/// More than a multiprocessor's cache holds, and less than the cache of all.
+/// More than a multiprocessor's cache holds, and less than the cache that all of them share.
 const CHASED_WORDS: u64 = 1 << 17;
 const CHASED_STEPS: u64 = 64;
 const SAMPLES: usize = 4_000;
-/// Round trips that are not counted.
+/// Warm-up round trips, which are not counted.
 const WARM: usize = 100;
 const BOUNCES: u64 = 20_000;
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -47,16 +47,16 @@ pub fn measure(suite: &Suite) -> Measured {
     };
     let code = cubin(gpu, compiler, &program(), &suite.folder)?;
     let context = Context::new(Driver::open().map_err(failed)?, gpu.number).map_err(failed)?;
-    // SAFETY: the compiler has made all of it.
+    // SAFETY: all of the code comes from the compiler.
     let module = unsafe { context.module(&code) }.map_err(failed)?;
     let stream = context.stream().map_err(failed)?;
     let run = |name: &str, grid: Grid, arguments: &[u64]| -> Result<(), String> {
         let kernel = module.kernel(name).map_err(failed)?;
-        // SAFETY: the arguments are those of `ceilings.cu`, and what they name lives until `wait`, or the end of the process.
+        // SAFETY: the arguments match `ceilings.cu`, and what they point to lives until `wait` or the end of the process.
         unsafe { stream.launch_cooperative(&kernel, grid, arguments) }.map_err(failed)
     };
     let words = Words::new(2 + SAMPLES.max(32));
-    // SAFETY: it is whole pages, and lives until the process ends. The host reads its words as atomics.
+    // SAFETY: it consists of whole pages, and lives until the process ends. The host reads its words as atomics.
     let pinned = unsafe { context.pin(words.base.cast(), words.layout.size()) }.map_err(failed)?;
     let mut figures = Vec::new();
 
@@ -86,7 +86,7 @@ pub fn measure(suite: &Suite) -> Measured {
         "loads of scope gpu that depend on each other, in a megabyte, by one thread: one sample is the mean of 64",
     ));
 
-    // SAFETY: the memory is as long as that.
+    // SAFETY: the memory is at least that long.
     unsafe { stream.zero(&from, 4096) }.and_then(|()| stream.wait()).map_err(failed)?;
     run("suite_flags", Grid { blocks: 2, threads: 1 }, &[from.address, pinned.address, SAMPLES as u64])?;
     stream.wait().map_err(failed)?;
@@ -101,7 +101,7 @@ pub fn measure(suite: &Suite) -> Measured {
     let (mut took, started) = (Vec::new(), Instant::now());
     for bounce in 1..=BOUNCES {
         let began = Instant::now();
-        // Each flag is one word that stands for itself.
+        // Each flag is a single word that guards no other data.
         flag.store(bounce, Relaxed);
         while answer.load(Relaxed) != bounce {
             expect(started.elapsed() < PATIENCE, || format!("the GPU has not answered flag {bounce}"))?;
@@ -140,7 +140,7 @@ impl Words {
         unsafe { self.base.add(number).as_ref() }
     }
 
-    /// What a kernel has timed, in nanoseconds, without the first. The kernel has ended.
+    /// Returns a kernel's samples in nanoseconds, without the warm-up. The kernel must have ended.
     fn nanoseconds(&self) -> Result<Vec<f64>, String> {
         let (cycles, ns) = (self.word(0).load(Relaxed), self.word(1).load(Relaxed));
         expect(cycles > 0 && ns > 100_000, || format!("{cycles} cycles in {ns} ns are too little to tell the rate"))?;
@@ -151,7 +151,7 @@ impl Words {
 
 impl Drop for Words {
     fn drop(&mut self) {
-        // SAFETY: it was allocated with this layout; what pinned it is dropped before.
+        // SAFETY: it was allocated with this layout, and whatever pinned it is dropped first.
         unsafe { dealloc(self.base.as_ptr().cast(), self.layout) }
     }
 }

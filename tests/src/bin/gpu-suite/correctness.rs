@@ -1,4 +1,4 @@
-//! What a device promises, tried on this one.
+//! Checks a device's guarantees on the device under test.
 
 use ringhold::rt::Actor;
 use ringhold::shipped::flights::{aircraft, airport, carrier};
@@ -13,10 +13,10 @@ use super::actors::{circle, echo, listener, row, slab, talker};
 use super::device::{Device, Failed, Kernel, expect};
 use super::model::Model;
 
-/// What a check has seen, in words, or why it has failed.
+/// A description of what a check observed, or why it failed.
 pub type Checked = Result<String, Failed>;
 
-/// Compiles what the steps after it take, side by side.
+/// Compiles the kernels for the later steps, in parallel.
 pub fn compile(suite: &Suite) -> Checked {
     let done = std::thread::scope(|scope| {
         let usual = [suite.usual(), suite.short()].map(|sizes| scope.spawn(move || suite.kernel(sizes)));
@@ -89,7 +89,7 @@ pub fn many_actors(suite: &Suite) -> Checked {
     Ok(format!("{count} actors, 200 of them inspected"))
 }
 
-/// Threads of a block with which wide actors are tried: fewer than they want, and as many or more.
+/// The block sizes with which wide actors are tested: fewer threads than they want, and as many or more.
 const BLOCKS_EMULATED: &[u32] = &[32, 64];
 pub const BLOCKS: &[u32] = &[128, 256, 1024];
 
@@ -154,7 +154,7 @@ pub fn shipped_are_native(suite: &Suite) -> Checked {
         carrier::Actor::schema(),
     ];
     for schema in schemas {
-        // All of them: an aircraft tells airports and carriers.
+        // The model needs all types, because an aircraft tells airports and carriers.
         let model = Model::default().with::<account::Actor>().with::<counter::Actor>().with::<aircraft::Actor>();
         let model = model.with::<airport::Actor>().with::<carrier::Actor>();
         let own = schema.type_id();
@@ -166,8 +166,8 @@ pub fn shipped_are_native(suite: &Suite) -> Checked {
     Ok(said.join("; "))
 }
 
-/// Asks the device and the native handlers the same, one message after the other: the same answers, and the same states
-/// of all actors in the end.
+/// Sends the same asks to the device and to the native handlers, one at a time. Checks that the answers and the final states of
+/// all actors are equal.
 fn compare(
     kernel: &Kernel,
     mut model: Model,
@@ -200,7 +200,7 @@ const LAUNCHES: u64 = 50;
 pub fn relaunch(suite: &Suite) -> Checked {
     let kernel = suite.kernel(suite.usual())?;
     let mut device = Device::start(&kernel)?;
-    // What the first launch takes for ever, it has taken by now. No kernel runs while the GPU is asked.
+    // The first launch has made its permanent allocations by now. No kernel may run while the GPU is queried.
     device.stop()?;
     let free_before = suite.machine.free_bytes();
     let mapped_before = mappings()?;
@@ -228,7 +228,7 @@ pub fn relaunch(suite: &Suite) -> Checked {
     Ok(format!("{LAUNCHES} launches, {lost} bytes of GPU memory lost"))
 }
 
-/// Of this process's memory: arenas, stacks, pinned segments. A launch that gives back less than it takes adds one each time.
+/// Counts this process's memory mappings: arenas, stacks, pinned segments. A launch that leaks adds one each time.
 fn mappings() -> Result<usize, Failed> {
     let maps = std::fs::read_to_string("/proc/self/maps").map_err(|e| format!("/proc/self/maps: {e}"))?;
     Ok(maps.lines().count())

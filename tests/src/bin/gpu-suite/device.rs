@@ -27,10 +27,10 @@ use ringhold_storage::kernels::{Kernels, Recipe};
 
 use super::{actors, evidence};
 
-/// How long a device may take to start, to come to rest, or to end.
+/// How long a device may take to start, to become idle, or to end.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// What a check was to find otherwise, or could not do. The process that tried it ends with it, and whatever it ran.
+/// Why a check failed or could not run. A failure ends the check's process, and whatever that was running.
 pub type Failed = String;
 
 /// Fails unless `holds`.
@@ -38,22 +38,22 @@ pub fn expect(holds: bool, said: impl FnOnce() -> String) -> Result<(), Failed> 
     if holds { Ok(()) } else { Err(said()) }
 }
 
-/// For what fails with an error of its own.
+/// Converts any error into a failure.
 pub fn failed(error: impl std::fmt::Display) -> Failed {
     error.to_string()
 }
 
-/// What ring kernels are run by.
+/// What runs the ring kernels.
 pub enum Machine {
     Emulated,
     Cuda { gpu: Gpu, compiler: Box<Compiler> },
 }
 
 impl Machine {
-    /// The GPU of this number, where it can run a device.
+    /// Opens the GPU with this number.
     ///
     /// # Errors
-    /// Why it cannot.
+    /// If it cannot run a device.
     pub fn cuda(number: u32) -> Result<Machine, String> {
         let driver = Driver::open().map_err(|e| e.to_string())?;
         let mut gpus = driver.gpus().map_err(|e| e.to_string())?;
@@ -78,7 +78,7 @@ impl Machine {
         }
     }
 
-    /// Free memory of the GPU, in bytes.
+    /// Returns the GPU's free memory, in bytes.
     pub fn free_bytes(&self) -> Option<u64> {
         let Machine::Cuda { gpu, .. } = self else { return None };
         Driver::open().ok()?.memory_free_bytes(gpu).ok()
@@ -90,28 +90,28 @@ enum Code {
     Cuda { gpu: Gpu, cubin: Arc<[u8]> },
 }
 
-/// What a kernel is made for.
+/// The sizes that a kernel is compiled for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
     pub workers: u32,
     pub lanes: u32,
-    /// Of each block.
+    /// Threads per block.
     pub threads: u32,
-    /// Of each ring and inbox.
+    /// Slots per ring and per inbox.
     pub slots: u32,
-    /// Of a slot.
+    /// Bytes per slot.
     pub slot_bytes: u32,
     /// Device memory, in bytes.
     pub memory: u64,
 }
 
 impl Sizes {
-    /// As a node would choose them, but for the memory.
+    /// Returns the sizes that a node would choose, except for the memory.
     pub fn usual(machine: &Machine) -> Sizes {
         let (slots, slot_bytes) = (16_384, 128);
         match machine {
             Machine::Emulated => Sizes { workers: 2, lanes: 1, threads: 32, slots, slot_bytes, memory: 1 << 30 },
-            // Of a GPU's blocks one is for control, and two are for each lane.
+            // One of a GPU's blocks is for control, and each lane takes two.
             Machine::Cuda { gpu, .. } => {
                 let lanes = 4.min(gpu.multiprocessors / 4).max(1);
                 let workers = gpu.multiprocessors.saturating_sub(1 + 2 * lanes).max(lanes);
@@ -121,7 +121,7 @@ impl Sizes {
         }
     }
 
-    /// What that comes to with these actors.
+    /// Returns the shape and the plan for these sizes and actors.
     pub fn divide(&self, registry: &Registry) -> (Shape, Plan) {
         let shape = Shape {
             workers: self.workers,
@@ -149,10 +149,10 @@ pub struct Kernel {
 }
 
 impl Kernel {
-    /// Compiles the kernel, or takes what is kept in `folder` of the same text.
+    /// Compiles the kernel, or reuses the one cached in `folder` for the same source.
     ///
     /// # Errors
-    /// What the compiler said.
+    /// The compiler's message.
     pub fn compile(machine: &Machine, registry: Registry, sizes: Sizes, folder: &Path) -> Result<Kernel, Failed> {
         let (shape, plan) = sizes.divide(&registry);
         let began = Instant::now();
@@ -172,14 +172,14 @@ impl Kernel {
         Ok(Kernel { code, registry, shape, plan, text, compile_time: began.elapsed() })
     }
 
-    /// Where the actors of the suite are the device's, and where half of the shards are another's.
+    /// Returns a shard table in which the device owns all shards, or only half of them with `half_away`.
     pub fn owners(&self, half_away: bool) -> Owners {
         let workers = self.shape.workers as usize;
         Owners::from_fn(|shard| if half_away && shard >= SHARDS / 2 { AWAY } else { (shard % workers) as Owner })
     }
 }
 
-/// A program's machine code for a GPU: compiled, or kept in `folder` from before.
+/// Compiles a program to a GPU's machine code, or reuses the code cached in `folder`.
 pub fn cubin(gpu: &Gpu, compiler: &Compiler, program: &Program, folder: &Path) -> Result<Vec<u8>, Failed> {
     let toolchain = compiler.toolchain();
     let architecture = needs::architecture(gpu.capability, &toolchain.architectures)
@@ -202,7 +202,7 @@ impl Bell for NoBell {
 
 enum Host {
     Emulated(emulated::Host),
-    /// The thread that has the GPU.
+    /// The thread that owns the GPU.
     Cuda(JoinHandle<Result<(), String>>),
 }
 
@@ -222,7 +222,7 @@ impl Host {
     }
 }
 
-/// What came of an ask.
+/// The result of an ask.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// The bytes of the reply.
@@ -230,7 +230,7 @@ pub enum Answer {
     Error(Reason),
 }
 
-/// A device that runs. Call [`Device::end`] when done: a device that is dropped without is left behind.
+/// A running device. Call [`Device::end`] when done: dropping a device leaves it running.
 pub struct Device<'a> {
     kernel: &'a Kernel,
     pub link: Link,
@@ -275,7 +275,7 @@ impl<'a> Device<'a> {
         Ok(())
     }
 
-    /// Waits a moment for the device, which is to do something since `began`.
+    /// Waits a moment for the device, which has been expected to do `what` since `began`.
     pub fn pause(&mut self, began: Instant, what: &str) -> Result<(), Failed> {
         if self.host.as_ref().is_none_or(Host::is_over) {
             let why = self.host.take().map(Host::join);
@@ -293,7 +293,7 @@ impl<'a> Device<'a> {
         Ok(())
     }
 
-    /// Ends the device in order, and waits for it. [`Device::launch`] starts another on the same rings.
+    /// Stops the device gracefully, and waits for it. [`Device::launch`] starts another on the same rings.
     pub fn stop(&mut self) -> Result<(), Failed> {
         let began = Instant::now();
         self.link.stop();
@@ -306,13 +306,12 @@ impl<'a> Device<'a> {
         host.join()
     }
 
-    /// Ends the device in order, and waits for it.
+    /// Stops the device gracefully, and waits for it.
     pub fn end(mut self) -> Result<(), Failed> {
         self.stop()
     }
 
-    /// Puts a message in; where there is no room, waits for it and takes answers meanwhile. The answer to an ask comes
-    /// back under its ticket.
+    /// Pushes a message. If there is no room, waits and collects answers meanwhile. The answer to an ask carries its ticket.
     pub fn push(&mut self, kind: Kind, to: ActorId, ticket: u64, payload: &[u8]) -> Result<(), Failed> {
         let from = ActorId::new(Default::default(), Key(ticket));
         self.push_message(&Header::new(kind, to, from, payload.len(), Hlc(0)), payload)
@@ -335,7 +334,7 @@ impl<'a> Device<'a> {
         self.push(Kind::Tell, to, 0, &message.to_bytes())
     }
 
-    /// Takes what the device has sent.
+    /// Collects what the device has sent.
     pub fn collect(&mut self) -> usize {
         let answers = &mut self.answers;
         self.link.drain(1024, |header, payload| answers.push((*header, payload.to_vec())))
@@ -353,7 +352,7 @@ impl<'a> Device<'a> {
         }
     }
 
-    /// Asks, and waits for rest: everything that followed from the message has been done.
+    /// Asks, and waits until the device is idle, so that all consequences of the message are complete.
     pub fn ask_bytes(&mut self, to: ActorId, message: &[u8]) -> Result<Answer, Failed> {
         self.answers.clear();
         self.push(Kind::Ask, to, 77, message)?;
@@ -380,7 +379,7 @@ impl<'a> Device<'a> {
         }
     }
 
-    /// Asks a device that does other things too, and waits for the reply alone.
+    /// Asks a busy device, and waits only for the reply.
     pub fn ask_meanwhile<M: MessageOf>(
         &mut self,
         to: ActorId,
@@ -398,8 +397,8 @@ impl<'a> Device<'a> {
             .ok_or_else(|| format!("an ask of {to:?} was answered with {header:?}, {payload:02x?}"))
     }
 
-    /// The state of an actor, of so many bytes; `None` if there is no such actor. It must have nothing to do. What comes
-    /// besides is left among the answers.
+    /// Returns the state of an idle actor, which has `bytes` bytes, or `None` if there is no such actor. Other messages that
+    /// arrive meanwhile stay in `answers`.
     pub fn inspect(&mut self, of: ActorId, bytes: usize) -> Result<Option<Vec<u8>>, Failed> {
         let room = self.kernel.shape.payload_bytes_max() - size_of::<Inspected>();
         let mut asked = 0;
@@ -433,12 +432,12 @@ impl<'a> Device<'a> {
         Ok(exists.then_some(state))
     }
 
-    /// The sum of a counter over all workers.
+    /// Returns the sum of a counter over all workers.
     pub fn sum(&self, of: impl Fn(&Reading) -> u64) -> u64 {
         self.link.read().iter().map(of).sum()
     }
 
-    /// Messages taken from the ingress rings, whose slots are free again.
+    /// Returns how many messages were taken from the ingress rings, which frees their slots.
     pub fn consumed(&self) -> u64 {
         let lanes = 0..self.kernel.shape.lanes();
         let of = |lane| self.segment.worker(lane).ingress.0.consumed.load(Acquire);
@@ -446,10 +445,10 @@ impl<'a> Device<'a> {
     }
 }
 
-/// Starts the kernel on the GPU and has it until it ends.
+/// Starts the kernel on the GPU and serves it until it ends.
 fn serve(gpu: &Gpu, cubin: &[u8], plan: &Plan, segment: &Arc<Segment>) -> Result<(), String> {
     let driver = Driver::open().map_err(|e| e.to_string())?;
-    // SAFETY: the compiler made all of it, of the program for this segment's shape and this plan.
+    // SAFETY: the compiler generated all of the code, from the program for this segment's shape and this plan.
     let device = unsafe { launch::Device::start(driver, gpu, cubin, plan, segment, Arc::new(NoBell)) };
     let mut device = device.map_err(|e| e.to_string())?;
     while let Look::Runs(pause) = device.look().map_err(|e| e.to_string())? {

@@ -1,5 +1,5 @@
-//! What a step leaves behind that has failed, so that it can be mended where there is no GPU: the kernel, the memory that it shared with
-//! the host, and what each of its blocks said last.
+//! The evidence that a failed step leaves, so that it can be debugged without a GPU: the kernel, the memory that it shared with
+//! the host, and the last report of each block.
 
 use std::fmt::Write;
 use std::fs::File;
@@ -17,24 +17,24 @@ use ringhold_tests::interpreted::ARCHITECTURE;
 
 use super::device::NoBell;
 
-/// The kernel's C++, and what the driver was given.
+/// The kernel's C++, and the code that the driver was given.
 #[derive(Clone)]
 pub struct Text {
     pub source: Arc<str>,
     pub cubin: Option<Arc<[u8]>>,
 }
 
-/// The devices that this process has had.
+/// The devices that this process has run.
 static DEVICES: Mutex<Vec<(Arc<Segment>, Text)>> = Mutex::new(Vec::new());
 
-/// Notes a device that is about to run.
+/// Registers a device that is about to run.
 pub fn note(segment: &Arc<Segment>, text: &Text) {
     let mut devices = DEVICES.lock().unwrap_or_else(PoisonError::into_inner);
     devices.retain(|(other, _)| !Arc::ptr_eq(other, segment));
     devices.push((segment.clone(), text.clone()));
 }
 
-/// Writes a folder for each device that is there.
+/// Writes a folder for each registered device.
 pub fn leave(folder: &Path) {
     let devices = std::mem::take(&mut *DEVICES.lock().unwrap_or_else(PoisonError::into_inner));
     for (number, (segment, text)) in devices.into_iter().enumerate() {
@@ -51,13 +51,13 @@ fn write(folder: &Path, segment: &Arc<Segment>, text: &Text) -> std::io::Result<
     if let Some(cubin) = &text.cubin {
         std::fs::write(folder.join("kernel.cubin"), cubin)?;
     }
-    // By its file: the device may write to it meanwhile.
+    // Read through its file, because the device may be writing to it.
     let mut bytes = vec![0; segment.shape().bytes()];
     File::from(segment.fd().try_clone_to_owned()?).read_exact_at(&mut bytes, 0)?;
     std::fs::write(folder.join("segment"), bytes)
 }
 
-/// Packs what steps have left into one file, with the PTX of each kernel. That takes some seconds for each, and no GPU.
+/// Packs the steps' evidence into one file, with the PTX of each kernel. This takes some seconds per kernel, and needs no GPU.
 pub fn pack(folder: &Path, into: &Path) {
     let steps = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let devices = steps.flat_map(|step| std::fs::read_dir(step.path()).into_iter().flatten().flatten());
@@ -77,7 +77,7 @@ pub fn pack(folder: &Path, into: &Path) {
     }
 }
 
-/// What each block of a device has said last, in words.
+/// Describes the last report of each of a device's blocks.
 fn last_words(segment: &Arc<Segment>) -> String {
     let (shape, kernel) = (segment.shape(), segment.kernel());
     let bell: Arc<dyn Bell> = Arc::new(NoBell);

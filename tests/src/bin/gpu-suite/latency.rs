@@ -1,8 +1,8 @@
-//! How long a message takes from one actor to another, and a tick of a worker's clock: timed on the device itself.
+//! Measures, on the device itself, how long a message takes between two actors, and how long a tick of a worker's clock takes.
 //!
-//! An actor reads its multiprocessor's clock where its handler sends, and again where its handler for the answer begins. Half of
-//! that is one way: from the sender's call to the handler that observes it. The functions that read the clock are written by
-//! hand (`actors::stopwatch`); everything that the message passes is the kernel that ships.
+//! An actor reads its multiprocessor's clock when its handler sends, and again when its handler for the answer begins. Half of
+//! that is the one-way time, from the sender's call to the handler that observes it. The functions that read the clock are
+//! handwritten (`actors::stopwatch`). The whole path of the message is the shipped kernel.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use super::device::{Device, Failed, expect};
 use super::report::Figure;
 use super::speed::Measured;
 
-/// Round trips of a pair that are not counted: the first make actors, and fill caches.
+/// Warm-up round trips of each pair, which create actors and fill caches.
 const WARM: usize = 16;
 
 pub fn idle(suite: &Suite) -> Measured {
@@ -28,7 +28,7 @@ pub fn loaded(suite: &Suite) -> Measured {
     measure(suite, Some(suite.size(4, 32)))
 }
 
-/// With so many messages for each worker that go round among other actors meanwhile.
+/// Measures the latency. `load` is the number of messages per worker that circulate among other actors meanwhile.
 fn measure(suite: &Suite, load: Option<u32>) -> Measured {
     let workers = suite.usual().workers;
     let (pairs, rounds) = suite.size((2, 64), (16.min(workers), stopwatch::SAMPLES));
@@ -39,7 +39,7 @@ fn measure(suite: &Suite, load: Option<u32>) -> Measured {
         Some(each) => Some(Crowd::start(&mut device, workers, each)?),
         None => None,
     };
-    // Of one worker, the first actors from a key on.
+    // Finds a worker's first actor at or after a key.
     let on = |worker: u32, from: u64| {
         let here = |key: &u64| owners.of(Key(*key)) == worker as Owner;
         (from..).find(here).expect("a worker has shards")
@@ -57,7 +57,7 @@ fn measure(suite: &Suite, load: Option<u32>) -> Measured {
             device.tell(stopwatch::id(from), stopwatch::Message::Start { peer: to, rounds })?;
             let began = Instant::now();
             loop {
-                // Seldom: it is a message too.
+                // Poll rarely, because a poll is a message too.
                 std::thread::sleep(Duration::from_millis(2));
                 match device.ask_meanwhile(stopwatch::id(from), stopwatch::Message::Left)? {
                     stopwatch::Reply::Left { left: 0 } => break,
@@ -110,7 +110,7 @@ fn measure(suite: &Suite, load: Option<u32>) -> Measured {
     ])
 }
 
-/// Cycles of its multiprocessor, and nanoseconds of the GPU, at one moment.
+/// Returns a simultaneous reading of the actor's multiprocessor in cycles and of the GPU in nanoseconds.
 fn now(device: &mut Device, key: u64) -> Result<(u64, u64), Failed> {
     match device.ask_meanwhile(stopwatch::id(key), stopwatch::Message::Now)? {
         stopwatch::Reply::Now { cycles, ns } => Ok((cycles, ns)),
@@ -118,16 +118,16 @@ fn now(device: &mut Device, key: u64) -> Result<(u64, u64), Failed> {
     }
 }
 
-/// Cycles in a nanosecond.
+/// Returns the cycles per nanosecond.
 fn rate((cycles_before, ns_before): (u64, u64), (cycles, ns): (u64, u64)) -> Result<f64, Failed> {
-    // A GPU's clock goes on in steps of up to a microsecond.
+    // A GPU's clock advances in steps of up to a microsecond.
     expect(ns > ns_before + 100_000 && cycles > cycles_before, || {
         format!("from {cycles_before} cycles at {ns_before} ns to {cycles} at {ns}: too little to tell the rate")
     })?;
     Ok((cycles - cycles_before) as f64 / (ns - ns_before) as f64)
 }
 
-/// Messages that go round.
+/// Messages that circulate as background load.
 struct Crowd {
     actors: u64,
     tokens: u64,
@@ -146,7 +146,7 @@ impl Crowd {
         Ok(Crowd { actors, tokens, handled_before: device.sum(|r| r.finished), began: Instant::now() })
     }
 
-    /// Halts it. Messages handled in a second until then.
+    /// Halts the crowd. Returns the messages handled per second until then.
     fn end(self, device: &mut Device) -> Result<f64, Failed> {
         let handled = device.sum(|r| r.finished) - self.handled_before;
         let took = self.began.elapsed();

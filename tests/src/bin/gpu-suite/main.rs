@@ -1,10 +1,10 @@
-//! Tries the ring kernel on a GPU, or on the emulated device: correctness first, then speed.
+//! Tests the ring kernel on a GPU, or on the emulated device: correctness first, then speed.
 //!
-//! `cargo build --profile suite -p ringhold-tests --bin gpu-suite`, then `gpu-suite --device cuda:0 --out FOLDER` where the
-//! GPU is.
-//! `docs/gpu-suite.md` says what it tries and how to read it. It ends with 0 if nothing failed, and with 1 otherwise.
+//! Run `cargo build --profile suite -p ringhold-tests --bin gpu-suite`, then `gpu-suite --device cuda:0 --out FOLDER` on the
+//! machine with the GPU. `docs/gpu-suite.md` says what it tests and how to read the results. It exits with 0 if nothing failed,
+//! and with 1 otherwise.
 //!
-//! Each step is a process of its own, so that one that hangs or crashes costs its own result and no other: [`steps`].
+//! Each step runs in its own process, so that a hang or a crash loses only that step's result: see [`steps`].
 
 mod actors;
 mod by_hand;
@@ -31,16 +31,16 @@ use ringhold::device::{cuda, host};
 use device::{Failed, Kernel, Machine, Sizes};
 use report::{Outcome, Report};
 
-/// Tries the ring kernel on a GPU, or on the emulated device.
+/// Tests the ring kernel on a GPU, or on the emulated device.
 #[derive(Parser)]
 struct Arguments {
     /// What runs it: `cuda:0` or another number, or `emulated`
     #[arg(long, default_value = "cuda:0", value_parser = which)]
     device: Which,
-    /// The folder for gpu-suite.json and failures.tar.gz; otherwise that in the variable OUT, otherwise this one
+    /// The folder for gpu-suite.json and failures.tar.gz; defaults to the variable OUT, or else the current folder
     #[arg(long)]
     out: Option<PathBuf>,
-    /// Only the steps whose names have this in them
+    /// Only the steps whose names contain this text
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
     /// The step that this process is for, and the folder of the suite that started it
@@ -71,11 +71,11 @@ fn which(text: &str) -> Result<Which, String> {
     }
 }
 
-/// What checks and measurements are run with.
+/// The context of checks and measurements.
 pub struct Suite {
     which: Which,
     machine: Machine,
-    /// Compiled kernels are kept here from one step to the next.
+    /// Compiled kernels are cached here between steps.
     folder: PathBuf,
 }
 
@@ -88,12 +88,12 @@ impl Suite {
         Ok(Suite { which, machine, folder: folder.into() })
     }
 
-    /// What most steps take.
+    /// Returns the sizes that most steps use.
     fn usual(&self) -> Sizes {
         Sizes::usual(&self.machine)
     }
 
-    /// With rings and inboxes that are always full.
+    /// Returns sizes with which rings and inboxes are always full.
     fn short(&self) -> Sizes {
         Sizes { slots: 16, ..self.usual() }
     }
@@ -102,7 +102,7 @@ impl Suite {
         Kernel::compile(&self.machine, actors::for_kernels(), sizes, &self.folder)
     }
 
-    /// One for wide actors, with so many threads in a block.
+    /// Compiles a kernel for wide actors, with `threads` threads per block.
     fn wide_kernel(&self, threads: u32) -> Result<Kernel, Failed> {
         Kernel::compile(&self.machine, actors::wide(), Sizes { threads, ..self.usual() }, &self.folder)
     }
@@ -111,17 +111,17 @@ impl Suite {
         self.machine.is_emulated()
     }
 
-    /// How much of a thing there is: on the emulated device, or on a GPU.
+    /// Picks the value for the emulated device or the one for a GPU.
     fn size<T>(&self, emulated: T, gpu: T) -> T {
         if self.is_emulated() { emulated } else { gpu }
     }
 
-    /// A power of two.
+    /// Returns a large number of actors, which is a power of two.
     fn many_actors(&self) -> u64 {
         self.size(1 << 11, 1 << 20)
     }
 
-    /// Asks in a comparison with native handlers.
+    /// Returns the number of asks in a comparison with native handlers.
     fn asks(&self) -> u32 {
         self.size(60, 2_000)
     }
@@ -131,14 +131,14 @@ impl Suite {
 pub const DEMO: &str = "demo";
 
 fn main() -> ExitCode {
-    // What the library starts this binary as, and what the suite starts it as. The actors must be the same in all of them.
+    // The roles in which the library and the suite start this binary. The actors must be the same in all of them.
     if std::env::args().nth(1).is_some_and(|role| [host::ROLE, cuda::PROBE, DEMO].contains(&role.as_str())) {
         return ringhold::cli::main(actors::for_nodes());
     }
     let arguments = Arguments::parse();
     if let Some([step, folder, limit_s]) = arguments.step.as_deref() {
         let done = steps::run_here(step, arguments.device, Path::new(folder), limit_s);
-        // At once: a device that does not end must not keep the process.
+        // Exit at once: a stuck device must not keep the process alive.
         std::process::exit(i32::from(done.is_err()));
     }
     let mut report = Report::default();
@@ -147,7 +147,7 @@ fn main() -> ExitCode {
         eprintln!("no step has `{}` in its name: they are {}", arguments.only, steps::names().join(", "));
         return ExitCode::from(2);
     }
-    // Before anything is measured that could not be kept.
+    // Fail before measuring anything that could not be saved.
     if let Err(e) = std::fs::create_dir_all(&out) {
         eprintln!("{}: {e}", out.display());
         return ExitCode::from(2);

@@ -1,4 +1,4 @@
-//! What the native handlers do: the actors of a device, run one message after the other.
+//! The reference for a device: its actors' native handlers, run one message at a time.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -16,7 +16,7 @@ use super::device::Answer;
 #[derive(Default)]
 pub struct Model {
     subjects: HashMap<TypeId, (Subject, usize)>,
-    /// Of every actor that had a message; `None` once it has stopped.
+    /// The state of every actor that has received a message, or `None` once it has stopped.
     pub states: HashMap<ActorId, Option<Vec<u8>>>,
     pub messages: u64,
 }
@@ -27,13 +27,13 @@ impl Model {
         self
     }
 
-    /// Bytes of a type's state.
+    /// Returns the size of a type's state.
     pub fn state_bytes(&self, of: TypeId) -> usize {
         self.subjects[&of].1
     }
 
-    /// Runs an ask and everything that follows from it. The actors send to types of the model alone, and at once, and
-    /// draw no random numbers.
+    /// Runs an ask and all its consequences. The actors must send only to types in the model, without delay, and draw no random
+    /// numbers.
     pub fn ask(&mut self, to: ActorId, message: &[u8]) -> Answer {
         let client = ActorId::new(TypeId::CLIENT, Key(77));
         let mut waiting = VecDeque::from([(client, to, message.to_vec())]);

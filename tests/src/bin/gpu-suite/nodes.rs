@@ -1,7 +1,7 @@
-//! What only a whole node shows: the demo, two devices, shards that move, and device hosts that hang or crash under supervision.
+//! Tests that need a whole node: the demo, two devices, shard migration, and supervised device hosts that hang or crash.
 //!
-//! The node starts its device hosts through this binary. They are processes of their own, and end with the node: so a step that
-//! is killed leaves none behind.
+//! The node starts its device hosts through this binary. They are separate processes that end with the node, so a killed step
+//! leaves none behind.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Command, Stdio};
@@ -30,10 +30,10 @@ use super::report::Figure;
 use super::steps::Found;
 use super::{DEMO, Suite, Which};
 
-/// For a request of the node.
+/// The timeout of a request to the node.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// The library's own demo, with this device: a year of flights, and on the emulated device its first days.
+/// Runs the library's own demo on this device: a year of flights, or only its first days on the emulated device.
 pub fn demo(suite: &Suite) -> Checked {
     let failed = |e: std::io::Error| format!("the demo's process cannot be run: {e}");
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
@@ -53,7 +53,7 @@ pub fn demo(suite: &Suite) -> Checked {
     Ok(format!("{flights} flights, {messages} messages, {actors} actors, each with the state of the reference"))
 }
 
-/// What makes this GPU a child's only one.
+/// Returns the value of `CUDA_VISIBLE_DEVICES` that makes this GPU a child process's only one.
 fn visible(number: u32) -> String {
     let ours = std::env::var("CUDA_VISIBLE_DEVICES").unwrap_or_default();
     ours.split(',').filter(|one| !one.is_empty()).nth(number as usize).map_or(number.to_string(), str::to_owned)
@@ -71,11 +71,11 @@ struct Bench {
 }
 
 impl Bench {
-    /// With so many devices, on one GPU if they are on any.
+    /// Starts a node with `devices` devices. If they run on a GPU, they share it.
     fn start(suite: &Suite, devices: usize, change: impl FnOnce(&mut Config)) -> Result<Bench, Failed> {
-        // One after the other: what the last has compiled is there.
+        // Steps run one at a time, so they can reuse what the previous one compiled.
         let folder = suite.folder.join("node");
-        // But no actors.
+        // They must not reuse its actors.
         let kept = folder.join("checkpoints");
         if kept.exists() {
             std::fs::remove_dir_all(&kept).map_err(|e| format!("{}: {e}", kept.display()))?;
@@ -84,7 +84,7 @@ impl Bench {
         config.node.data_dir = folder.clone();
         config.node.listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         config.devices.0[0].kind = kind(suite);
-        // What is tried here is the GPU.
+        // The GPU is under test, so there is no fallback.
         config.devices.0[0].fallback = Fallback::None;
         if let Which::Cuda(number) = suite.which {
             config.devices.0[0].gpu = number;
@@ -98,7 +98,7 @@ impl Bench {
         let (node, client) = runtime.block_on(async {
             let environment = Environment::real(&config).map_err(failed)?;
             let node = Node::start(&config, actors::for_nodes(), environment).await.map_err(failed)?;
-            // Shards move when the suite moves them.
+            // Shards move only when the suite moves them.
             let manual = state::Command::Set { name: "rebalance".into(), value: "manual".into() };
             let control = node.cluster().expect("every node has a cluster").control().clone();
             control.propose(manual, LIMIT).await.map_err(failed)?.map_err(failed)?;
@@ -132,11 +132,11 @@ impl Bench {
     }
 }
 
-/// Actors of two devices tell each other, through the node.
+/// Checks that actors on two devices can tell each other through the node.
 pub fn two_devices(suite: &Suite) -> Checked {
     let bench = Bench::start(suite, 2, |_| {})?;
     let (talkers, listeners, rounds) = (16u64, 6u32, suite.size(20u32, 200));
-    // Shards are dealt out to the devices in turn.
+    // Shards are assigned to the devices round robin.
     let on_both = |keys: &mut dyn Iterator<Item = u64>| {
         let on: Vec<_> = keys.map(|key| shard_of(Key(key)) % 2).collect();
         on.contains(&0) && on.contains(&1)
@@ -157,7 +157,7 @@ pub fn two_devices(suite: &Suite) -> Checked {
         let expected = listener::Reply::Heard { heard, out_of_order: 0 };
         expect(reply == expected, || format!("listener {key}: {reply:?}, not {expected:?}"))?;
     }
-    // The counters follow the answers.
+    // The counters lag behind the answers.
     bench.runtime.block_on(bench.client.settle(LIMIT)).map_err(failed)?;
     let handled: Vec<u64> = bench.devices()?.iter().map(|device| device.handled).collect();
     bench.end()?;
@@ -168,12 +168,12 @@ pub fn two_devices(suite: &Suite) -> Checked {
     Ok(format!("{all} messages in order, {} on one device and {} on the other", handled[0], handled[1]))
 }
 
-/// Actors that talk, as many as a listener knows, those that listen to all of them, and those that a client asks.
+/// The number of talkers (as many as a listener tracks), of listeners to all of them, and of counters that a client asks.
 const TALKERS: u64 = 48;
 const LISTENERS: u32 = 12;
 const COUNTERS: u64 = 48;
 
-/// Shards move around two devices on the GPU and one on the CPU, while actors of all of them tell each other and a client asks.
+/// Moves shards among two GPU devices and one CPU device, while their actors tell each other and a client asks.
 pub fn shards_move(suite: &Suite) -> Found {
     let bench = Bench::start(suite, 2, |config| {
         let cpu = config::Device { kind: DeviceKind::Cpu, workers: Some(2), ..config::Device::default() };
@@ -195,7 +195,7 @@ pub fn shards_move(suite: &Suite) -> Found {
     }
     let devices = bench.devices()?;
     bench.end()?;
-    // What only stands still has not failed, and has nothing to recover from.
+    // A device that only quiesced has not failed, and has nothing to recover from.
     let only_stood = |device: &DeviceStatus| {
         device.restarts == 0 && device.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.recoveries == 0)
     };
@@ -213,7 +213,7 @@ pub fn shards_move(suite: &Suite) -> Found {
     ))
 }
 
-/// Has actors talk, and counters count, until it is over. Returns how many notes each listener is to have heard.
+/// Keeps talkers talking and counters counting until `over` is set. Returns how many notes each listener should have heard.
 async fn talk(client: Client, over: Arc<AtomicBool>, rounds: u32) -> Result<u64, Failed> {
     let mut heard = 0;
     for turn in 0.. {
@@ -233,15 +233,15 @@ async fn talk(client: Client, over: Arc<AtomicBool>, rounds: u32) -> Result<u64,
     Ok(heard)
 }
 
-/// Half of what each device has moves on to the next of them, so many times around. Returns how long the shards of each device
-/// stood for it, in milliseconds.
+/// Moves half of each device's shards to the next device, for `turns` rounds. Returns how long each device's shards were paused,
+/// in milliseconds.
 async fn move_around(node: &Node, turns: usize) -> Result<[Vec<f64>; 3], Failed> {
     let devices = node.router().devices();
     let mut stood = [const { Vec::new() }; 3];
     for turn in 0..turns {
         for (from, stood) in stood.iter_mut().enumerate() {
             let own = node.router().shards().owned_by(from as u16);
-            // The other half the next time.
+            // The next turn moves the other half.
             let half = own.iter().skip(turn % 2).step_by(2).collect();
             let moved = node.migrate(half, &devices[(from + 1) % devices.len()].name).await;
             stood.push(moved.map_err(failed)?.stood.as_secs_f64() * 1e3);
@@ -250,7 +250,7 @@ async fn move_around(node: &Node, turns: usize) -> Result<[Vec<f64>; 3], Failed>
     Ok(stood)
 }
 
-/// How long a worker of the node may hold a message: the least that a shared machine does not take for a hang.
+/// How long a worker may hold a message: the shortest time that causes no false hangs on a shared machine.
 const STALLED_AFTER: Duration = Duration::from_millis(1_500);
 /// How often a device host is lost.
 const LOSSES: u64 = 3;
@@ -260,17 +260,18 @@ pub fn endless_handler(suite: &Suite) -> Found {
 }
 
 pub fn bad_address(suite: &Suite) -> Found {
-    // What the driver's error, or the signal, is called.
+    // The name of the driver's error, or of the signal.
     let cause: &[&str] = suite.size(&["killed by signal 11"], &["CUDA error 700"]);
     // Neither a GPU nor a process has memory there.
     recover(suite, "bad address", cause, wild::Message::Store { address: 64 })
 }
 
-/// What a message takes with it: the host that ran it first, and the one that ran it again. Of a crash the first may not be known.
+/// The most hosts that one message kills: the one that ran it first, and the one that ran it again. After a crash, the first may
+/// not be known.
 const HOSTS_MAX: u32 = 3;
 
-/// Loses device hosts to messages, one after the other. Each is put aside then and its asker is told, and actors answer again
-/// with all that they had.
+/// Kills device hosts with poison messages, one at a time. Checks that each message is then set aside, that its asker is told,
+/// and that actors answer again with their full state.
 fn recover<M: MessageOf + Copy>(suite: &Suite, name: &str, causes: &[&str], poison: M) -> Found {
     let bench = Bench::start(suite, 1, |config| {
         config.supervision.stalled_after = STALLED_AFTER;
@@ -291,7 +292,7 @@ fn recover<M: MessageOf + Copy>(suite: &Suite, name: &str, causes: &[&str], pois
         let reply = bench.ask(loss, counter::Message::Add { amount: 1 }).map_err(failed)?;
         recovered.push(began.elapsed().as_secs_f64() * 1e3);
         expect(reply == counter::Reply::Count { count: 3 }, || format!("a counter of the new host has {reply:?}"))?;
-        // The actor may answer before the node has looked whether the host is up.
+        // The actor may answer before the node has checked whether the host is up.
         let mut device = bench.devices()?.remove(0);
         while device.state != DeviceState::Running && began.elapsed() < LIMIT {
             std::thread::sleep(Duration::from_millis(1));
@@ -320,7 +321,7 @@ fn recover<M: MessageOf + Copy>(suite: &Suite, name: &str, causes: &[&str], pois
     ))
 }
 
-/// Kills a device's process under a node that has made a checkpoint of many actors, and compares every actor that comes back.
+/// Kills a device's process after a checkpoint of many actors, and compares every recovered actor.
 pub fn killed_host(suite: &Suite) -> Found {
     let bench = Bench::start(suite, 1, |config| {
         config.supervision.restart_backoff_min = Duration::from_millis(1);
@@ -341,10 +342,10 @@ pub fn killed_host(suite: &Suite) -> Found {
         tell_all(round)?;
         let checkpoints = |bench: &Bench| Ok::<_, Failed>(bench.devices()?.remove(0).checkpoints.unwrap_or_default());
         let (began, before) = (Instant::now(), checkpoints(&bench)?.count);
-        // The second of them is of a moment at which all had been told.
+        // The second checkpoint is from a moment at which all actors had been told.
         while checkpoints(&bench)?.count < before + 1 {
             expect(began.elapsed() < LIMIT, || "there is no checkpoint".into())?;
-            // Something has to happen for the next one.
+            // The next checkpoint needs some activity.
             bench.ask(0, counter::Message::Read).map_err(failed)?;
             std::thread::sleep(Duration::from_millis(5));
         }

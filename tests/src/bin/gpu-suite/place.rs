@@ -1,4 +1,4 @@
-//! Where in its machine the device is, as a node tells its cluster.
+//! The device's location in its machine, as a node reports it to its cluster.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,14 +12,14 @@ use ringhold_kernels::gpu::pci;
 use super::Suite;
 use super::device::{Failed, Machine};
 
-/// What is known of it.
+/// Returns what is known of the location.
 pub fn of(machine: &Machine) -> Place {
     let Machine::Cuda { gpu, .. } = machine else { return topology::of_this_process() };
     let nvlinks = Nvml::open().ok().and_then(|nvml| nvml.nvlinks(&gpu.pci_bus_id).ok());
     topology::of_gpu(Path::new(SYSTEM), &gpu.pci_bus_id, nvlinks.unwrap_or_default())
 }
 
-/// That a GPU's driver, NVML and the system mean the same by where it is.
+/// Checks that the driver, NVML and the system agree on the GPU's location.
 pub fn is_known(suite: &Suite) -> Result<String, Failed> {
     let place = of(&suite.machine);
     let Machine::Cuda { gpu, .. } = &suite.machine else { return Ok(described(&place)) };
@@ -37,7 +37,7 @@ pub fn is_known(suite: &Suite) -> Result<String, Failed> {
     }
 }
 
-/// What there should be and is not, where the driver gives the GPU this id, and NVML this address.
+/// Lists what is missing, given the driver's id for the GPU and NVML's address for it.
 fn missing(system: &Path, pci_bus_id: &str, nvml: Result<Option<String>, String>) -> Vec<String> {
     let Some(address) = pci::address(pci_bus_id) else {
         return vec![format!("the driver's `{pci_bus_id}` is no address on the PCI bus")];

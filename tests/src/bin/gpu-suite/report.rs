@@ -1,4 +1,4 @@
-//! What the suite has found, as a table and as JSON.
+//! The suite's results, as a table and as JSON.
 
 use std::path::Path;
 use std::time::Duration;
@@ -30,20 +30,20 @@ impl Outcome {
 pub struct Figure {
     pub name: String,
     pub unit: String,
-    /// Percentile and value; the first is what the budget is for. A figure that was taken once has one, at 50.
+    /// Pairs of percentile and value. The budget applies to the first. A figure that was taken once has one pair, at 50.
     pub percentiles: Vec<(f64, f64)>,
-    /// DESIGN §12, where it has one.
+    /// The budget in DESIGN §12, if there is one.
     pub budget: Option<String>,
-    /// The figure of the machine itself that it cannot pass, or comes from.
+    /// The machine's own figure that bounds this one, or from which it derives.
     pub ceiling: Option<String>,
     pub method: String,
-    /// Everything that was timed, in order of size, to five digits.
+    /// All samples, sorted, to five digits.
     pub samples: Vec<f64>,
 }
 
 impl Figure {
     /// # Panics
-    /// Without a sample: then nothing was measured, and whoever has none must say so.
+    /// If there are no samples. Then nothing was measured, and the caller must report that instead.
     pub fn new(name: impl Into<String>, unit: &str, mut samples: Vec<f64>, at: &[f64]) -> Figure {
         assert!(!samples.is_empty(), "a figure has samples");
         samples.sort_by(f64::total_cmp);
@@ -72,20 +72,20 @@ impl Figure {
     }
 }
 
-/// Everything that the suite has found.
+/// All results of the suite.
 #[derive(Default)]
 pub struct Report {
     pub device: String,
-    /// Where in its machine it is, as far as that is known.
+    /// The device's location in its machine, as far as it is known.
     pub place: Place,
-    /// Then no figure is a measurement: they show that the measurement runs to its end.
+    /// If set, the figures are not measurements: they only show that each measurement runs to its end.
     pub emulated: bool,
     pub checks: Vec<(String, Outcome, String, Duration)>,
     pub figures: Vec<Figure>,
 }
 
 impl Report {
-    /// Prints and keeps what became of a step.
+    /// Prints and records the outcome of a step.
     pub fn check(&mut self, name: &str, outcome: Outcome, said: String, took: Duration) {
         println!("{:<8} {name} ({:.1} s): {said}", outcome.word(), took.as_secs_f64());
         self.checks.push((name.into(), outcome, said, took));
@@ -95,7 +95,7 @@ impl Report {
         self.checks.iter().filter(|(_, outcome, ..)| *outcome == of).count()
     }
 
-    /// The machine's own figure beside one of the device's.
+    /// Formats the machine's own figure, to go beside one of the device's.
     fn ceiling(&self, figure: &Figure) -> Option<String> {
         let name = figure.ceiling.as_ref()?;
         let measured = self.figures.iter().find(|ceiling| ceiling.name == *name);
@@ -134,7 +134,7 @@ impl Report {
     }
 
     /// # Errors
-    /// What could not be written, and where.
+    /// If a file cannot be written. The error says where.
     pub fn write(&self, folder: &Path) -> Result<(), String> {
         let checks: Vec<Value> = self
             .checks
@@ -166,12 +166,12 @@ impl Report {
     }
 }
 
-/// What is kept of a sample: a file of all of them has a limit where GPUs are lent.
+/// Rounds a sample, because the size of the results file is limited on borrowed GPUs.
 fn five_digits(value: f64) -> f64 {
     format!("{value:.4e}").parse().expect("it was just written as a number")
 }
 
-/// Three digits and a thousand's letter.
+/// Formats a value with two decimals and a metric prefix.
 fn short(value: f64) -> String {
     let scales = [(1e9, " G"), (1e6, " M"), (1e3, " k")];
     let scale = scales.into_iter().find(|(scale, _)| value.abs() >= *scale);

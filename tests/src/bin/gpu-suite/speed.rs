@@ -1,4 +1,4 @@
-//! How fast the device is. What was timed is counted afterwards: if less was handled, it is no measurement.
+//! Measures the device's speed. Timed work is counted afterwards, and a measurement is invalid if less was handled.
 
 use std::time::{Duration, Instant};
 
@@ -16,11 +16,11 @@ use super::report::Figure;
 
 pub type Measured = Result<Vec<Figure>, Failed>;
 
-/// Of rates the lower ones are the worse: p1 is what 99 % reach.
+/// For rates, lower is worse: p1 is the rate that 99 % of the samples reach.
 const RATES: [f64; 2] = [50.0, 1.0];
 
 pub fn compile_and_start(suite: &Suite) -> Measured {
-    // A folder in which nothing is kept yet.
+    // A folder with no cached kernels.
     let folder = tempfile::tempdir().map_err(|e| format!("no temporary folder: {e}"))?;
     let compile = |sizes| Kernel::compile(&suite.machine, actors::for_kernels(), sizes, folder.path());
     let (kernel, short) = (compile(suite.usual())?, compile(suite.short())?);
@@ -65,7 +65,7 @@ pub fn ask(suite: &Suite) -> Measured {
     Ok(vec![figure.budget("p50 2.5 us").ceiling(PCIE).method(method)])
 }
 
-/// At most so many, and none after a few seconds.
+/// Yields at most `most` repetitions, and stops after a few seconds.
 fn repetitions(most: u64) -> impl Iterator<Item = u64> {
     let until = Instant::now() + Duration::from_secs(4);
     (0..most.min(20_000)).take_while(move |repetition| *repetition < 3 || Instant::now() < until)
@@ -131,7 +131,7 @@ pub fn egress(suite: &Suite) -> Measured {
             while taken < batch {
                 let (first, mut next) = (taken, taken);
                 device.link.drain(1024, |header, payload| {
-                    // In the order sent, as every pair's messages are.
+                    // They arrive in the order sent, like the messages of any pair.
                     let sent = echo::Message::Tell { value: next, padding: 0 };
                     let right = header.is(Kind::Tell) && header.to() == echo::id(away);
                     wrong += u64::from(!right || echo::Message::from_bytes(payload) != Some(sent));
@@ -209,7 +209,7 @@ fn aggregate(suite: &Suite, name: &str, token: impl Fn(u32, u32, u32) -> hop::Me
         expect(handled == expected, || format!("{handled} messages were handled, not {expected}"))?;
         Ok::<_, Failed>((expected as f64 / took.as_secs_f64(), windows))
     };
-    // How long a run is depends on how fast the device is.
+    // The length of a run depends on the device's speed.
     let (pilot, _) = run(20)?;
     let hops = (pilot * run_s / tokens as f64).clamp(20.0, 1e6) as u32;
     let (mut whole, mut windows) = (Vec::new(), Vec::new());
@@ -238,9 +238,9 @@ fn aggregate(suite: &Suite, name: &str, token: impl Fn(u32, u32, u32) -> hop::Me
     ])
 }
 
-/// Waits for rest. The rates at which messages are handled meanwhile, until the device has handled `until`.
+/// Waits until the device is idle. Returns the message rates sampled meanwhile, until the device has handled `until`.
 fn watch(device: &mut Device, until: u64) -> Result<Vec<f64>, Failed> {
-    /// Its ends are off by what the control block takes to carry the counters: some tens of microseconds.
+    /// A window's ends are off by the time that the control block takes to copy the counters: some tens of microseconds.
     const WINDOW: Duration = Duration::from_millis(5);
     let began = Instant::now();
     let (mut rates, mut since, mut last) = (Vec::new(), began, device.sum(|r| r.finished));
@@ -250,7 +250,7 @@ fn watch(device: &mut Device, until: u64) -> Result<Vec<f64>, Failed> {
             return Ok(rates);
         }
         device.pause(began, "come to rest")?;
-        // The counters lie where the device writes them, and looking slows that.
+        // The counters are in memory that the device writes, and polling slows it down.
         std::thread::sleep(Duration::from_micros(100));
         let took = since.elapsed();
         if took >= WINDOW && last < until {

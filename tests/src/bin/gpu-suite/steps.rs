@@ -1,7 +1,7 @@
-//! The steps of the suite, and the process that each of them is.
+//! The steps of the suite, each of which runs in its own process.
 //!
-//! A kernel that hangs cannot be ended within its process, and one that crashes leaves nothing in it that works. So the suite
-//! starts itself anew for each step, with a limit, and takes what the step has found from a file.
+//! A hung kernel cannot be stopped from within its process, and a crashed one leaves the process unusable. So the suite starts a
+//! copy of itself for each step, with a time limit, and reads the step's results from a file.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -11,17 +11,17 @@ use super::device::{Failed, Machine};
 use super::report::{Figure, Outcome, Report};
 use super::{Suite, Which, ceilings, correctness, evidence, latency, nodes, place, programs, speed};
 
-/// What a step has found: in words, and in figures.
+/// The results of a step: a description, and figures.
 pub type Found = Result<(String, Vec<Figure>), Failed>;
 
 pub struct Step {
     pub name: &'static str,
-    /// Seconds that it may take; on a GPU it is meant to take a fraction of that.
+    /// Its time limit in seconds. On a GPU it should take a fraction of that.
     pub limit_s: u64,
     pub run: fn(&Suite) -> Found,
 }
 
-/// A check finds words alone, a measurement figures alone.
+/// A check returns only a description, and a measurement only figures.
 macro_rules! step {
     (check $name:literal, $limit:literal, $run:path) => {
         Step { name: $name, limit_s: $limit, run: |suite| Ok(($run(suite)?, Vec::new())) }
@@ -34,8 +34,8 @@ macro_rules! step {
     };
 }
 
-/// What is worth most first, for time on a GPU is short: whether the kernel runs and does the right thing, then how fast it is, then what
-/// takes long or needs whole nodes.
+/// The most valuable steps come first, because GPU time is short: whether the kernel runs correctly, then how fast it is, then
+/// the steps that are slow or need whole nodes.
 const STEPS: [Step; 29] = [
     step!(check "where the GPU is", 30, place::is_known),
     step!(check "compile the ring kernels", 120, correctness::compile),
@@ -68,15 +68,15 @@ const STEPS: [Step; 29] = [
     step!(both "shards move", 120, nodes::shards_move),
 ];
 
-/// All of it, which is to take less than ten minutes. What is left then is skipped.
+/// The limit for the whole suite, which must take less than ten minutes. Steps that remain after it are skipped.
 const LIMIT: Duration = Duration::from_secs(570);
 
-/// The names of all steps.
+/// Returns the names of all steps.
 pub fn names() -> Vec<&'static str> {
     STEPS.iter().map(|step| step.name).collect()
 }
 
-/// Runs every step in its turn whose name has `only` in it. What those leave that fail is in `out`.
+/// Runs every step whose name contains `only`, in order. Failed steps leave their evidence in `out`.
 pub fn run_all(which: Which, only: &str, out: &Path, report: &mut Report) {
     let began = Instant::now();
     report.device = which.to_string();
@@ -129,7 +129,7 @@ pub fn run_all(which: Which, only: &str, out: &Path, report: &mut Report) {
     }
 }
 
-/// Packs what steps that failed have left. After the report is written, for it takes a while.
+/// Packs the evidence of failed steps. This takes a while, so it runs after the report is written.
 pub fn pack_failures(out: &Path) {
     let folder = out.join(FAILURES);
     if folder.exists() {
@@ -137,11 +137,11 @@ pub fn pack_failures(out: &Path) {
     }
 }
 
-/// Where a step leaves what explains its failure, and where that is kept.
+/// The folder in which a step leaves the evidence of its failure, and the one in which that is kept.
 const LEFT: &str = "left";
 const FAILURES: &str = "failures";
 
-/// Moves a folder, which may be there, to another disk.
+/// Moves a folder, if it exists, to another disk.
 fn keep(from: &Path, to: &Path) -> std::io::Result<()> {
     if !from.exists() {
         return Ok(());
@@ -158,10 +158,10 @@ fn keep(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::remove_dir_all(from)
 }
 
-/// Before a step is killed, it has so long to say what it was at.
+/// How long a step has to write its evidence before it is killed.
 const LAST_WORDS: Duration = Duration::from_secs(3);
 
-/// Has this process say what its devices were at if it panics, or if it is not done in time.
+/// Makes this process write its devices' evidence if it panics or runs out of time.
 fn watch(limit: Duration, left: PathBuf) {
     let (hook, of_panic) = (std::panic::take_hook(), left.clone());
     std::panic::set_hook(Box::new(move |info| {
@@ -174,7 +174,7 @@ fn watch(limit: Duration, left: PathBuf) {
     });
 }
 
-/// In the folder: what a step has found, as JSON.
+/// The file in the folder that has a step's results, as JSON.
 const FOUND: &str = "found.json";
 
 fn run_in_a_process(step: &Step, which: Which, folder: &Path, limit: Duration) -> Found {
@@ -194,7 +194,7 @@ fn run_in_a_process(step: &Step, which: Which, folder: &Path, limit: Duration) -
             break status;
         }
         if began.elapsed() > limit {
-            // It fails only when the process is gone already. Device hosts end with it: see `nodes`.
+            // This fails only if the process is already gone. Its device hosts end with it: see `nodes`.
             let _ = child.kill();
             child.wait().map_err(failed)?;
             return Err(format!("it was not done after {} s, and was killed", limit.as_secs()));
@@ -205,7 +205,7 @@ fn run_in_a_process(step: &Step, which: Which, folder: &Path, limit: Duration) -
     serde_json::from_str(&text).map_err(|e| format!("what it found cannot be read: {e}"))?
 }
 
-/// Runs one step in this process, which is there for it.
+/// Runs one step in this process, which was started for it.
 pub fn run_here(name: &str, which: Which, folder: &Path, limit_s: &str) -> Result<(), ()> {
     let found = match STEPS.iter().find(|step| step.name == name) {
         Some(step) => {

@@ -1,11 +1,11 @@
-//! What the ring kernel takes of a GPU, by architecture: registers, stack, shared memory. Once with every shipped actor, and
-//! once with an actor of 1024 threads too, for which a thread has 64 registers.
+//! Reports the ring kernel's use of registers, stack and shared memory, by GPU architecture. It does so once with every shipped
+//! actor, and once with an additional actor of 1024 threads, which leaves each thread 64 registers.
 //!
-//! `cargo run -p ringhold-tests --bin kernel-report -- [--source] [ARCHITECTURE]...`, as in `70 90`: all, where none is named.
+//! `cargo run -p ringhold-tests --bin kernel-report -- [--source] [ARCHITECTURE]...`, as in `70 90`. The default is all.
 //!
-//! NVRTC compiles it (`RINGHOLD_NVRTC` names its folder) and `ptxas` assembles it (`RINGHOLD_PTXAS` is its path); without
-//! them the program says that it skips, and ends with 0. It ends with 1 where a kernel is refused, where a block of it does
-//! not fit a multiprocessor, or where a register spills in the kernel of the shipped actors that are not wide.
+//! NVRTC compiles the kernel (`RINGHOLD_NVRTC` names its folder) and `ptxas` assembles it (`RINGHOLD_PTXAS` is its path). Without
+//! them the program reports that it skips, and exits with 0. It exits with 1 if a kernel is refused, if a block does not fit a
+//! multiprocessor, or if a register spills in the kernel of the shipped actors that are not wide.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -15,13 +15,13 @@ use ringhold_kernels::ring_kernel::{self, Plan, THREADS_MIN};
 use ringhold_kernels::segment::{Framing, Shape};
 use ringhold_tests::differential::nvrtc::{HOW_TO_GET_IT, Nvrtc};
 
-/// What Ringhold promises to run on; of these, those that the compiler knows.
+/// The architectures that Ringhold supports. The report covers those that the compiler knows.
 const ARCHITECTURES: [u32; 8] = [70, 75, 80, 86, 89, 90, 100, 120];
-/// Of any of them: registers of a multiprocessor, and bytes that a block may have of its shared memory without asking.
+/// On all of them: the registers of a multiprocessor, and the bytes of shared memory that a block gets without opting in.
 const REGISTERS: u64 = 64 * 1024;
 const SHARED: u64 = 48 * 1024;
 
-/// An actor as wide as there are, with a loop of every kind.
+/// An actor of the maximum width, with a loop of every kind.
 #[ringhold::actor(threads_per_actor = 1024)]
 pub mod widest {
     const ITEMS: u32 = 4096;
@@ -72,7 +72,7 @@ pub mod widest {
     }
 }
 
-/// The shipped actors of one thread each.
+/// Registers the shipped actors that have one thread each.
 fn register_narrow(registry: &mut Registry) -> Result<(), ringhold_kernels::registry::Error> {
     use ringhold::shipped::flights::{aircraft, airport, carrier};
     use ringhold::shipped::{account, counter};
@@ -84,10 +84,10 @@ fn register_narrow(registry: &mut Registry) -> Result<(), ringhold_kernels::regi
     Ok(())
 }
 
-/// Which actors are in it, and whether it may spill; how many threads a block of it has, and its text.
+/// Which actors a kernel has, whether it may spill, its threads per block, and its source.
 type Kernel = (&'static str, bool, (u32, String));
 
-/// A device's text, and how many threads a block of it has.
+/// Returns the threads per block and the source of a device's kernel.
 fn kernel(registry: &Registry) -> (u32, String) {
     let shape = Shape {
         workers: 132,
@@ -123,7 +123,7 @@ fn main() -> ExitCode {
         wanted.extend(ARCHITECTURES);
     }
     registry.register::<widest::Actor>().expect("no shipped actor has its name");
-    // What calls through a pointer, as wide actors do, keeps its values in memory meanwhile.
+    // Code that calls through a pointer, as wide actors do, keeps its values in memory during the call.
     let mut narrow = Registry::new();
     register_narrow(&mut narrow).expect("they have names of their own");
     let kernels: [Kernel; 3] =
@@ -152,7 +152,7 @@ fn main() -> ExitCode {
     if all_fit == [true; 3] { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// What one kernel uses on each of these architectures, a row for each, and whether all is as it should be.
+/// Returns a row for each architecture with one kernel's resource use, and whether all are within the limits.
 fn rows(
     nvrtc: &Nvrtc,
     ptxas: &Path,
@@ -178,7 +178,7 @@ fn rows(
     (rows, all_fit)
 }
 
-/// Of one kernel: registers of a thread, and bytes.
+/// What one kernel uses: registers per thread, and otherwise bytes.
 struct Used {
     registers: u64,
     stack: u64,
@@ -200,8 +200,8 @@ fn report(nvrtc: &Nvrtc, ptxas: &Path, source: &str, architecture: u32) -> Resul
     if !done.status.success() {
         return Err(said);
     }
-    // A function that is called through a pointer saves its caller's registers, which ptxas counts as spilled. There is one
-    // kind of these: the iterations of a wide actor's loop.
+    // A function that is called through a pointer saves its caller's registers, which ptxas counts as spills. The only such
+    // functions are the iterations of a wide actor's loop.
     let of_the_kernel = said.split("Function properties for ").skip(1).filter(|text| !text.contains("run_iterations"));
     let of_the_kernel: String = of_the_kernel.collect();
     // "Used 96 registers, …, 20480 bytes smem", "64 bytes stack frame, 0 bytes spill stores, 0 bytes spill loads"

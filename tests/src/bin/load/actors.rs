@@ -1,10 +1,9 @@
 //! The actors that bear the load.
 
-/// 112 bytes. Its state is the same after the same messages, in whichever way those from a client and those from its neighbour
-/// come between each other.
+/// 112 bytes. The same messages give the same state, however those from a client interleave with those from its neighbour.
 #[ringhold::actor]
 pub mod cell {
-    /// What a hash is multiplied by before a value is added: so it shows the order of the values, too.
+    /// The hash is multiplied by this before a value is added, so that it also reflects the order of the values.
     pub const FACTOR: u64 = 0x9E37_79B9_7F4A_7C15;
     /// How many of the client's last values a cell keeps.
     pub const KEPT: u64 = 10;
@@ -26,12 +25,12 @@ pub mod cell {
         Add {
             value: u64,
         },
-        /// The same, and the value goes on to a neighbour.
+        /// Like `Add`, and the value is passed on to a neighbour.
         Pass {
             value: u64,
             to: u64,
         },
-        /// From the neighbour before.
+        /// From the preceding neighbour.
         Passed {
             value: u64,
         },
@@ -69,7 +68,7 @@ pub mod cell {
     }
 }
 
-/// Adds up what it is told: the sum is the same in whichever order messages of several senders come.
+/// Adds up what it is told. The sum does not depend on the order of messages from several senders.
 #[ringhold::actor]
 pub mod tally {
     pub struct State {
@@ -97,8 +96,8 @@ pub mod tally {
     }
 }
 
-/// Is created by its first message, and stops with its second. What it had goes to a tally, so that one that is created with
-/// anything in its state shows there.
+/// Is created by its first message, and stops on its second. It sends its value to a tally, which reveals any guest that was
+/// created with a nonzero state.
 #[ringhold::actor]
 pub mod guest {
     use super::tally;
@@ -123,7 +122,7 @@ pub mod guest {
     }
 }
 
-/// Takes long for a message.
+/// Takes a long time for each message.
 #[ringhold::actor]
 pub mod slow {
     pub struct State {
@@ -132,9 +131,9 @@ pub mod slow {
     }
 
     pub enum Message {
-        /// Computes so many steps.
+        /// Computes `steps` steps.
         Work { steps: u64 },
-        /// The same, and answers.
+        /// Like `Work`, but replies.
         Ask { steps: u64 },
     }
 
@@ -164,5 +163,5 @@ pub mod slow {
     }
 }
 
-/// By this name the nodes' module, which is that of the program `cluster`, registers a second type with each client.
+/// The nodes' module, shared with the program `cluster`, registers a second type with each client under this name.
 pub use guest as pair;

@@ -1,4 +1,4 @@
-//! The machine's network for some clients, which can be cut: all their sockets fail at the same moment, and new ones work.
+//! A real network for some clients that can be cut: all their sockets fail at once, and new ones work.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -19,7 +19,7 @@ pub struct Cable {
 }
 
 impl Cable {
-    /// Has all sockets of now fail.
+    /// Makes all current sockets fail.
     pub fn cut(&self) {
         let sockets = std::mem::take(&mut *self.sockets.lock().unwrap_or_else(PoisonError::into_inner));
         for socket in sockets.iter().filter_map(Weak::upgrade) {
@@ -71,20 +71,20 @@ impl Network for Cable {
 struct Socket {
     socket: Arc<dyn AsyncUdpSocket>,
     cut: AtomicBool,
-    /// What waits for datagrams, and is to hear of the cut.
+    /// The task that waits for datagrams, which a cut must wake.
     waiting: Mutex<Option<Waker>>,
 }
 
-/// Datagrams that the system hands over at a time.
+/// The most bytes of datagrams that the system delivers at once.
 const ARRIVED_BYTES: usize = 64 << 10;
 
 thread_local! {
-    /// For all sockets of a thread. An endpoint of quinn has buffers for as many datagrams as may come at a time: that would be 13 MB
-    /// for each client, and gigabytes for a crowd in one process. With one datagram at a time it is 0.2 MB.
+    /// Shared by all sockets of a thread. A quinn endpoint has buffers for as many datagrams as may arrive at once. That would be
+    /// 13 MB per client, and gigabytes for a crowd in one process. With one datagram at a time it is 0.2 MB.
     static ARRIVED: RefCell<Vec<u8>> = RefCell::new(vec![0; ARRIVED_BYTES]);
 }
 
-/// Deals datagrams that came together out to buffers, one to each. What there is no buffer for is lost, as datagrams may be.
+/// Splits datagrams that arrived together into one buffer each. Any without a buffer are dropped, as datagrams may be.
 fn deal(arrived: &[u8], whole: RecvMeta, buffers: &mut [IoSliceMut<'_>], meta: &mut [RecvMeta]) -> usize {
     let datagrams = arrived[..whole.len].chunks(whole.stride.max(1));
     let mut count = 0;
@@ -125,7 +125,7 @@ impl AsyncUdpSocket for Socket {
         buffers: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        // Before the look at `cut`, so that a cut after that look finds it.
+        // Store the waker before checking `cut`, so that a later cut finds it.
         *self.waiting() = Some(cx.waker().clone());
         if self.cut.load(SeqCst) {
             return Poll::Ready(Err(io::Error::other("the network was cut")));

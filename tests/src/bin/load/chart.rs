@@ -1,4 +1,4 @@
-//! Pictures of curves: lines over time as SVG, with what happened meanwhile as bands behind them.
+//! Draws curves over time as SVG, with concurrent events as bands behind them.
 
 use std::fmt::Write;
 
@@ -12,17 +12,17 @@ const TOP: f64 = 50.0;
 const BOTTOM: f64 = 45.0;
 const COLOURS: [&str; 3] = ["#1f5fa8", "#c2501e", "#4a8f3c"];
 
-/// A curve of one name; points are (seconds, value).
+/// A named curve. Its points are (seconds, value).
 pub struct Line {
     pub name: &'static str,
     pub points: Vec<(f64, f64)>,
 }
 
-/// Something that happened from one second to another.
+/// An event that lasted from one second to another.
 #[derive(Clone, Debug, Serialize)]
 pub struct Mark {
     pub name: &'static str,
-    /// What came of it.
+    /// Its outcome.
     pub text: String,
     pub from_s: f64,
     pub to_s: f64,
@@ -93,7 +93,7 @@ pub fn svg(title: &str, unit: &str, lines: &[Line], marks: &[Mark]) -> String {
     svg + "</svg>\n"
 }
 
-/// A round distance between four to ten ticks, and the highest tick, which is no lower than the value.
+/// Returns a round step that gives four to ten ticks, and the highest tick, which is at least `highest`.
 fn ticks(highest: f64) -> (f64, f64) {
     let highest = if highest > 0.0 { highest } else { 1.0 };
     let power = 10f64.powf((highest / 4.0).log10().floor());
@@ -102,7 +102,7 @@ fn ticks(highest: f64) -> (f64, f64) {
     (step, (highest / step).ceil() * step)
 }
 
-/// A number with no more digits than it needs.
+/// Formats a number with no more digits than it needs.
 fn short(value: f64) -> String {
     let text = format!("{value:.3}");
     text.trim_end_matches('0').trim_end_matches('.').to_string()

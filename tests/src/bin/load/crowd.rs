@@ -16,12 +16,12 @@ use crate::nodes::options;
 use crate::plain::Differences;
 use crate::report::seconds;
 
-/// What each tells an actor of its own before the cut, and again after it.
+/// How many messages each client tells its own actor before the cut, and again after it.
 const MESSAGES: u64 = 10;
-/// How long each waits for an answer, at most: until it is connected again, and the others before it are.
+/// The longest that a client waits for an answer. It must cover its own reconnection and that of the clients before it.
 const ASK_DEADLINE: Duration = Duration::from_secs(300);
 
-/// It ends once each of so many clients has been answered again, with the count of all that it has ever told.
+/// Runs `count` clients, until each has been answered after the cut with the count of all that it has told.
 pub async fn crowd(cluster: &Cluster, count: u64) -> Result<Outcome, Failure> {
     let cable = Arc::new(Cable::default());
     let options = Options {
@@ -69,7 +69,7 @@ pub async fn crowd(cluster: &Cluster, count: u64) -> Result<Outcome, Failure> {
     Ok(Outcome { text, took: reconnected, differences })
 }
 
-/// Tells a client's actor a few numbers, and asks what it has had.
+/// Tells a client's actor a few numbers, and asks for its count and sum.
 async fn tell_and_ask(client: &Client, number: u64) -> Result<(u64, u64), Failure> {
     tell(client, MESSAGES, |_| CROWD + number).await?;
     let tally::Reply::Is { count, sum } = client.ask(Key(CROWD + number), tally::Message::Read).await?;

@@ -1,4 +1,4 @@
-//! The curves that the watch has taken: a picture of each, and whether it rises in the second half of the time.
+//! Draws each curve that the watch has sampled, and checks whether it rises in the second half of the run.
 
 use std::ops::Range;
 
@@ -10,7 +10,7 @@ use crate::report::Report;
 use crate::trend::Trend;
 use crate::watch::{Sample, Seen};
 
-/// A curve that must not rise by more than `floor`, as a part of its mean, in the half that is judged.
+/// A curve that must not rise by more than `floor`, as a fraction of its mean, in the half that is judged.
 struct Curve {
     name: &'static str,
     unit: &'static str,
@@ -29,16 +29,16 @@ const CURVES: [Curve; 5] = [
 
 /// Asks that take longer than this make the run fail, whatever disturbs them.
 const LONGEST_MS: f64 = 10_000.0;
-/// The part of the time after a disturbance that is not judged: queues empty, and memory is given back.
+/// The fraction of the run after a disturbance that is not judged, while queues drain and memory is released.
 const REST: f64 = 0.05;
 
-/// A shorter run may have curves that rise so many times as much: caches still fill, and a single second weighs more.
+/// In a run shorter than this, curves may rise `SHORT_TIMES` as much: caches are still filling, and each second weighs more.
 const SHORT_S: f64 = 600.0;
 const SHORT_TIMES: f64 = 4.0;
-/// Seconds without disturbances that it takes to judge the curves.
+/// The fewest undisturbed seconds that are needed to judge the curves.
 const SAMPLES_MIN: usize = 3;
 
-/// Judges what was seen within this time, and says so.
+/// Judges the samples within `length_s`, and reports the result.
 pub fn judge(seen: &Seen, length_s: f64, marks: &[Mark], report: &mut Report) {
     let disturbed_s = marks.last().map_or(0.0, |mark| mark.to_s + REST * length_s);
     let quiet = disturbed_s.max(length_s / 2.0)..length_s;
@@ -63,7 +63,7 @@ pub fn judge(seen: &Seen, length_s: f64, marks: &[Mark], report: &mut Report) {
     report.raw("samples", json!(seen.samples));
 }
 
-/// A table of what the others noticed of each disturbance, beside a time without any.
+/// Reports how each disturbance affected the other clients, compared with an undisturbed period.
 fn tell_disturbances(seen: &Seen, quiet: &Range<f64>, marks: &[Mark], report: &mut Report) {
     let head = ["from", "beside the steady load", "asks, p50", "p99", "longest", "handled"];
     let mut rows = vec![head.map(String::from).to_vec()];
@@ -91,7 +91,7 @@ fn tell_disturbances(seen: &Seen, quiet: &Range<f64>, marks: &[Mark], report: &m
     report.table(&rows);
 }
 
-/// A table of the curves in the time without disturbances, and whether they rise by more than so many times their floor.
+/// Reports the curves of the undisturbed period, and whether they rise by more than `times` their `floor`.
 fn tell_trends(seen: &Seen, quiet: &Range<f64>, times: f64, report: &mut Report) {
     let mut rows =
         vec![["undisturbed", "mean", "slope a minute", "rises by", "at most", ""].map(String::from).to_vec()];

@@ -1,4 +1,4 @@
-//! What happens beside the steady load, each by clients of its own: a burst, a hot key and a slow consumer. The fourth, a crowd of
+//! Disturbances during the steady load, each with its own clients: a burst, a hot key and a slow consumer. The fourth, a crowd of
 //! clients, is in `crowd.rs`.
 
 use std::time::{Duration, Instant};
@@ -14,14 +14,14 @@ use crate::nodes::clients;
 use crate::plain::Differences;
 use crate::report::grouped;
 
-/// What a disturbance came to.
+/// The outcome of a disturbance.
 pub struct Outcome {
     pub text: String,
     pub took: Duration,
     pub differences: Differences,
 }
 
-/// Tallies of the burst, of the hot key and of the crowd. Those of guests come before.
+/// The first tally keys of the burst, the hot key and the crowd. The guests' tallies have lower keys.
 const BURST: u64 = 1 << 32;
 const HOT: u64 = 2 << 32;
 pub const CROWD: u64 = 3 << 32;
@@ -32,10 +32,10 @@ const HOT_CLIENTS: u64 = 16;
 const SLOW_CLIENTS: u64 = 4;
 /// How long the slow consumer takes for a message.
 const SLOW_HANDLER: Duration = Duration::from_micros(200);
-/// Messages between two looks at whether others want to run.
+/// The number of messages between two yields to other tasks.
 const STRETCH: u64 = 512;
 
-/// Sends so many messages to 10,000 actors, as fast as they go. It ends once the last actor has said how many it has had.
+/// Sends `messages` messages to 10,000 actors as fast as possible. Ends once the last actor has reported its count.
 pub async fn burst(cluster: &Cluster, messages: u64) -> Result<Outcome, Failure> {
     let clients = clients(cluster, BURST_CLIENTS).await?;
     let began = Instant::now();
@@ -66,7 +66,7 @@ pub async fn burst(cluster: &Cluster, messages: u64) -> Result<Outcome, Failure>
     Ok(Outcome { text, took: began.elapsed(), differences })
 }
 
-/// Has 16 clients send so many messages together to one actor.
+/// Makes 16 clients send a total of `messages` messages to one actor.
 pub async fn hot_key(cluster: &Cluster, messages: u64) -> Result<Outcome, Failure> {
     let clients = clients(cluster, HOT_CLIENTS).await?;
     let (began, each) = (Instant::now(), messages / HOT_CLIENTS);
@@ -74,7 +74,7 @@ pub async fn hot_key(cluster: &Cluster, messages: u64) -> Result<Outcome, Failur
     for client in clients {
         sending.spawn(async move {
             tell(&client, each, |_| HOT).await?;
-            // It comes after what this client has told.
+            // The ask arrives after this client's tells.
             let tally::Reply::Is { count, sum } = client.ask(Key(HOT), tally::Message::Read).await?;
             client.close().await?;
             Ok::<_, Failure>((count, sum))
@@ -90,7 +90,7 @@ pub async fn hot_key(cluster: &Cluster, messages: u64) -> Result<Outcome, Failur
     Ok(Outcome { text, took: began.elapsed(), differences })
 }
 
-/// Sends an actor of each client messages that take long, as much as is work for so long.
+/// Sends slow messages to one actor per client, which add up to `work` of handler time.
 pub async fn slow_consumer(cluster: &Cluster, work: Duration) -> Result<Outcome, Failure> {
     let (steps, result) = tokio::task::spawn_blocking(steps).await?;
     let clients = clients(cluster, SLOW_CLIENTS).await?;
@@ -115,7 +115,7 @@ pub async fn slow_consumer(cluster: &Cluster, work: Duration) -> Result<Outcome,
     Ok(Outcome { text, took: began.elapsed(), differences })
 }
 
-/// How many steps take the slow consumer as long as it is to take here, and what they come to.
+/// Returns how many steps give the slow consumer its intended handler time on this machine, and their result.
 fn steps() -> (u64, u64) {
     const TRIED: u64 = 100_000;
     let mut actor = ringhold::testing::actor::<slow::Actor>(0u64);
@@ -131,7 +131,7 @@ fn steps() -> (u64, u64) {
     (steps, result)
 }
 
-/// Tells tallies so many numbers, from 0 on.
+/// Tells tallies `messages` numbers, starting at 0.
 pub async fn tell(client: &Client, messages: u64, key: impl Fn(u64) -> u64) -> Result<(), Failure> {
     for number in 0..messages {
         if number % STRETCH == 0 {

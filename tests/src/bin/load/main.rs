@@ -1,11 +1,11 @@
-//! Real nodes under load: a stated mix of messages for an hour, with bursts and crowds beside it, and every actor's state compared
-//! with a plain computation at the end.
+//! Runs real nodes under load: a stated mix of messages for an hour, with bursts and crowds on top. At the end it compares every
+//! actor's state with a plain computation.
 //!
 //! `cargo run --release -p ringhold-tests --bin load -- [--minutes N] [--nodes 1|3] [--actors N] [--rate N] [--workers N] [--gather MS]
 //! [--set SECTION.FIELD=VALUE]... [--only PART]... [--json] [--out FOLDER]`
 //!
 //! The mix is in `rounds.rs`; `docs/benchmarks.md` says what is judged. Nodes are processes of this program on this machine, with
-//! device hosts of their own. Figures taken while anything else runs on the machine are worth nothing.
+//! their own device hosts. Figures are worthless if anything else runs on the machine.
 
 mod actors;
 mod cable;
@@ -13,7 +13,7 @@ mod chart;
 mod crowd;
 mod curves;
 mod disturbances;
-// Not everything of it is used here.
+// Only part of it is used here.
 #[allow(dead_code)]
 #[path = "../cluster/machine.rs"]
 mod machine;
@@ -44,25 +44,25 @@ struct Arguments {
     /// How long the steady load lasts.
     #[arg(long, default_value_t = 60.0, value_parser = minutes)]
     minutes: f64,
-    /// Nodes that share the load: 1, or 3 that are a cluster.
+    /// Nodes that share the load: 1, or a cluster of 3.
     #[arg(long, default_value_t = 1, value_parser = nodes_count)]
     nodes: usize,
     /// Actors that the steady load goes to.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1_000..=100_000_000))]
     actors: u64,
-    /// The least messages a second, which is also what is sent. 0: as many as they go, and no least.
+    /// The required messages per second, which is also the sending rate. 0: as fast as possible, with no requirement.
     #[arg(long, default_value_t = 2_000_000)]
     rate: u64,
     /// Workers of each node's device.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256))]
     workers: u32,
-    /// For how many milliseconds the clients of the steady load let messages gather.
+    /// For how many milliseconds the clients of the steady load batch messages.
     #[arg(long, default_value_t = 1, value_name = "MS")]
     gather: u64,
-    /// More of the nodes' configuration, such as `checkpoints.retained_bytes=1073741824`.
+    /// Further node configuration, such as `checkpoints.retained_bytes=1073741824`.
     #[arg(long, value_name = "SECTION.FIELD=VALUE")]
     set: Vec<String>,
-    /// Only these parts. A disturbance comes with the steady load.
+    /// Only these parts. A disturbance implies the steady load.
     #[arg(long, value_enum)]
     only: Vec<Part>,
     /// Ends with one line that is a JSON object.
@@ -78,11 +78,11 @@ struct Arguments {
 enum Part {
     /// The steady load by itself.
     Steady,
-    /// Ten messages for each actor, as fast as they go.
+    /// Ten messages for each actor, as fast as possible.
     Burst,
     /// 16 clients send to one actor.
     Hot,
-    /// Actors that take long for each message.
+    /// Actors that take a long time for each message.
     Slow,
     /// 1,000 clients that connect at once, are cut, and connect again.
     Crowd,
@@ -101,7 +101,7 @@ impl Arguments {
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 fn main() -> ExitCode {
-    // The nodes, their device hosts, and what manages them are this program too.
+    // This program also serves as the nodes, their device hosts, and the command that manages them.
     if std::env::args().nth(1).is_some_and(|role| [host::ROLE, "node", "cluster"].contains(&role.as_str())) {
         return ringhold::cli::main(registry());
     }
@@ -110,7 +110,7 @@ fn main() -> ExitCode {
     let run = async {
         tokio::select! {
             done = run(&arguments) => done,
-            // The nodes end with what is dropped here.
+            // Dropping the run here ends the nodes.
             stopped = stopped() => Err(stopped),
         }
     };
@@ -133,10 +133,10 @@ fn registry() -> Registry {
     registry
 }
 
-/// Returns whether everything was as it should be.
+/// Runs the selected parts, and returns whether all passed.
 async fn run(arguments: &Arguments) -> Result<bool, Failure> {
     if let Some(folder) = &arguments.out {
-        // Now, and not after an hour.
+        // Fail now rather than after an hour.
         std::fs::create_dir_all(folder).map_err(|e| format!("cannot make the folder {}: {e}", folder.display()))?;
     }
     raise_file_limit();
@@ -179,13 +179,13 @@ async fn stopped() -> Failure {
     }
 }
 
-/// The other parts are worth having all the same.
+/// Records that a part failed. The other parts are still worth running.
 fn failed(part: &str, error: &Failure, report: &mut Report) {
     eprintln!("load: {error}");
     report.fail(format!("the {part} failed: {}", error.to_string().lines().next().unwrap_or_default()));
 }
 
-/// Each client of the crowd has a socket, and many systems allow 1,024 files unless a program asks for more.
+/// Raises the limit on open files. Each client of the crowd has a socket, and many systems allow 1,024 files by default.
 fn raise_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
@@ -206,7 +206,7 @@ fn nodes_count(text: &str) -> Result<usize, String> {
     }
 }
 
-/// Of sorted figures, the one with this part of them at or below it.
+/// Returns the value with the fraction `part` of the sorted figures at or below it.
 fn percentile<T: Copy>(sorted: &[T], part: f64) -> T {
     sorted[((sorted.len() as f64 * part).ceil() as usize).clamp(1, sorted.len()) - 1]
 }

@@ -1,4 +1,4 @@
-//! The nodes that bear the load, and clients of theirs.
+//! The nodes that bear the load, and their clients.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use crate::actors::{slow, tally};
 use crate::machine::{Cluster, PATIENCE, Settings};
 use crate::{Arguments, Failure};
 
-/// Longer than the default: where nodes, device hosts and clients share a few cores, a busy node is not to count as dead.
+/// Longer than the default, so that a busy node does not count as dead when nodes, device hosts and clients share a few cores.
 const LEASE: Duration = Duration::from_secs(3);
 
-/// What each client may send before it is in a checkpoint: a few of them send what usually comes from many.
+/// How much each client may send ahead of a checkpoint. A few clients here send what usually comes from many.
 const RETAINED_BYTES: usize = 256 << 20;
 
-/// Fresh nodes, each with one CPU device. They have the defaults but for the lease and what the arguments say, and share the shards.
+/// Starts fresh nodes that share the shards, each with one CPU device. They use defaults except for the lease and the arguments.
 pub async fn start(arguments: &Arguments) -> Result<Cluster, Failure> {
     let (count, workers, more) = (arguments.nodes, arguments.workers, arguments.set.clone());
     let cluster = Cluster::start(count, Settings { workers, more, ..Settings::new(LEASE, false) }).await?;
@@ -25,7 +25,7 @@ pub async fn start(arguments: &Arguments) -> Result<Cluster, Failure> {
     Ok(cluster)
 }
 
-/// How a client connects that sends to every type of actor.
+/// Returns the options of a client that sends to every actor type.
 pub fn options(cluster: &Cluster) -> Result<Options, Failure> {
     let all: Vec<usize> = (0..cluster.nodes.len()).collect();
     let options = Options { retained_bytes: RETAINED_BYTES, ..cluster.options(&all)? };
@@ -40,14 +40,14 @@ pub async fn clients(cluster: &Cluster, count: u64) -> Result<Vec<Client>, Failu
     Ok(clients)
 }
 
-/// Clients for the steady load, which gather messages for as long as the arguments say.
+/// Connects clients for the steady load, which batch messages for as long as the arguments say.
 pub async fn senders(cluster: &Cluster, arguments: &Arguments, count: u64) -> Result<Vec<Client>, Failure> {
     let clients = clients(cluster, count).await?;
     clients.iter().for_each(|client| client.gather(4096, Duration::from_millis(arguments.gather)));
     Ok(clients)
 }
 
-/// Waits until the nodes have handled everything that was sent, also what actors of one node have sent to those of another.
+/// Waits until the nodes have handled everything that was sent, including messages between actors on different nodes.
 pub async fn settle(clients: &[Client]) -> Result<(), Failure> {
     for client in clients.iter().chain(clients) {
         if !client.settle(PATIENCE).await?.settled {
@@ -57,7 +57,7 @@ pub async fn settle(clients: &[Client]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What a node says of its devices.
+/// What a node reports about its devices.
 #[derive(Clone, Debug, Default)]
 pub struct Devices {
     /// The processes of its device hosts.
@@ -65,10 +65,10 @@ pub struct Devices {
     pub restarts: u32,
     /// Messages that they have handled.
     pub handled: u64,
-    /// Bytes of messages that wait for a checkpoint, and how long the longest one took of those that they made last.
+    /// Bytes of messages that wait for a checkpoint. `checkpoint_ms` is the longest of the devices' latest checkpoints.
     pub retained_bytes: u64,
     pub checkpoint_ms: u64,
-    /// How long a device stood still for its last one.
+    /// How long a device paused for its last checkpoint.
     pub pause_ms: u64,
 }
 

@@ -1,28 +1,28 @@
-//! What each actor's state has to be, computed plainly from the rounds that it was sent, and how states differ from that.
+//! Computes each actor's expected state directly from the rounds that it was sent, and counts how actual states differ.
 //!
-//! In a round, each cell is told the same value plus its own key. So the hash of a cell is a constant plus a factor times its key,
-//! both of which depend on the rounds alone: a short loop over the rounds gives the states of all cells.
+//! In a round, each cell is told the same value plus its own key. So the hash of a cell is a constant plus a factor times its
+//! key. Both depend only on the rounds, so a short loop over the rounds gives the states of all cells.
 
 use std::ops::{AddAssign, Range};
 
 use crate::actors::cell::{Account, FACTOR, KEPT};
 
-/// Of so many messages to a cell, it passes on all but one.
+/// A cell passes on all but one in this many messages.
 pub const PASSES: u64 = 8;
-/// One guest for so many cells.
+/// There is one guest for this many cells.
 pub const CELLS_A_GUEST: u64 = 24;
 /// Messages for each cell and round: one to it, 7/8 that are passed on, and three for 1/24 of a guest.
 pub const MESSAGES_A_ROUND: u64 = 2;
-/// Guests tell so many tallies.
+/// The number of tallies that guests tell.
 pub const REGISTERS: u64 = 1024;
 
-/// The value of a round, to which each actor's key is added.
+/// Returns the value of a round, to which each actor's key is added.
 pub fn value(round: u64) -> u64 {
     let mixed = (round + 1).wrapping_mul(0xD134_2543_DE82_EF95);
     mixed ^ (mixed >> 29)
 }
 
-/// Whether a cell passes the value of this round on.
+/// Returns whether a cell passes on the value of this round.
 pub fn passes(key: u64, round: u64) -> bool {
     !(key + round).is_multiple_of(PASSES)
 }
@@ -47,7 +47,7 @@ impl Messages {
     }
 }
 
-/// What cells have after so many rounds.
+/// The state of the cells after a number of rounds.
 pub struct Cells {
     told: Messages,
     /// By the sender's key modulo [`PASSES`].
@@ -72,40 +72,40 @@ impl Cells {
         cells
     }
 
-    /// What the client has told this cell.
+    /// Returns what the client has told this cell.
     pub fn told(&self, key: u64) -> Account {
         self.told.account(key)
     }
 
-    /// The sum of the values that this cell keeps.
+    /// Returns the sum of the values that this cell keeps.
     pub fn recent(&self, key: u64) -> u64 {
         self.recent.wrapping_add(key.wrapping_mul(self.rounds.min(KEPT)))
     }
 
-    /// What this cell has passed on.
+    /// Returns what this cell has passed on.
     pub fn passed_by(&self, key: u64) -> Account {
         self.passed[(key % PASSES) as usize].account(key)
     }
 }
 
-/// The guests of a range of cells.
+/// Returns the guests of a range of cells.
 pub fn guests(cells: &Range<u64>) -> impl Iterator<Item = u64> + use<> {
     cells.start.div_ceil(CELLS_A_GUEST)..cells.end.div_ceil(CELLS_A_GUEST)
 }
 
-/// Of how many messages and states something differs from the plain computation.
+/// How many messages and states differ from the plain computation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Differences {
     pub lost: u64,
     pub doubled: u64,
-    /// States that differ in anything.
+    /// States that differ in any way.
     pub states: u64,
     /// States that were compared.
     pub compared: u64,
 }
 
 impl Differences {
-    /// Compares one state: pairs of a count and the count that it should be, and whether all else is as it should be.
+    /// Compares one state. `counts` has pairs of actual and expected counts, and `equal` says whether everything else matches.
     pub fn compare(&mut self, counts: &[(u64, u64)], equal: bool) {
         self.compared += 1;
         self.states += u64::from(!equal || counts.iter().any(|(is, should)| is != should));

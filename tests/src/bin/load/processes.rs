@@ -1,10 +1,10 @@
-//! What processes use of the machine, by `/proc` and the file system.
+//! Reads the resource use of processes from `/proc` and the file system.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Bytes in memory of processes that share some: what each has alone, plus the shared memory once.
+/// Returns the resident bytes of processes that share memory: the private memory of each, plus the shared memory once.
 pub fn memory(pids: &[u32]) -> u64 {
     let each = pids.iter().map(|pid| {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
@@ -14,20 +14,20 @@ pub fn memory(pids: &[u32]) -> u64 {
     alone + shared
 }
 
-/// A field of `/proc/PID/status` in kB, as bytes.
+/// Reads a field of `/proc/PID/status` that is in kB, and returns it in bytes.
 fn field(status: &str, name: &str) -> u64 {
     let value = status.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse::<u64>().ok());
     value.unwrap_or(0) << 10
 }
 
-/// File descriptors that processes have open.
+/// Returns the number of file descriptors that the processes have open.
 pub fn files(pids: &[u32]) -> u64 {
     pids.iter().map(|pid| fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, |open| open.count() as u64)).sum()
 }
 
-/// Bytes that a folder takes on its disk.
+/// Returns the bytes that a folder occupies on its disk.
 pub fn disk(folder: &Path) -> u64 {
-    // What is deleted meanwhile takes nothing.
+    // Anything that is deleted meanwhile counts as zero.
     let Ok(entries) = fs::read_dir(folder) else { return 0 };
     let bytes = entries.flatten().map(|entry| match entry.metadata() {
         Ok(metadata) if metadata.is_dir() => disk(&entry.path()),
@@ -37,7 +37,7 @@ pub fn disk(folder: &Path) -> u64 {
     bytes.sum()
 }
 
-/// The most bytes that processes have ever had in memory. Memory that they share counts for each.
+/// Returns the sum of the processes' peak resident bytes. Shared memory counts for each process.
 pub fn most_memory(pids: &[u32]) -> u64 {
     let status = |pid| fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     pids.iter().map(|pid| field(&status(pid), "VmHWM:")).sum()

@@ -1,4 +1,4 @@
-//! What is found: printed as it comes, and kept for the files of `--out`. What is not as it should be makes the run fail.
+//! The results. They are printed as they arrive, and kept for the files of `--out`. Any failed check makes the run fail.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::plain::Differences;
 #[derive(Default)]
 pub struct Report {
     text: String,
-    /// Everything that was found, also what the last line of `--json` leaves out.
+    /// All results, including those that the last line of `--json` omits.
     raw: Map<String, Value>,
     /// The fields of that line.
     summary: Map<String, Value>,
@@ -24,7 +24,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Begins with the machine, the commit, and how this was called.
+    /// Starts a report with the machine, the commit and the command line.
     pub fn new() -> Report {
         let mut report = Report::default();
         let cpu = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
@@ -38,7 +38,7 @@ impl Report {
         report.raw("command", json!(command));
         report.raw("build", json!(build));
         report.say(&format!("# Load\n\n`load {command}`, {build} build of {}, on {cores} cores, {model}\n", commit()));
-        // So that they are there whatever is left out.
+        // These fields must be present even if parts are skipped.
         for field in ["messages_per_s", "memory_slope_bytes_per_s", "latency_p99_drift"] {
             report.summary(field, Value::Null);
         }
@@ -67,12 +67,12 @@ impl Report {
         self.say(&text);
     }
 
-    /// Has the run fail, for this reason.
+    /// Makes the run fail for this reason.
     pub fn fail(&mut self, why: impl Into<String>) {
         self.failures.push(why.into());
     }
 
-    /// States that were compared with the plain computation.
+    /// Records states that were compared with the plain computation.
     pub fn compared(&mut self, differences: Differences) {
         self.differences += differences;
     }
@@ -85,12 +85,12 @@ impl Report {
         self.raw.insert(name.into(), value);
     }
 
-    /// A field of the last line of `--json`.
+    /// Sets a field of the last line of `--json`.
     pub fn summary(&mut self, name: &str, value: Value) {
         self.summary.insert(name.into(), value);
     }
 
-    /// Ends with the verdict. Returns whether everything was as it should be.
+    /// Ends the report with the verdict. Returns whether the run passed.
     pub fn verdict(&mut self) -> bool {
         let Differences { lost, doubled, states, compared } = self.differences;
         if lost + doubled + states > 0 {
@@ -111,13 +111,13 @@ impl Report {
         ok
     }
 
-    /// The last line of `--json`.
+    /// Returns the last line of `--json`.
     pub fn line(&self) -> String {
         Value::Object(self.summary.clone()).to_string()
     }
 
     /// # Errors
-    /// What could not be written, and where.
+    /// If a file cannot be written. The error says where.
     pub fn write(&self, folder: &Path) -> Result<(), Failure> {
         let mut all = self.raw.clone();
         all.insert("summary".into(), Value::Object(self.summary.clone()));
@@ -133,14 +133,14 @@ impl Report {
     }
 }
 
-/// The commit of the sources that lie here, if any do.
+/// Returns the commit of the local sources, if there are any.
 fn commit() -> String {
     let describe = ["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty=, changed", "--exclude=*"];
     let output = Command::new("git").args(describe).output().ok().filter(|output| output.status.success());
     output.map_or("unknown".into(), |output| String::from_utf8_lossy(&output.stdout).trim().to_string())
 }
 
-/// 1234567 as `1,234,567`.
+/// Formats 1234567 as `1,234,567`.
 pub fn grouped(value: u64) -> String {
     let digits = value.to_string();
     let mut text = String::new();

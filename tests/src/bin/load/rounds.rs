@@ -1,7 +1,7 @@
-//! Clients that send rounds of messages: in each round one to every cell of their range, and guests that come and go.
+//! Clients that send rounds of messages. A round has one message for every cell in a client's range, and guests that come and go.
 //!
-//! The mix, for 48 messages: 24 go from a client to a cell. Of those, 21 go on from the cell to its neighbour. One creates a guest,
-//! one has it stop, and one goes from the guest to a tally.
+//! Of every 48 messages, 24 go from a client to a cell, and 21 from a cell on to its neighbour. One creates a guest, one stops
+//! it, and one goes from the guest to a tally.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use crate::plain::{CELLS_A_GUEST, Cells, Differences, MESSAGES_A_ROUND, REGISTER
 
 /// Clients that send at the same time, each to a part of the cells.
 pub const CLIENTS: u64 = 4;
-/// Asks of each client that are under way when the states are compared.
+/// Each client's asks in flight while the states are compared.
 const ASKS: usize = 4096;
-/// Cells after which a client looks at the time, and lets others run.
+/// The number of cells after which a client checks the time and yields.
 const STRETCH: u64 = 512;
-/// How far from each other the cells are that follow each other in a round; primes. The first round creates the cells, and goes
-/// through them in order: no later one has the order in which they lie in memory.
+/// The strides between consecutive cells in a round, which are primes. The first round creates the cells in order, so no later
+/// round visits them in their order in memory.
 const STRIDES: [u64; 5] = [15_485_863, 32_452_843, 49_979_687, 67_867_967, 86_028_121];
 
 /// When a client stops, always at the end of a round.
@@ -55,8 +55,8 @@ impl Sent {
     }
 }
 
-/// Sends rounds to so many cells, with a client for each part of them, until all have been told to stop. With a rate, that is how
-/// many messages a second there are of all clients together, unless that is too much.
+/// Sends rounds to `cells` cells, with one client for each part of them, until all clients stop. `rate` is the target for
+/// messages per second over all clients, which may not be reached.
 pub async fn send(clients: Vec<Client>, cells: u64, rate: Option<u64>, until: Until) -> Result<Vec<Sent>, Failure> {
     let count = clients.len() as u64;
     let mut sending = JoinSet::new();
@@ -73,7 +73,7 @@ pub async fn send(clients: Vec<Client>, cells: u64, rate: Option<u64>, until: Un
     Ok(sent)
 }
 
-/// One client's part. `pace` is the time for a message, in seconds.
+/// Sends one client's part. `pace` is the time per message, in seconds.
 async fn send_part(
     client: Client,
     cells: Range<u64>,
@@ -88,7 +88,7 @@ async fn send_part(
         let mut place = 0;
         for number in 0..length {
             if number % STRETCH == 0 {
-                // Once it is to stop, the rest of the round goes as fast as it can.
+                // Once it has to stop, it sends the rest of the round as fast as possible.
                 let due = pace
                     .filter(|_| !until.is_over(round))
                     .map(|pace| pace * ((round * length + number) * MESSAGES_A_ROUND) as f64);
@@ -106,7 +106,7 @@ async fn send_part(
     Ok(Sent { cells, rounds: round })
 }
 
-/// What a round has for one cell.
+/// Sends a round's messages for one cell.
 #[inline]
 async fn send_to(client: &Client, key: u64, all: u64, round: u64) -> Result<(), Failure> {
     let value = value(round);
@@ -124,7 +124,7 @@ async fn send_to(client: &Client, key: u64, all: u64, round: u64) -> Result<(), 
     Ok(())
 }
 
-/// Asks every cell and every tally of guests for its state, and compares it with what the rounds have to come to.
+/// Asks every cell and every tally of guests for its state, and compares it with the expected result of the rounds.
 pub async fn compare(clients: Vec<Client>, sent: &[Sent]) -> Result<Differences, Failure> {
     let expected: Arc<Vec<(Range<u64>, Cells)>> =
         Arc::new(sent.iter().map(|sent| (sent.cells.clone(), Cells::after(sent.rounds))).collect());
@@ -146,7 +146,7 @@ async fn compare_part(
     part: usize,
 ) -> Result<Differences, Failure> {
     let (cells, own) = &expected[part];
-    // The cell before the first one is of the part before.
+    // The predecessor of the first cell belongs to the previous part.
     let (before, other) = &expected[(part + expected.len() - 1) % expected.len()];
     let mut differences = Differences::default();
     let mut asks = client.asks(cells.clone().map(|key| (Key(key), cell::Message::Read)), ASKS);
@@ -160,7 +160,7 @@ async fn compare_part(
     Ok(differences)
 }
 
-/// The tallies that guests have told what they had.
+/// Compares the tallies to which guests have reported their values.
 async fn compare_guests(client: &Client, sent: &[Sent]) -> Result<Differences, Failure> {
     let mut expected = vec![(0u64, 0u64); REGISTERS as usize];
     for sent in sent {

@@ -1,4 +1,4 @@
-//! Ten times as many actors, messages and bytes of state: no more than ten times the time and the memory.
+//! Checks that ten times the actors, messages and state take at most ten times the time and the memory.
 
 use std::time::{Duration, Instant};
 
@@ -9,17 +9,17 @@ use crate::report::{Report, grouped};
 use crate::rounds::{self, CLIENTS, Until};
 use crate::{Arguments, Failure, nodes, processes};
 
-/// Rounds that each actor is sent: with two messages a round, ten messages for each actor.
+/// The rounds that each actor is sent. At two messages per round, that is ten messages for each actor.
 const ROUNDS: u64 = 5;
 const TIMES: u64 = 10;
-/// The usual size is tried so often, for it is over soon; the median counts.
+/// The usual size finishes quickly, so it runs this many times and the median counts.
 const TURNS: usize = 3;
-/// What both ratios may be. The tenth beyond ten is for noise.
+/// The limit for both ratios. The extra tenth allows for noise.
 const RATIO_MAX: f64 = 11.0;
-/// With fewer actors, the usual size fits into the processor's caches and ten times as much does not: so its time is not judged.
+/// With fewer actors the time is not judged: the usual size fits into the processor's caches, and ten times that does not.
 const JUDGED_FROM: u64 = 1_000_000;
 
-/// What a size took.
+/// The cost of one size.
 #[derive(Clone, Copy)]
 struct Taken {
     time_s: f64,

@@ -15,15 +15,15 @@ use crate::rounds::{self, Until};
 use crate::watch::Watch;
 use crate::{Arguments, Failure, Part, curves, nodes};
 
-/// What the clients send more than is asked for, so that the rate is reached although they are held up now and then.
+/// The factor by which clients exceed the requested rate, so that they reach it despite occasional stalls.
 const MORE: f64 = 1.03;
 /// Messages of the burst for each actor of the steady load: with a million actors, ten million.
 const BURST_A_CELL: u64 = 10;
-/// The crowd has a client for so many actors, within these limits: a node has room for 1,024 clients.
+/// The crowd has one client for this many actors, within the limits below. A node has room for 1,024 clients.
 const CELLS_A_CLIENT: u64 = 500;
 const CROWD_MIN: u64 = 50;
 const CROWD_MAX: u64 = 1_000;
-/// How much work the slow consumer is sent; less if that is more than a thirtieth of the whole time.
+/// How much work the slow consumer is sent, but at most a thirtieth of the whole run.
 const SLOW_WORK_MAX: Duration = Duration::from_secs(5);
 
 pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Failure> {
@@ -65,7 +65,7 @@ async fn bear(arguments: &Arguments, cluster: &Cluster, report: &mut Report) -> 
     Ok(())
 }
 
-/// Disturbs the load at a tenth, two, three and four tenths of its time, and ends with it.
+/// Disturbs the load at one, two, three and four tenths of its time, and ends when it does.
 async fn disturb(
     arguments: &Arguments,
     cluster: &Cluster,

@@ -18,16 +18,16 @@ use crate::machine::Cluster;
 use crate::report::{Report, grouped};
 use crate::{Arguments, Failure, nodes, percentile};
 
-/// Messages a second that the greedy tenant may send; it tries to send many more.
+/// The messages per second that the greedy tenant may send. It tries to send many more.
 const QUOTA: u64 = 100_000;
 const GREEDY_CLIENTS: usize = 4;
-/// How the modest tenant asks: so many tasks, each with a rest after each answer.
+/// The modest tenant asks from this many tasks, each of which rests after every answer.
 const ASKING: u64 = 4;
 const REST: Duration = Duration::from_millis(1);
-/// Times alone and times beside the other take turns, so that whatever else happens on the machine befalls both.
+/// Turns alone alternate with turns beside the greedy tenant, so that other activity on the machine affects both.
 const TURNS: usize = 6;
 const TURN: Duration = Duration::from_secs(3);
-/// The p99 beside the greedy tenant is to be at most so many times that of being alone.
+/// The limit for the p99 beside the greedy tenant, as a multiple of the p99 alone.
 const RATIO_MAX: f64 = 1.5;
 const TALLIES: u64 = 10_000;
 
@@ -76,14 +76,14 @@ async fn compare(cluster: &Cluster, report: &mut Report) -> Result<(), Failure> 
     ));
     report.table(&rows);
     report.summary("modest_tenant_p99_ratio", json!((ratio * 100.0).round() / 100.0));
-    // A debug build, or a busy machine, says little of that.
+    // The ratio means little in a debug build or on a busy machine.
     if ratio > RATIO_MAX && !cfg!(debug_assertions) {
         report.fail(format!("a greedy tenant makes the p99 of a modest one {ratio:.2} times as long"));
     }
     Ok(())
 }
 
-/// Runs `ringhold cluster` with these arguments, which is this program too.
+/// Runs `ringhold cluster` with these arguments. This program also serves as that command.
 fn manage(cluster: &Cluster, arguments: &[&str]) -> Result<(), Failure> {
     let node = &cluster.nodes[0];
     let mut command = Command::new(std::env::current_exe()?);
@@ -106,7 +106,7 @@ async fn connect(cluster: &Cluster, tenant: &str, folder: &Path) -> Result<Clien
     Ok(Client::connect(Options { identity, ..usual }).await?)
 }
 
-/// Asks for so long, and returns how many milliseconds each answer took.
+/// Asks for the duration `length`, and returns how many milliseconds each answer took.
 async fn ask(client: &Client, length: Duration) -> Result<Vec<f64>, Failure> {
     let (began, mut asking) = (Instant::now(), JoinSet::new());
     for first in 0..ASKING {
@@ -130,7 +130,7 @@ async fn ask(client: &Client, length: Duration) -> Result<Vec<f64>, Failure> {
     Ok(all)
 }
 
-/// Sends until it is to stop, and returns how many messages the node has taken.
+/// Sends until `stop` is set, and returns how many messages the node has accepted.
 async fn send(client: Client, stop: Arc<AtomicBool>) -> Result<u64, Failure> {
     const AT_ONCE: u64 = 2_000;
     let mut sent = 0;

@@ -1,15 +1,15 @@
-//! Whether a curve rises: a line of least squares, with the standard error of its slope.
+//! Tests whether a curve rises, with a least-squares line and the standard error of its slope.
 
-/// Points that a curve is reduced to: each is the median of a stretch, so that neither a single peak nor the likeness of
-/// neighbouring samples makes a slope look surer than it is.
+/// The number of points that a curve is reduced to. Each is the median of a stretch, so that neither a single peak nor the
+/// correlation of neighbouring samples makes a slope look more certain than it is.
 const POINTS: usize = 30;
-/// How many standard errors a slope has to be above zero.
+/// By how many standard errors a slope must exceed zero.
 const ERRORS: f64 = 3.0;
 
 /// A line through a curve.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Trend {
-    /// Per second, and its standard error.
+    /// The slope per second. `error` is its standard error.
     pub slope: f64,
     pub error: f64,
     pub mean: f64,
@@ -18,7 +18,7 @@ pub struct Trend {
 }
 
 impl Trend {
-    /// Of (seconds, value). Fewer than three points have no trend.
+    /// Fits a line to samples of (seconds, value). Fewer than three points have no trend.
     pub fn of(samples: &[(f64, f64)]) -> Trend {
         let points: Vec<(f64, f64)> = samples.chunks(samples.len().div_ceil(POINTS).max(1)).map(middle).collect();
         let count = points.len() as f64;
@@ -34,18 +34,18 @@ impl Trend {
         Trend { slope, error, mean: value, length: points[points.len() - 1].0 - points[0].0 }
     }
 
-    /// By which part of its mean the line rises from its beginning to its end.
+    /// Returns how much the line rises from start to end, as a fraction of its mean.
     pub fn drift(&self) -> f64 {
         if self.mean == 0.0 { 0.0 } else { self.slope * self.length / self.mean }
     }
 
-    /// Whether it rises for certain, and by more than this part of its mean.
+    /// Returns whether the line rises significantly, and by more than the fraction `floor` of its mean.
     pub fn rises(&self, floor: f64) -> bool {
         self.slope > ERRORS * self.error && self.drift() > floor
     }
 }
 
-/// The middle of the times, and the median of the values.
+/// Returns the mean of the times and the median of the values.
 fn middle(samples: &[(f64, f64)]) -> (f64, f64) {
     let mut values: Vec<f64> = samples.iter().map(|sample| sample.1).collect();
     values.sort_by(f64::total_cmp);

@@ -1,4 +1,4 @@
-//! Looks at the nodes once a second, from a thread of its own: what they use, and how long asks take meanwhile.
+//! Samples the nodes once a second from its own thread: their resource use, and how long asks take meanwhile.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,25 +17,25 @@ use crate::machine::Cluster;
 use crate::nodes::{Devices, devices};
 use crate::{Failure, percentile, processes};
 
-/// Tasks that ask, one ask after the other, and how long each waits between an answer and the next ask.
+/// The number of tasks that ask, one ask at a time, and the pause between an answer and the next ask.
 const ASKING: u64 = 8;
 const REST: Duration = Duration::from_millis(4);
 
-/// What there was in one second.
+/// The sample of one second.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Sample {
     /// Seconds since the watch began.
     pub at_s: f64,
-    /// Of the nodes and their device hosts.
+    /// The memory of the nodes and their device hosts.
     pub memory_bytes: u64,
     pub files: u64,
     pub disk_bytes: u64,
-    /// Of this program, which has the clients.
+    /// The memory of this program, which runs the clients.
     pub clients_memory_bytes: u64,
-    /// Messages that the devices have handled so far, and how often a host of theirs was replaced.
+    /// Messages that the devices have handled so far. `restarts` counts how often one of their hosts was replaced.
     pub handled: u64,
     pub restarts: u32,
-    /// Bytes of messages that wait for a checkpoint, and how long the last one took, of the device for which that was longest.
+    /// Bytes of messages that wait for a checkpoint. `checkpoint_ms` is the longest of the devices' latest checkpoints.
     pub retained_bytes: u64,
     pub checkpoint_ms: u64,
     pub pause_ms: u64,
@@ -51,7 +51,7 @@ pub struct Sample {
 pub struct Seen {
     pub samples: Vec<Sample>,
     pub asks_failed: u64,
-    /// Why the first one did.
+    /// Why the first ask failed.
     pub why: Option<String>,
 }
 
@@ -63,7 +63,7 @@ pub struct Watch {
     thread: JoinHandle<Result<(), Failure>>,
 }
 
-/// A node that is looked at.
+/// A node that is watched.
 struct Watched {
     options: Options,
     process: u32,
@@ -71,7 +71,7 @@ struct Watched {
 }
 
 impl Watch {
-    /// Begins, and asks any of so many cells.
+    /// Starts a watch that asks random cells out of `cells`.
     pub fn start(cluster: &Cluster, cells: u64) -> Result<Watch, Failure> {
         let began = Instant::now();
         let (seen, stop) = (Arc::new(Mutex::new(Seen::default())), Arc::new(AtomicBool::new(false)));
@@ -113,7 +113,7 @@ async fn watch(
     for node in &nodes {
         clients.push(Client::connect(node.options.clone()).await?);
     }
-    // Of each node what it said last: it may be too busy to answer.
+    // Keep each node's last report, because it may be too busy to answer.
     let mut said = vec![Devices::default(); nodes.len()];
     let mut next = tokio::time::interval(Duration::from_secs(1));
     next.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -154,7 +154,7 @@ async fn watch(
     Ok(())
 }
 
-/// Asks one cell after the other, and notes how many milliseconds each answer took.
+/// Asks one cell after another, and records how many milliseconds each answer took.
 async fn ask(client: Client, number: u64, cells: u64, took: Arc<Mutex<Vec<f64>>>, seen: Arc<Mutex<Seen>>) {
     let mut key = number;
     loop {

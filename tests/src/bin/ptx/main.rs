@@ -1,9 +1,9 @@
-//! Runs the machine code of ring kernels, as NVIDIA's compiler makes it for a GPU, in an interpreter: any number of seeds, each with
-//! another schedule. `docs/ring-kernel.md` says what is checked, and what the paths are.
+//! Interprets the GPU code that NVIDIA's compiler generates for ring kernels. It runs any number of seeds, each with a different
+//! schedule. `docs/ring-kernel.md` says what is checked, and what the paths are.
 //!
-//! As `ptx demo` it is also the shipped binary, for a test that puts a made-up driver before it.
+//! As `ptx demo` it also acts as the shipped binary, for a test that gives it a fake driver.
 //!
-//! It ends with 0 if no seed failed, with 1 if one did, and with 2 if there is no compiler or no kernel.
+//! It exits with 0 if no seed failed, with 1 if one did, and with 2 if there is no compiler or no kernel.
 
 use std::ops::Range;
 use std::process::ExitCode;
@@ -14,16 +14,16 @@ use ringhold_tests::differential::nvrtc::{self, Nvrtc};
 use ringhold_tests::interpreted::{driver, paths, seeds};
 use serde_json::{Map, json};
 
-/// Runs ring kernels' code for a GPU in an interpreter, and says what a message costs in it.
+/// Runs the GPU code of ring kernels in an interpreter, and reports what a message costs in it.
 #[derive(Parser)]
 struct Arguments {
     /// The seeds, as in 0..100
     #[arg(long, default_value = "0..10", value_parser = range)]
     seeds: Range<u64>,
-    /// Replaces a text in the kernel's C++, to see that the seeds find a fault that is planted so
+    /// Replaces a text in the kernel's C++, to check that the seeds find the planted fault
     #[arg(long, num_args = 2, value_names = ["TEXT", "INSTEAD"])]
     plant: Option<Vec<String>>,
-    /// Lists so many lines of C++ for each path: those that take the most time
+    /// Lists this many of the most expensive C++ lines for each path
     #[arg(long, default_value_t = 0)]
     lines: usize,
     /// Writes one JSON object instead of text
@@ -38,7 +38,7 @@ fn range(text: &str) -> Result<Range<u64>, String> {
     if from < to { Ok(from..to) } else { Err(wrong()) }
 }
 
-/// What a node starts this program as, and the command that runs one.
+/// The roles in which a node starts this program, and the command that runs a node.
 const ROLES: [&str; 3] = [host::ROLE, cuda::PROBE, "demo"];
 
 fn main() -> ExitCode {
@@ -58,7 +58,7 @@ fn main() -> ExitCode {
         eprintln!("there is no NVRTC, which compiles the kernels: {}", nvrtc::HOW_TO_GET_IT);
         return ExitCode::from(2);
     }
-    // Why a seed fails is told below.
+    // The reason for a seed's failure is printed below.
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
     let planted = plant.map(|texts| (texts[0].clone(), texts[1].clone()));
@@ -69,7 +69,7 @@ fn main() -> ExitCode {
         if let Some(why) = ran.failed {
             eprintln!("seed {seed}: {why}");
             if ran.instructions == 0 {
-                // No kernel was made: it will not be for the next seed either.
+                // No kernel was compiled, and the next seed would fail the same way.
                 return ExitCode::from(2);
             }
             failures.push(seed);

@@ -1,4 +1,4 @@
-//! The actors that everything is measured on.
+//! The actors that all measurements use.
 
 /// 256 bytes, all of which a touch changes.
 #[ringhold::actor]
@@ -11,7 +11,7 @@ pub mod cell {
     pub enum Message {
         Touch,
         Read,
-        /// Touches, and sends the rest on to the next of so many cells.
+        /// Touches the cell, and passes the rest on to the next of `cells` cells.
         Pass {
             left: u64,
             cells: u64,
@@ -43,7 +43,7 @@ pub mod cell {
     }
 }
 
-/// A small one.
+/// A small actor.
 #[ringhold::actor]
 pub mod meter {
     pub struct State {

@@ -1,7 +1,7 @@
 //! What a message costs with checkpoints, by the number of actors.
 //!
-//! A client tells each of so many meters ten times, in rounds, and waits until all is handled: new actors, each with 16 bytes of state.
-//! The node is a process of its own, with the default configuration but for checkpoints, and one worker.
+//! A client tells each meter ten times, in rounds, and waits until everything is handled. The meters are new actors with 16 bytes
+//! of state each. The node is a separate process with one worker, and has the default configuration except for checkpoints.
 
 use std::time::Instant;
 
@@ -36,7 +36,7 @@ pub async fn run(quick: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Nanoseconds for each message, until all is handled.
+/// Returns the nanoseconds per message until everything is handled.
 async fn tell_all(actors: u64, checkpoints: bool) -> Result<f64, Failure> {
     let folder = tempfile::tempdir()?;
     let on_or_off = if checkpoints { "on" } else { "off" };

@@ -1,5 +1,5 @@
-//! An ask of a `committed` type: its answer waits for a checkpoint, which waits for the disk. Beside an fsync of 4 KiB written to
-//! a file in the same folder, in turns.
+//! Times an ask of a `committed` type, whose answer waits for a checkpoint and thus for the disk. It alternates with the
+//! baseline: an fsync of 4 KiB written to a file in the same folder.
 
 use std::fs::File;
 use std::io::Write;
@@ -30,7 +30,7 @@ pub async fn run(quick: bool) -> Result<(), Failure> {
             let began = Instant::now();
             here.client.ask(Key(time % CELLS), cell::Message::Read).await?;
             asks.push(began.elapsed());
-            // Not while the checkpoint of the ask before may still be under way.
+            // Wait, because the checkpoint of the previous ask may still be in progress.
             tokio::time::sleep(Duration::from_millis(2)).await;
             let began = Instant::now();
             file.write_all(&[time as u8; 4096])?;
@@ -60,7 +60,7 @@ pub async fn run(quick: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// An ask of a fast type, and one of a committed one.
+/// Times an ask of a fast type and one of a committed type, with `clients` clients connected.
 async fn among(clients: usize, times: u64) -> Result<(Duration, Duration), Failure> {
     let here = Here::start(|config| config.actors.committed = vec!["cell".into()]).await?;
     let mut others = Vec::new();

@@ -1,4 +1,4 @@
-//! The machine, the nodes on it, and clients of theirs.
+//! The machine, the nodes on it, and their clients.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -20,7 +20,7 @@ use crate::{Failure, registry};
 
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
-/// One line of what this machine is.
+/// Prints one line that describes this machine.
 pub fn print() {
     let cpu = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpu.lines().find_map(|line| line.strip_prefix("model name")?.split(": ").nth(1)).unwrap_or("unknown");
@@ -71,7 +71,7 @@ async fn connect(address: &str, data: &Path) -> Result<Client, Failure> {
     Ok(Client::connect(options).await?)
 }
 
-/// Tells every `step`th of so many cells to change, and waits until all have.
+/// Tells every `step`th of `cells` cells to change, and waits until all have.
 pub async fn touch(client: &Client, cells: u64, step: u64) -> Result<(), Failure> {
     for key in (0..cells).step_by(step as usize) {
         client.tell(Key(key), cell::Message::Touch).await?;
@@ -90,13 +90,13 @@ pub struct There {
 }
 
 impl There {
-    /// Starts one on the folder's `data`, with one device of this kind. It makes a checkpoint every second, and leaves a GPU at
-    /// its first failure.
+    /// Starts a node in the folder's `data`, with one device of this kind. It makes a checkpoint every second, and abandons a GPU
+    /// at its first failure.
     pub fn start(folder: &Path, kind: &str) -> Result<There, Failure> {
         There::start_with(folder, kind, "")
     }
 
-    /// The same, with more in its configuration.
+    /// Like `start`, with further configuration.
     pub fn start_with(folder: &Path, kind: &str, more: &str) -> Result<There, Failure> {
         let (config, data) = (folder.join("node.toml"), folder.join("data"));
         fs::write(
@@ -140,7 +140,7 @@ pub async fn status(client: &Client) -> Result<DeviceStatus, Failure> {
     }
 }
 
-/// Waits until a checkpoint has everything that there is.
+/// Waits until a checkpoint covers everything.
 pub async fn covered(client: &Client) -> Result<(), Failure> {
     let until = Instant::now() + PATIENCE;
     loop {

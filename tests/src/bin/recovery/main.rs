@@ -1,9 +1,10 @@
-//! What checkpoints cost and how fast a device and a node go on after a SIGKILL: each beside what bounds it, in one run.
+//! Measures what checkpoints cost, and how fast a device and a node recover from a SIGKILL, each beside its bound in the same
+//! run.
 //!
 //! `cargo run --release -p ringhold-tests --bin recovery -- [--quick] [--only SECTION]...`
 //!
-//! How each is measured is said in its module and printed with its figures. Figures taken while anything else runs on the
-//! machine are worth nothing.
+//! Each module describes its method, which is also printed with its figures. Figures are worthless if anything else runs on the
+//! machine.
 
 mod actors;
 mod growth;
@@ -19,7 +20,7 @@ use clap::{Parser, ValueEnum};
 use ringhold::Registry;
 use ringhold::device::host;
 
-/// Checkpoints and recoveries, measured.
+/// Benchmarks checkpoints and recovery.
 #[derive(Parser)]
 #[command(name = "recovery")]
 struct Arguments {
@@ -34,11 +35,11 @@ struct Arguments {
 /// The parts of the program.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Section {
-    /// How long a device stands still for a checkpoint, beside a memcpy of what has changed.
+    /// How long a device pauses for a checkpoint, compared with a memcpy of the changed bytes.
     Pause,
-    /// Messages a second with checkpoints off, every second and every 10 ms.
+    /// Messages per second with checkpoints off, every second and every 10 ms.
     Throughput,
-    /// An ask of a committed type, beside an fsync.
+    /// An ask of a committed type, compared with an fsync.
     Latency,
     /// From SIGKILL to the first answer.
     Restart,
@@ -49,7 +50,7 @@ enum Section {
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 fn main() -> ExitCode {
-    // The nodes that are measured, and their device hosts, are this program too.
+    // This program also serves as the measured nodes and their device hosts.
     if std::env::args().nth(1).is_some_and(|role| role == host::ROLE || role == "node") {
         return ringhold::cli::main(registry());
     }
@@ -92,7 +93,7 @@ async fn measure(arguments: &Arguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Of sorted figures, the one with this part of them below it.
+/// Returns the value with the fraction `part` of the sorted figures below it.
 fn percentile<T: Copy>(sorted: &[T], part: f64) -> T {
     sorted[((sorted.len() - 1) as f64 * part).round() as usize]
 }

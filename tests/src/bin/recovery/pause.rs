@@ -1,9 +1,9 @@
-//! How long a device stands still for a checkpoint, beside a memcpy of the bytes of state that have changed.
+//! How long a device pauses for a checkpoint, compared with a memcpy of the changed state.
 //!
-//! Cells of 256 bytes, of which some part has been told to change since the last checkpoint. The device has come to rest before
-//! each checkpoint, so that what is copied is states alone. The memcpy is from one run of memory to another, in this process,
-//! just before each checkpoint: once into memory that is there, and once into memory that the system must give first, as the
-//! device's first large copy is.
+//! The cells have 256 bytes each, and a fraction of them has changed since the last checkpoint. The device is idle before each
+//! checkpoint, so that only states are copied. The memcpy runs in this process just before each checkpoint, between two
+//! contiguous buffers. It runs once into resident memory, and once into memory that the system must first provide, like the
+//! device's first large copy.
 
 use std::hint::black_box;
 use std::ptr::null_mut;
@@ -38,7 +38,7 @@ pub async fn run(quick: bool) -> Result<(), Failure> {
         // Checkpoints are made here and at no other time.
         let here = Here::start(|config| {
             config.checkpoints.interval = Duration::from_secs(3_600);
-            // Nor because of what is kept until then.
+            // The retained bytes must not trigger one either.
             config.checkpoints.retained_bytes = 8 << 30;
         })
         .await?;
@@ -84,10 +84,10 @@ pub async fn run(quick: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// How long it takes to copy these bytes to memory that the system gives for it.
+/// Times a copy of these bytes into freshly mapped memory.
 fn copy_to_fresh(from: &[u8]) -> Result<Duration, Failure> {
     let began = Instant::now();
-    // SAFETY: it is a new mapping of as many bytes, which nobody else knows, and it is given back at the end.
+    // SAFETY: it is a new mapping of the same size, which nothing else refers to, and it is unmapped at the end.
     unsafe {
         let to = mmap_anonymous(null_mut(), from.len(), ProtFlags::READ | ProtFlags::WRITE, MapFlags::PRIVATE)?;
         to.cast::<u8>().copy_from_nonoverlapping(from.as_ptr(), from.len());

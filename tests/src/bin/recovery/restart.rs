@@ -1,8 +1,8 @@
-//! From SIGKILL to the first answer: of the device host of a node, of the node, which is started again at once, and of the host
-//! of a ring kernel, whose device goes on with the CPU. The emulated device stands for a GPU there.
+//! Measures the time from SIGKILL to the first answer, for three victims: a node's device host; the node, which is restarted at
+//! once; and the host of a ring kernel, whose device falls back to the CPU. The emulated device stands in for a GPU there.
 //!
-//! All cells are in a checkpoint. The clock starts with the signal; the ask is sent at once, or, where the node was killed, as
-//! soon as a client has connected to the next one.
+//! All cells are in a checkpoint. The clock starts with the signal. The ask is sent at once or, if the node was killed, as soon
+//! as a client has connected to the restarted node.
 
 use std::fs;
 use std::path::Path;
@@ -37,7 +37,7 @@ fn with_log(error: Failure, folder: &Path) -> String {
     format!("{error}; the log of its node:\n{}", fs::read_to_string(folder.join("log")).unwrap_or_default())
 }
 
-/// The host of the node's device.
+/// Returns the process of the node's device host.
 async fn host(client: &Client) -> Result<Pid, Failure> {
     Ok(status(client).await?.pid.and_then(|pid| Pid::from_raw(pid as i32)).ok_or("no device host")?)
 }
@@ -102,7 +102,7 @@ async fn measure(folder: &Path, cells: u64, quick: bool) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Waits for the cell's answer, which must know what the cell was told.
+/// Waits for the cell's answer, and checks that it reflects what the cell was told.
 async fn answered(client: &Client, key: u64) -> Result<(), Failure> {
     match client.ask(Key(key), cell::Message::Read).await {
         Ok(cell::Reply::Touched { times: 1 }) => Ok(()),

@@ -1,9 +1,9 @@
-//! Messages a second with checkpoints off, every second and every 10 ms.
+//! Messages per second with checkpoints off, every second and every 10 ms.
 //!
-//! 1,000 tokens go round a ring of 10,000 cells in one worker, so that everything changes all the time and nothing comes from
-//! outside. Each node runs alone, one after the other, several rounds; figures are medians. On a machine that others use too, a
-//! second of the clock is not a second of a core: the rate by the CPU time of the device's process is printed beside it. It
-//! has what the device does for checkpoints, and not what the node does on another core.
+//! 1,000 tokens circulate in a ring of 10,000 cells in one worker, so that everything changes all the time and nothing comes from
+//! outside. The nodes run one at a time, for several rounds, and the figures are medians. On a shared machine a second of wall
+//! time is not a second of a core, so the rate by the CPU time of the device's process is printed too. That includes the device's
+//! work for checkpoints, but not the node's work on another core.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -58,7 +58,7 @@ pub async fn run(quick: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Messages a second, and checkpoints made meanwhile.
+/// Messages per second, and the checkpoints made meanwhile.
 struct Round {
     per_s: f64,
     per_cpu_s: f64,
@@ -88,7 +88,7 @@ async fn round(interval: Option<Duration>, window: Duration) -> Result<Round, Fa
     tokio::time::sleep(window).await;
     let after = look()?;
     let handled = (after.1 - before.1) as f64;
-    // It would never come to rest: its host is killed with it.
+    // The device would never become idle. Dropping the node kills its host.
     drop(here);
     Ok(Round {
         per_s: handled / (after.0 - before.0).as_secs_f64(),
@@ -97,7 +97,7 @@ async fn round(interval: Option<Duration>, window: Duration) -> Result<Round, Fa
     })
 }
 
-/// User and system time of a process so far, from `/proc/PID/stat`, which counts in hundredths of a second.
+/// Returns a process's user and system time so far, from `/proc/PID/stat`, which counts in hundredths of a second.
 fn cpu(pid: u32) -> Result<Duration, Failure> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();

@@ -1,9 +1,9 @@
-//! How long a thread that is no actor waits for an actor's answer.
+//! How long a thread that is not an actor waits for an actor's answer.
 //!
-//! *Spinning*: asks back to back, the asker polls for the answer. *Parked*: nothing happens for a while before
-//! each ask, so that whatever runs the actor has gone to sleep, and the asker sleeps until the answer wakes it.
-//! Waking an idle core takes what the machine takes, so each figure stands beside a bare program's that does
-//! the same with two threads and one atomic word.
+//! *Spinning*: asks follow back to back, and the asker polls for the answer. *Parked*: a pause precedes each ask, so that
+//! whatever runs the actor has gone to sleep, and the asker sleeps until the answer wakes it. The time to wake an idle core
+//! depends on the machine. So each figure is compared with a bare program that does the same with two threads and one atomic
+//! word.
 
 use std::future::Future;
 use std::hint::spin_loop;
@@ -66,7 +66,7 @@ pub struct Latency {
     pub p99: Duration,
 }
 
-/// Asks as often as the mode says and sorts what it took. The first tenth warms up and is not counted.
+/// Makes the mode's number of asks, and returns their sorted times. The first tenth warms up and is not counted.
 ///
 /// `ask` must return its argument plus something, so that no answer can be a stale one.
 pub fn sample(mode: Mode, asks: &Asks, mut ask: impl FnMut(u64) -> u64) -> Latency {
@@ -104,7 +104,7 @@ pub struct Row {
     pub latency: Latency,
 }
 
-/// Ours, every peer on each of its flavours, and the bare program, in both modes.
+/// Measures Ringhold, every peer on each of its flavours, and the bare program, in both modes.
 pub fn run(asks: &Asks) -> Vec<Row> {
     let mut rows = Vec::new();
     for mode in Mode::BOTH {
@@ -161,7 +161,7 @@ fn while_serving<T: Send + 'static, R>(
     result
 }
 
-/// Two threads and a word each way.
+/// Measures two threads with one word in each direction.
 fn bare(mode: Mode, asks: &Asks) -> Latency {
     #[derive(Default)]
     struct Words {

@@ -1,8 +1,8 @@
 //! The bare loop: what a person would write by hand on one thread, with no runtime.
 //!
-//! One queue of (actor, message), the actors' states side by side in a `Vec`, and one `match` over the kinds of
-//! actors and messages there are in the program. No ids to look up, no hashing, no allocation for a message, no
-//! stamps, no counters, no other thread: the mark for what a runtime costs.
+//! It has one queue of (actor, message), the actors' states in a `Vec`, and one `match` over all kinds of actors and messages in
+//! the program. It has no id lookups, hashing, allocation per message, stamps, counters or other threads. This is the baseline
+//! for what a runtime costs.
 
 use std::collections::VecDeque;
 use std::hint::black_box;
@@ -12,7 +12,7 @@ use crate::definitions::{BIG_ACTORS, Case, FORK_JOIN_ACTORS, RING_ACTORS, Runner
 
 pub struct Bare;
 
-/// Every kind of actor in the program. Where one must know another, it is at a place agreed upon.
+/// Every kind of actor in the program. An actor that another must know has a fixed index.
 enum Actor {
     Ping { pings_left: u64 },
     Pong { pings: u64 },
@@ -42,10 +42,10 @@ enum Message {
     Finished,
 }
 
-/// The place of the actor that drives a case, and of its opposite where there are two.
+/// The index of the actor that drives a case, and of its counterpart if there are two.
 const FIRST: u32 = 0;
 const SECOND: u32 = 1;
-/// Where [`Case::Big`]'s sink is: behind the nodes.
+/// The index of [`Case::Big`]'s sink, which follows the nodes.
 const SINK: u32 = BIG_ACTORS as u32;
 
 #[derive(Default)]

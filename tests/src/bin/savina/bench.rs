@@ -10,7 +10,7 @@ use crate::definitions::{Case, Runner, Shape};
 pub struct Plan {
     pub shape: Shape,
     pub repetitions: u32,
-    /// What `n` is chosen for. A case whose smallest `n` takes longer takes longer.
+    /// The duration that `n` is chosen to reach. A case exceeds it if even its smallest `n` does.
     pub repetition_min: Duration,
 }
 
@@ -23,7 +23,7 @@ impl Plan {
 pub struct Row {
     pub name: &'static str,
     pub flavour: &'static str,
-    /// Operations a second, one for each repetition, in order of size.
+    /// Operations per second of each repetition, sorted.
     pub rates: Vec<f64>,
 }
 
@@ -33,8 +33,8 @@ impl Row {
     }
 }
 
-/// Runs `case`: a first untimed run of each runner, which also says how large `n` has to be, and then the
-/// repetitions, all runners in turn within each, so that what slows the machine for a while slows them all.
+/// Runs `case`. An untimed first run of each runner determines its `n`. Within each repetition all runners then take turns, so
+/// that a temporary slowdown of the machine affects them all.
 pub fn run(case: Case, runners: &[Box<dyn Runner>], plan: &Plan) -> Vec<Row> {
     let sizes: Vec<u64> = runners
         .iter()
@@ -59,7 +59,7 @@ pub fn run(case: Case, runners: &[Box<dyn Runner>], plan: &Plan) -> Vec<Row> {
     rows
 }
 
-/// The `n` for which `runner` takes at least so long, from at most three growing runs.
+/// Finds an `n` for which `runner` takes at least `run_min`, in at most three growing runs.
 pub fn size(case: Case, runner: &dyn Runner, shape: &Shape, run_min: Duration) -> u64 {
     let wanted = run_min.as_secs_f64();
     let mut n = case.n_first();
@@ -68,7 +68,7 @@ pub fn size(case: Case, runner: &dyn Runner, shape: &Shape, run_min: Duration) -
         if elapsed >= wanted {
             return n;
         }
-        // A short run says little about a long one: grow at most 100-fold on its word.
+        // A short run says little about a long one, so grow at most 100-fold.
         n = (n as f64 * (wanted / elapsed * 1.1).min(100.0)).ceil() as u64;
     }
     n
@@ -87,7 +87,7 @@ pub fn clear_progress() {
     }
 }
 
-/// The middle of sorted figures, or the mean of the two.
+/// Returns the middle of sorted figures, or the mean of the middle two.
 pub fn median(sorted: &[f64]) -> f64 {
     match sorted.len() {
         0 => f64::NAN,

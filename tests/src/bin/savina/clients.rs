@@ -1,6 +1,6 @@
-//! Many clients with a connection each: asks a second, beside as many bare connections.
+//! Asks per second of many clients with a connection each, compared with as many bare connections.
 //!
-//! Each client asks an actor of its own, one ask after the other. The ends are those of the `quic` section.
+//! Each client asks its own actor, one ask at a time. The endpoints are those of the `quic` section.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
@@ -21,7 +21,7 @@ use crate::ours::actors::echo;
 use crate::peers::Flavour;
 use crate::quic::{Failure, LOOPBACK, MESSAGE_BYTES, serve_node};
 
-/// How many clients, and how many asks of all together.
+/// The numbers of clients, and their total number of asks.
 pub struct Load {
     pub clients: &'static [usize],
     pub asks: usize,
@@ -33,7 +33,7 @@ impl Load {
     pub const QUICK: Load = Load { clients: &[1, 100], asks: 2_000, turns: 1 };
 }
 
-/// Asks a second of so many clients together, medians.
+/// The median total asks per second for one number of clients.
 pub struct Figures {
     pub clients: usize,
     pub ours: f64,
@@ -89,7 +89,7 @@ pub fn run(load: &Load) -> Result<Vec<Figures>, Failure> {
     figures
 }
 
-/// Runs them beside each other.
+/// Runs the tasks concurrently.
 async fn all<F: Future<Output = Result<(), Failure>> + Send + 'static>(
     tasks: impl Iterator<Item = F>,
 ) -> Result<(), Failure> {

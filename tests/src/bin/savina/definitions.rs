@@ -1,4 +1,4 @@
-//! What each case is: the same for every runner, and told to people in `docs/benchmarks.md`.
+//! The definition of each case. It is the same for every runner, and is described in `docs/benchmarks.md`.
 //!
 //! The cases are those of Savina (Imam and Sarkar, "Savina - An Actor Benchmark Suite", AGERE 2014) that
 //! measure messages and creations and nothing else, so their handlers do no work of their own.
@@ -8,7 +8,7 @@ use std::time::Duration;
 /// One Savina case. `n` in [`Runner::run`] is what grows until a repetition is long enough to time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Case {
-    /// Two actors, one message on its way. `n` pings, each answered by a pong: 2 n messages.
+    /// Two actors with one message in flight. `n` pings, each answered by a pong: 2 n messages.
     PingPong,
     /// A producer sends a batch to a counter in one run of its handler, asks for the count, and starts the
     /// next batch when it comes. `n` batches.
@@ -28,7 +28,7 @@ impl Case {
     pub const ALL: [Case; 6] =
         [Case::PingPong, Case::Counting, Case::ThreadRing, Case::ForkJoinThroughput, Case::Big, Case::ForkJoinCreate];
 
-    /// The case's name in the report and after `--case`.
+    /// Returns the case's name in the report and after `--case`.
     pub fn name(self) -> &'static str {
         match self {
             Case::PingPong => "ping_pong",
@@ -47,7 +47,7 @@ impl Case {
         }
     }
 
-    /// What `n` of the case comes to, in its unit.
+    /// Returns the number of operations for this `n`, in the case's unit.
     pub fn operations(self, shape: &Shape, n: u64) -> u64 {
         match self {
             Case::PingPong => 2 * n,
@@ -59,7 +59,7 @@ impl Case {
         }
     }
 
-    /// The `n` of the first, untimed run: a few milliseconds for the slowest runner where the case allows.
+    /// Returns the `n` of the first, untimed run: a few milliseconds for the slowest runner, if the case allows.
     pub fn n_first(self) -> u64 {
         match self {
             Case::PingPong | Case::ThreadRing => 10_000,
@@ -73,8 +73,7 @@ pub const RING_ACTORS: u64 = 100;
 pub const FORK_JOIN_ACTORS: u64 = 10_000;
 pub const BIG_ACTORS: u64 = 120;
 
-/// The sizes that `--quick` makes smaller. The number of actors in a case stays, except where creating them
-/// is the case.
+/// The sizes that `--quick` reduces. The number of actors in a case stays the same, unless the case measures their creation.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     pub counting_batch: u64,
@@ -89,21 +88,21 @@ impl Shape {
 
 /// One way of running the cases: a framework on one flavour of its runtime.
 pub trait Runner {
-    /// The framework: one of [`crate::report::RUNNERS`].
+    /// Returns the framework: one of [`crate::report::RUNNERS`].
     fn name(&self) -> &'static str;
 
-    /// The flavour, of which the better is kept for each case.
+    /// Returns the flavour. The report keeps the better one for each case.
     fn flavour(&self) -> &'static str;
 
-    /// Sets the case up, runs `n` of it, and returns the time from just before the message that starts it
-    /// to just after word of its end has reached the thread that waits.
+    /// Sets the case up and runs it with this `n`. Returns the time from just before the starting message until just after the
+    /// waiting thread learns of the end.
     ///
     /// # Panics
     /// If the actors' own counts say that anything was lost or done twice.
     fn run(&self, case: Case, shape: &Shape, n: u64) -> Duration;
 }
 
-/// The partner an actor of [`Case::Big`] pings next: xorshift64 (Marsaglia 2003), the same everywhere.
+/// Returns the partner that an actor of [`Case::Big`] pings next. All runners use xorshift64 (Marsaglia 2003).
 #[inline(always)]
 pub fn partner(random: &mut u64) -> u64 {
     *random ^= *random << 13;
@@ -112,7 +111,7 @@ pub fn partner(random: &mut u64) -> u64 {
     *random % BIG_ACTORS
 }
 
-/// The seed of actor `index` of [`Case::Big`].
+/// Returns the seed of actor `index` of [`Case::Big`].
 pub fn seed(index: u64) -> u64 {
     (index + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

@@ -1,9 +1,9 @@
-//! The bench program: Ringhold beside other actor frameworks and beside bare programs, in one process run.
+//! The bench program: compares Ringhold with other actor frameworks and with bare programs, in one run.
 //!
 //! `cargo run --release -p ringhold-tests --bin savina -- [--json] [--quick] [--only SECTION]... [--case CASE]...`
 //!
-//! What is measured, and why it is fair, is in `docs/benchmarks.md`. With `--json` the last line of the output is
-//! one JSON object. Figures taken while anything else runs on the machine are worth nothing.
+//! `docs/benchmarks.md` says what is measured and why it is fair. With `--json` the last line of the output is one JSON object.
+//! Figures are worthless if anything else runs on the machine.
 
 mod ask;
 mod bare;
@@ -42,7 +42,7 @@ struct Arguments {
     /// Only these runners of the Savina cases: ours, ractor, kameo, actix, bare_loop.
     #[arg(long, value_parser = report::RUNNERS)]
     runner: Vec<String>,
-    /// Take each of the Savina cases so many times.
+    /// Repeat each of the Savina cases this many times.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     repetitions: Option<u32>,
     #[arg(long, hide = true)]
@@ -95,7 +95,7 @@ fn measure(arguments: &Arguments) -> Result<(), String> {
     let wanted = |section| arguments.only.is_empty() || arguments.only.contains(&section);
     let mut report = report::Report::new(quick);
 
-    // First, while this process is small: the children measure their own memory all the same.
+    // This runs first, while this process is small, although the children measure their own memory.
     if wanted(Section::Memory) {
         let population = if quick { memory::Population::QUICK } else { memory::Population::FULL };
         let rows: Result<Vec<_>, _> =
@@ -141,7 +141,7 @@ fn measure(arguments: &Arguments) -> Result<(), String> {
     Ok(())
 }
 
-/// Everything that runs the Savina cases.
+/// Returns all runners of the Savina cases.
 fn runners() -> Vec<Box<dyn Runner>> {
     let mut runners: Vec<Box<dyn Runner>> = vec![Box::new(bare::Bare)];
     for flavour in ours::Ours::BOTH {

@@ -1,8 +1,8 @@
-//! What an idle actor costs in memory, and how fast Ringhold makes them.
+//! What an idle actor costs in memory, and how fast Ringhold creates actors.
 //!
-//! Each runner is measured in a process of its own, because memory that an earlier section has freed would hide
-//! what a later one takes. An idle actor holds 8 bytes of state, has handled one message, and is reachable: for
-//! the peers the reference that makes it so is part of the cost.
+//! Each runner is measured in its own process, because memory that an earlier section has freed would hide what a later one
+//! takes. An idle actor holds 8 bytes of state, has handled one message, and is reachable. For the peers, the reference that
+//! makes it reachable is part of the cost.
 
 use std::process::Command;
 
@@ -17,7 +17,7 @@ use crate::peers::{self, Flavour};
 #[derive(Clone, Copy, Debug)]
 pub struct Population {
     pub ours: u64,
-    /// Fewer, since some take gigabytes for a million; what an actor costs does not depend on it.
+    /// Fewer, because some peers take gigabytes for a million. The cost per actor does not depend on the number.
     pub peers: u64,
 }
 
@@ -38,9 +38,9 @@ pub struct Idle {
     pub actors: u64,
     /// Growth of the resident set, state included, for each actor.
     pub rss_bytes: f64,
-    /// Ours alone; how fast the others are, `fork_join_create` tells.
+    /// Only for Ringhold. `fork_join_create` shows how fast the others are.
     pub created_per_s: Option<f64>,
-    /// The runtime's own account of what it holds for an actor beside its state, where it keeps one.
+    /// The runtime's own figure for its overhead per actor, if it keeps one.
     pub own_account_bytes: Option<f64>,
 }
 
@@ -69,7 +69,7 @@ pub fn run(name: &'static str, population: &Population) -> Result<Idle, String> 
     })
 }
 
-/// The measuring process: prints one line of JSON.
+/// Runs the measuring process, which prints one line of JSON.
 pub fn child(name: &str, actors: u64) -> Result<(), String> {
     let line = match name {
         "ractor" => Flavour::CurrentThread.block_on(measure(actors, peers::ractor::idle(actors))),
@@ -96,7 +96,7 @@ fn ours(actors: u64) -> Value {
     let grown = rss_bytes().saturating_sub(rss_before);
     let table_bytes = first.table_bytes;
     drop(first);
-    // How fast, on fresh devices.
+    // Measure the creation rate on fresh devices.
     let mut rates: Vec<f64> =
         (0..CREATION_REPETITIONS).map(|_| actors as f64 / ours::idle(actors).elapsed.as_secs_f64()).collect();
     rates.sort_by(f64::total_cmp);
@@ -109,7 +109,7 @@ fn ours(actors: u64) -> Value {
 
 const CREATION_REPETITIONS: usize = 5;
 
-/// The resident set of this process.
+/// Returns the resident set size of this process.
 pub fn rss_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let kib =

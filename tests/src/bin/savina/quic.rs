@@ -1,7 +1,7 @@
-//! The network's part: a bare quinn stream over loopback, and Ringhold's client and node over the same.
+//! The cost of the network: a bare quinn stream over loopback, compared with Ringhold's client and node over loopback.
 //!
-//! All ends are in this process: each server on a thread and a tokio current-thread runtime of its own, and both
-//! clients on another, where they take turns.
+//! All endpoints are in this process. Each server has its own thread and tokio current-thread runtime. Both clients share
+//! another, on which they take turns.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, mpsc};
@@ -30,10 +30,10 @@ use crate::peers::Flavour;
 
 /// A message on the wire: a header and a small payload.
 pub const MESSAGE_BYTES: usize = 64;
-/// What the sender gives the stream at once.
+/// The size of each write to the stream.
 pub const WRITE_BYTES: usize = 64 * 1024;
 
-/// How much of each.
+/// The number of asks, tells and repetitions.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     pub asks: usize,
@@ -46,16 +46,16 @@ impl Load {
     pub const QUICK: Load = Load { asks: 1_000, tells: 1 << 19, repetitions: 3 };
 }
 
-/// What either side did.
+/// The results of one side.
 pub struct Figures {
     pub ask: Latency,
-    /// Messages a second, from the first write until the sender knows that the last was handled; sorted.
+    /// Messages per second, from the first write until the sender knows that the last was handled; sorted.
     pub tells_per_s: Vec<f64>,
 }
 
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Ringhold and the bare program, each with its client's end in one runtime: they take turns.
+/// Measures Ringhold and the bare program. Their clients share one runtime and take turns.
 pub fn run(load: &Load) -> Result<(Figures, Figures), Failure> {
     let network: Arc<dyn Network> = Arc::new(RealNetwork);
     let authority = Authority::in_memory(&*network)?;
@@ -78,7 +78,7 @@ pub fn run(load: &Load) -> Result<(Figures, Figures), Failure> {
     figures
 }
 
-/// The first turn of each warms up and is not counted.
+/// Alternates between both. The first turn of each warms up and is not counted.
 async fn take_turns(ours: &Ours, mut bare: Bare, load: &Load) -> Result<(Figures, Figures), Failure> {
     let (mut our_asks, mut bare_asks) = (Vec::new(), Vec::new());
     for turn in 0..=ASK_TURNS {
@@ -113,7 +113,7 @@ pub const LOOPBACK: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST)
 
 pub type Serving = (JoinHandle<Result<(), Failure>>, SocketAddr);
 
-/// A node with a CPU device of one worker in its process.
+/// Starts a node with an in-process CPU device of one worker.
 pub fn serve_node(
     network: &Arc<dyn Network>,
     authority: &Authority,
@@ -141,7 +141,7 @@ pub fn serve_node(
     Ok((thread, address.recv().map_err(|_| "the node did not start")?))
 }
 
-/// An endpoint set up by the code that sets up a node's: the same windows, datagram sizes, ciphers, certificates.
+/// Starts an endpoint with the code that sets up a node's: the same windows, datagram sizes, ciphers and certificates.
 fn serve_bare(network: &Arc<dyn Network>, authority: &Authority) -> Result<Serving, Failure> {
     let network = network.clone();
     let identity = authority.identity(Role::Node, &*network)?;
@@ -156,7 +156,7 @@ fn serve_bare(network: &Arc<dyn Network>, authority: &Authority) -> Result<Servi
     Ok((thread, address.recv().map_err(|_| "the bare server did not start")?))
 }
 
-/// Echoes what comes on the first stream; says of each later one how many bytes it brought.
+/// Echoes the first stream, and answers each later stream with the number of bytes that it carried.
 async fn answer(endpoint: Endpoint) -> Result<(), Failure> {
     let connection = endpoint.accept().await.ok_or("the endpoint closed")?.await?;
     let (mut send, mut receive) = connection.accept_bi().await?;
@@ -218,7 +218,7 @@ struct Streaming {
 }
 
 impl Streaming {
-    /// Until the receiver says that it has read everything.
+    /// Times a stream until the receiver confirms that it has read everything.
     async fn stream(&self, messages: u64) -> Result<Duration, Failure> {
         let bytes = messages * MESSAGE_BYTES as u64;
         let block = vec![0xa5; WRITE_BYTES];
@@ -238,14 +238,14 @@ impl Streaming {
         Ok(elapsed)
     }
 
-    /// Says goodbye, so that the server need not wait for the silence to grow long.
+    /// Closes the connection, so that the server need not wait for an idle timeout.
     async fn end(self) {
         self.connection.close(0u32.into(), b"measured");
         self.endpoint.wait_idle().await;
     }
 }
 
-/// Ringhold's client. `ASKED` is the actor that is asked, `TOLD` the first of those that are told, one a turn.
+/// Ringhold's client. `ASKED` is the actor that it asks. `TOLD` is the first of those that it tells, one per turn.
 struct Ours {
     client: Client,
 }
@@ -266,7 +266,7 @@ impl Ours {
         Ok(taken)
     }
 
-    /// Until the actor has handled everything: its messages are handled in order, so an ask after the last shows it.
+    /// Times tells until the actor has handled all of them. Messages are handled in order, so a final ask shows that.
     async fn tells(&self, messages: u64, turn: u32) -> Result<Duration, Failure> {
         let actor = Key(TOLD + u64::from(turn));
         let start = Instant::now();

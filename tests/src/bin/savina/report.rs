@@ -71,7 +71,7 @@ impl Report {
         }
     }
 
-    /// What one hop takes, from the rows of [`Case::ThreadRing`]: ours on one worker.
+    /// Reports the time of one hop, from the rows of [`Case::ThreadRing`]. Ringhold's figure is for one worker.
     fn hop(&mut self, rows: &[bench::Row]) {
         let one_worker = Ours::OneWorker.flavour();
         let mut section = Map::new();
@@ -167,7 +167,7 @@ impl Report {
         self.json.insert("idle_actors".into(), section.into());
     }
 
-    /// The object, `cases` first.
+    /// Returns the JSON object, with `cases` first.
     pub fn into_json(self) -> Value {
         let mut whole = Map::new();
         whole.insert("cases".into(), self.cases.into());
@@ -189,7 +189,7 @@ fn round(value: f64, digits: i32) -> f64 {
     (value * scale).round() / scale
 }
 
-/// 1234567 as `1,234,567`.
+/// Formats 1234567 as `1,234,567`.
 fn thousands(value: f64) -> String {
     let digits = format!("{value:.0}");
     let mut out = String::new();

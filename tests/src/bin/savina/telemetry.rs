@@ -1,7 +1,7 @@
-//! What telemetry costs: a node times some of its messages, and this runs the same with and without.
+//! What telemetry costs. A node times some of its messages, and this module runs the same cases with and without that.
 //!
-//! The speed of a shared machine changes all the time, by more than what is looked for. So short runs are taken in pairs, one right
-//! after the other, and in turn the one or the other first.
+//! The speed of a shared machine varies all the time, by more than the effect being measured. So short runs are taken in
+//! back-to-back pairs, in alternating order.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::bench::{median, size};
 use crate::definitions::{Case, Runner, Shape};
 use crate::ours::{Ours, Untimed};
 
-/// How many pairs of each case, and how long a run takes at least.
+/// The number of pairs for each case, and the minimum duration of a run.
 pub struct Pairs {
     shape: Shape,
     count: usize,
@@ -21,7 +21,7 @@ impl Pairs {
     pub const QUICK: Pairs = Pairs { shape: Shape::QUICK, count: 5, run_min: Duration::from_millis(10) };
 }
 
-/// Throughput with telemetry, as a part of that without.
+/// Throughput with telemetry, as a fraction of that without.
 pub struct Cost {
     pub case: Case,
     pub median: f64,

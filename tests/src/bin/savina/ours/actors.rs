@@ -1,6 +1,6 @@
 //! The actors of the cases, as a user of Ringhold writes them.
 //!
-//! A new actor's state is zero, so each gets what it has to know in a message before the clock starts.
+//! A new actor's state is zero, so each receives its parameters in a message before the clock starts.
 
 /// Half of ping-pong: serves, and counts the pongs.
 #[ringhold::actor]
@@ -38,7 +38,7 @@ pub mod ping {
     }
 }
 
-/// The other half: answers whoever pings it.
+/// The other half: answers the sender of each ping.
 #[ringhold::actor]
 pub mod pong {
     use super::ping;
@@ -126,7 +126,7 @@ pub mod counter {
     }
 }
 
-/// One of the ring.
+/// One actor of the ring.
 #[ringhold::actor]
 pub mod node {
     pub struct State {

@@ -1,4 +1,4 @@
-//! The cases on Ringhold's CPU device, as a program that embeds it runs it: a thread a worker, in this process.
+//! The cases on Ringhold's CPU device, run as an embedding program runs it: one thread per worker, in this process.
 
 pub mod actors;
 
@@ -24,7 +24,7 @@ use crate::ask::{Asks, Latency, Mode, sample};
 use crate::definitions::{BIG_ACTORS, Case, FORK_JOIN_ACTORS, RING_ACTORS, Runner, Shape as Sizes, seed};
 use actors::{big, brief, counter, creator, driver, echo, idle, node, ping, pong, producer, sink, source, worker};
 
-/// Ringhold on a device of so many workers.
+/// Ringhold, by the number of workers in its device.
 #[derive(Clone, Copy, Debug)]
 pub enum Ours {
     OneWorker,
@@ -42,11 +42,11 @@ impl Ours {
     }
 }
 
-/// The same without timing any message: what Ringhold's telemetry costs.
+/// The same without timing any message, which shows what Ringhold's telemetry costs.
 #[derive(Clone, Copy, Debug)]
 pub struct Untimed(pub Ours);
 
-/// The actor types of this program.
+/// Registers the actor types of this program.
 pub fn register(registry: &mut Registry) -> Result<(), Error> {
     registry.register::<ping::Actor>()?;
     registry.register::<pong::Actor>()?;
@@ -166,7 +166,7 @@ impl Device {
     }
 }
 
-/// How often the thread that waits for the end of a case looks for it.
+/// How often the waiting thread polls for the end of a case.
 const LOOK_EVERY: Duration = Duration::from_micros(100);
 
 /// A device in this process, and the node's end of it.
@@ -174,7 +174,7 @@ struct Device {
     link: Link,
     bell: Arc<EventBell>,
     host: Option<Host>,
-    /// The number of the last ask, by which its answer is known.
+    /// The number of the last ask, which identifies its answer.
     ticket: u64,
 }
 
@@ -243,7 +243,7 @@ impl Device {
         }
     }
 
-    /// Sends the message that starts a case, and times it to the case's end. What was told before is done first.
+    /// Sends the message that starts a case, and times the case to its end. Earlier messages are handled first.
     fn timed<M: MessageOf>(&mut self, to: ActorId, message: &M) -> Duration {
         self.settle();
         let start = Instant::now();
@@ -262,7 +262,7 @@ impl Drop for Device {
     }
 }
 
-/// Ask round trips from this thread to an actor.
+/// Times ask round trips from this thread to an actor.
 pub fn asks(mode: Mode, asks: &Asks) -> Latency {
     let mut device = Device::start(1, true);
     sample(mode, asks, |value| {
@@ -274,22 +274,22 @@ pub fn asks(mode: Mode, asks: &Asks) -> Latency {
     })
 }
 
-/// What idle actors take; see [`crate::memory`].
+/// What idle actors cost; see [`crate::memory`].
 pub struct Idle {
     pub elapsed: Duration,
     /// What the device's tables hold for an actor, its state included.
     pub table_bytes: f64,
-    /// Holds them until it is dropped.
+    /// Keeps the actors alive until it is dropped.
     _device: Device,
 }
 
-/// Actors with 8 bytes of state, each of which has handled one message and waits for the next.
+/// Creates actors with 8 bytes of state, each of which has handled one message and waits for the next.
 pub fn idle(actors: u64) -> Idle {
     let mut device = Device::start(1, true);
     let elapsed = device.timed(creator::id(0), &creator::Message::Start { actors });
     let readings = device.link.read();
     let held: u64 = readings.iter().map(|reading| reading.actors).sum();
-    // The creator is one too.
+    // The creator is an actor too.
     assert_eq!(held, actors + 1);
     let bytes: u64 = readings.iter().map(|reading| reading.table_bytes).sum();
     Idle { elapsed, table_bytes: bytes as f64 / actors as f64, _device: device }

@@ -1,7 +1,7 @@
-//! The cases on actix: one type a message, `do_send` to typed addresses.
+//! The cases on actix: one type per message, and `do_send` to typed addresses.
 //!
-//! actix runs an actor on the single-threaded runtime of one arbiter. Its flavours are therefore one arbiter
-//! for all actors, and one arbiter a core with the actors dealt out in turn.
+//! actix runs an actor on the single-threaded runtime of one arbiter. Its flavours are therefore one arbiter for all actors, and
+//! one arbiter per core with the actors assigned round robin.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -69,7 +69,7 @@ impl Actix {
     }
 }
 
-/// The arbiters actors are dealt out to; none means the caller's own.
+/// The arbiters to which actors are assigned. If it is empty, they run on the caller's own.
 #[derive(Clone)]
 pub struct Place(Arc<[ArbiterHandle]>);
 
@@ -475,7 +475,7 @@ pub async fn ask(echo: &Addr<Echo>, value: u64) -> u64 {
     echo.send(Ask(value)).await.expect("the echo actor answers")
 }
 
-/// Actors with 8 bytes of state, each of which has handled one message and waits for the next.
+/// Creates actors with 8 bytes of state, each of which has handled one message and waits for the next.
 pub async fn idle(place: &Place, actors: u64) -> Vec<Addr<Echo>> {
     let mut idle = Vec::with_capacity(actors as usize);
     for i in 0..actors {

@@ -1,8 +1,7 @@
-//! The cases on kameo: one type a message, `tell` with `try_send` into unbounded mailboxes.
+//! The cases on kameo: one type per message, and `tell` with `try_send` into unbounded mailboxes.
 //!
-//! kameo boxes each message itself. Its own advice for sends between actors that may be cyclic is
-//! `try_send`, and an unbounded mailbox is the faster of its two. Built without `tracing`, which costs it a
-//! span a message.
+//! kameo boxes each message itself. It recommends `try_send` for sends between actors that may form a cycle, and the unbounded
+//! mailbox is the faster of its two. It is built without `tracing`, which would cost it a span per message.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -80,7 +79,7 @@ fn tell<A: Message<M>, M: Send + 'static>(to: &ActorRef<A>, message: M) {
     assert!(to.tell(message).try_send().is_ok(), "an actor of the case has stopped");
 }
 
-/// Starts a case: how much of it, and where to report the end.
+/// Starts a case, with its size and where to report the end.
 struct Start(u64, Done);
 
 struct Ping;
@@ -136,7 +135,7 @@ async fn ping_pong(pings: u64) -> Duration {
     elapsed
 }
 
-/// Introduces one player to the other, and returns when it has started and knows.
+/// Introduces one player to the other, and returns once it has started and knows the other.
 async fn ask_meet(player: &ActorRef<Player>, other: &ActorRef<Player>) {
     player.ask(Meet(other.clone())).await.expect("a player answers");
 }
@@ -430,7 +429,7 @@ pub async fn ask(echo: &ActorRef<Echo>, value: u64) -> u64 {
     echo.ask(Ask(value)).send().await.expect("the echo actor answers")
 }
 
-/// Actors with 8 bytes of state, each of which has handled one message and waits for the next.
+/// Creates actors with 8 bytes of state, each of which has handled one message and waits for the next.
 pub async fn idle(actors: u64) -> Vec<ActorRef<Echo>> {
     let mut idle = Vec::with_capacity(actors as usize);
     for i in 0..actors {

@@ -8,7 +8,7 @@ use std::future::Future;
 
 use tokio::runtime::{Builder, Runtime};
 
-/// Which of tokio's schedulers a peer that runs on any runs on.
+/// The tokio scheduler for a peer that can run on either.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flavour {
     CurrentThread,
@@ -25,7 +25,7 @@ impl Flavour {
         }
     }
 
-    /// A fresh runtime, with tokio's own defaults.
+    /// Creates a fresh runtime with tokio's own defaults.
     pub fn runtime(self) -> Runtime {
         match self {
             Flavour::CurrentThread => Builder::new_current_thread().enable_all().build(),

@@ -1,7 +1,7 @@
-//! The cases on ractor: one message enum an actor, `cast`, actors spawned by `Actor::spawn`.
+//! The cases on ractor: one message enum per actor, `cast`, and actors spawned by `Actor::spawn`.
 //!
-//! ractor boxes each message itself, and its mailboxes are unbounded. Built without
-//! `message_span_propogation`, which costs it a span a message.
+//! ractor boxes each message itself, and its mailboxes are unbounded. It is built without `message_span_propogation`, which would
+//! cost it a span per message.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -414,7 +414,7 @@ actor!(Echo, (), Ask, |_state, message, _me| {
     let _ = port.send(value + 1);
 });
 
-/// An actor that answers a number with the next.
+/// Spawns an actor that answers a number with the next one.
 pub async fn echo() -> ActorRef<Ask> {
     spawn(Echo, ()).await
 }
@@ -431,7 +431,7 @@ actor!(Idle, u64, Ask, |state, message, _me| {
     let _ = message.1.send(*state);
 });
 
-/// Actors with 8 bytes of state, each of which has handled one message and waits for the next.
+/// Creates actors with 8 bytes of state, each of which has handled one message and waits for the next.
 pub async fn idle(actors: u64) -> Vec<ActorRef<Ask>> {
     let mut idle = Vec::with_capacity(actors as usize);
     for i in 0..actors {
