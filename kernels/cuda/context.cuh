@@ -21,8 +21,8 @@
 //     void answer(ActorId asker, const R&);
 //                                 R is the Reply of the module that was asked first
 //
-// None of them blocks or fails. A handler that returns a fault has had no effect: its caller drops what these
-// recorded and keeps the state from before.
+// None of them blocks or fails. A handler that returns a fault has had no effect: it has put the state back, and its
+// caller drops what these recorded. For that the caller gives it `Actor::spare_bytes` of memory, aligned to eight.
 //
 // The handler of a wide actor (`Actor::threads_per_actor` above 1) is called by one of the actor's threads. Where it
 // comes to a data-parallel loop it hands the loop to all of them. So the context of a wide actor also has

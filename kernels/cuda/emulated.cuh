@@ -39,9 +39,9 @@ namespace emulated {
 
 #if defined(__SANITIZE_ADDRESS__)
 // AddressSanitizer clears what it knows of a whole stack at every switch.
-static constexpr u64 stack_bytes = 64 * 1024;
+static constexpr u64 stack_bytes = 64 * 1024 + shape::handler_stack_bytes;
 #else
-static constexpr u64 stack_bytes = 1024 * 1024;
+static constexpr u64 stack_bytes = 1024 * 1024 + shape::handler_stack_bytes;
 #endif
 
 struct Fiber {
@@ -199,15 +199,22 @@ RH_SCHEDULER static void* block_main(void* argument) {
 static void launch(u32 blocks, void (*body)(const void*), const void* argument) {
     Block* all = (Block*)calloc(blocks, sizeof(Block));
     pthread_t* threads = (pthread_t*)calloc(blocks, sizeof(pthread_t));
+    pthread_attr_t attributes;
+    size_t usual_bytes;
+    pthread_attr_init(&attributes);
+    pthread_attr_getstacksize(&attributes, &usual_bytes);
+    // The only thread of a block runs on the block's own stack.
+    if (shape::threads == 1) pthread_attr_setstacksize(&attributes, usual_bytes + shape::handler_stack_bytes);
     for (u32 i = 0; i < blocks; i++) {
         all[i].index = i;
         all[i].body = body;
         all[i].argument = argument;
-        if (pthread_create(&threads[i], nullptr, block_main, &all[i]) != 0) {
+        if (pthread_create(&threads[i], &attributes, block_main, &all[i]) != 0) {
             perror("the emulated device cannot start a thread");
             abort();
         }
     }
+    pthread_attr_destroy(&attributes);
     for (u32 i = 0; i < blocks; i++) pthread_join(threads[i], nullptr);
     free(threads);
     free(all);

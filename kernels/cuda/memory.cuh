@@ -298,7 +298,7 @@ static constexpr u64 far_bytes[far_count] = {
     (u64)shape::workers * shape::entries * sizeof(u32),
     (u64)shape::workers * shape::timers * sizeof(Timer),
     (u64)shape::workers * shape::index_slots * sizeof(u64),
-    (u64)shape::workers * shape::state_bytes_max,
+    (u64)shape::workers * (sizeof(Slot) + shape::state_bytes_max),
     (u64)shape::workers * shape::changes * sizeof(u32),
     (u64)shape::lanes * shape::feed_words * sizeof(u64),
     (u64)shape::workers * shape::staging_words * sizeof(u64),

@@ -242,20 +242,19 @@ RH_FN void run_message(Worker& worker, Running& running, const Message& message,
     RunContext<A> context{worker, header, worker.next_stamp(), false, false, span, hops, 0, waiting, {}, handed_on, 0, {}, 0, 0, dice};
     typename A::State& state = *reinterpret_cast<typename A::State*>(slot.state());
     const u32 out = shared.out[thread].tail, later = shared.later[thread].tail;
-    Fault fault = 0;
-    if constexpr (!A::can_fault && !A::state_has_askers) {
-        A::handle(state, value, context);
-    } else if constexpr (A::threads_per_actor > 1) {
-        typename A::State& before = *reinterpret_cast<typename A::State*>(slot.state() + (A::State::size + 7) / 8 * 8);
-        before = state;
-        fault = A::handle(state, value, context);
-        if (fault != 0) state = before;
-        else if constexpr (A::state_has_askers) settle_askers(before, state, context);
-    } else {
-        const typename A::State before = state;
-        fault = A::handle(state, value, context);
-        if (fault != 0) state = before;
-        else if constexpr (A::state_has_askers) settle_askers(before, state, context);
+    alignas(8) u8 own[A::spare_in_slot || A::spare_bytes == 0 ? 8 : A::spare_bytes];
+    u8* const spare = A::spare_in_slot ? slot.state() + (A::State::size + 7) / 8 * 8 : own;
+    // The askers that the state has now lie at its start.
+    ActorId* const had = reinterpret_cast<ActorId*>(spare);
+    u32 had_count = 0;
+    if constexpr (A::state_has_askers) {
+        each_asker(state, [&](const ActorId& asker) {
+            if (is_waiting(asker)) had[had_count++] = asker;
+        });
+    }
+    const Fault fault = A::handle(state, value, context, spare);
+    if constexpr (A::state_has_askers) {
+        for (u32 i = 0; i < had_count && fault == 0; i++) settle_askers(had[i], state, context);
     }
     if (begun_ns != 0) worker.note_run(message.header, type_index, begun_ns, timed, span, fault != 0);
     if (fault != 0) {

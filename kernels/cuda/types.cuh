@@ -113,6 +113,12 @@ RH_FN void set(Field& field, const Value& value) {
     Fill<Field>::from(field, value);
 }
 
+// Makes a value that which zero bytes are, in place.
+template <class T>
+RH_FN void write_zeros(T& value) {
+    for (u32 i = 0; i < sizeof(T); i++) reinterpret_cast<u8*>(&value)[i] = 0;
+}
+
 // `[value; N]`
 template <class T, u32 N>
 RH_FN Array<T, N> repeat(T value) {

@@ -64,9 +64,10 @@ RH_FN u32 type_id_of(u32 type_index) {
 
 template <class A>
 RH_FN constexpr u32 slot_bytes_of() {
-    // A wide actor's state has its copy from before a handler that may fault behind it: it is too large for a thread.
-    constexpr u32 state = (A::State::size + 7) / 8 * 8;
-    return (u32)sizeof(Slot) + state * (A::threads_per_actor > 1 && (A::can_fault || A::state_has_askers) ? 2 : 1);
+    // What a handler needs to undo a fault lies behind the state, if it is too much for a thread.
+    constexpr u32 bytes = (u32)sizeof(Slot) + (A::State::size + 7) / 8 * 8 + (A::spare_in_slot ? A::spare_bytes : 0);
+    static_assert(bytes <= shape::page_bytes, "an actor fits into a page");
+    return bytes;
 }
 
 // What a run of one actor's messages asks of the worker.
@@ -310,9 +311,15 @@ struct Worker {
         offset = get<u32>(message.payload());
         if (slot == nullptr) return answer_error(message.header, no_actor, 0);
         if (payload_bytes_max <= 24) return answer_error(message.header, too_large, 0);
-        u8* bytes = worker.memory.at<u8>(arena::scratch, (u64)worker.number * shape::state_bytes_max);
-        for (u32 i = 0; i < A::State::size; i++) bytes[i] = 0;
-        store(bytes, *reinterpret_cast<const typename A::State*>(const_cast<Slot*>(slot)->state()));
+        u8* scratch = worker.memory.at<u8>(arena::scratch, (u64)worker.number * (sizeof(Slot) + shape::state_bytes_max));
+        // The state is written out once for all its pieces, behind a copy of its slot.
+        Slot& written = *reinterpret_cast<Slot*>(scratch);
+        u8* bytes = written.state();
+        if (offset == 0 || written.key != slot->key || written.type_id != slot->type_id || written.handled != slot->handled) {
+            written = *slot;
+            for (u32 i = 0; i < A::State::size; i++) bytes[i] = 0;
+            store(bytes, *reinterpret_cast<const typename A::State*>(const_cast<Slot*>(slot)->state()));
+        }
         const u32 from = offset < A::State::size ? offset : A::State::size;
         const u32 room = payload_bytes_max - 24, left = A::State::size - from, count = left < room ? left : room;
         add_shared(&worker.shared.replies, (u64)1);

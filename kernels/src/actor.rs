@@ -21,9 +21,13 @@ pub trait Actor: Send + Sync + 'static {
     const TYPE: TypeId = TypeId::of(Self::NAME);
     /// The name of the module, by which other modules' device code refers to this one.
     const MODULE: &'static str;
-    /// Whether a handler can end in a fault; if not, no copy of the state is kept while it runs.
+    /// Whether a handler can end in a fault; if not, nothing is noted to undo what it sends.
     const CAN_FAULT: bool;
     const THREADS_PER_ACTOR: u32;
+    /// Stack that its handler may need for large values, beyond what any thread has.
+    const STACK_BYTES: usize = 0;
+    /// What each of its actors has behind its state in a ring kernel, to undo faults.
+    const CUDA_SPARE_BYTES: usize = 0;
     /// Grows when state, messages or replies change.
     const VERSION: u32 = 1;
     /// The texts of the lines that its handler logs.
@@ -41,7 +45,7 @@ pub trait Actor: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Runs one message. On a fault the caller undoes what the handler did.
+    /// Runs one message. After a fault the state is as before, and the caller undoes what was done through `ctx`.
     fn handle(state: &mut Self::State, message: Self::Message, ctx: &mut Context<'_>) -> Handled;
 }
 
@@ -78,7 +82,7 @@ pub enum FaultKind {
 pub struct Context<'a> {
     /// Of the message that is run: its receiver is this actor.
     header: &'a Header,
-    outbox: &'a mut Outbox,
+    pub(crate) outbox: &'a mut Outbox,
     /// How many timers the handler has made.
     pub(crate) timers: u64,
     dice: Dice<'a>,

@@ -10,6 +10,7 @@ use crate::bell::{Bell, EventBell};
 use crate::clock::{Clock, MonotonicClock};
 use crate::registry::Registry;
 use crate::segment::Segment;
+use crate::stack;
 use crate::worker::{Bells, Worker, workers};
 
 /// Idle steps before a worker parks: it looks around for about a microsecond, so that a reply to what it just sent
@@ -35,13 +36,21 @@ pub fn start(
     let bells = Bells { workers: Arc::new(as_bells), node: node.clone() };
     segment.device().pid.store(std::process::id(), Release);
     let mut threads = Vec::new();
+    // Rust's own setting for the stacks of threads counts too.
+    let usual_bytes = std::env::var("RUST_MIN_STACK").ok().and_then(|bytes| bytes.parse().ok()).unwrap_or(0);
+    let stack_bytes = stack::USUAL_BYTES.max(usual_bytes) + registry.stack_bytes();
     for (mut worker, bell) in workers(segment, registry, &bells).into_iter().zip(own) {
         if let Some(timer) = timer {
             worker.time_by(timer);
         }
         let clock = clock.clone();
         let name = format!("worker-{}", worker.index());
-        threads.push(std::thread::Builder::new().name(name).spawn(move || run(worker, &bell, &*clock))?);
+        threads.push(
+            std::thread::Builder::new()
+                .name(name)
+                .stack_size(stack_bytes)
+                .spawn(move || run(worker, &bell, &*clock))?,
+        );
     }
     Ok(Host { threads })
 }

@@ -9,12 +9,13 @@ use crate::actor::Actor;
 use crate::registry::ActorType;
 
 /// The headers, each with its name, in the order in which they stand on each other. They need no other.
-pub const PRELUDE: [(&str, &str); 6] = [
+pub const PRELUDE: [(&str, &str); 7] = [
     ("types.cuh", include_str!("../cuda/types.cuh")),
     ("arith.cuh", include_str!("../cuda/arith.cuh")),
     ("plain.cuh", include_str!("../cuda/plain.cuh")),
     ("log_line.cuh", include_str!("../cuda/log_line.cuh")),
     ("random.cuh", include_str!("../cuda/random.cuh")),
+    ("journal.cuh", include_str!("../cuda/journal.cuh")),
     ("context.cuh", include_str!("../cuda/context.cuh")),
 ];
 

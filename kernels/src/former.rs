@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use crate::carry::{carry, lost};
 use crate::plain::Plain;
+use crate::registry::ActorType;
 use crate::schema::{Schema, Type};
+use crate::stack;
 
 /// A version as its module declares it: the types that were different in it, each with a function if it has one.
 pub struct Former {
@@ -25,6 +27,61 @@ struct Step {
     to: Type,
     /// The type's own function; without one, all that has the same name is carried over.
     convert: Option<Arc<Convert>>,
+    /// What that function is to look like, and where it belongs; `None` where there can be none.
+    function: Option<String>,
+}
+
+/// What a version can convert.
+#[derive(Clone, Copy)]
+enum Part {
+    State,
+    Message,
+    Reply,
+}
+
+impl Part {
+    /// Returns the function that converts this part of `version`. `next` is the former version that it leads to, if not the present one.
+    fn function(self, version: u32, next: Option<u32>) -> String {
+        let next = next.map_or("super".into(), |next| format!("super::v{next}"));
+        let signature = match self {
+            Part::State => format!("pub fn state(old: State) -> {next}::State"),
+            Part::Message => format!("pub fn message(old: Message) -> {next}::Message"),
+            Part::Reply => format!("pub fn reply(new: {next}::Reply) -> Reply"),
+        };
+        format!("`{signature}` in `mod v{version}`")
+    }
+
+    /// Returns what would be lost without a function.
+    fn lost(self, from: &Type, to: &Type) -> Option<String> {
+        lost(from, to, matches!(self, Part::State))
+    }
+}
+
+/// Returns what to write in the module of a type so that it goes on from a layout that it does not know: `then`, if that can be read.
+pub fn advice(then: Option<&Schema>, now: &ActorType) -> String {
+    let is_raised = now.version > 1 && now.formers.first().is_none_or(|former| former.version + 1 < now.version);
+    let version = now.version - u32::from(is_raised);
+    let raise =
+        if is_raised { String::new() } else { format!("write `#[ringhold::actor(version = {})]`, ", version + 1) };
+    let copy = format!("{raise}say in the type's module what it looked like (`pub mod v{version}`)");
+    let Some(then) = then else {
+        return format!(
+            "{copy}, and unless its fields have kept their names, write {}",
+            Part::State.function(version, None)
+        );
+    };
+    let now = &now.schema;
+    let parts = [
+        (Part::State, &then.state, &now.state),
+        (Part::Message, &then.message, &now.message),
+        (Part::Reply, &now.reply, &then.reply),
+    ];
+    let changed = parts.into_iter().filter(|(_, from, to)| from != to);
+    let functions = changed.map(|(part, from, to)| match part.lost(from, to) {
+        Some(_) => format!(", and write {}", part.function(version, None)),
+        None => format!(", and if a meaning has changed, write {}", part.function(version, None)),
+    });
+    copy + &functions.collect::<String>()
 }
 
 /// Bytes of the one layout as the other; `None` if they are no value.
@@ -59,10 +116,13 @@ impl Former {
 impl Step {
     fn of<From: Plain, To: Plain>(convert: Option<fn(From) -> To>) -> Step {
         let convert = convert.map(|convert| {
-            let of_bytes = move |bytes: &[u8]| Some(convert(From::from_bytes(bytes)?).to_bytes());
+            // The function takes and gives its values on the stack.
+            let stack_bytes = stack::COPIES * (From::SIZE + To::SIZE);
+            let of_bytes =
+                move |bytes: &[u8]| stack::with(stack_bytes, || Some(convert(*From::boxed(bytes)?).to_bytes()));
             Arc::new(of_bytes) as Arc<Convert>
         });
-        Step { from: From::describe(), to: To::describe(), convert }
+        Step { from: From::describe(), to: To::describe(), convert, function: None }
     }
 
     fn run(&self, bytes: &[u8]) -> Result<Vec<u8>, NotConverted> {
@@ -72,9 +132,15 @@ impl Step {
         match &self.convert {
             Some(convert) => match catch_unwind(AssertUnwindSafe(|| convert(bytes))) {
                 Ok(converted) => converted.ok_or_else(|| NotConverted::NoValue(self.from.name())),
-                Err(panic) => Err(NotConverted::Panicked(panic_text(&*panic))),
+                Err(panic) => Err(NotConverted::Panicked {
+                    function: self.function.clone().unwrap_or_default(),
+                    text: panic_text(&*panic),
+                }),
             },
-            None => carry(&self.from, &self.to, bytes).ok_or_else(|| NotConverted::NoCounterpart(self.to.name())),
+            None => carry(&self.from, &self.to, bytes).ok_or_else(|| match self.function.clone() {
+                Some(function) => NotConverted::NeedsFunction { of: self.to.name(), function },
+                None => NotConverted::NoCounterpart(self.to.name()),
+            }),
         }
     }
 }
@@ -91,8 +157,10 @@ pub enum NotConverted {
     NoValue(String),
     #[error("`{0}` has no such variant, or not all its fields")]
     NoCounterpart(String),
-    #[error("the conversion panicked: {0}")]
-    Panicked(String),
+    #[error("`{of}` has no such variant, or not all its fields: write {function}")]
+    NeedsFunction { of: String, function: String },
+    #[error("{function} panicked: {text}")]
+    Panicked { function: String, text: String },
 }
 
 /// A former version of a registered type, with the whole way from it to the present one.
@@ -112,20 +180,27 @@ impl Version {
     pub(crate) fn all(schema: &Schema, mut formers: Vec<Former>) -> Vec<Version> {
         formers.sort_by_key(|former| std::cmp::Reverse(former.version));
         let mut versions: Vec<Version> = Vec::new();
+        // For each part, the nearest later version that has it.
+        let mut later = [None; 3];
         for former in formers {
+            let mut named = |step: Option<Step>, part: Part| {
+                let step = step?;
+                let function = part.function(former.version, later[part as usize].replace(former.version));
+                Some(Step { function: Some(function), ..step })
+            };
             let next = versions.last();
             let mut schema = next.map_or(schema, |next| &next.schema).clone();
             let steps = |of: fn(&Version) -> &Vec<Step>| next.map_or(Vec::new(), |next| of(next).clone());
             let (mut state, mut message, mut reply) = (steps(|v| &v.state), steps(|v| &v.message), steps(|v| &v.reply));
-            if let Some(step) = former.state {
+            if let Some(step) = named(former.state, Part::State) {
                 schema.state = step.from.clone();
                 state.insert(0, step);
             }
-            if let Some(step) = former.message {
+            if let Some(step) = named(former.message, Part::Message) {
                 schema.message = step.from.clone();
                 message.insert(0, step);
             }
-            if let Some(step) = former.reply {
+            if let Some(step) = named(former.reply, Part::Reply) {
                 schema.reply = step.to.clone();
                 reply.push(step);
             }
@@ -136,15 +211,15 @@ impl Version {
     }
 
     /// What a conversion without a function of its own would lose, if anything, and the function that is missing.
-    pub(crate) fn lost(&self) -> Option<(String, &'static str)> {
+    pub(crate) fn lost(&self) -> Option<(String, String)> {
         let steps = [
-            (self.state.first(), "pub fn state(old: State) -> super::State", true),
-            (self.message.first(), "pub fn message(old: Message) -> super::Message", false),
-            (self.reply.last(), "pub fn reply(new: super::Reply) -> Reply", false),
+            (self.state.first(), Part::State),
+            (self.message.first(), Part::Message),
+            (self.reply.last(), Part::Reply),
         ];
-        steps.into_iter().find_map(|(step, function, fixed)| {
+        steps.into_iter().find_map(|(step, part)| {
             let step = step.filter(|step| step.convert.is_none())?;
-            Some((lost(&step.from, &step.to, fixed)?, function))
+            Some((part.lost(&step.from, &step.to)?, step.function.clone()?))
         })
     }
 
@@ -189,7 +264,7 @@ impl Version {
     /// # Errors
     /// As [`Version::state`]. Also if something of it has no counterpart.
     pub fn message_for_then(&self, message: &[u8], now: &Schema) -> Result<Vec<u8>, NotConverted> {
-        let step = Step { from: now.message.clone(), to: self.schema.message.clone(), convert: None };
+        let step = Step { from: now.message.clone(), to: self.schema.message.clone(), convert: None, function: None };
         front(&[step], &now.message, message)
     }
 }

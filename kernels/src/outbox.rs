@@ -9,6 +9,7 @@ use crate::actor::{Actor, MessageOf};
 use crate::asker::{self, BEHIND_BYTES};
 use crate::hlc::Hlc;
 use crate::id::{ActorId, Key, TypeId};
+use crate::journal::Journal;
 use crate::log_line::{LINES_PER_RUN, LogLine};
 use crate::message::{HEADER_BYTES, Header, Kind, Reason};
 use crate::plain::Plain;
@@ -162,6 +163,8 @@ pub struct Outbox {
     pub(crate) led_to: Vec<(u64, bool)>,
     /// What it has logged. That stays, whether it faults or not.
     pub(crate) logged: Vec<LogLine>,
+    /// For the handlers that have one; it is taken out while they run.
+    pub(crate) journal: Option<Box<Journal>>,
 
     /// Replies that went nowhere because nobody asked, or one was given before.
     pub(crate) replies_unasked: u64,
@@ -199,6 +202,7 @@ impl Outbox {
             traced: None,
             led_to: Vec::new(),
             logged: Vec::new(),
+            journal: None,
             replies_unasked: 0,
             dead: 0,
         }

@@ -1,7 +1,9 @@
 //! Data whose bytes mean the same on every device.
 
+use std::mem::MaybeUninit;
+
 use crate::id::{ActorId, Key, TypeId};
-use crate::schema;
+use crate::{schema, stack};
 
 /// Plain data with the C layout: what states, messages and replies are made of.
 ///
@@ -11,7 +13,7 @@ use crate::schema;
 /// # Safety
 /// `SIZE`, `ALIGN` and every offset that `write`, `read` and `describe` use are those of the C layout of the type. In memory
 /// the Rust type is no larger, and where `IS_ZEROED` holds, zeroed memory is the value that zero bytes are.
-pub unsafe trait Plain: Copy + 'static {
+pub unsafe trait Plain: Copy + Send + Sync + 'static {
     const SIZE: usize;
     const ALIGN: usize;
 
@@ -40,9 +42,37 @@ pub unsafe trait Plain: Copy + 'static {
     /// `from` is valid for reads of `SIZE` bytes; it need not be aligned.
     unsafe fn read(from: *const u8) -> Option<Self>;
 
+    /// Reads a value into its place, with no more of the caller's stack than a small value takes. Returns false where the bytes
+    /// are none, and then the place may hold no value.
+    ///
+    /// # Safety
+    /// `from` is as for [`Plain::read`]; `to` is aligned and valid for writes.
+    #[inline]
+    unsafe fn read_into(from: *const u8, to: *mut Self) -> bool {
+        // SAFETY: the caller's.
+        let (bytes, place) =
+            unsafe { (std::slice::from_raw_parts(from, Self::SIZE), &mut *to.cast::<MaybeUninit<Self>>()) };
+        let mut read = || Self::from_bytes(bytes).map(|value| place.write(value)).is_some();
+        if const { stack::COPIES * Self::SIZE <= stack::SPARE_BYTES } {
+            read()
+        } else {
+            stack::with(stack::COPIES * Self::SIZE, read)
+        }
+    }
+
     /// The value that zero bytes are.
     fn zeros() -> Self {
-        Self::from_bytes(&vec![0; Self::SIZE]).expect("zeros are a value of every type")
+        *Self::boxed(&vec![0; Self::SIZE]).expect("zeros are a value of every type")
+    }
+
+    /// As [`Plain::from_bytes`], for a value that may be too large for the stack.
+    fn boxed(bytes: &[u8]) -> Option<Box<Self>> {
+        let mut value = Box::<Self>::new_uninit();
+        // SAFETY: the slice has at least SIZE bytes, and the box holds a value once it has been read.
+        unsafe {
+            (bytes.len() >= Self::SIZE && Self::read_into(bytes.as_ptr(), value.as_mut_ptr()))
+                .then(|| value.assume_init())
+        }
     }
 
     /// The bytes of the value, padding zero.
@@ -57,6 +87,21 @@ pub unsafe trait Plain: Copy + 'static {
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
         // SAFETY: the slice has at least SIZE bytes.
         (bytes.len() >= Self::SIZE).then(|| unsafe { Self::read(bytes.as_ptr()) }).flatten()
+    }
+}
+
+/// Makes the value at `to` that which zero bytes are, in place.
+///
+/// # Safety
+/// `to` is aligned and valid for writes.
+pub unsafe fn write_zeros<T: Plain>(to: *mut T) {
+    // SAFETY: the caller's. Zero bytes are a value, and where `IS_ZEROED` holds, so is zeroed memory.
+    unsafe {
+        if T::IS_ZEROED {
+            to.write_bytes(0, 1);
+        } else {
+            T::read_into(vec![0; T::SIZE].as_ptr(), to);
+        }
     }
 }
 
@@ -177,13 +222,18 @@ unsafe impl<T: Plain, const N: usize> Plain for [T; N] {
     }
     #[inline(always)]
     unsafe fn read(from: *const u8) -> Option<Self> {
-        let mut items = [const { std::mem::MaybeUninit::<T>::uninit() }; N];
+        let mut items = [const { MaybeUninit::<T>::uninit() }; N];
         for (i, item) in items.iter_mut().enumerate() {
             // SAFETY: the caller's: SIZE bytes hold N elements.
             item.write(unsafe { T::read(from.add(i * T::SIZE)) }?);
         }
         // SAFETY: every element was written just above.
         Some(items.map(|item| unsafe { item.assume_init() }))
+    }
+    #[inline]
+    unsafe fn read_into(from: *const u8, to: *mut Self) -> bool {
+        // SAFETY: the caller's: both hold N elements.
+        (0..N).all(|i| unsafe { T::read_into(from.add(i * T::SIZE), to.cast::<T>().add(i)) })
     }
 }
 
@@ -362,6 +412,20 @@ macro_rules! plain_tuple {
                 )*
                 let _ = end;
                 Some(($($item,)*))
+            }
+            #[inline]
+            unsafe fn read_into(from: *const u8, to: *mut Self) -> bool {
+                let end = 0usize;
+                $(
+                    let at = end.next_multiple_of($item::ALIGN);
+                    // SAFETY: as above, and `to` has room for all items.
+                    if !unsafe { $item::read_into(from.add(at), &raw mut (*to).$index) } {
+                        return false;
+                    }
+                    let end = at + $item::SIZE;
+                )*
+                let _ = end;
+                true
             }
         }
     };

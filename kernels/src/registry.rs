@@ -9,7 +9,7 @@ use crate::former::Version;
 use crate::id::{ActorId, TypeId, fnv1a};
 use crate::message::{Header, Kind, Reason, payload_bytes_max, slot_bytes_for};
 use crate::outbox::{Done, Outbox};
-use crate::plain::Plain;
+use crate::plain::{Plain, write_zeros};
 use crate::random::Dice;
 use crate::schema::Schema;
 use crate::tenant::Tenant;
@@ -28,6 +28,10 @@ pub struct ActorType {
     pub message_bytes: usize,
     pub reply_bytes: usize,
     pub can_fault: bool,
+    /// See [`Actor::STACK_BYTES`].
+    pub stack_bytes: usize,
+    /// See [`Actor::CUDA_SPARE_BYTES`].
+    pub cuda_spare_bytes: usize,
     pub cuda_types: &'static str,
     pub cuda_functions: &'static str,
     pub log_lines: &'static [&'static str],
@@ -52,7 +56,7 @@ pub(crate) type Run = unsafe fn(state: *mut u8, message: NonNull<Header>, number
 /// `state` is an aligned, valid state of the type, and `to` is valid for writes of the type's `state_bytes`.
 pub(crate) type Store = unsafe fn(state: *const u8, to: *mut u8);
 
-/// Makes the state at the pointer that which the bytes are; false, and nothing done, where they are none.
+/// Makes the state at the pointer that which the bytes are; false where they are none, and then it is no state.
 ///
 /// # Safety
 /// `state` is aligned and valid for writes of a state of the type; `bytes` has the type's `state_bytes`.
@@ -98,6 +102,8 @@ impl ActorType {
             message_bytes: A::Message::SIZE,
             reply_bytes: A::Reply::SIZE,
             can_fault: A::CAN_FAULT,
+            stack_bytes: A::STACK_BYTES,
+            cuda_spare_bytes: A::CUDA_SPARE_BYTES,
             cuda_types: A::CUDA_TYPES,
             cuda_functions: A::CUDA_FUNCTIONS,
             log_lines: A::LOG_LINES,
@@ -139,27 +145,14 @@ unsafe fn run<A: Actor>(state: *mut u8, message: NonNull<Header>, number: u64, o
     if A::Message::HAS_ASKERS && header.from().is_client() && !askers(&message).is_empty() {
         return Ran::MALFORMED;
     }
-    if !A::CAN_FAULT && !A::State::HAS_ASKERS {
-        let _ = A::handle(state, message, &mut Context::new(header, outbox, dice));
-        if has_askers || outbox.done.any(Done::TAKEN) {
-            settle_askers(header, askers(&message), state, outbox);
-        }
-        return Ran::DONE;
+    let had = if A::State::HAS_ASKERS { Some(askers(state)) } else { None };
+    if let Err(fault) = A::handle(state, message, &mut Context::new(header, outbox, dice)) {
+        return Ran::fault(fault);
     }
-    let before = *state;
-    match A::handle(state, message, &mut Context::new(header, outbox, dice)) {
-        Ok(()) => {
-            if has_askers || outbox.done.any(Done::TAKEN) {
-                let had = [askers(&before), askers(&message)].concat();
-                settle_askers(header, had, state, outbox);
-            }
-            Ran::DONE
-        }
-        Err(fault) => {
-            *state = before;
-            Ran::fault(fault)
-        }
+    if has_askers || outbox.done.any(Done::TAKEN) {
+        settle_askers(header, had.into_iter().flatten().chain(askers(&message)).collect(), state, outbox);
     }
+    Ran::DONE
 }
 
 /// Returns those in a value who wait for an answer.
@@ -196,16 +189,14 @@ unsafe fn store<A: Actor>(state: *const u8, to: *mut u8) {
 /// As [`Load`] says.
 unsafe fn load<A: Actor>(bytes: *const u8, state: *mut u8) -> bool {
     // SAFETY: the caller's.
-    let read = unsafe { A::State::read(bytes) };
-    // SAFETY: as above.
-    read.map(|value| unsafe { state.cast::<A::State>().write(value) }).is_some()
+    unsafe { A::State::read_into(bytes, state.cast()) }
 }
 
 /// # Safety
 /// As [`Begin`] says.
 unsafe fn begin<A: Actor>(state: *mut u8) {
     // SAFETY: the caller's.
-    unsafe { state.cast::<A::State>().write(A::State::zeros()) }
+    unsafe { write_zeros::<A::State>(state.cast()) }
 }
 
 /// The actor types a binary was built with, in the order registered.
@@ -229,16 +220,21 @@ pub enum Error {
     SameModule(String, String, String),
     #[error(
         "version {version} of actor type `{name}` looks like a later one, and nothing would tell their states apart: leave out `mod \
-         v{version}`, or give a field whose meaning has changed another name"
+         v{version}`, or give a field whose meaning has changed another name and convert it there, as with `pub fn state(old: \
+         State) -> super::State`"
     )]
     SameLayout { name: String, version: u32 },
     #[error(
-        "version {version} of actor type `{name}` is not the next one by the names of its fields: {what}. Write `{function}` in `mod \
-         v{version}`"
+        "version {version} of actor type `{name}` is not the next one by the names of its fields: {what}. Write {function}"
     )]
-    Loses { name: String, version: u32, what: String, function: &'static str },
+    Loses { name: String, version: u32, what: String, function: String },
     #[error("actor type `{0}` is one too many: a binary has at most {TYPES_MAX}")]
     TooMany(String),
+    #[error(
+        "the state of actor type `{name}` takes {bytes} bytes, and the limit is {STATE_BYTES_MAX} (16 MiB), because an actor is \
+         checkpointed and moved as a whole: make its arrays shorter, or divide it among several actors"
+    )]
+    StateTooLarge { name: String, bytes: usize },
 }
 
 /// An actor type whose messages are larger than the slots of a device take: none of them could be delivered.
@@ -258,6 +254,9 @@ fn remedy(bytes: usize) -> String {
     }
 }
 
+/// The size of an actor's state, at most.
+pub const STATE_BYTES_MAX: usize = 16 << 20;
+
 /// Actor types in one binary.
 pub const TYPES_MAX: usize = 1024;
 
@@ -270,6 +269,9 @@ impl Registry {
     pub fn register<A: Actor>(&mut self) -> Result<&mut Registry, Error> {
         let new = ActorType::of::<A>();
         let name = new.schema.name.clone();
+        if new.state_bytes > STATE_BYTES_MAX {
+            return Err(Error::StateTooLarge { name, bytes: new.state_bytes });
+        }
         let ids = || Tenant::all().map(|tenant| (new.type_id.of_tenant(tenant), tenant));
         if let Some(old) = ids().find_map(|(id, _)| self.get(id)) {
             let same_name = old.schema.name == name;
@@ -314,6 +316,11 @@ impl Registry {
 
     pub fn types(&self) -> &[ActorType] {
         &self.types
+    }
+
+    /// Returns the stack that any of the handlers may need for large values.
+    pub fn stack_bytes(&self) -> usize {
+        self.types.iter().map(|t| t.stack_bytes).max().unwrap_or(0)
     }
 
     /// Checks that the messages of every type fit into slots of this size. All messages of a type have one size.

@@ -111,7 +111,12 @@ const PAGE_BYTES_MAX: u64 = (1 << 35) - (1 << 20);
 
 /// A page holds 64 KiB, or one of the largest actors.
 fn page_bytes(registry: &Registry) -> u64 {
-    let largest = registry.types().iter().map(|t| 32 + 2 * t.state_bytes.next_multiple_of(8)).max().unwrap_or(32);
+    let largest = registry
+        .types()
+        .iter()
+        .map(|t| 32 + t.state_bytes.next_multiple_of(8) + t.cuda_spare_bytes)
+        .max()
+        .unwrap_or(32);
     (largest as u64).next_multiple_of(256).max(64 * 1024)
 }
 
@@ -182,6 +187,7 @@ fn sizes(text: &mut String, registry: &Registry, shape: &Shape, plan: &Plan) {
         ("page_bytes", plan.page_bytes),
         // As many slots as a worker can have: of three quarters of its index's places, and of those that are gone.
         ("changes", 2 * u64::from(plan.index_slots)),
+        ("handler_stack_bytes", registry.stack_bytes().next_multiple_of(1 << 16) as u64),
         ("careful", CAREFUL),
         ("staging_words", staging_words),
         ("feed_words", feed_words),

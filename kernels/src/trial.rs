@@ -15,6 +15,7 @@ use crate::message::{Header, Kind};
 use crate::outbox::{Done, Outbox, Owners};
 use crate::plain::Plain;
 use crate::random::Dice;
+use crate::stack;
 
 /// How a message reaches its actor.
 #[derive(Clone, Copy, Debug)]
@@ -90,22 +91,35 @@ pub fn run_as<A: Actor>(
 /// # Panics
 /// As [`run`].
 pub fn deliver<A: Actor>(state: &mut [u8], payload: &[u8], delivery: Delivery) -> Outcome {
-    let Delivery { kind, id, sender, now, number } = delivery;
+    let mut value = A::State::boxed(state).expect("the bytes of a state");
+    let outcome = deliver_to::<A>(&mut value, payload, delivery);
+    // SAFETY: `boxed` has checked that the slice holds SIZE bytes.
+    unsafe { value.write(state.as_mut_ptr()) };
+    outcome
+}
+
+/// The same for a state where it lies.
+///
+/// # Panics
+/// If `payload` is not the bytes of a message.
+pub fn deliver_to<A: Actor>(state: &mut A::State, payload: &[u8], delivery: Delivery) -> Outcome {
+    stack::with(A::STACK_BYTES, || handle::<A>(state, payload, delivery))
+}
+
+fn handle<A: Actor>(state: &mut A::State, payload: &[u8], delivery: Delivery) -> Outcome {
     static HERE: LazyLock<Owners> = LazyLock::new(|| Owners::all_here(1));
+    let Delivery { kind, id, sender, now, number } = delivery;
     let mut outbox = Outbox::new(0, 1, HERE.clone(), usize::MAX);
-    let mut value = A::State::from_bytes(state).expect("the bytes of a state");
     let message = A::Message::from_bytes(payload).expect("the bytes of a message");
     let dice = Dice::new(number, &payload[..A::Message::SIZE]);
     let header = Header::new(kind, id, sender, A::Message::SIZE, now);
     outbox.hlc = now;
     let asked = if kind == Kind::Ask { Done::ASKED } else { Done::default() };
     outbox.begin(asked | Done::UNDOABLE);
-    if let Err(fault) = A::handle(&mut value, message, &mut Context::new(&header, &mut outbox, dice)) {
-        return Outcome { fault: Some(fault), logged: outbox.logged, ..Outcome::default() };
+    match A::handle(state, message, &mut Context::new(&header, &mut outbox, dice)) {
+        Ok(()) => record(outbox),
+        Err(fault) => Outcome { fault: Some(fault), logged: outbox.logged, ..Outcome::default() },
     }
-    // SAFETY: from_bytes has checked that the slice holds SIZE bytes.
-    unsafe { value.write(state.as_mut_ptr()) };
-    record(outbox)
 }
 
 /// Says that the calling test is skipped, and why: to whoever runs the tests, though this one passes. What `println!` says is kept

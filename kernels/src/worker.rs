@@ -7,6 +7,7 @@
 //! from outside, unless the queue is past its high-water mark; then send on what the handlers sent.
 
 mod cut;
+mod inspect;
 mod stop;
 mod switch;
 mod watch;
@@ -22,7 +23,7 @@ use crate::asker::{self, BEHIND_BYTES};
 use crate::bell::{Bell, park, wake, wake_for};
 use crate::hlc::Hlc;
 use crate::id::{ActorId, TypeId};
-use crate::message::{HEADER_BYTES, Header, Inspected, Kind, Reason};
+use crate::message::{HEADER_BYTES, Header, Kind, Reason};
 use crate::outbox::{Done, Outbox, Owner, PARKED, Timer};
 use crate::queue::{Queue, parts};
 use crate::registry::{ActorType, Ran, Registry, Run};
@@ -32,6 +33,7 @@ use crate::suspects::{self, Suspect};
 use crate::table::{SLOT_BYTES, Slot, Table, state_of};
 use crate::telemetry::{Pulse, Telemetry};
 use cut::{Changes, Cuts, Meeting};
+use inspect::Inspection;
 use watch::{From, Watch};
 
 type Siblings = Arc<Vec<Inbox<LocalRing>>>;
@@ -61,6 +63,7 @@ pub struct Worker {
     changes: Changes,
     cuts: Cuts,
     suspects: Vec<Suspect>,
+    inspection: Option<Inspection>,
     watch: Watch,
     counts: Counts,
 }
@@ -191,6 +194,7 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
         suspects: suspects::read(segment),
         changes: Changes::new(segment),
         cuts: Cuts::new(meeting.clone(), segment, index),
+        inspection: None,
         watch: Watch::default(),
         counts: Counts::default(),
     };
@@ -681,37 +685,6 @@ impl Worker {
             (Some(Kind::Inspect), Some(offset)) => self.inspect(header, u32::from_le_bytes(*offset)),
             _ => self.not_handled(at, Reason::Malformed, None),
         }
-    }
-
-    fn inspect(&mut self, header: &Header, offset: u32) {
-        let Some(slot) = self.table.find(header.to()) else {
-            return self.say_error(header, Reason::NoActor, &[]);
-        };
-        // SAFETY: the slot came from the table just now.
-        let (held, state) = unsafe { (slot.as_ref(), state_of(slot)) };
-        let actor = &self.registry.types()[held.type_index as usize];
-        let mut bytes = vec![0; actor.state_bytes];
-        // SAFETY: the state is this slot's, of this type, and there is room for its bytes.
-        unsafe { (actor.store)(state, bytes.as_mut_ptr()) };
-        let about = Inspected {
-            state_bytes: bytes.len() as u32,
-            offset,
-            handled: held.handled,
-            faults: held.faults,
-            worker: self.index as u32,
-        };
-        let from = bytes.len().min(offset as usize);
-        // The smallest slots take less than what is said about a state.
-        let Some(room) = self.segment.shape().payload_bytes_max().checked_sub(size_of::<Inspected>()) else {
-            return self.say_error(header, Reason::TooLarge, &[]);
-        };
-        let to = bytes.len().min(from + room);
-        // SAFETY: `Inspected` is integers without padding.
-        let about: [u8; size_of::<Inspected>()] = unsafe { std::mem::transmute(about) };
-        let payload = [&about[..], &bytes[from..to]].concat();
-        let header = self.answer(header, Kind::Inspected, payload.len());
-        self.outbox.replies.push(&header, &payload);
-        self.counts.replies += 1;
     }
 
     /// A message that no handler will answer: its asker gets an error, or it goes to the dead-letter queue. One that is put aside

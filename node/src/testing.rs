@@ -45,16 +45,24 @@ use ringhold_kernels::actor::{Actor, Fault, MessageOf};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::message::Kind;
-use ringhold_kernels::plain::Plain;
+use ringhold_kernels::plain::{Plain, write_zeros};
 use ringhold_kernels::trial::{self, Delivery, Outcome, Sent};
 
 /// When a test begins: 2026-01-01, in microseconds since the Unix epoch. As on a node, a time is never 0.
 const START_US: u64 = 1_767_225_600_000_000;
 
-/// An actor on its own. Whatever it sends stays here, but for what it has sent to itself with a delay: see [`Tested::pass`].
-pub struct Tested<A: Actor> {
+/// An actor under test. It is on the heap, because its state may be too large for a stack.
+pub type Tested<A> = Box<TestedActor<A>>;
+
+/// An actor on its own. Whatever it sends stays here, but for what it has sent to itself with a delay: see [`TestedActor::pass`].
+pub struct TestedActor<A: Actor> {
     /// Its state, to be read and changed between two messages.
     pub state: A::State,
+    around: Surroundings,
+}
+
+/// What a node would have of an actor beside its state.
+struct Surroundings {
     id: ActorId,
     now_us: u64,
     /// Messages that it has had since it began.
@@ -68,24 +76,19 @@ pub struct Tested<A: Actor> {
 
 /// Makes an actor that has had no message: its state is zero.
 pub fn actor<A: Actor>(key: impl Into<Key>) -> Tested<A> {
-    let id = ActorId::new(A::TYPE, key.into());
-    Tested {
-        state: new_state::<A>(),
-        id,
-        now_us: START_US,
-        handled: 0,
-        sent: Vec::new(),
-        later: Vec::new(),
-        logged: Vec::new(),
-        answers: Vec::new(),
+    let mut tested = Box::<TestedActor<A>>::new_uninit();
+    let at = tested.as_mut_ptr();
+    let (id, sent, later, logged, answers) =
+        (ActorId::new(A::TYPE, key.into()), Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    // SAFETY: both fields are written, each into its own place in the box.
+    unsafe {
+        write_zeros(&raw mut (*at).state);
+        (&raw mut (*at).around).write(Surroundings { id, now_us: START_US, handled: 0, sent, later, logged, answers });
+        tested.assume_init()
     }
 }
 
-fn new_state<A: Actor>() -> A::State {
-    A::State::zeros()
-}
-
-impl<A: Actor> Tested<A> {
+impl<A: Actor> TestedActor<A> {
     /// Runs a message as a tell.
     ///
     /// # Panics
@@ -116,7 +119,7 @@ impl<A: Actor> Tested<A> {
     /// Takes out the messages of one type that the actor has sent so far, each with its receiver. Those that it has sent with a delay to
     /// others are among them at once.
     pub fn sent<M: MessageOf>(&mut self) -> Vec<(ActorId, M)> {
-        let sent = self.sent.extract_if(.., |sent| sent.message_type == Some(M::Actor::TYPE));
+        let sent = self.around.sent.extract_if(.., |sent| sent.message_type == Some(M::Actor::TYPE));
         // One that is forwarded has the asker behind it.
         let message =
             |sent: &Sent| M::from_bytes(&sent.payload[..M::SIZE]).expect("a handler sends messages of the type");
@@ -125,18 +128,18 @@ impl<A: Actor> Tested<A> {
 
     /// Takes out the replies that the actor has given later, with `ctx.answer`, or to the asks of other actors of its type.
     pub fn answers(&mut self) -> Vec<A::Reply> {
-        let answers = std::mem::take(&mut self.answers);
+        let answers = std::mem::take(&mut self.around.answers);
         answers.iter().map(|bytes| A::Reply::from_bytes(bytes).expect("a handler answers with its type")).collect()
     }
 
     /// Takes out the lines that the actor has logged so far.
     pub fn logged(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.logged)
+        std::mem::take(&mut self.around.logged)
     }
 
     /// The time, as the next message finds it in `ctx.now_us()`.
     pub fn now_us(&self) -> u64 {
-        self.now_us
+        self.around.now_us
     }
 
     /// Lets time pass, and runs what the actor has sent to itself with a delay that ends by then.
@@ -145,38 +148,38 @@ impl<A: Actor> Tested<A> {
     /// If a handler faults.
     #[track_caller]
     pub fn pass(&mut self, time: Duration) {
-        let until = self.now_us + time.as_micros() as u64;
-        while let Some(next) = (0..self.later.len()).min_by_key(|at| self.later[*at].0)
-            && self.later[next].0 <= until
+        let until = self.around.now_us + time.as_micros() as u64;
+        while let Some(next) = (0..self.around.later.len()).min_by_key(|at| self.around.later[*at].0)
+            && self.around.later[next].0 <= until
         {
-            let (due, sent) = self.later.remove(next);
-            self.now_us = due;
+            let (due, sent) = self.around.later.remove(next);
+            self.around.now_us = due;
             self.tell(A::Message::from_bytes(&sent.payload).expect("a handler sends messages of the type"));
         }
-        self.now_us = until;
+        self.around.now_us = until;
     }
 
     fn run(&mut self, kind: Kind, message: &A::Message) -> Result<Option<Vec<u8>>, Fault> {
-        let mut state = self.state.to_bytes();
-        let now = Hlc::at_us(self.now_us);
-        self.handled += 1;
-        let delivery = Delivery { kind, id: self.id, sender: ActorId::default(), now, number: self.handled };
-        let ran = trial::deliver::<A>(&mut state, &message.to_bytes(), delivery);
+        let now = Hlc::at_us(self.around.now_us);
+        self.around.handled += 1;
+        let delivery =
+            Delivery { kind, id: self.around.id, sender: ActorId::default(), now, number: self.around.handled };
+        let ran = trial::deliver_to::<A>(&mut self.state, &message.to_bytes(), delivery);
         let Outcome { fault, sends, reply, stopped, logged, answers, .. } = ran;
-        self.answers.extend(answers);
-        self.logged.extend(logged.iter().map(|line| line.text(A::LOG_LINES)));
+        self.around.answers.extend(answers);
+        self.around.logged.extend(logged.iter().map(|line| line.text(A::LOG_LINES)));
         if let Some(fault) = fault {
             return Err(fault);
         }
-        self.state =
-            if stopped { new_state::<A>() } else { A::State::from_bytes(&state).expect("it was written as one") };
         if stopped {
-            self.handled = 0;
+            // SAFETY: a reference is aligned and valid for writes.
+            unsafe { write_zeros(&mut self.state) };
+            self.around.handled = 0;
         }
         for sent in sends {
-            match sent.to == self.id && sent.delay_us > 0 {
-                true => self.later.push((self.now_us + sent.delay_us, sent)),
-                false => self.sent.push(sent),
+            match sent.to == self.around.id && sent.delay_us > 0 {
+                true => self.around.later.push((self.around.now_us + sent.delay_us, sent)),
+                false => self.around.sent.push(sent),
             }
         }
         Ok(reply)

@@ -1,5 +1,7 @@
 //! What the actors of one release left behind, and its clients, with the next release, in which a type has changed.
 
+#[path = "upgrades/largest.rs"]
+mod largest;
 #[path = "testkit/manual.rs"]
 mod manual;
 mod ring;
@@ -239,6 +241,7 @@ async fn goes_on_with(kind: DeviceKind) {
 
     let why = kept.start(register::<forgetful::Actor>).await.err().unwrap();
     assert!(why.to_string().contains("`State.balance` (i32) is gone, `State.cents` (i64) is new"), "{why}");
+    assert!(why.to_string().contains("write `pub fn state(old: State) -> super::State` in `mod v1`"), "{why}");
 
     let node = kept.start(register::<second::Actor>).await.unwrap();
     let client = kept.client(&node, Options::with::<second::Actor>).await;

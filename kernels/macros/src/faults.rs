@@ -3,7 +3,20 @@
 //! The front end asks when it works out `can_fault`, the back ends when they write the operation: they have
 //! to agree, since a function that cannot fault has no way to report one.
 
-use crate::ir::{Expr, ExprKind};
+use crate::ir::{BinOp, Builtin, Expr, ExprKind, Ty};
+
+/// Whether an operation can fault once its operands are known. Indexes and calls are not meant.
+pub fn checks_operands(expr: &Expr) -> bool {
+    match &expr.kind {
+        ExprKind::Binary(BinOp::Div | BinOp::Rem, _, divisor)
+        | ExprKind::AssignOp(BinOp::Div | BinOp::Rem, _, divisor) => {
+            matches!(divisor.ty, Ty::Int(_)) && !known_divisor(divisor)
+        }
+        ExprKind::Builtin(Builtin::DivEuclid | Builtin::RemEuclid, arguments) => !known_divisor(&arguments[1]),
+        ExprKind::Builtin(Builtin::Clamp, arguments) => !known_bounds(&arguments[1], &arguments[2]),
+        _ => false,
+    }
+}
 
 /// The index, if it is a literal inside the array.
 pub fn known_index(index: &Expr, length: u32) -> Option<u32> {

@@ -83,6 +83,18 @@ pub fn has_references(module: &impl Types, ty: &Ty) -> bool {
     holds(module, ty, &|ty| matches!(ty, Ty::Ref(..)))
 }
 
+/// Returns how many askers and timers a value can hold at a time.
+pub fn askers_max(module: &Module, ty: &Ty) -> u64 {
+    let of = |fields: &[Field]| fields.iter().map(|field| askers_max(module, &field.ty)).sum();
+    match ty {
+        Ty::Asker(_) | Ty::Timer => 1,
+        Ty::Array(item, length) => askers_max(module, item) * u64::from(*length),
+        Ty::Struct(id) => of(&module.structs[*id].fields),
+        Ty::Enum(id) => module.enums[*id].variants.iter().map(|variant| of(&variant.fields)).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
 pub fn holds(module: &impl Types, ty: &Ty, is: &dyn Fn(&Ty) -> bool) -> bool {
     let any = |fields: &[Field]| fields.iter().any(|field| holds(module, &field.ty, is));
     match ty {

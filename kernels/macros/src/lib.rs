@@ -6,8 +6,11 @@ mod cuda;
 mod faults;
 mod front;
 mod ir;
+mod large;
 mod layout;
 mod native;
+mod undo;
+mod walk;
 
 use proc_macro::TokenStream;
 

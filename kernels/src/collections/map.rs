@@ -151,4 +151,13 @@ unsafe impl<K: Plain, V: Plain, const N: usize> Plain for Map<K, V, N> {
             Some(Map { len: u32::read(from)?, keys, values })
         }
     }
+    #[inline]
+    unsafe fn read_into(from: *const u8, to: *mut Self) -> bool {
+        // SAFETY: as above, and `to` has room for all three.
+        unsafe {
+            Plain::read_into(from, &raw mut (*to).len)
+                && Plain::read_into(from.add(Self::KEYS_AT), &raw mut (*to).keys)
+                && Plain::read_into(from.add(Self::VALUES_AT), &raw mut (*to).values)
+        }
+    }
 }

@@ -152,4 +152,13 @@ unsafe impl<T: Plain, const N: usize> Plain for Ring<T, N> {
             })
         }
     }
+    #[inline]
+    unsafe fn read_into(from: *const u8, to: *mut Self) -> bool {
+        // SAFETY: as above, and `to` has room for all three.
+        unsafe {
+            Plain::read_into(from, &raw mut (*to).head)
+                && Plain::read_into(from.add(4), &raw mut (*to).len)
+                && Plain::read_into(from.add(Self::ITEMS_AT), &raw mut (*to).items)
+        }
+    }
 }

@@ -139,7 +139,10 @@ fn what_was_made_by_a_former_version_becomes_the_present_one() {
     assert_eq!(account1::Reply::from_bytes(&reply), Some(account1::Reply::Is { balance: 5 }));
 
     let unlucky = account1::State { balance: 13, last };
-    assert_eq!(v1.state(&unlucky.to_bytes()), Err(NotConverted::Panicked("an unlucky one".into())));
+    assert_eq!(
+        v1.state(&unlucky.to_bytes()).unwrap_err().to_string(),
+        "`pub fn state(old: State) -> super::v2::State` in `mod v1` panicked: an unlucky one"
+    );
     assert_eq!(v1.message(&[9; 8]), Err(NotConverted::NoValue("Message".into())));
 }
 
@@ -168,8 +171,51 @@ fn a_version_whose_fields_would_be_lost_is_not_registered() {
     let why = Registry::new().register::<forgets::Actor>().err().unwrap();
     let Error::Loses { version: 1, what, .. } = &why else { panic!("{why}") };
     assert_eq!(what, "`State.balance` is gone");
+    assert!(why.to_string().ends_with("Write `pub fn state(old: State) -> super::State` in `mod v1`"), "{why}");
     let why = Registry::new().register::<secretly::Actor>().err().unwrap();
     assert!(matches!(why, Error::SameLayout { version: 1, .. }), "{why}");
     assert!(Registry::new().register::<account::Actor>().is_ok());
     assert_eq!(<account::Actor as Actor>::VERSION, 3);
+}
+
+/// Its first version has a `Default` of its own.
+#[ringhold::actor(version = 2)]
+pub mod particular {
+    pub struct State {
+        pub amount: i64,
+    }
+    pub enum Message {
+        Read,
+    }
+    pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+    pub mod v1 {
+        pub struct State {
+            pub amount: i32,
+        }
+        impl Default for State {
+            fn default() -> State {
+                State { amount: 7 }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_former_state_has_a_default_of_zeros_unless_it_has_its_own() {
+    assert_eq!(account::v1::state(account::v1::State { balance: 2, ..Default::default() }).cents, 200);
+    assert_eq!(account::v2::State::default().to_bytes(), [0; account::v2::State::SIZE]);
+    assert_eq!(particular::v1::State::default().amount, 7);
+}
+
+#[test]
+fn a_layout_that_no_version_has_is_answered_with_what_to_write() {
+    let (then, now) = (ActorType::of::<forgets::Actor>(), ActorType::of::<first::account1::Actor>());
+    assert_eq!(
+        ringhold_kernels::former::advice(Some(&then.schema), &now),
+        "write `#[ringhold::actor(version = 2)]`, say in the type's module what it looked like (`pub mod v1`), and write `pub fn \
+         state(old: State) -> super::State` in `mod v1`, and if a meaning has changed, write `pub fn message(old: Message) -> \
+         super::Message` in `mod v1`, and write `pub fn reply(new: super::Reply) -> Reply` in `mod v1`"
+    );
+    let advice = ringhold_kernels::former::advice(None, &ActorType::of::<account::Actor>());
+    assert!(advice.contains("(version = 4)") && advice.ends_with("-> super::State` in `mod v3`"), "{advice}");
 }

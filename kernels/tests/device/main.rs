@@ -31,6 +31,7 @@ mod full;
 mod hosts;
 mod large;
 mod measured;
+mod states;
 mod stop;
 mod tenants;
 mod time;

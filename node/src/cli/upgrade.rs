@@ -4,6 +4,7 @@ use ringhold_cluster::control::admin::{LEASE, STATE_VERSION, Status};
 use ringhold_cluster::control::state::{VERSION, VERSION_MIN};
 use ringhold_cluster::wire::ActorType;
 use ringhold_kernels::carry::differences;
+use ringhold_kernels::former::advice;
 use ringhold_kernels::registry::Registry;
 use serde_json::json;
 
@@ -65,7 +66,7 @@ fn goes_on(found: &ActorType, registry: &Registry) -> Result<(u32, u32), String>
     };
     let version = now.version_of(found.layout_hash).ok_or_else(|| {
         let changes = differences(&found.schema, &now.schema).join(", ");
-        format!("`{name}` has changed ({changes}): say in its module what it looked like (`pub mod v1`)")
+        format!("`{name}` has changed ({changes}): {}", advice(Some(&found.schema), now))
     })?;
     Ok((version, now.version))
 }

@@ -100,7 +100,7 @@ pub enum Error {
     Part { device: String, why: &'static str },
     #[error(
         "{what} of type `{name}` was made by version {version} of the type, and cannot become the present one: {why}. Nothing was \
-         changed: mend the functions in `mod v{version}`, or start the release that ran before"
+         changed: correct the conversion, or start the release that ran before"
     )]
     NotConverted { name: String, what: String, version: u32, why: NotConverted },
 }

@@ -24,6 +24,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use ringhold_kernels::checkpoint::{self, Record, Splitter};
+use ringhold_kernels::former;
 use ringhold_kernels::registry::Registry;
 
 use crate::blocks::{self, Blocks, hold};
@@ -156,20 +157,20 @@ pub struct Mismatch {
     pub built: Option<u64>,
     /// What has changed, field by field, where that is known.
     pub differences: Vec<String>,
+    /// What to write in the type's module, where this binary has the type.
+    pub advice: String,
 }
 
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Mismatch { name, kept, built, differences } = self;
+        let Mismatch { name, kept, built, differences, advice } = self;
         match built {
             Some(built) => {
                 write!(f, "`{name}` has the layout {kept:016x} there and {built:016x} here")?;
                 if !differences.is_empty() {
                     write!(f, " ({})", differences.join(", "))?;
                 }
-                f.write_str(
-                    ": run the binary that wrote it, or say in the type's module what it looked like (`pub mod v1`)",
-                )
+                write!(f, ": run the binary that wrote it, or {advice}")
             }
             None => write!(f, "`{name}` (layout {kept:016x}) is not in this binary: register it"),
         }
@@ -192,6 +193,7 @@ pub fn mismatches(types: &[Type], registry: &Registry) -> Vec<Mismatch> {
                 kept: kept.layout_hash,
                 built,
                 differences: Vec::new(),
+                advice: now.map(|now| former::advice(None, now)).unwrap_or_default(),
             });
         }
     }

@@ -1,6 +1,7 @@
 //! What actor types look like, by the hash of their layout: so that a build that has one otherwise can say what is different.
 
 use ringhold_kernels::carry::differences;
+use ringhold_kernels::former::advice;
 use ringhold_kernels::json;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::schema::Schema;
@@ -45,6 +46,7 @@ impl Checkpoints {
         for mismatch in mismatches {
             if let (Some(then), Some(now)) = (self.schema(mismatch.kept), registry.by_name(&mismatch.name)) {
                 mismatch.differences = differences(&then, &now.schema);
+                mismatch.advice = advice(Some(&then), now);
             }
         }
     }

@@ -88,8 +88,14 @@ pub fn compare(subject: &Subject, library: &mut Library, index: usize, plan: Pla
             let before = native.clone();
             let native_did = (subject.run)(&mut native, &message, delivery);
             let cpp_did = library.run(index, &mut cpp, &message, delivery);
-            if native_did != cpp_did || native != cpp {
+            let is_undone = native_did.fault.is_none() || native == before;
+            if native_did != cpp_did || native != cpp || !is_undone {
                 let names = TypeNames::of(std::slice::from_ref(&schema));
+                let mut differences = differences(&schema, (&native_did, &native), (&cpp_did, &cpp), &names);
+                if !is_undone {
+                    let after = json(&schema.state, &native, &names);
+                    differences.insert(0, format!("the fault is not undone: natively the state is {after}"));
+                }
                 return Err(Box::new(Mismatch {
                     name: schema.name.clone(),
                     seed: plan.seed,
@@ -97,7 +103,7 @@ pub fn compare(subject: &Subject, library: &mut Library, index: usize, plan: Pla
                     step,
                     state_before: json(&schema.state, &before, &names).to_string(),
                     message: json(&schema.message, &message, &names).to_string(),
-                    differences: differences(&schema, (&native_did, &native), (&cpp_did, &cpp), &names),
+                    differences,
                 }));
             }
             tally.add(Tally {

@@ -222,6 +222,8 @@ impl Sequence {
             let before: Vec<u8> = state.take().unwrap_or_else(|| zero.clone());
             let mut after = before.clone();
             let did = (subject.accepts)(&message).then(|| (subject.run)(&mut after, &message, delivery));
+            let has_faulted = did.as_ref().is_some_and(|did| did.fault.is_some());
+            assert!(!has_faulted || after == before, "`{}`: the fault of {} is not undone", schema.name, hex(&message));
             state = (!did.as_ref().is_some_and(|did| did.stopped)).then(|| (subject.tidy)(&after));
             messages.push((Header::new(Kind::Ask, id, sender, message.len(), Hlc(stamp)), message.clone()));
             if let Some(did) = &did {

@@ -17,6 +17,7 @@ use super::Subject;
 const EFFECTS_BYTES_MAX: usize = 1 << 20;
 const RECORD_HEAD_BYTES: usize = 32;
 const MALFORMED: u32 = u32::MAX;
+const OVERRUN: u32 = u32::MAX - 1;
 const WRONG_TYPE: u32 = u32::MAX;
 const LINE: u32 = u32::MAX - 2;
 
@@ -113,6 +114,7 @@ impl Library {
         // bytes outlive the call.
         unsafe { run(state.as_mut_ptr(), message.as_ptr(), &mut recorder, &mut fault) };
         assert_ne!(fault, MALFORMED, "{module}: the C++ refused a state or a message that Rust accepts");
+        assert_ne!(fault, OVERRUN, "{module}: the C++ has written behind its journal");
         if fault != 0 {
             let kind = [FaultKind::DivisionByZero, FaultKind::IndexOutOfBounds, FaultKind::ClampBounds];
             let kind = kind.into_iter().find(|kind| *kind as u32 == fault & 0xff).expect("a known kind of fault");

@@ -107,7 +107,7 @@ struct Recorder {
     }
 };
 
-// Runs one message; a fault leaves the state alone. `result` becomes the fault, or all ones where state or
+// Runs one message; after a fault the state is what the handler has put back. `result` becomes the fault, or all ones where state or
 // message are no values.
 template <class Actor>
 RH_FN void run(rh::u8* state, const rh::u8* message, Recorder* recorder, rh::u32* result) {
@@ -117,8 +117,13 @@ RH_FN void run(rh::u8* state, const rh::u8* message, Recorder* recorder, rh::u32
     if (!load(value, state) || !load(received, message)) return;
     recorder->width = Actor::threads_per_actor;
     recorder->message_bytes = Actor::Message::size;
-    *result = Actor::handle(value, received, *recorder);
-    if (*result == 0) store(state, value);
+    // The journal has to stay in front of the last word.
+    constexpr rh::u32 words = Actor::spare_bytes / 8;
+    rh::u64 spare[words + 1];
+    spare[words] = 0x5ca1ab1e0ddba11ull;
+    *result = Actor::handle(value, received, *recorder, reinterpret_cast<rh::u8*>(spare));
+    if (*static_cast<volatile rh::u64*>(&spare[words]) != 0x5ca1ab1e0ddba11ull) *result = 0xfffffffeu;
+    store(state, value);
 }
 
 // Whether bytes are a message.

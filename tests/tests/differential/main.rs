@@ -6,6 +6,8 @@
 #[allow(clippy::all, unused)]
 mod corners;
 #[allow(clippy::all, unused)]
+mod undone;
+#[allow(clippy::all, unused)]
 mod wide;
 
 use ringhold_kernels::trial::{Delivery, skipped};
@@ -80,6 +82,21 @@ fn the_loops_of_wide_actors_are_the_same_in_cpp() {
     }
 }
 
+fn undone() -> [Subject; 2] {
+    [Subject::of::<undone::ledger::Actor>(), Subject::of::<undone::field::Actor>()]
+}
+
+#[test]
+fn a_fault_undoes_every_way_to_write_a_large_state() {
+    let subjects = undone();
+    let mut library = Library::compile(&subjects.each_ref(), &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
+    for (index, subject) in subjects.iter().enumerate() {
+        let plan = Plan { sequences: 1_500, messages_max: 8, seed: 1 };
+        let tally = compare(subject, &mut library, index, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+        assert!(tally.faults > 2_000 && tally.messages - tally.faults > 1_000, "{tally:?}");
+    }
+}
+
 /// `docs/sameness.md` states the bound.
 #[test]
 fn a_sum_of_floats_differs_by_its_order_and_no_more() {
@@ -125,6 +142,7 @@ fn the_code_for_a_gpu_does_the_same() {
     let Some(nvrtc) = Nvrtc::find() else { return skipped(format!("no NVRTC ({})", nvrtc::HOW_TO_GET_IT)) };
     let sink = Subject::of::<programs::sink::Actor>();
     let own = [Subject::of::<corners::corners::Actor>(), Subject::of::<wide::wide::Actor>()];
+    let own: Vec<Subject> = own.into_iter().chain(undone()).collect();
     let (shipped, random) = (shipped(), programs::subjects());
     let units: [(Vec<&Subject>, &[&Subject]); 3] = [
         (shipped.iter().collect(), &[]),
@@ -168,6 +186,7 @@ fn every_actor_written_by_hand_is_the_same_in_a_ring_kernel() {
     let mut subjects = shipped();
     subjects.push(Subject::of::<corners::corners::Actor>());
     subjects.push(Subject::of::<wide::wide::Actor>());
+    subjects.extend(undone());
     let subjects: Vec<&Subject> = subjects.iter().collect();
     let kernel = Kernel::compile(&subjects, &[&sink]).unwrap_or_else(|error| panic!("{error}"));
     for subject in subjects {

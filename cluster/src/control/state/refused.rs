@@ -147,7 +147,8 @@ fn layouts(all: &[Layout]) -> String {
         .collect();
     format!(
         "the node was built with other actor types than the cluster has: {}. Build all nodes from the same actor modules (a change \
-         to a state, a message or a reply changes the layout), or say in the module what it looked like before (`pub mod v1`)",
+         to a state, a message or a reply changes the layout), or say in the module what it looked like before (`pub mod v1`), \
+         and convert there what has not kept its name (`pub fn state(old: State) -> super::State`)",
         each.join("; ")
     )
 }

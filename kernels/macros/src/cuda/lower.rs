@@ -9,6 +9,7 @@
 //! callers return the fault at once.
 
 mod flow;
+mod writes;
 
 use super::names;
 use super::patterns::{self, Alternative};
@@ -19,64 +20,16 @@ use crate::ir::{
     Argument, Arm, BinOp, Block, Builtin, Expr, ExprKind, Float, Function, Local, Module, ParamKind, Pass, Place,
     Projection, Statement, Ty, UnOp,
 };
-use crate::layout;
 use crate::native::line;
+use crate::undo::Plan;
 
-pub fn emit(module: &Module) -> String {
-    let namespace = names::namespace(&module.ident);
-    let functions: Vec<_> = (0..module.functions.len()).map(|id| Lower::new(module, id).function()).collect();
-    let functions = functions.concat();
-    // All names of the user's have a prefix.
-    let uses_askers = ["->forward(", "->asker(", "->answer("].iter().any(|call| functions.contains(call));
-    let actor = actor(module, uses_askers);
-    format!("namespace {namespace} {{\n{functions}{actor}}}  // namespace {namespace}\n")
-}
-
-/// What a device's worker is a template over.
-fn actor(module: &Module, uses_askers: bool) -> String {
-    let state_has_askers = layout::has_askers(module, &Ty::Struct(module.state));
-    let message_has_askers = layout::has_askers(module, &Ty::Enum(module.message));
-    let handle = &module.functions[module.handle];
-    let arguments = handle.params.iter().map(|param| match (param.kind, param.pass) {
-        (ParamKind::Context, _) => "&context",
-        (_, Pass::Value) if handle.locals[param.local.0].ty == Ty::Enum(module.message) => "message",
-        (_, Pass::Value) => "state",
-        _ if handle.locals[param.local.0].ty == Ty::Enum(module.message) => "&message",
-        _ => "&state",
+/// The module's functions, and the twins of those that have one.
+pub fn emit(module: &Module, plan: &Plan) -> String {
+    let both = (0..module.functions.len()).flat_map(|id| {
+        let twin = plan.has_twin(id).then(|| Lower { undo: Some(plan), ..Lower::new(module, id) }.function());
+        [Lower::new(module, id).function()].into_iter().chain(twin)
     });
-    let call =
-        format!("{}({})", names::function(module.handle, &handle.ident), arguments.collect::<Vec<_>>().join(", "));
-    let wide = if module.threads_per_actor > 1 { "\n        rh::check_wide_context(context);" } else { "" };
-    let run = if handle.can_fault { format!("return {call};") } else { format!("{call};\n        return 0;") };
-    let is_timed = layout::holds(module, &Ty::Enum(module.message), &|ty| *ty == Ty::Timer);
-    let run = if is_timed { format!("if (rh::is_cancelled(state, message)) return 0;\n        {run}") } else { run };
-    format!(
-        "struct Actor {{
-    typedef {} State;
-    typedef {} Message;
-    typedef {} Reply;
-    static constexpr rh::u32 type = type_id;
-    static constexpr rh::u32 threads_per_actor = {};
-    static constexpr bool can_fault = {};
-    static constexpr bool state_has_askers = {};
-    static constexpr bool message_has_askers = {};
-    static constexpr bool uses_askers = {};
-    template <class Context>
-    RH_FN_MEMBER rh::Fault handle(State& state, const Message& message, Context& context) {{
-        rh::check_context<Message, Reply>(context, context);{wide}
-        {run}
-    }}
-}};
-",
-        names::ty(module, &Ty::Struct(module.state)),
-        names::ty(module, &Ty::Enum(module.message)),
-        names::ty(module, &Ty::Enum(module.reply)),
-        module.threads_per_actor,
-        handle.can_fault,
-        state_has_askers,
-        message_has_askers,
-        uses_askers || state_has_askers || message_has_askers,
-    )
+    both.collect()
 }
 
 /// What an expression came to: text without effects.
@@ -132,6 +85,8 @@ pub struct Lower<'a> {
     pub inside: Option<Inside>,
     /// The structs of the function's data-parallel loops.
     pub loops: Vec<String>,
+    /// In a twin: what it saves.
+    pub undo: Option<&'a Plan<'a>>,
 }
 
 impl<'a> Lower<'a> {
@@ -147,6 +102,7 @@ impl<'a> Lower<'a> {
             line: 0,
             inside: None,
             loops: Vec::new(),
+            undo: None,
         }
     }
 
@@ -167,12 +123,15 @@ impl<'a> Lower<'a> {
                 (_, Pass::RefMut) => params.push(format!("{ty}* {name}")),
             }
         }
+        if self.undo.is_some() {
+            params.push("Journal* journal".into());
+        }
         if let Some(value) = self.block(&function.body) {
             self.return_value(value);
         }
         let template = if self.context().is_some() { "template <class Context>\n" } else { "" };
         let result = if function.can_fault { "rh::Fault".into() } else { self.ty(&function.result) };
-        let name = names::function(id, &function.ident);
+        let name = names::function(id, &function.ident, self.undo.is_some());
         let mut text = self.loops.concat();
         text.push_str(&format!("{template}RH_FN {result} {name}({}) {{\n", params.join(", ")));
         for line in &self.lines {
@@ -304,6 +263,7 @@ impl<'a> Lower<'a> {
 
     fn expr(&mut self, expr: &Expr) -> Option<Value> {
         let ty = &expr.ty;
+        self.save_before(expr);
         Some(match &expr.kind {
             ExprKind::Bool(value) => Value::stable(value.to_string()),
             ExprKind::Int(value) => match ty {
@@ -391,22 +351,18 @@ impl<'a> Lower<'a> {
                 let tag = if from_enum { ".tag" } else { "" };
                 Value { text: format!("rh::cast<{}>({}{tag})", self.ty(ty), value.text), ..value }
             }
-            ExprKind::Assign(place, value) => {
-                let value_type = &value.ty;
-                let (value, place) = self.value_then_place(value, place)?;
-                if *value_type != Ty::Unit {
-                    self.put(format!("{} = {};", place.text, value.text));
-                }
-                Value::unit()
-            }
+            ExprKind::Assign(place, value) => self.assign(place, value)?,
             ExprKind::AssignOp(op, place, value) => {
                 let (right, target) = self.value_then_place(value, place)?;
                 let left = Value::now(target.text.clone());
                 let result = self.binary(*op, &place.ty, [left, right], value, line(expr.span));
+                self.save(place, &target);
                 self.put(format!("{} = {};", target.text, result.text));
                 Value::unit()
             }
-            ExprKind::Call { function, arguments } => self.call(*function, arguments)?,
+            ExprKind::Call { function, arguments } => {
+                self.call(*function, arguments, self.undo.is_some_and(|plan| plan.calls_twin(expr)))?
+            }
             ExprKind::Builtin(builtin, arguments) => self.builtin(*builtin, arguments, ty, line(expr.span))?,
             ExprKind::If { condition, then, otherwise } => self.branch(condition, then, otherwise.as_deref(), ty)?,
             ExprKind::Match { subject, arms } => self.select(subject, arms, ty)?,
@@ -499,9 +455,10 @@ impl<'a> Lower<'a> {
                 Value::unit()
             }
             ExprKind::TakeAsker(place) => {
-                let (place, name) = (self.place(place)?, format!("t{}", self.number()));
-                self.put(format!("const rh::ActorId {name} = {};", place.text));
-                self.put(format!("{} = rh::make_id(0u, 0ull);", place.text));
+                let (target, name) = (self.place(place)?, format!("t{}", self.number()));
+                self.put(format!("const rh::ActorId {name} = {};", target.text));
+                self.save(place, &target);
+                self.put(format!("{} = rh::make_id(0u, 0ull);", target.text));
                 Value::stable(name)
             }
             ExprKind::IsWaiting(asker) => self.pure("is_waiting", [&**asker])?,
@@ -557,20 +514,6 @@ impl<'a> Lower<'a> {
             self.lines.extend(after);
         }
         Some(values.into_iter().map(|(value, ..)| value).collect())
-    }
-
-    /// For an assignment: the value, then the place's indexes.
-    fn value_then_place(&mut self, value: &Expr, place: &Place) -> Option<(Value, Value)> {
-        let had = self.expr(value)?;
-        let at = self.lines.len();
-        let place = self.place(place)?;
-        if self.lines.len() == at || had.stable {
-            return Some((had, place));
-        }
-        let after = self.lines.split_off(at);
-        let had = self.hold(had, &value.ty);
-        self.lines.extend(after);
-        Some((had, place))
     }
 
     // ---- Places.
@@ -694,13 +637,14 @@ impl<'a> Lower<'a> {
         Some(Value::stable(name))
     }
 
-    fn call(&mut self, id: usize, arguments: &[Argument]) -> Option<Value> {
+    fn call(&mut self, id: usize, arguments: &[Argument], to_twin: bool) -> Option<Value> {
         let function = &self.module.functions[id];
         let values = self.operands(arguments.iter().map(Operand::Argument))?;
         let mut texts = texts(&values);
         // A unit has no parameter in C++.
         texts.retain(|text| !text.is_empty());
-        let name = names::function(id, &function.ident);
+        texts.extend(to_twin.then(|| "journal".to_owned()));
+        let name = names::function(id, &function.ident, to_twin);
         let has_result = function.result != Ty::Unit;
         let result = format!("t{}", self.number());
         if !function.can_fault {

@@ -4,6 +4,7 @@
 //! `kernels/cuda` come before it. Rust evaluates operands in a strict order and C++ does not, so the functions
 //! are lowered to statements in Rust's order, and what is left inside one C++ expression has no effects.
 
+mod actor;
 mod lower;
 mod names;
 mod patterns;
@@ -11,14 +12,20 @@ mod threads;
 mod types;
 
 use crate::ir::Module;
+use crate::undo::{Plan, Target};
 
 /// The text of a module. Every registered module's types come before any module's functions, for a function
 /// may send another module's message.
 pub struct Source {
     pub types: String,
     pub functions: String,
+    /// What each actor has behind its state in a ring kernel.
+    pub slot_spare_bytes: u64,
 }
 
 pub fn emit(module: &Module) -> Source {
-    Source { types: types::emit(module), functions: lower::emit(module) }
+    let plan = Plan::of_actor(module, Target::Device);
+    let spare = actor::Spare::of(module, &plan);
+    let functions = actor::emit(module, &plan, &spare, &lower::emit(module, &plan));
+    Source { types: types::emit(module), functions, slot_spare_bytes: spare.in_slot_bytes() }
 }

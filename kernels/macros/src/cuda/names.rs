@@ -41,8 +41,8 @@ pub fn make(enumeration: usize, variant: &Ident) -> String {
     format!("make{enumeration}_{}", ascii(variant))
 }
 
-pub fn function(id: usize, ident: &Ident) -> String {
-    format!("f{id}_{}", ascii(ident))
+pub fn function(id: usize, ident: &Ident, is_twin: bool) -> String {
+    format!("{}{id}_{}", if is_twin { "u" } else { "f" }, ascii(ident))
 }
 
 pub fn local(function: &Function, local: Local) -> String {

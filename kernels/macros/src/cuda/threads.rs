@@ -18,7 +18,7 @@ impl Lower<'_> {
         let ty = self.ty(bound_type);
         let values = self.exprs([&threads.from, &threads.to])?;
         let number = self.number();
-        let name = format!("Loop{}_{number}", self.id);
+        let name = format!("Loop{}{}_{number}", if self.undo.is_some() { "U" } else { "" }, self.id);
         let parts = self.parts(threads, &ty);
         let body = self.iteration(threads, &ty);
         self.loops.push(structure(&name, &parts, &self.partial(threads), &body));

@@ -4,6 +4,8 @@
 //! is written out: wrapping arithmetic, masked shifts, and faults. A function that can fault returns a
 //! `Result` and is called with `?`.
 
+mod writes;
+
 use std::cell::Cell;
 
 use proc_macro2::{Ident, Literal, Span, TokenStream};
@@ -15,10 +17,16 @@ use crate::ir::{
     Argument, Arm, BinOp, Block, Builtin, Expr, ExprKind, Float, Function, Int, Local, Made, Module, ParamKind, Pass,
     Pattern, Place, Projection, Statement, Struct, Threads, Ty, UnOp,
 };
+use crate::undo::Plan;
 
-pub fn emit(module: &Module) -> TokenStream {
-    let own = module.functions.iter().filter(|function| !function.shared);
-    let functions = own.map(|function| Emitter::new(module, Some(function)).function());
+pub fn emit(module: &Module, plan: &Plan) -> TokenStream {
+    let own = module.functions.iter().enumerate().filter(|(_, function)| !function.shared);
+    let functions = own.map(|(id, function)| {
+        let emitter = || Emitter::new(module, Some(function));
+        let twin = plan.has_twin(id).then(|| Emitter { undo: Some(plan), ..emitter() }.function(true));
+        let plain = emitter().function(twin.is_some());
+        quote!(#plain #twin)
+    });
     quote!(#(#functions)*)
 }
 
@@ -33,16 +41,19 @@ struct Emitter<'a> {
     function: Option<&'a Function>,
     /// How often an expression has changed the context so far, as by taking an asker or a random number from it.
     askers: Cell<u32>,
+    /// In a twin: what it saves.
+    undo: Option<&'a Plan<'a>>,
 }
 
 impl<'a> Emitter<'a> {
     fn new(module: &'a Module, function: Option<&'a Function>) -> Emitter<'a> {
-        Emitter { module, function, askers: Cell::new(0) }
+        Emitter { module, function, askers: Cell::new(0), undo: None }
     }
 }
 
 impl Emitter<'_> {
-    fn function(&self) -> TokenStream {
+    /// Of a function and its twin, either may be the only one that is called.
+    fn function(&self, has_twin: bool) -> TokenStream {
         let function = self.function.expect("only constants are emitted without a function");
         let Function { ident, docs, params, result, body, .. } = function;
         let source = function.source();
@@ -78,15 +89,22 @@ impl Emitter<'_> {
             ((*result != Ty::Unit).then(|| quote!(-> #of)), self.block(body))
         };
         let (vis, inner) = (function.is_open().then_some(&function.vis), inner_name(function));
-        let params: Vec<TokenStream> = params.collect();
+        let mut params: Vec<TokenStream> = params.collect();
+        let inner = if self.undo.is_some() { twin_name(function) } else { inner };
+        if self.undo.is_some() {
+            let journal = journal();
+            params.push(quote!(#journal: &mut ::ringhold::rt::Journal));
+        }
         let hidden = (inner != *ident).then(|| quote!(#[doc(hidden)]));
+        let maybe_unused = has_twin.then(|| quote!(#[allow(dead_code)]));
         let definition = quote! {
             #(#docs)*
             #hidden
+            #maybe_unused
             #[inline]
             #vis fn #inner #life (#(#params),*) #result #body
         };
-        let definition = match hidden {
+        let definition = match hidden.filter(|_| self.undo.is_none()) {
             Some(_) => {
                 let open = self.open_function(function, (&life, &given));
                 quote!(#definition #open)
@@ -162,6 +180,10 @@ impl Emitter<'_> {
     }
 
     fn expr(&self, expr: &Expr) -> TokenStream {
+        self.after_saves(expr, self.unsaved(expr))
+    }
+
+    fn unsaved(&self, expr: &Expr) -> TokenStream {
         let span = expr.span;
         match &expr.kind {
             ExprKind::Bool(value) => quote_spanned!(span=> #value),
@@ -272,12 +294,11 @@ impl Emitter<'_> {
                 let (value, to) = (self.operand(value), ty(self.module, &expr.ty));
                 quote_spanned!(span=> #value as #to)
             }
-            ExprKind::Assign(place, value) => {
-                let (place, value) = (self.place(place), self.expr(value));
-                quote_spanned!(span=> #place = #value)
-            }
+            ExprKind::Assign(place, value) => self.assign(place, value, span),
             ExprKind::AssignOp(op, place, value) => self.assign_op(*op, place, value, span),
-            ExprKind::Call { function, arguments } => self.call(*function, arguments, span),
+            ExprKind::Call { function, arguments } => {
+                self.call(*function, arguments, self.undo.is_some_and(|plan| plan.calls_twin(expr)), span)
+            }
             ExprKind::Builtin(builtin, arguments) => self.builtin(*builtin, arguments, span),
             ExprKind::If { condition, then, otherwise } => {
                 let (condition, then) = (self.operand(condition), self.block(then));
@@ -372,10 +393,7 @@ impl Emitter<'_> {
                 quote_spanned!(span=> { let line = ::ringhold::rt::LogLine::new(#line) #(#values)*; #context.log(line); })
             }
             ExprKind::CtxStop => self.context_method("stop", [], span),
-            ExprKind::TakeAsker(place) => {
-                let place = self.place(place);
-                quote_spanned!(span=> ::core::mem::take(&mut #place))
-            }
+            ExprKind::TakeAsker(place) => self.take(place, span),
             ExprKind::IsSet(timer) => {
                 let timer = self.operand(timer);
                 quote_spanned!(span=> #timer.is_set())
@@ -408,10 +426,13 @@ impl Emitter<'_> {
     }
 
     fn place(&self, place: &Place) -> TokenStream {
-        let mut tokens = {
-            let root = respan(&self.locals()[place.root.0].ident, place.span);
-            if place.deref && place.projections.is_empty() { quote!(*#root) } else { quote!(#root) }
-        };
+        let root = respan(&self.locals()[place.root.0].ident, place.span);
+        let root = if place.deref && place.projections.is_empty() { quote!(*#root) } else { quote!(#root) };
+        self.projected(root, place)
+    }
+
+    /// The place's projections, applied to `tokens`.
+    fn projected(&self, mut tokens: TokenStream, place: &Place) -> TokenStream {
         for projection in &place.projections {
             tokens = match projection {
                 Projection::Field { id, index } => match &self.module.structs[*id] {
@@ -485,31 +506,10 @@ impl Emitter<'_> {
         quote_spanned!(span=> ::ringhold::rt::arith::#name(#a, #b, #line)?)
     }
 
-    /// The value first, then the place, and the place once.
-    fn assign_op(&self, op: BinOp, place: &Place, value: &Expr, span: Span) -> TokenStream {
-        let of = &place.ty;
-        let (place_tokens, value_tokens) = (self.place(place), self.expr(value));
-        let held = Ident::new("value", Span::mixed_site());
-        let simple = matches!(value.kind, ExprKind::Int(_) | ExprKind::Float(_) | ExprKind::Bool(_));
-        let indexed = place.projections.iter().any(|projection| matches!(projection, Projection::Index { .. }));
-        if !indexed && simple {
-            let result = self.binary(op, of, quote!(#place_tokens), value_tokens, value, span);
-            return quote_spanned!(span=> #place_tokens = #result);
-        }
-        if !indexed {
-            let result = self.binary(op, of, quote!(#place_tokens), quote!(#held), value, span);
-            return quote_spanned!(span=> { let #held = #value_tokens; #place_tokens = #result; });
-        }
-        let target = Ident::new("target", Span::mixed_site());
-        let result = self.binary(op, of, quote!(*#target), quote!(#held), value, span);
-        quote_spanned! {span=>
-            { let #held = #value_tokens; let #target = &mut #place_tokens; *#target = #result; }
-        }
-    }
-
-    fn call(&self, id: usize, arguments: &[Argument], span: Span) -> TokenStream {
+    fn call(&self, id: usize, arguments: &[Argument], to_twin: bool, span: Span) -> TokenStream {
         let function = &self.module.functions[id];
-        let name = respan(&inner_name(function), span);
+        let name = respan(&if to_twin { twin_name(function) } else { inner_name(function) }, span);
+        let journal = to_twin.then(journal).map(|journal| quote!(&mut *#journal));
         let question = function.can_fault.then(|| quote_spanned!(span=> ?));
         let is_method = function.params.first().is_some_and(|param| function.locals[param.local.0].ident == "self");
         if is_method {
@@ -522,10 +522,10 @@ impl Emitter<'_> {
                 }
                 Argument::Context => unreachable!("a context is no receiver"),
             };
-            let rest = arguments[1..].iter().map(|argument| self.argument(argument));
+            let rest = arguments[1..].iter().map(|argument| self.argument(argument)).chain(journal);
             return quote_spanned!(span=> #receiver.#name(#(#rest),*) #question);
         }
-        let arguments = arguments.iter().map(|argument| self.argument(argument));
+        let arguments = arguments.iter().map(|argument| self.argument(argument)).chain(journal);
         match &function.owner {
             Some(owner) => {
                 let owner = ty(self.module, owner);
@@ -747,6 +747,16 @@ fn inner_name(function: &Function) -> Ident {
         true => format_ident!("__{}", function.ident),
         false => function.ident.clone(),
     }
+}
+
+/// The name of the function as it is where it saves what it writes.
+pub fn twin_name(function: &Function) -> Ident {
+    format_ident!("__undoable_{}", function.ident)
+}
+
+/// The last parameter of a twin.
+pub fn journal() -> Ident {
+    Ident::new("journal", Span::mixed_site())
 }
 
 fn method<const N: usize>(int: Int, name: &str, arguments: [TokenStream; N], span: Span) -> TokenStream {

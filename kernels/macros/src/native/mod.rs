@@ -13,17 +13,18 @@ pub use code::line;
 use proc_macro2::{Ident, Literal, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 
-use crate::cuda;
 use crate::front::shared;
 use crate::ir::{Former, FormerType, Function, Module, ParamKind, Pass, Ty};
-use crate::layout;
+use crate::undo::{Plan, Target};
+use crate::{cuda, large, layout};
 
 /// The module as Rust, the device's C++ in two constants of it.
 pub fn emit(module: &Module) -> TokenStream {
     let Module { ident, vis, docs, .. } = module;
-    let (types, default_state) = (types::emit(module), types::default_state(module));
-    let functions = code::emit(module);
-    let actor = actor(module);
+    let (types, default_state) = (types::emit(module), types::default_state(module, module.state));
+    let plan = Plan::of_actor(module, Target::Native);
+    let functions = code::emit(module, &plan);
+    let actor = actor(module, &plan);
     let foreign = foreign(module);
     let (allowed, shared) = (allowed(), &module.shared);
     let answers = answers(&format_ident!("{}", shared::MACRO), &quote!(()));
@@ -49,6 +50,12 @@ pub fn emit(module: &Module) -> TokenStream {
 fn former(former: &Former) -> TokenStream {
     let (Module { ident, vis, docs, .. }, code) = (&former.module, &former.code);
     let (types, allowed) = (types::emit(&former.module), allowed());
+    // One that the version's own code has stays.
+    let has_default = code.iter().any(|item| syn::parse2(item.clone()).is_ok_and(|item| is_default_of_state(&item)));
+    let state = former.state.as_ref().filter(|_| !has_default).and_then(|state| {
+        former.module.structs.iter().position(|definition| definition.ident == state.ident && !definition.shared)
+    });
+    let default_state = state.map(|state| types::default_state(&former.module, state));
     quote! {
         #(#docs)*
         #allowed
@@ -56,9 +63,16 @@ fn former(former: &Former) -> TokenStream {
         #vis mod #ident {
             use super::*;
             #types
+            #default_state
             #(#code)*
         }
     }
+}
+
+fn is_default_of_state(item: &syn::ItemImpl) -> bool {
+    let is = |path: &syn::Path, name: &str| path.segments.last().is_some_and(|last| last.ident == name);
+    item.trait_.as_ref().is_some_and(|(_, path, _)| is(path, "Default"))
+        && matches!(&*item.self_ty, syn::Type::Path(of) if is(&of.path, "State"))
 }
 
 /// The type's former versions, for the registry.
@@ -95,7 +109,7 @@ fn formers(module: &Module) -> TokenStream {
 /// A shared module as Rust, with the macro that hands its tokens on to the actors that use it.
 pub fn emit_shared(module: &Module, item: &TokenStream) -> TokenStream {
     let Module { ident, vis, docs, .. } = module;
-    let (types, functions, allowed) = (types::emit(module), code::emit(module), allowed());
+    let (types, functions, allowed) = (types::emit(module), code::emit(module, &Plan::of_shared(module)), allowed());
     // From another crate a macro is found only if it is exported, and then its name is the crate's.
     let name = format_ident!("ringhold_shared_{}_{:08x}", plain_name(ident), type_number(&item.to_string()));
     let answers = answers(&name, &quote!({ #item }));
@@ -145,7 +159,7 @@ pub fn type_number(name: &str) -> u32 {
     ((hash ^ (hash >> 32)) as u32).max(1)
 }
 
-fn actor(module: &Module) -> TokenStream {
+fn actor(module: &Module, plan: &Plan) -> TokenStream {
     let Module { name, threads_per_actor, .. } = module;
     let module_name = plain_name(&module.ident);
     let state = &module.structs[module.state].ident;
@@ -153,10 +167,11 @@ fn actor(module: &Module) -> TokenStream {
     let reply = &module.enums[module.reply].ident;
     let handle = &module.functions[module.handle];
     let can_fault = handle.can_fault;
-    let call = call_of_handle(module, handle);
+    let call = call_of_handle(module, handle, plan);
     let about = types::about(&module.docs);
     let source = cuda::emit(module);
     let (cuda_types, cuda_functions) = (source.types, source.functions);
+    let (stack_bytes, slot_spare_bytes) = (large::stack_bytes(module) as usize, source.slot_spare_bytes as usize);
     let number = Literal::u32_suffixed(type_number(name));
     let log_lines = (!module.log_lines.is_empty()).then(|| {
         let lines = &module.log_lines;
@@ -187,6 +202,8 @@ fn actor(module: &Module) -> TokenStream {
             const MODULE: &'static str = #module_name;
             const CAN_FAULT: bool = #can_fault;
             const THREADS_PER_ACTOR: u32 = #threads_per_actor;
+            const STACK_BYTES: usize = #stack_bytes;
+            const CUDA_SPARE_BYTES: usize = #slot_spare_bytes;
             #log_lines
             #version
             const CUDA_TYPES: &'static str = #cuda_types;
@@ -231,8 +248,8 @@ fn actor(module: &Module) -> TokenStream {
     }
 }
 
-/// The call of the user's `handle` with what the trait's method is given.
-fn call_of_handle(module: &Module, handle: &Function) -> TokenStream {
+/// The call of the user's `handle` with what the trait's method is given, and what undoes it after a fault.
+fn call_of_handle(module: &Module, handle: &Function, plan: &Plan) -> TokenStream {
     let arguments = handle.params.iter().map(|param| {
         let ty = &handle.locals[param.local.0].ty;
         match (param.kind, param.pass) {
@@ -244,13 +261,32 @@ fn call_of_handle(module: &Module, handle: &Function) -> TokenStream {
         }
     });
     let ident = &handle.ident;
-    if handle.can_fault {
-        quote!(#ident(#(#arguments),*))
-    } else {
-        quote! {
+    if !handle.can_fault {
+        return quote! {
             #ident(#(#arguments),*);
             ::core::result::Result::Ok(())
+        };
+    }
+    let call = if plan.has_twin(module.handle) {
+        let (twin, journal) = (code::twin_name(handle), code::journal());
+        // SAFETY: the twin saves a place before it writes it, and what it writes unsaved before a fault is put back below.
+        quote!(unsafe { ctx.journaled(state, |state, ctx, #journal| #twin(#(#arguments,)* #journal)) })
+    } else {
+        quote!(#ident(#(#arguments),*))
+    };
+    let places = plan.kept.iter().map(|kept| {
+        let fields = &kept.fields;
+        quote!((*state)#(.#fields)*)
+    });
+    let places: Vec<_> = places.collect();
+    let names: Vec<_> = (0..places.len()).map(|number| format_ident!("__kept_{number}")).collect();
+    quote! {
+        #(let #names = #places;)*
+        let __handled = #call;
+        if __handled.is_err() {
+            #(#places = #names;)*
         }
+        __handled
     }
 }
 

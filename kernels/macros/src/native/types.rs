@@ -23,9 +23,9 @@ pub fn emit(module: &Module) -> TokenStream {
 }
 
 /// What the state of a new actor is.
-pub fn default_state(module: &Module) -> TokenStream {
-    let state = &module.structs[module.state].ident;
-    let zeros = if layout::is_c(module, &Ty::Struct(module.state)) {
+pub fn default_state(module: &Module, id: usize) -> TokenStream {
+    let state = &module.structs[id].ident;
+    let zeros = if layout::is_c(module, &Ty::Struct(id)) {
         quote! {
             // SAFETY: zero bytes are a value of every type that is laid out as C does.
             unsafe { ::core::mem::zeroed() }
@@ -240,6 +240,12 @@ fn struct_type(module: &Module, id: usize) -> TokenStream {
                 ::core::option::Option::Some(unsafe {
                     Self { #(#names: <#types as ::ringhold::rt::Plain>::read(from.add(#at))?),* }
                 })
+            }
+            #[inline]
+            unsafe fn read_into(from: *const u8, to: *mut Self) -> bool {
+                let _ = (from, to);
+                // SAFETY: the caller's: `from` has SIZE bytes, and `to` has room for every field.
+                unsafe { true #(&& <#types as ::ringhold::rt::Plain>::read_into(from.add(#at), &raw mut (*to).#names))* }
             }
         }
     }

@@ -272,12 +272,7 @@ impl Group<'_> {
             tally.replies += u64::from(native.reply.is_some());
             tally.faults += u64::from(native.fault.is_some());
             tally.stops += u64::from(native.stopped);
-            state = match native.fault {
-                _ if native.stopped => None,
-                // It is as if the handler had not begun, there or anywhere.
-                Some(_) => Some(state.unwrap_or_else(|| vec![0; schema.state.size()])),
-                None => Some((specimen.tidy)(&native_state)),
-            };
+            state = (!native.stopped).then(|| (specimen.tidy)(&native_state));
 
             let header = Header::new(Kind::Ask, id, sender, message.len(), Hlc(self.stamp));
             self.device.push_message(&header, &message)?;

@@ -1,0 +1,128 @@
+//! The struct that a device's worker is a template over: it runs the handler, and undoes it after a fault.
+
+use super::names;
+use crate::ir::{Module, ParamKind, Pass, Ty};
+use crate::layout;
+use crate::undo::Plan;
+
+/// Spare memory up to this size is a thread's own. Most threads of a wide actor would never use theirs.
+const LOCAL_BYTES_MAX: u64 = 4096;
+const LOCAL_BYTES_MAX_WIDE: u64 = 512;
+/// A journal that may overflow takes this part of the state's size, or the least: then a copy of the state is no longer much dearer.
+const JOURNAL_SHARE: u64 = 8;
+const JOURNAL_BYTES_MIN: u64 = 256;
+
+/// The memory that a run of the handler needs beside the state, in the order in which it lies there.
+pub struct Spare {
+    /// Askers that the state had before, of 16 bytes each.
+    askers: u64,
+    journal_bytes: u64,
+    /// A copy of the state, where the journal may overflow.
+    shadow_bytes: u64,
+    local_bytes_max: u64,
+}
+
+impl Spare {
+    pub fn of(module: &Module, plan: &Plan) -> Spare {
+        let state = Ty::Struct(module.state);
+        let state_bytes = layout::of(module, &state).size.next_multiple_of(8);
+        let share = (state_bytes / JOURNAL_SHARE).next_multiple_of(8).max(JOURNAL_BYTES_MIN);
+        let (journal_bytes, shadow_bytes) = match plan.journal_bytes() {
+            most if most <= state_bytes + share => (most, 0),
+            _ => (share, state_bytes),
+        };
+        let local_bytes_max = if module.threads_per_actor > 1 { LOCAL_BYTES_MAX_WIDE } else { LOCAL_BYTES_MAX };
+        Spare { askers: layout::askers_max(module, &state), journal_bytes, shadow_bytes, local_bytes_max }
+    }
+
+    fn bytes(&self) -> u64 {
+        16 * self.askers + self.journal_bytes + self.shadow_bytes
+    }
+
+    /// What lies behind the state of each actor: all of it or nothing.
+    pub fn in_slot_bytes(&self) -> u64 {
+        if self.bytes() > self.local_bytes_max { self.bytes() } else { 0 }
+    }
+}
+
+/// The module's namespace, with its `functions` in it.
+pub fn emit(module: &Module, plan: &Plan, spare: &Spare, functions: &str) -> String {
+    let namespace = names::namespace(&module.ident);
+    let [state, message, reply] =
+        [Ty::Struct(module.state), Ty::Enum(module.message), Ty::Enum(module.reply)].map(|ty| names::ty(module, &ty));
+    let state_has_askers = layout::has_askers(module, &Ty::Struct(module.state));
+    let message_has_askers = layout::has_askers(module, &Ty::Enum(module.message));
+    // All names of the user's have a prefix.
+    let calls_askers = ["->forward(", "->asker(", "->answer("].iter().any(|call| functions.contains(call));
+    let uses_askers = calls_askers || state_has_askers || message_has_askers;
+    let (threads, can_fault) = (module.threads_per_actor, module.functions[module.handle].can_fault);
+    let Spare { askers, journal_bytes, shadow_bytes, .. } = spare;
+    let (may_overflow, spare_bytes, spare_in_slot) = (*shadow_bytes > 0, spare.bytes(), spare.in_slot_bytes() > 0);
+    let run = handler(module, plan).join("\n        ");
+    format!(
+        "namespace {namespace} {{
+typedef rh::Journal<{state}, {journal_bytes}u, {may_overflow}> Journal;
+{functions}struct Actor {{
+    typedef {state} State;
+    typedef {message} Message;
+    typedef {reply} Reply;
+    static constexpr rh::u32 type = type_id;
+    static constexpr rh::u32 threads_per_actor = {threads};
+    static constexpr bool can_fault = {can_fault};
+    static constexpr bool state_has_askers = {state_has_askers};
+    static constexpr bool message_has_askers = {message_has_askers};
+    static constexpr bool uses_askers = {uses_askers};
+    static constexpr rh::u32 state_askers_max = {askers}u;
+    static constexpr rh::u32 spare_bytes = {spare_bytes}u;
+    static constexpr bool spare_in_slot = {spare_in_slot};
+    template <class Context>
+    RH_FN_MEMBER rh::Fault handle(State& state, const Message& message, Context& context, rh::u8* spare) {{
+        rh::check_context<Message, Reply>(context, context);
+        {run}
+    }}
+}};
+}}  // namespace {namespace}
+"
+    )
+}
+
+/// The statements of `Actor::handle`.
+fn handler(module: &Module, plan: &Plan) -> Vec<String> {
+    let (handle, journals) = (&module.functions[module.handle], plan.has_twin(module.handle));
+    let arguments = handle.params.iter().map(|param| match (param.kind, param.pass) {
+        (ParamKind::Context, _) => "&context",
+        (_, Pass::Value) if handle.locals[param.local.0].ty == Ty::Enum(module.message) => "message",
+        (_, Pass::Value) => "state",
+        _ if handle.locals[param.local.0].ty == Ty::Enum(module.message) => "&message",
+        _ => "&state",
+    });
+    let arguments: Vec<_> = arguments.chain(journals.then_some("&journal")).collect();
+    let call = format!("{}({})", names::function(module.handle, &handle.ident, journals), arguments.join(", "));
+
+    let mut lines = vec!["(void)spare;".to_owned()];
+    if module.threads_per_actor > 1 {
+        lines.push("rh::check_wide_context(context);".into());
+    }
+    if layout::holds(module, &Ty::Enum(module.message), &|ty| *ty == Ty::Timer) {
+        lines.push("if (rh::is_cancelled(state, message)) return 0;".into());
+    }
+    if !handle.can_fault {
+        lines.extend([format!("{call};"), "return 0;".into()]);
+        return lines;
+    }
+    let mut undo = Vec::new();
+    if journals {
+        lines.push("Journal journal{&state, spare + state_askers_max * sizeof(rh::ActorId), 0u, false};".into());
+        undo.push("    journal.undo();".to_owned());
+    }
+    for (number, kept) in plan.kept.iter().enumerate() {
+        let place =
+            kept.fields.iter().fold("state".to_owned(), |place, field| format!("{place}.{}", names::field(field)));
+        lines.push(format!("{} kept{number} = {place};", names::constant(module, &kept.ty)));
+        undo.push(format!("    {place} = kept{number};"));
+    }
+    lines.extend([format!("const rh::Fault fault = {call};"), "if (fault != 0) {".into()]);
+    lines.extend(undo);
+    lines.extend(["}".into(), "return fault;".into()]);
+    lines
+}

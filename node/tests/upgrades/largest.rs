@@ -1,0 +1,176 @@
+//! A state at the limit, with parts that Rust lays out as it likes: in handlers, faults, a conversion, a restart and a test.
+
+use ringhold_kernels::plain::Plain;
+use ringhold_kernels::registry::STATE_BYTES_MAX;
+
+use super::*;
+
+#[ringhold::actor(name = "archive")]
+pub mod before {
+    pub struct State {
+        pub spare: Option<[u64; 100_000]>,
+        pub pairs: [(u8, Option<u32>); 100_000],
+        pub rows: [(u64, u64); 923_575],
+        pub dozens: u64,
+    }
+
+    pub enum Message {
+        Set { at: u32, value: u64, by: u64 },
+        Fill { value: u64, by: u64 },
+        Count { rounds: u32, by: u64 },
+        Read { at: u32 },
+    }
+
+    pub enum Reply {
+        Is { row: (u64, u64), pair: Option<u32>, spare: u64, total: u64 },
+    }
+
+    pub fn handle(state: &mut State, message: Message, _ctx: &mut Context) {
+        if let Message::Set { at, value, .. } = message {
+            state.rows[at].0 = value;
+            state.pairs[at % 100_000] = (1, Some(value as u32));
+            state.spare = Some([value; 100_000]);
+            state.dozens += 1;
+        }
+    }
+}
+
+#[ringhold::actor(name = "archive", version = 2)]
+pub mod after {
+    pub const ROWS: u32 = 923_575;
+
+    pub struct State {
+        pub spare: Option<[u64; 100_000]>,
+        pub pairs: [(u8, Option<u32>); 100_000],
+        pub rows: [(u64, u64); ROWS],
+        pub total: u64,
+    }
+
+    pub enum Message {
+        Set { at: u32, value: u64, by: u64 },
+        Fill { value: u64, by: u64 },
+        Count { rounds: u32, by: u64 },
+        Read { at: u32 },
+    }
+
+    pub enum Reply {
+        Is { row: (u64, u64), pair: Option<u32>, spare: u64, total: u64 },
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        let at = match message {
+            Message::Set { at, value, by } => {
+                // A local that is larger than the stack of a usual thread.
+                let mut own = [0u64; 300_000];
+                own[at % 300_000] = value;
+                state.rows[at].0 = own.iter().sum();
+                state.total /= by;
+                at
+            }
+            Message::Fill { value, by } => {
+                *state = State {
+                    spare: None,
+                    pairs: [(0, None); 100_000],
+                    rows: [(value, value); ROWS],
+                    total: state.total,
+                };
+                state.total /= by;
+                ROWS - 1
+            }
+            Message::Count { rounds, by } => {
+                for i in 0..rounds {
+                    state.rows[i % ROWS].1 += 1;
+                }
+                state.total /= by;
+                ROWS - 1
+            }
+            Message::Read { at } => at,
+        };
+        let spare = match &state.spare {
+            Some(items) => items[99_999],
+            None => 0,
+        };
+        ctx.reply(Reply::Is { row: state.rows[at], pair: state.pairs[at % 100_000].1, spare, total: state.total });
+    }
+
+    pub mod v1 {
+        pub struct State {
+            pub spare: Option<[u64; 100_000]>,
+            pub pairs: [(u8, Option<u32>); 100_000],
+            pub rows: [(u64, u64); ROWS],
+            pub dozens: u64,
+        }
+
+        pub fn state(old: State) -> super::State {
+            super::State { spare: old.spare, pairs: old.pairs, rows: old.rows, total: old.dozens * 12 }
+        }
+    }
+}
+
+use after::{Message, ROWS, Reply};
+
+const LAST: u32 = ROWS - 1;
+/// Each is undone: an item, the whole state, and more writes than a journal holds.
+const FAULTS: [Message; 3] = [
+    Message::Set { at: LAST, value: 1, by: 0 },
+    Message::Fill { value: 1, by: 0 },
+    Message::Count { rounds: 2 * ROWS, by: 0 },
+];
+
+async fn outlives_its_node(kind: DeviceKind) {
+    assert_eq!([before::State::SIZE, after::State::SIZE], [STATE_BYTES_MAX; 2]);
+    let kept = Kept::new(1, kind, &Arc::new(Authority::in_memory(&RealNetwork).unwrap()));
+    let node = kept.start(register::<before::Actor>).await.unwrap();
+    let client = kept.client(&node, Options::with::<before::Actor>).await;
+    client.tell(Key(1), before::Message::Set { at: LAST, value: 7, by: 1 }).await.unwrap();
+    client.flush().await.unwrap();
+    drop(client);
+    assert!(node.drain().await.complete);
+
+    // The first start converts it, and the second finds it as it is.
+    for (start, counted) in [(1, 0), (2, 2)] {
+        let began = Instant::now();
+        let node = kept.start(register::<after::Actor>).await.unwrap();
+        let client = kept.client(&node, Options::with::<after::Actor>).await;
+        let is = |counted| Reply::Is { row: (7, counted), pair: Some(7), spare: 7, total: 12 };
+        assert_eq!(client.ask(Key(1), Message::Read { at: LAST }).await.unwrap(), is(counted));
+        println!("{kind:?}, start {start}: the first answer after {:?}", began.elapsed());
+        for message in FAULTS {
+            let why = client.ask(Key(1), message).await.unwrap_err();
+            assert!(why.to_string().contains("divided by zero"), "{why}");
+            assert_eq!(client.ask(Key(1), Message::Read { at: LAST }).await.unwrap(), is(counted), "after {message:?}");
+        }
+        assert_eq!(client.ask(Key(1), Message::Count { rounds: 2 * ROWS, by: 1 }).await.unwrap(), is(counted + 2));
+        drop(client);
+        assert!(node.drain().await.complete);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_largest_state_outlives_its_node_on_a_cpu() {
+    outlives_its_node(DeviceKind::Cpu).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_largest_state_outlives_its_node_in_a_ring_kernel() {
+    outlives_its_node(DeviceKind::Emulated).await;
+}
+
+#[test]
+fn the_largest_state_is_tested_on_a_small_stack() {
+    let test = || {
+        let mut archive = ringhold::testing::actor::<after::Actor>(1u64);
+        archive.state.rows[LAST as usize] = (3, 4);
+        for message in FAULTS {
+            assert!(archive.try_ask(message).is_err());
+            assert_eq!(
+                (archive.state.rows[0], archive.state.rows[LAST as usize]),
+                ((0, 0), (3, 4)),
+                "after {message:?}"
+            );
+        }
+        let filled = archive.ask(Message::Fill { value: 5, by: 1 });
+        assert_eq!(filled, Some(Reply::Is { row: (5, 5), pair: None, spare: 0, total: 0 }));
+    };
+    std::thread::Builder::new().stack_size(256 << 10).spawn(test).unwrap().join().unwrap();
+}
