@@ -4,6 +4,9 @@
 //! `main`: the binary is then a node, its device hosts and its command line. [`client::Client`] talks to it.
 //!
 //! Read [`client::Client`] first to use a node, [`testing`] to test an actor, and [`node::Node`] to embed a node.
+//!
+//! Two features are on by default: `demo`, the command of that name, and `otlp`, the export of telemetry to an OpenTelemetry collector.
+//! A program builds sooner without them.
 
 // The code that `#[ringhold::actor]` generates refers to this crate by name, and the shipped actors are inside it.
 extern crate self as ringhold;
@@ -17,6 +20,7 @@ pub mod backup;
 pub mod cli;
 pub mod client;
 pub mod config;
+#[cfg(feature = "demo")]
 pub mod demo;
 pub mod device;
 pub mod membership;

@@ -10,6 +10,7 @@ mod cluster;
 mod config;
 mod connect;
 mod deadletter;
+#[cfg(feature = "demo")]
 mod demo;
 #[cfg(test)]
 mod deployed;
@@ -92,6 +93,7 @@ struct Globals {
 #[derive(Subcommand)]
 enum Command {
     /// Run a year of flights through actors, and check every actor's state
+    #[cfg(feature = "demo")]
     Demo(crate::demo::Options),
 
     /// Run a node
@@ -621,6 +623,7 @@ fn run(cli: Cli, registry: Registry, output: Output) -> Result<u8, Failure> {
     let globals = &cli.globals;
     let _handover = uses_data_folder(&cli.command).then(|| config::handover(globals));
     match cli.command {
+        #[cfg(feature = "demo")]
         Command::Demo(options) => demo::run(&options, globals, registry, output),
         Command::Node(NodeCommand::Start { listen, join, token }) => {
             node::start(globals, node::Start { listen, join, token }, registry, output)

@@ -15,7 +15,8 @@
 pub mod adopt;
 mod drain;
 mod environment;
-pub mod factory;
+pub mod export;
+mod factory;
 mod inlet;
 pub(crate) mod preflight;
 mod returning_devices;
@@ -44,7 +45,6 @@ use crate::migration::{self, Migrator, Moved};
 use crate::runtime::critical::CriticalTasks;
 use crate::server::Server;
 use crate::telemetry::health::report::Reporter;
-use crate::telemetry::otlp::Otlp;
 
 pub use environment::{Environment, Storage, found};
 pub(crate) use start::reporter;
@@ -141,7 +141,7 @@ pub struct Node {
     /// The cluster that the node belongs to.
     cluster: Arc<Cluster>,
     /// Exports telemetry for as long as the node lives.
-    _telemetry: Option<Otlp>,
+    _telemetry: Option<export::Exporter>,
     storage: Storage,
     drain_timeout: Duration,
 }

@@ -34,15 +34,13 @@ use crate::runtime::memory::{Limit, SetBy};
 use crate::server::{self, Server};
 use crate::telemetry::health::Pulse;
 use crate::telemetry::health::report::Reporter;
-use crate::telemetry::otlp::Otlp;
-use crate::telemetry::otlp::settings::Settings;
 use crate::telemetry::{health, metrics};
 
 use super::adopt::DeviceAdopter;
 use super::factory::{self, ByType, DeviceFactory, start_timeout};
 use super::inlet::PeerInlet;
 use super::returning_devices::as_they_were;
-use super::{Environment, Error, Node, Storage};
+use super::{Environment, Error, Node, Storage, export};
 
 impl Node {
     /// Starts a node, and waits until its devices are up and it listens.
@@ -266,7 +264,7 @@ impl Node {
             let (looked_at, beats) = (router.clone(), pulse.clone());
             let read = reader(&router, &admin, &pulse);
             reporter.opened(Box::new(move || health::node::report(&looked_at, &beats)), read.clone());
-            let telemetry = telemetry(config, &router, read);
+            let telemetry = export::start(config, &router, read);
             if telemetry.is_some() || router.registry.types().iter().any(|actor| !actor.log_lines.is_empty()) {
                 tasks.spawn("follows traced messages", router.clone().follow_traces());
             }
@@ -343,24 +341,6 @@ fn reader(router: &Arc<Router>, admin: &Arc<Admin>, pulse: &Arc<Pulse>) -> metri
     Arc::new(move || metrics::read(&router, admin.status(), health::node::report(&router, &pulse)))
 }
 
-/// Begins to export telemetry, if the configuration or the environment says where to. What is wrong with that is logged: the node
-/// serves its clients without it.
-fn telemetry(config: &Config, router: &Arc<Router>, read: metrics::Read) -> Option<Otlp> {
-    let config::Telemetry { otlp, traced_one_in } = &config.telemetry;
-    let found = Settings::find(otlp.as_deref(), u64::from(*traced_one_in), |name| std::env::var(name).ok());
-    found.ignored.iter().for_each(|why| tracing::warn!("{why}"));
-    let settings = found.settings?;
-    let sampler = settings.traces.is_some().then_some(settings.sampler);
-    let started = Otlp::start(settings, &router.name, router.sessions.observed().clone(), read);
-    let otlp = started.map_err(|why| tracing::error!("no telemetry is exported: {why}")).ok()?;
-    if let Some(sampler) = sampler {
-        let names =
-            router.registry.types().iter().flat_map(|t| ids_of(t.type_id).map(|id| (id, t.schema.name.clone())));
-        router.tracer().begin(sampler, names.collect());
-    }
-    Some(otlp)
-}
-
 /// Warns about types whose replies fit no slot: such actors accept tells, but every ask that they answer ends with an
 /// error.
 fn warn_of_large_replies(registry: &Registry, slot_bytes: u32) {
@@ -382,7 +362,7 @@ pub(crate) fn reporter(config: &Config) -> Result<Reporter, Error> {
 }
 
 /// Returns the ids that the actors of a type have, of whichever tenant.
-fn ids_of(type_id: TypeId) -> impl Iterator<Item = TypeId> {
+pub(super) fn ids_of(type_id: TypeId) -> impl Iterator<Item = TypeId> {
     Tenant::all().map(move |tenant| type_id.of_tenant(tenant))
 }
 

@@ -2,5 +2,6 @@
 
 pub mod health;
 pub mod metrics;
+#[cfg(feature = "otlp")]
 pub mod otlp;
 mod snapshot;
