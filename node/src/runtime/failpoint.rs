@@ -31,5 +31,7 @@ ringhold_cluster::failpoints! {
         BeginsUnmarked,
         /// Shards that came from other nodes share a client's mark where it was the same.
         SharesMarks,
+        /// A node says that all is done once it is idle itself.
+        SettlesAlone,
     }
 }
