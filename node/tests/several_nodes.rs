@@ -104,6 +104,48 @@ pub mod account {
     }
 }
 
+/// Stands in a ring, and adds to its value that of the one before it, in each step.
+#[ringhold::actor]
+pub mod cell {
+    pub struct State {
+        pub value: u64,
+        pub added: u64,
+    }
+
+    pub enum Message {
+        Start {
+            value: u64,
+        },
+        /// Sends its value to the next one, the long way round.
+        Tick,
+        Carry {
+            value: u64,
+            left: u32,
+        },
+        /// Ends the step.
+        Take,
+    }
+
+    pub enum Reply {
+        Has { value: u64 },
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        let next = id((ctx.id().key() + 1) % 40);
+        match message {
+            Message::Start { value } => state.value = value,
+            Message::Tick => ctx.send(next, Message::Carry { value: state.value, left: 40 }),
+            Message::Carry { value, left } if left > 0 => ctx.send(next, Message::Carry { value, left: left - 1 }),
+            Message::Carry { value, .. } => state.added += value,
+            Message::Take => {
+                state.value += state.added;
+                state.added = 0;
+                ctx.reply(Reply::Has { value: state.value });
+            }
+        }
+    }
+}
+
 const KEYS: u64 = 40;
 const PATIENCE: Duration = Duration::from_secs(60);
 const LEASE: Duration = Duration::from_secs(10);
@@ -159,6 +201,7 @@ impl Place {
         let mut registry = Registry::new();
         registry.register::<tally::Actor>().unwrap();
         registry.register::<account::Actor>().unwrap();
+        registry.register::<cell::Actor>().unwrap();
         let checkpoints = Checkpoints::open(self.checkpoints.clone(), checkpoints::Options::default()).unwrap();
         let storage = Storage {
             node_id: self.id.clone(),
@@ -494,7 +537,7 @@ async fn three_with_a_copy(authority: &Authority, places: &[Place; 3]) -> [Node;
 
 async fn client_of(authority: &Authority, nodes: &[&Node]) -> Client {
     let identity = authority.identity(Role::Operator, &RealNetwork).unwrap();
-    let mut options = Options::new("", identity).with::<tally::Actor>().with::<account::Actor>();
+    let mut options = Options::new("", identity).with::<tally::Actor>().with::<account::Actor>().with::<cell::Actor>();
     options.addresses = nodes.iter().map(|node| node.address().to_string()).collect();
     Client::connect(options).await.unwrap()
 }
@@ -629,4 +672,33 @@ async fn a_node_that_stops_does_not_wait_for_what_an_actor_keeps_to_answer_later
     assert!(matches!(waits.await.unwrap().unwrap(), account::Reply::Has { cents: 5 }));
     client.close().await.unwrap();
     drop((b, c));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_step_waits_for_what_actors_send_between_nodes_and_none_is_over_while_a_node_with_shards_is_dead() {
+    let authority = Authority::in_memory(&RealNetwork).unwrap();
+    // The lease outlasts the test: no other node takes over from a dead one.
+    let places = ["a", "b", "c"].map(|name| Place::new(name, PATIENCE));
+    let [a, b, c] = three_with_a_copy(&authority, &places).await;
+    let client = client_of(&authority, &[&a]).await;
+    for to in [1, 2] {
+        let shards = ranges((u32::from(to)..SHARDS as u32).step_by(3));
+        client.request(Request::Cluster(admin::Request::Migrate { shards, to }), PATIENCE).await.unwrap();
+    }
+    let mut values: Vec<u64> = (0..KEYS).map(|key| key * key).collect();
+    client.tell_all(0..KEYS, |key| cell::Message::Start { value: key * key }).await.unwrap();
+    for _ in 0..3 {
+        client.step(0..KEYS, cell::Message::Tick, PATIENCE).await.unwrap();
+        let mut found = Vec::new();
+        let note = |_, cell::Reply::Has { value }| found.push(value);
+        client.ask_all(0..KEYS, cell::Message::Take, PATIENCE, note).await.unwrap();
+        values = (0..values.len()).map(|at| values[at] + values[(at + values.len() - 1) % values.len()]).collect();
+        assert_eq!(found, values);
+    }
+
+    let other = client_of(&authority, &[&a]).await;
+
+    drop(c);
+    assert!(!other.settle(Duration::from_millis(200)).await.unwrap().settled);
+    drop((a, b));
 }

@@ -11,6 +11,8 @@
 //! # }
 //! ```
 //!
+//! For many actors at once there are [`Client::tell_all`], [`Client::ask_all`], [`Client::step`] and [`Client::wait_until`].
+//!
 //! A [`Client`] has one connection with a lane to each node whose actors it sends to; clones share them. It first
 //! connects to one of the given addresses. That node returns the table of shard owners, and the client connects to the
 //! other nodes when it has something to send there. Messages go into one buffer for each node and leave in batches that
@@ -29,9 +31,11 @@ mod asks;
 mod connect;
 mod error;
 mod link;
+mod many;
 mod outbox;
 mod retained;
 mod routes;
+mod settle;
 mod shared;
 mod streams;
 mod stuck;
@@ -48,7 +52,7 @@ use std::time::Duration;
 use ringhold_cluster::backoff::Backoff;
 use ringhold_cluster::network::{BoxFuture, Network, RealNetwork};
 use ringhold_cluster::tls::{self, Files, Identity, Role};
-use ringhold_cluster::wire::{Request, Response, Settled, TypeLayout, Welcome};
+use ringhold_cluster::wire::{Request, Response, TypeLayout, Welcome};
 use ringhold_kernels::actor::{Actor, MessageOf};
 use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::plain::Plain;
@@ -57,6 +61,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use asked::Asked;
 pub(crate) use error::each;
 pub use error::{AskError, Error};
+pub use many::{ManyError, WINDOW};
+pub use ringhold_cluster::wire::Settled;
+pub use ringhold_kernels::message::Reason;
 use shared::{Pushed, Shared};
 pub use streams::{Asks, Tells};
 pub use traces::in_trace;
@@ -82,14 +89,11 @@ const BACKOFF: Backoff = Backoff { first: BACKOFF_MIN, longest: BACKOFF_MAX };
 /// How long closing waits for messages in flight.
 pub const CLOSE_DEADLINE: Duration = Duration::from_secs(10);
 
-/// How much longer than its timeout a node may take to answer a settle request.
-const SETTLE_GRACE: Duration = Duration::from_secs(5);
-
 /// How to connect.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Nodes of one cluster, as `HOST:PORT`. Each is tried a moment after the previous one, and the first that answers
-    /// names the others.
+    /// Nodes of one cluster, as `HOST:PORT`; an entry may have several, with commas between them. Each is tried a moment
+    /// after the previous one, and the first that answers names the others.
     pub addresses: Vec<String>,
     /// This client's certificate, and the authority that it trusts.
     pub identity: Identity,
@@ -119,7 +123,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Connects to one node over the machine's network, with no actor types yet.
+    /// Connects over the machine's network, with no actor types yet. `address` is one node, or several: `a:7420,b:7420`.
     pub fn new(address: impl Into<String>, identity: Identity) -> Options {
         Options {
             addresses: vec![address.into()],
@@ -209,7 +213,9 @@ impl Client {
     ///
     /// # Errors
     /// Why no address worked: a node's answer, if any node answered.
-    pub fn connect(options: Options) -> BoxFuture<'static, Result<Client, Error>> {
+    pub fn connect(mut options: Options) -> BoxFuture<'static, Result<Client, Error>> {
+        let each = options.addresses.iter().flat_map(|list| list.split(',')).map(str::trim);
+        options.addresses = each.filter(|address| !address.is_empty()).map(String::from).collect();
         Box::pin(async move {
             let (shared, session) = link::connect_first(options).await?;
             let first = shared.outbox.lock().links[0].link.clone();
@@ -254,7 +260,7 @@ impl Client {
     }
 
     /// Has messages wait for others from now on, for at most `delay`, and leave once there are `messages` of them: fewer and
-    /// larger batches, which cost everybody less and arrive later. Without it, or with a delay of zero, a batch is what was
+    /// larger batches, which cost the client and the node less and arrive later. Without it, or with a delay of zero, a batch is what was
     /// sent while the one before it was written.
     pub fn gather(&self, messages: u32, delay: Duration) {
         let shared = self.shared();
@@ -408,32 +414,6 @@ impl Client {
             }
             changed.await;
         }
-    }
-
-    /// Waits until no actor of the cluster has anything left to do, on any node, for at most `limit`. Pending timers do not count. Nodes
-    /// of an earlier release wait only for their own actors.
-    pub fn settle(&self, limit: Duration) -> BoxFuture<'_, Result<Settled, Error>> {
-        Box::pin(async move {
-            let late = |_| Error::Timeout { doing: "its queues to empty", waited: limit };
-            timeout(limit + SETTLE_GRACE, self.flush()).await.map_err(late)??;
-            let started = Instant::now();
-            let links: Vec<_> = self.shared().outbox.lock().connected().cloned().collect();
-            let mut all = Settled { settled: true, ..Settled::default() };
-            for link in links {
-                let left = limit.saturating_sub(started.elapsed());
-                let request = Request::Settle { timeout_ms: left.as_millis() as u64 };
-                let answer = link::request_at(&link, &request);
-                let Settled { settled, queued, waited_ms } =
-                    match self.within(&request, left + SETTLE_GRACE, answer).await? {
-                        Response::Settled(settled) => settled,
-                        other => return Err(self.strange(&other)),
-                    };
-                all.settled &= settled;
-                all.queued += queued;
-                all.waited_ms += waited_ms;
-            }
-            Ok(all)
-        })
     }
 
     /// Sends a request to the first connected node itself. A [`Response::Failed`] is returned as [`Error::Failed`].

@@ -63,6 +63,17 @@ where
         Asks { client, messages, window: window.max(1), deadline, next: None, under_way: VecDeque::new() }
     }
 
+    /// Gives each ask this deadline, counted from when it is sent, in place of the client's.
+    #[must_use]
+    pub fn within(self, deadline: Duration) -> Asks<M, I> {
+        Asks { deadline, ..self }
+    }
+
+    /// Returns the key whose reply [`Asks::next`] has begun to wait for.
+    pub(super) fn awaited(&self) -> Option<Key> {
+        self.under_way.front().map(|(key, _)| *key).or(self.next.map(|(key, _)| key))
+    }
+
     /// Returns the next reply, in the order of the messages, with the key that was asked; `None` after the last.
     ///
     /// Cancelling it loses nothing.

@@ -1,0 +1,221 @@
+//! Many actors at once: telling all of them, waiting for all of them, and running them in step.
+//!
+//! Keys come from an iterator and are taken as there is room, so the client's memory does not grow with their number.
+
+use std::time::Duration;
+
+use ringhold_kernels::actor::MessageOf;
+use ringhold_kernels::id::Key;
+use ringhold_kernels::message::Reason;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::{AskError, Asks, Client, Error, Reply, typed_name};
+
+/// How many asks a call for many actors has in flight: a quarter of what a node allows a client.
+pub const WINDOW: usize = 4_096;
+/// The pause before [`Client::wait_until`] asks again doubles from the first to the second.
+const POLL_MIN: Duration = Duration::from_millis(1);
+const POLL_MAX: Duration = Duration::from_millis(100);
+/// A longer limit counts as this one, which every clock can add.
+const LIMIT_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
+
+/// Why a call for many actors failed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ManyError {
+    /// The ask of this actor failed, and so did those of `others` after it. A failure does not keep the rest from being asked.
+    #[error("{error}{}", others_text(*others))]
+    Failed { key: Key, error: AskError, others: u64 },
+    /// This actor is the first that had not finished at the limit. Actors far behind it may not have been sent anything.
+    #[error("{actor} has not finished within {} ms. It may still do so", limit.as_millis())]
+    Late { key: Key, actor: String, limit: Duration },
+    /// All actors have handled the message of a step, but what follows from it was not known to be done at the limit.
+    #[error(
+        "all actors have begun the step, but the cluster has not come to rest within {} ms ({queued} messages are queued). \
+         `ringhold actor busy` lists the actors that are at work, and `ringhold cluster status` the nodes that are down",
+        limit.as_millis()
+    )]
+    Unsettled { queued: u64, limit: Duration },
+    /// The client could not send, or could not ask a node.
+    #[error(transparent)]
+    Client(#[from] Error),
+}
+
+impl ManyError {
+    /// Returns the key of the actor that failed or is late, if it is one actor.
+    pub fn key(&self) -> Option<Key> {
+        match self {
+            ManyError::Failed { key, .. } | ManyError::Late { key, .. } => Some(*key),
+            ManyError::Unsettled { .. } | ManyError::Client(_) => None,
+        }
+    }
+}
+
+fn others_text(others: u64) -> String {
+    match others {
+        0 => String::new(),
+        1 => "; 1 more actor failed".into(),
+        _ => format!("; {others} more actors failed"),
+    }
+}
+
+/// The time that one call has.
+#[derive(Clone, Copy)]
+struct Deadline {
+    at: Instant,
+    limit: Duration,
+}
+
+impl Deadline {
+    fn after(limit: Duration) -> Deadline {
+        let limit = limit.min(LIMIT_MAX);
+        Deadline { at: Instant::now() + limit, limit }
+    }
+
+    fn left(self) -> Duration {
+        self.at.saturating_duration_since(Instant::now())
+    }
+
+    fn missed_by<M: MessageOf>(self, key: Key) -> ManyError {
+        ManyError::Late { key, actor: typed_name::<M>(key)(), limit: self.limit }
+    }
+}
+
+impl Client {
+    /// Tells each of these actors the message that `message` makes of its key, and waits until the nodes have admitted all.
+    ///
+    /// An actor exists from its first message on, so this also starts them. It does not wait for the handlers: [`Client::settle`] does.
+    ///
+    /// # Errors
+    /// Those of [`Client::tell`] and [`Client::flush`]. The actors before the error may have their messages.
+    pub async fn tell_all<M: MessageOf, K: Into<Key> + Copy>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        mut message: impl FnMut(K) -> M,
+    ) -> Result<(), Error> {
+        for key in keys {
+            self.tell(key, message(key)).await?;
+        }
+        self.flush().await
+    }
+
+    /// Asks all of these actors, and passes their replies to `each`, in the order of the keys. Returns once all have replied.
+    ///
+    /// `limit` is for the whole call. At most [`WINDOW`] asks are in flight, so an actor must not keep its ask until one further
+    /// behind has been asked.
+    ///
+    /// # Errors
+    /// [`ManyError::Failed`] once all others have replied; [`ManyError::Late`] at the limit.
+    pub async fn ask_all<M: MessageOf, K: Into<Key>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        message: M,
+        limit: Duration,
+        mut each: impl FnMut(Key, Reply<M>),
+    ) -> Result<(), ManyError> {
+        self.ask_each(keys, message, Deadline::after(limit), |key, reply| reply.map(|reply| each(key, reply))).await
+    }
+
+    /// Runs one step of a simulation: sends all of these actors the message, and returns once all have handled it, and all that they
+    /// have sent each other for it. So no message of one step arrives in the next.
+    ///
+    /// An actor need not reply. One that keeps its ask has finished when it answers. The step then
+    /// [settles](Client::settle), so it also waits for actors that have nothing to do with it, and does not wait for timers.
+    ///
+    /// # Errors
+    /// As [`Client::ask_all`], and [`ManyError::Unsettled`]. A fault in a message between actors is no error here: it is a dead letter.
+    pub async fn step<M: MessageOf, K: Into<Key>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        message: M,
+        limit: Duration,
+    ) -> Result<(), ManyError> {
+        let deadline = Deadline::after(limit);
+        let is_handled = |_, reply: Result<Reply<M>, AskError>| match reply {
+            Err(error) if error.reason() != Some(Reason::NoReply) => Err(error),
+            _ => Ok(()),
+        };
+        self.ask_each(keys, message, deadline, is_handled).await?;
+        match self.settle(deadline.left()).await? {
+            settled if settled.settled => Ok(()),
+            busy => Err(ManyError::Unsettled { queued: busy.queued, limit: deadline.limit }),
+        }
+    }
+
+    /// Waits until all of these actors are done: asks each again and again, until `is_done` accepts its reply.
+    ///
+    /// An actor that is done is not asked again. The message should change nothing.
+    ///
+    /// # Errors
+    /// [`ManyError::Failed`] if an ask fails; [`ManyError::Late`] with an actor that is not done at the limit.
+    pub async fn wait_until<M: MessageOf, K: Into<Key>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        message: M,
+        limit: Duration,
+        mut is_done: impl FnMut(Reply<M>) -> bool,
+    ) -> Result<(), ManyError> {
+        let deadline = Deadline::after(limit);
+        let mut keys = keys.into_iter().fuse();
+        let (mut open, mut pause) = (Vec::new(), POLL_MIN);
+        loop {
+            let mut asked = std::mem::take(&mut open);
+            let room = WINDOW - asked.len();
+            asked.extend(keys.by_ref().take(room).map(Into::<Key>::into));
+            if asked.is_empty() {
+                return Ok(());
+            }
+            let note = |key, reply: Result<Reply<M>, AskError>| {
+                open.extend((!is_done(reply?)).then_some(key));
+                Ok(())
+            };
+            let answered = self.ask_each(asked, message, deadline, note).await;
+            match (answered, open.first()) {
+                // That one has only had no time to reply.
+                (Err(ManyError::Late { .. }), Some(first)) => return Err(deadline.missed_by::<M>(*first)),
+                (Err(error), _) => return Err(error),
+                (Ok(()), None) => {}
+                (Ok(()), Some(first)) => {
+                    sleep_until(deadline.at.min(Instant::now() + pause)).await;
+                    if deadline.left().is_zero() {
+                        return Err(deadline.missed_by::<M>(*first));
+                    }
+                    pause = POLL_MAX.min(pause * 2);
+                }
+            }
+        }
+    }
+
+    /// Asks all of these actors. `judge` says of each answer whether it is a failure.
+    async fn ask_each<M: MessageOf, K: Into<Key>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        message: M,
+        deadline: Deadline,
+        mut judge: impl FnMut(Key, Result<Reply<M>, AskError>) -> Result<(), AskError>,
+    ) -> Result<(), ManyError> {
+        let messages = std::iter::zip(keys, std::iter::repeat(message));
+        let mut asks = Asks::new(self.clone(), messages, WINDOW).within(deadline.limit);
+        let mut failed = None;
+        let late = loop {
+            let (key, reply) = match timeout_at(deadline.at, asks.next()).await {
+                Ok(Some(answer)) => answer,
+                Ok(None) => break None,
+                Err(_) => break Some(asks.awaited().expect("it waits only for an ask, or for room for one")),
+            };
+            match (judge(key, reply), &mut failed) {
+                (Ok(()), _) => {}
+                (Err(AskError::NotSent(error)), _) => return Err(error.into()),
+                (Err(AskError::Deadline { .. }), _) => break Some(key),
+                (Err(error), None) => failed = Some((key, error, 0)),
+                (Err(_), Some((_, _, others))) => *others += 1,
+            }
+        };
+        match (late, failed) {
+            (None, None) => Ok(()),
+            // An actor may be late because it waits for the one that failed.
+            (_, Some((key, error, others))) => Err(ManyError::Failed { key, error, others }),
+            (Some(key), None) => Err(deadline.missed_by::<M>(key)),
+        }
+    }
+}

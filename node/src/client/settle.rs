@@ -1,0 +1,119 @@
+//! Waiting until no actor has anything left to do.
+//!
+//! One node looks at the whole cluster. What it cannot see is what this client still has to send: messages that no node has admitted,
+//! and those that a node has lost with its power. So its answer counts only if each node had admitted everything before, and has
+//! been there, on the same connection, until afterwards.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringhold_cluster::network::BoxFuture;
+use ringhold_cluster::wire::{Request, Response, Settled};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::link::{self, Link};
+use super::{Client, Error};
+
+/// How much longer than its timeout a node may take to answer.
+const GRACE: Duration = Duration::from_secs(5);
+/// The pause before the nodes are asked again.
+const PAUSE: Duration = Duration::from_millis(2);
+/// The first version of the protocol whose nodes wait for each other.
+const WHOLE_CLUSTER_SINCE: u16 = 8;
+
+/// A link that retains messages, all of which its node has admitted.
+struct Admitted {
+    link: Arc<Link>,
+    /// Its connection, and the generation of what it carries. Messages are sent again only if one of them changes.
+    session: (usize, u64),
+}
+
+impl Client {
+    /// Waits until no actor of the cluster has anything left to do, for at most `limit`.
+    ///
+    /// If [`Settled::settled`] is true, there was a moment during the call at which everything that this client had sent before was
+    /// handled, with all that follows from it, on every node. It is false if the actors were still busy at the limit, or if that
+    /// cannot be known, because a node or a device with shards is down.
+    ///
+    /// Pending timers do not count, nor do asks that actors keep. Nodes of an earlier release wait only for their own actors.
+    ///
+    /// # Errors
+    /// Those of [`Client::flush`], or why no node has answered by the limit.
+    pub fn settle(&self, limit: Duration) -> BoxFuture<'_, Result<Settled, Error>> {
+        Box::pin(async move {
+            let started = Instant::now();
+            let left = || limit.saturating_sub(started.elapsed());
+            let sent = self.shared().outbox.lock().pushed;
+            loop {
+                let late = |_| Error::Timeout { doing: "its queues to empty", waited: limit };
+                timeout(left().saturating_add(GRACE), self.flush()).await.map_err(late)??;
+                let waited = |settled| Settled { waited_ms: started.elapsed().as_millis() as u64, ..settled };
+                match self.try_settle(sent, &left).await {
+                    Ok(settled) if settled.settled || left().is_zero() => return Ok(waited(settled)),
+                    Err(error) if error.is_final() || left().is_zero() => return Err(error),
+                    _ => sleep(PAUSE).await,
+                }
+            }
+        })
+    }
+
+    /// Asks the nodes once. `sent` is the last message that must have been handled.
+    async fn try_settle(&self, sent: u64, left: &impl Fn() -> Duration) -> Result<Settled, Error> {
+        let before = self.admitted(sent);
+        let mut links: Vec<_> = self.shared().outbox.lock().connected().cloned().collect();
+        let sees_all = |link: &Arc<Link>| link.welcome().is_some_and(|welcome| welcome.version >= WHOLE_CLUSTER_SINCE);
+        if let Some(one) = links.iter().position(sees_all) {
+            links = vec![links.swap_remove(one)];
+        }
+        let mut all = Settled { settled: !links.is_empty(), ..Settled::default() };
+        for link in &links {
+            // With a timeout of zero, a node looks only at itself.
+            let one = self.settle_at(link, left().max(Duration::from_millis(1)), left()).await?;
+            all.settled &= one.settled;
+            all.queued += one.queued;
+        }
+        let Some(before) = before.filter(|_| all.settled) else { return Ok(Settled { settled: false, ..all }) };
+        // The connection to a dead node seems to be open until something is sent on it.
+        for Admitted { link, .. } in &before {
+            if !links.iter().any(|asked| asked.index == link.index) {
+                all.settled &= self.settle_at(link, Duration::ZERO, left()).await?.settled;
+            }
+        }
+        all.settled &= before.iter().all(|then| session(&then.link) == Some(then.session));
+        Ok(all)
+    }
+
+    /// Has one node wait for at most `limit`. The caller has `left` of its own time.
+    async fn settle_at(&self, link: &Link, limit: Duration, left: Duration) -> Result<Settled, Error> {
+        let request = Request::Settle { timeout_ms: limit.as_millis().try_into().unwrap_or(u64::MAX) };
+        match self.within(&request, left.saturating_add(GRACE), link::request_at(link, &request)).await? {
+            Response::Settled(settled) => Ok(settled),
+            other => Err(self.strange(&other)),
+        }
+    }
+
+    /// Returns the links that retain messages, or `None` if a message up to `sent` has yet to be admitted, or may be sent again.
+    fn admitted(&self, sent: u64) -> Option<Vec<Admitted>> {
+        let outbox = self.shared().outbox.lock();
+        let mut all = Vec::new();
+        for out in &outbox.links {
+            let (confirmed, retains) = {
+                let retained = out.link.retained.lock();
+                (retained.confirmed(), !retained.is_empty())
+            };
+            if confirmed < out.unsent.last().min(sent) {
+                return None;
+            }
+            if retains {
+                all.push(Admitted { link: out.link.clone(), session: session(&out.link)? });
+            }
+        }
+        Some(all)
+    }
+}
+
+/// Returns what tells a link's present session from others, if it is connected.
+fn session(link: &Link) -> Option<(usize, u64)> {
+    let generation = link.retained.lock().generation();
+    Some((link.connection()?.stable_id(), generation))
+}
