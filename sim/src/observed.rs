@@ -78,6 +78,11 @@ pub fn so_far() -> Vec<Run> {
     OBSERVER.with(|o| std::mem::take(&mut o.borrow_mut().runs))
 }
 
+/// Counts the runs written down so far of which this is true.
+pub fn count(is_so: impl Fn(&Run) -> bool) -> usize {
+    OBSERVER.with(|o| o.borrow().runs.iter().filter(|run| is_so(run)).count())
+}
+
 /// Ends the record and gives it.
 pub fn take() -> Vec<Run> {
     OBSERVER.with(|o| std::mem::take(&mut *o.borrow_mut())).runs

@@ -2,6 +2,7 @@
 
 mod mishaps;
 pub mod plan;
+mod rally;
 mod site;
 mod upgrade;
 
@@ -247,6 +248,7 @@ impl World {
             self.spread().await;
         }
         let moving = self.plan.moves.map(|moves| tokio::spawn(mishaps::move_shards(self.clone(), moves)));
+        let rallying = self.plan.rallies.then(|| tokio::spawn(rally::play(self.clone())));
         let mut happening = JoinSet::new();
         for (after, mishap) in self.plan.mishaps.clone() {
             sleep(after).await;
@@ -286,6 +288,9 @@ impl World {
             // An abandoned move would go on.
             self.stays.store(true, Relaxed);
             moving.await.expect("a panic is noted where it happens");
+        }
+        if let Some(rallying) = rallying {
+            rallying.await.expect("a panic is noted where it happens");
         }
         let mut clients = Vec::new();
         while let Some(client) = working.join_next().await {
@@ -606,7 +611,7 @@ impl World {
             devices: None,
             operations,
             moments: self.moments.lock().clone(),
-            runs: observed::so_far(),
+            runs: observed::so_far().into_iter().filter(|run| !rally::has(run)).collect(),
             refused,
             states,
             stops: figures.stops > 0,

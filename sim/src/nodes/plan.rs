@@ -58,6 +58,8 @@ pub struct Plan {
     pub failover: Option<u64>,
     /// Each node has another release from its first restart on: see `upgrade.rs`.
     pub upgrades: bool,
+    /// A client has actors pass a ball, and waits until all is done: see `rally.rs`.
+    pub rallies: bool,
 }
 
 /// What happens to nodes. Which one it is a number says, of those that there are then.
@@ -100,6 +102,8 @@ pub enum Bias {
     Singles,
     /// Nodes die or are restarted one after the other, and shards move by themselves.
     Balance,
+    /// A client waits again and again until all is done, while nodes die, stop or are cut off, and shards move.
+    Settles,
 }
 
 impl Bias {
@@ -142,6 +146,15 @@ impl Bias {
             plan.job_max = Duration::ZERO;
             (plan.config.checkpoints.interval, plan.config.checkpoints.committed_interval) = (ms(10), ms(10));
         }
+        if self == Bias::Settles {
+            plan.rallies = true;
+            plan.config.actors.committed.push("player".to_owned());
+            plan.config.checkpoints.committed_interval = ms(r.pick(&[10, 30]));
+            // The other clients leave the cluster idle most of the time.
+            plan.clients.truncate(1);
+            (plan.clients[0].operations, plan.newcomer.operations) = (5, 2);
+            plan.moves = r.per_mille(500).then_some(Moves { pause_max: ms(2_000), shards_per_mille: 300 });
+        }
         plan.balances = self == Bias::Balance;
         let mut mishap = |_| {
             let (node, span) = (r.word(), ms(1_500));
@@ -149,6 +162,13 @@ impl Bias {
                 Bias::Deaths | Bias::Moves => Mishap::Crash { node, write: None, down: span },
                 Bias::Balance if r.per_mille(500) => Mishap::Stop { node, down: span },
                 Bias::Balance => Mishap::Crash { node, write: None, down: span },
+                Bias::Settles => match r.below(5) {
+                    0 => Mishap::Crash { node, write: None, down: ms(50) },
+                    1 => Mishap::Crash { node, write: None, down: span },
+                    2 => Mishap::Stop { node, down: span },
+                    3 => Mishap::CutOff { node, deaf: true, mute: true, clients: false, span },
+                    _ => Mishap::Slow { node, by: ms(30), span },
+                },
                 Bias::Singles => Mishap::Slow { node, by: ms(5), span },
                 Bias::Cuts => Mishap::CutOff { node, deaf: true, mute: true, clients: false, span },
             };
@@ -298,6 +318,7 @@ impl Plan {
             one_by_one: r.per_mille(600),
             failover: r.per_mille(500).then(|| r.word()),
             upgrades: matches!(seed % 10, 2 | 7),
+            rallies: false,
         }
     }
 

@@ -20,7 +20,7 @@ use ringhold_storage::raft_log::RaftLog;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::{World, plan, upgrade};
+use super::{World, plan, rally, upgrade};
 use crate::devices::SimDevices;
 use crate::disk::{self, Folder, Handle, SimDisk};
 use crate::network::Machine;
@@ -270,7 +270,10 @@ impl Site {
             control: Arc::new(control),
             folder: None,
         };
-        let registry = if world.plan.upgrades && number > 0 { upgrade::registry() } else { registry() };
+        let mut registry = if world.plan.upgrades && number > 0 { upgrade::registry() } else { registry() };
+        if world.plan.rallies {
+            rally::register(&mut registry);
+        }
         Node::start(&config, registry, Environment { network, devices, storage }).await
     }
 }
