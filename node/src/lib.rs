@@ -64,5 +64,9 @@ struct Language;
 struct OrderBook;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../docs/client.md")]
+struct TheClient;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../docs/embedding.md")]
 struct Embedding;

@@ -1,0 +1,23 @@
+// What the code of docs/client.md runs in.
+
+use ringhold::client::{Client, Options};
+use ringhold::config::{Config, Device, DeviceKind, Devices, Host};
+use ringhold::node::{Environment, Node};
+use ringhold::shipped::counter;
+
+/// Runs an example with the client of a new node that has counters.
+pub fn run(example: impl AsyncFnOnce(Client) -> Result<(), Box<dyn std::error::Error>>) {
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let device = Device { kind: DeviceKind::Cpu, host: Host::InProcess, workers: Some(1), ..Device::default() };
+        let mut config = Config { devices: Devices(vec![device]), ..Config::default() };
+        config.node.listen = "127.0.0.1:0".parse().unwrap();
+        let mut registry = ringhold::Registry::new();
+        registry.register::<counter::Actor>().unwrap();
+        let (environment, identity) = Environment::in_memory().unwrap();
+        let node = Node::start(&config, registry, environment).await.unwrap();
+        let options = Options::new(node.address().to_string(), identity).with::<counter::Actor>();
+        if let Err(error) = example(Client::connect(options).await.unwrap()).await {
+            panic!("{error}");
+        }
+    });
+}
