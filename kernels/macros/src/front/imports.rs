@@ -64,7 +64,8 @@ fn split(path: &mut Vec<Ident>, tree: &UseTree, is_module: &dyn Fn(&Ident) -> bo
             path.pop();
         }
         UseTree::Name(name) if name.ident == "self" && within => {
-            out.push(under(&path[..path.len() - 1], named(&path[path.len() - 1])));
+            let (module, around) = path.split_last().expect("it is within a module");
+            out.extend(is_module(module).then(|| under(around, named(module))));
         }
         UseTree::Name(name) if path.len() == 1 && path[0] == "ringhold" && KNOWN.iter().any(|of| name.ident == of) => {}
         UseTree::Group(group) => {

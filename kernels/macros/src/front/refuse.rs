@@ -119,7 +119,9 @@ pub fn outside(name: &str) -> Option<&'static str> {
             "write `ctx.random()`, a `u64` that is the same if the message runs again"
         }
         "cmp" => "write the method or the operator: `a.min(b)`, `a.max(b)`, `a < b`",
-        "mem" => "every value here is copied: keep the old one in a `let`, and assign the new one",
+        "swap" | "replace" | "take" => {
+            "every value here is copied: keep the old one in a `let`, and assign the new one"
+        }
         "sleep" => "a handler never waits: write `ctx.send_after(microseconds, ctx.id(), message)`",
         _ => return type_name(name),
     })

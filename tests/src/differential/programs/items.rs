@@ -49,6 +49,10 @@ pub(super) struct Held {
 
 impl Held {
     pub(super) const UNSET: Held = Held { item: Type::Bool, key: "u8" };
+
+    pub(super) fn types(&self) -> [Type; 2] {
+        [self.item.clone(), Type::Int(self.key)]
+    }
 }
 
 /// An iterator as text, whose items are scalars.

@@ -49,6 +49,9 @@ pub mod sink {
 /// One in so many programs is an actor of many threads.
 const WIDE: u64 = 4;
 
+/// Programs of this seed and above are small, and quick to compile: they have only what `items.rs` writes.
+pub const SMALL_FROM: u64 = 1_000_000;
+
 pub fn program(seed: u64) -> Program {
     // Neighbouring seeds must not give programs alike.
     let random = Random::new(seed.wrapping_mul(0xd134_2543_de82_ef95) ^ 0x5bd1_e995);
@@ -67,7 +70,7 @@ pub fn program(seed: u64) -> Program {
         pure: false,
         context: false,
         budget: 0,
-        wide: seed.is_multiple_of(WIDE),
+        wide: seed.is_multiple_of(WIDE) && seed < SMALL_FROM,
         rows: Vec::new(),
         held: items::Held::UNSET,
         parallel: None,
@@ -75,7 +78,11 @@ pub fn program(seed: u64) -> Program {
     };
     let module = format!("p_{seed}");
     let options = if generator.wide { "(threads_per_actor = 32)" } else { "" };
-    generator.module(seed);
+    if seed < SMALL_FROM {
+        generator.module(seed);
+    } else {
+        generator.small_module();
+    }
     let source =
         format!("#[ringhold::actor{options}]\npub mod {module} {{\n    use super::sink;\n\n{}}}\n", generator.out);
     generator.features.sort();
@@ -293,6 +300,29 @@ impl Generator {
             self.function(index);
         }
         self.handle(seed);
+    }
+
+    fn small_module(&mut self) {
+        let held = self.held_fields().join(", ");
+        let types =
+            self.held.types().into_iter().chain([Type::Bool, Type::Int("u8"), Type::Int("i16"), Type::Int("u32")]);
+        let fields: Vec<(String, Type)> = types.enumerate().map(|(at, ty)| (format!("a{at}"), ty)).collect();
+        let declared: Vec<String> = fields.iter().map(|(name, ty)| format!("{name}: {}", self.name(ty))).collect();
+        self.structs = ["Inner", "State"].map(|name| Struct { name: name.into(), fields: Vec::new() }).into();
+        self.line(&format!("pub struct State {{ {held} }}"));
+        self.line(&format!("pub enum Message {{ Run {{ {} }} }}", declared.join(", ")));
+        self.line("pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {");
+        self.line("    let Message::Run { a0, a1, a2, a3, a4, a5 } = message;");
+        self.scope =
+            fields.into_iter().map(|(name, ty)| Variable { name, ty, mutable: false, reference: false }).collect();
+        self.scope.push(Variable { name: "state".into(), ty: Type::Struct(1), mutable: true, reference: true });
+        for _ in 0..3 {
+            // Without a budget, an operand is a variable or a literal.
+            self.begin(false, None, 0);
+            let statement = self.items_statement();
+            self.line(&format!("    {statement}"));
+        }
+        self.line("}");
     }
 
     fn types(&mut self) {

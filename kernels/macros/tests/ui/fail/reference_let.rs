@@ -13,7 +13,7 @@ pub mod probe {
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         let total = &state.total;
         *total += 1;
-        let sum = total + 1;
+        let sum = total as u64;
         let five = &5;
         let again = &total;
         let mut items = &state.items;

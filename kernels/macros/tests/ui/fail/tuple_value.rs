@@ -12,7 +12,7 @@ pub mod probe {
 
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         let nothing = ();
-        let held = (state, 5);
+        let held = [state, state];
     }
 }
 
