@@ -1,0 +1,107 @@
+//! What random programs do not have: structs in a `Ring` and a `Map`, one inside the other, and references in an `Option` or a tuple.
+
+#[ringhold::actor]
+pub mod items {
+    pub const LIMITS: [u32; 3] = [5, 10, 20];
+
+    pub struct Order {
+        pub id: u8,
+        pub price: i64,
+        pub name: Text<2>,
+        pub note: Option<u16>,
+    }
+
+    pub struct State {
+        pub orders: Ring<Order, 4>,
+        pub slots: [Option<u32>; 4],
+        pub grid: [[u8; 3]; 3],
+        pub by_sender: Map<ActorId, Ring<u8, 2>, 2>,
+        pub by_name: Map<Text<2>, (u8, f32), 3>,
+        /// Too large to be kept as a whole while a handler runs.
+        pub history: Ring<u64, 200>,
+        pub n: u32,
+    }
+
+    pub enum Message {
+        Place { id: u8, price: i64, name: Text<2> },
+        Count { at: i8, name: Text<2> },
+        Change { id: u8, by: u8 },
+        Echo { all: Ring<u8, 4> },
+    }
+
+    pub enum Reply {
+        Number { n: u32 },
+        All { all: Ring<u8, 4> },
+    }
+
+    fn is_cheap(order: &Order) -> bool {
+        order.price < 5
+    }
+
+    fn cell(grid: &mut [[u8; 3]; 3], at: u8) -> &mut u8 {
+        &mut grid[at % 3][at / 3 % 4]
+    }
+
+    fn count(state: &State, at: i8, name: Text<2>) -> u32 {
+        let mut n = state.orders.iter().filter(|order| is_cheap(order) || order.name == name).count();
+        n += LIMITS.iter().position(|&limit| state.n < limit).unwrap_or(LIMITS.len());
+        n += LIMITS.get(at).copied().unwrap_or(0) + *LIMITS.last().unwrap_or(&0);
+        n += state.grid.iter().map(|row| row.iter().map(|&cell| cell as u32).sum::<u32>()).max().unwrap_or(0);
+        n += state.slots.iter().filter_map(|slot| *slot).sum::<u32>();
+        if let (Some(first), Some(&Order { price, .. })) = (state.orders.first(), state.orders.last()) {
+            n += (price - first.price) as u32;
+        }
+        match state.by_name.iter().enumerate().max_by_key(|(_, (_, weights))| weights.1) {
+            Some((0, (_, (1 | 2, _)))) => n += 1,
+            Some(found) if *found.1.0 == name => n += found.0,
+            Some((_, (_, &(id, _)))) => n += id as u32,
+            None => {}
+        }
+        n + state.orders.iter().min_by_key(|order| order.price).and_then(|order| order.note).map_or(0, |note| note as u32)
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        state.history.push(state.n as u64);
+        match message {
+            Message::Place { id, price, name } => {
+                state.orders.push(Order { id: id % 4, price, name, note: (price > 3).then_some(id as u16) });
+                if let Some(free) = state.slots.iter_mut().find(|slot| slot.is_none()) {
+                    *free = Some(id as u32);
+                }
+                if let Some(ids) = state.by_sender.get_mut(&ctx.sender()) {
+                    ids.push(id);
+                } else if !state.by_sender.insert(ctx.sender(), Ring::new()) {
+                    state.by_sender.clear();
+                }
+                state.n += state.by_name.insert(name, (id, price as f32)) as u32;
+                state.n /= id as u32;
+            }
+            Message::Count { at, name } => ctx.reply(Reply::Number { n: count(state, at, name) }),
+            Message::Change { id, by } => {
+                for (at, row) in state.grid.iter_mut().enumerate() {
+                    row.sort();
+                    row.rotate_left(at);
+                }
+                if let Some(last) = state.slots.last_mut().and_then(|slot| slot.as_mut()) {
+                    *last += 1;
+                }
+                state.history.iter_mut().step_by(7).for_each(|past| *past += by as u64);
+                state.by_name.retain(|_, (first, _)| *first > id);
+                while state.orders.first().is_some_and(|order| order.price <= 3) {
+                    state.orders.pop();
+                }
+                *cell(&mut state.grid, id) += by;
+                let Some(order) = state.orders.iter_mut().find(|order| order.id == id % 4) else { return };
+                order.price += 1;
+                order.price /= by as i64;
+            }
+            Message::Echo { all } => {
+                for id in all {
+                    state.n += id as u32;
+                }
+                state.orders = Ring::new();
+                ctx.reply(Reply::All { all });
+            }
+        }
+    }
+}
