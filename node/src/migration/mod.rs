@@ -9,18 +9,10 @@
 //!
 //! # How shards move
 //!
-//! A *cut* is the moment at which all workers of a device have stopped between two messages, as for a checkpoint.
-//!
-//! | | the source | the target | all others |
-//! |---|---|---|---|
-//! | 1 | makes a checkpoint. From here on, what the shards' actors send to other devices is held. Everything that they had sent has arrived | | |
-//! | 2 | | has accepted what it was sent, and is cut: its workers *park* what its actors send to the shards | hold messages for the shards, and [number](crate::device::gateway::DeviceGateway::defer) none. What they had sent has arrived |
-//! | 3 | admits nothing for the shards. Its workers accept what they were given | | |
-//! | 4 | is cut: the shards leave its workers, which park what its actors send to them. Its checkpoint is made durable, with the shards in it | meanwhile makes what left durable as an *adoption*, also on its replicas | |
-//! | 5 | **the cluster agrees that the target owns the shards** | | |
-//! | 6 | uses the new owner, and sends on what was blocked. It is cut once more, and what its workers had parked goes out | is cut: the shards arrive, and messages for them are admitted | send what they held to the new owner, once they have learned of it |
-//!
-//! Until step 5 a failure cancels the move: the shards return from the cut, or with the source's next host.
+//! `docs/migration.md` numbers the steps, and the comments here use its numbers. In step 2 the target's workers begin to *park* what
+//! its actors send to the shards, and in step 4 the source's do. Other nodes hold messages for the shards, and
+//! [number](crate::device::gateway::DeviceGateway::defer) none. In step 6 the cluster agrees that the target owns the shards; until
+//! then a failure cancels the move.
 //!
 //! If both devices are of one node, its router needs to hold nothing. What it has for the shards is blocked at the source's
 //! gateway and goes along.
@@ -28,7 +20,7 @@
 //! **Who waits.** Only the two devices make no checkpoints of their own, from the cut that parks or closes until the shards have
 //! arrived. All others go on, and several moves do, if they have no device in common.
 //!
-//! **Why messages stay in order.** The old route is empty before the new one is used: in step 5 nothing is in flight to the shards
+//! **Why messages stay in order.** The old route is empty before the new one is used: in step 6 nothing is in flight to the shards
 //! anywhere, and nothing of theirs to others. A node that has restarted is first sent again what it had not made durable, and if one
 //! restarts in the meantime, the move is cancelled.
 //!
@@ -38,10 +30,10 @@
 //! - From the shards to others: it had arrived, and is durable there, or goes along. What other workers of the source had of it
 //!   runs before anything else is admitted (`kernels/src/worker/switch.rs`).
 //!
-//! **Why nothing is lost or done twice.** Until step 5 the source's checkpoints have everything. From then on the target has its
+//! **Why nothing is lost or done twice.** Until step 6 the source's checkpoints have everything. From then on the target has its
 //! checkpoint and the adoption, whatever happens. The cluster refuses a move that is still undecided when either node ends
 //! ([`Command::Move`](ringhold_cluster::control::state::Command::Move)). So a target that restarts may forget what it does not own,
-//! and a source that restarts has its shards. No message to the shards has a sequence number between steps 2 and 5, so none is
+//! and a source that restarts has its shards. No message to the shards has a sequence number between steps 2 and 6, so none is
 //! numbered for the wrong device.
 //!
 //! **Clients.** If the shards leave their node, the asks that it has admitted are handled before the cut, because their replies go

@@ -6,7 +6,7 @@ use std::path::Path;
 use libloading::{Library, Symbol};
 use ringhold_kernels::cuda;
 
-/// How to get it, for whoever reads that its checks were skipped.
+/// How to get it, for the message of a check that is skipped.
 pub const HOW_TO_GET_IT: &str = "pip install --target DIR 'nvidia-cuda-nvrtc-cu12==12.9.*', then set RINGHOLD_NVRTC \
     to the folder in it that holds libnvrtc.so.12";
 
@@ -33,7 +33,7 @@ impl Nvrtc {
     /// From the folder in `RINGHOLD_NVRTC`, or by the loader's own rules (`LD_LIBRARY_PATH`).
     ///
     /// # Panics
-    /// If `RINGHOLD_NVRTC` is set and holds none that loads: whoever sets it wants the checks.
+    /// If `RINGHOLD_NVRTC` is set and holds none that loads: setting it asks for the checks.
     pub fn find() -> Option<Nvrtc> {
         let found = Nvrtc::look();
         let folder = std::env::var_os("RINGHOLD_NVRTC");
@@ -41,7 +41,7 @@ impl Nvrtc {
         found
     }
 
-    /// The same for those who can do without it.
+    /// The same for callers that can do without it.
     pub fn look() -> Option<Nvrtc> {
         let folder = std::env::var_os("RINGHOLD_NVRTC").unwrap_or_default();
         // SAFETY: loading NVRTC runs nothing but its own initialisers.

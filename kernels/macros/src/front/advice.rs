@@ -1,4 +1,4 @@
-//! Code for the user to write instead of what was refused. Whoever follows it gets the same results, whatever expression stood there:
+//! Code for the user to write instead of what was refused. It gives the same results, whatever expression stood there:
 //! `advice_tests.rs` compiles it and compares.
 
 use proc_macro2::Ident;
