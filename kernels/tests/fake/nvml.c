@@ -70,7 +70,7 @@ int nvmlDeviceGetPciInfo_v3(void* device, Pci* info) {
     strcpy(info->at, device == &devices[0] ? "00000000:3B:00.0" : "00000000:AF:00.0");
     return 0;
 }
-/* The first GPU has four NVLinks, of which the third is down and the fourth ends nobody knows where; the second has none. */
+/* The first GPU has four NVLinks, of which the third is down and the far end of the fourth is unknown; the second has none. */
 int nvmlDeviceGetNvLinkState(void* device, unsigned link, int* up) {
     if (device != &devices[0]) return 3;
     *up = link != 2;
