@@ -1,6 +1,6 @@
 //! What an actor is and what runs it.
 //!
-//! This is Ringhold's lowest floor. It holds the words everything else is built from (ids, messages,
+//! This is Ringhold's lowest layer. It holds the words everything else is built from (ids, messages,
 //! hybrid logical clocks, schemas), the shared-memory protocol between a node and its devices (segment,
 //! rings), and the CPU device. It knows nothing of networks, disks, processes or async runtimes: time is an
 //! argument and effects go through two small traits, [`bell::Bell`] and [`clock::Clock`].

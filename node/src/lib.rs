@@ -12,9 +12,9 @@
 extern crate self as ringhold;
 
 #[cfg(test)]
-mod floors;
+mod layers;
 
-// `docs/architecture.md` lists which of these floors may use which, and `floors.rs` checks it.
+// `docs/architecture.md` lists which of these layers may use which, and `layers.rs` checks it.
 pub mod admin;
 pub mod backup;
 pub mod cli;

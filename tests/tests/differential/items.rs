@@ -57,7 +57,12 @@ pub mod items {
             Some((_, (_, &(id, _)))) => n += id as u32,
             None => {}
         }
-        n + state.orders.iter().min_by_key(|order| order.price).and_then(|order| order.note).map_or(0, |note| note as u32)
+        n + state
+            .orders
+            .iter()
+            .min_by_key(|order| order.price)
+            .and_then(|order| order.note)
+            .map_or(0, |note| note as u32)
     }
 
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {

@@ -6,6 +6,8 @@
 #[allow(clippy::all, unused)]
 mod corners;
 #[allow(clippy::all, unused)]
+mod items;
+#[allow(clippy::all, unused)]
 mod undone;
 #[allow(clippy::all, unused)]
 mod wide;
@@ -97,6 +99,15 @@ fn a_fault_undoes_every_way_to_write_a_large_state() {
     }
 }
 
+#[test]
+fn rings_maps_and_references_in_options_are_the_same_in_cpp() {
+    let items = Subject::of::<items::items::Actor>();
+    let mut library = Library::compile(&[&items], &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
+    let plan = Plan { sequences: 2_000, messages_max: 8, seed: 1 };
+    let tally = compare(&items, &mut library, 0, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+    assert!(tally.faults > 300 && tally.replies > 1_000, "{tally:?}");
+}
+
 /// `docs/sameness.md` states the bound.
 #[test]
 fn a_sum_of_floats_differs_by_its_order_and_no_more() {
@@ -142,7 +153,7 @@ fn the_code_for_a_gpu_does_the_same() {
     let Some(nvrtc) = Nvrtc::find() else { return skipped(format!("no NVRTC ({})", nvrtc::HOW_TO_GET_IT)) };
     let sink = Subject::of::<programs::sink::Actor>();
     let own = [Subject::of::<corners::corners::Actor>(), Subject::of::<wide::wide::Actor>()];
-    let own: Vec<Subject> = own.into_iter().chain(undone()).collect();
+    let own: Vec<Subject> = own.into_iter().chain(undone()).chain([Subject::of::<items::items::Actor>()]).collect();
     let (shipped, random) = (shipped(), programs::subjects());
     let units: [(Vec<&Subject>, &[&Subject]); 3] = [
         (shipped.iter().collect(), &[]),
@@ -187,6 +198,7 @@ fn every_actor_written_by_hand_is_the_same_in_a_ring_kernel() {
     subjects.push(Subject::of::<corners::corners::Actor>());
     subjects.push(Subject::of::<wide::wide::Actor>());
     subjects.extend(undone());
+    subjects.push(Subject::of::<items::items::Actor>());
     let subjects: Vec<&Subject> = subjects.iter().collect();
     let kernel = Kernel::compile(&subjects, &[&sink]).unwrap_or_else(|error| panic!("{error}"));
     for subject in subjects {

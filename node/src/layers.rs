@@ -1,4 +1,4 @@
-//! The floors of this crate, as `docs/architecture.md` lists them: a module uses only what is on its own floor or below.
+//! The layers of this crate, as `docs/architecture.md` lists them: a module uses only what is on its own layer or below.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 const ARCHITECTURE: &str = include_str!("../../docs/architecture.md");
 
-/// The names of the floors, the lowest first.
-fn floors() -> Vec<&'static str> {
-    let (_, table) = ARCHITECTURE.split_once("| floor of `node/src/` |").expect("the page has the table of floors");
+/// The names of the layers, the lowest first.
+fn layers() -> Vec<&'static str> {
+    let (_, table) = ARCHITECTURE.split_once("| layer of `node/src/` |").expect("the page has the table of layers");
     let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
-    rows.map(|row| row.split('`').nth(1).expect("a row begins with the floor").trim_end_matches('/')).collect()
+    rows.map(|row| row.split('`').nth(1).expect("a row begins with the layer").trim_end_matches('/')).collect()
 }
 
 fn sources(folder: &Path, into: &mut Vec<PathBuf>) {
@@ -22,7 +22,7 @@ fn sources(folder: &Path, into: &mut Vec<PathBuf>) {
     }
 }
 
-/// The floors that a file names outside its comments and its tests.
+/// The layers that a file names outside its comments and its tests.
 fn used(text: &str) -> BTreeSet<&str> {
     let text = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or(text);
     let code = text.lines().map(|line| line.split("//").next().unwrap_or(line));
@@ -31,27 +31,27 @@ fn used(text: &str) -> BTreeSet<&str> {
 }
 
 #[test]
-fn no_floor_uses_one_above_it() {
-    let (floors, source) = (floors(), Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
-    let height = |name: &str| floors.iter().position(|floor| *floor == name);
+fn no_layer_uses_one_above_it() {
+    let (layers, source) = (layers(), Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    let height = |name: &str| layers.iter().position(|layer| *layer == name);
     let mut files = Vec::new();
     sources(&source, &mut files);
     let mut wrong = Vec::new();
     for file in files {
         let path = file.strip_prefix(&source).unwrap();
-        let floor = path.components().next().unwrap().as_os_str().to_str().unwrap();
-        // The crate's own files beside the floors, and tests in files of their own, may use any.
-        if floor.ends_with(".rs") || path.file_name().is_some_and(|name| name == "tests.rs") {
+        let layer = path.components().next().unwrap().as_os_str().to_str().unwrap();
+        // The crate's own files beside the layers, and tests in files of their own, may use any.
+        if layer.ends_with(".rs") || path.file_name().is_some_and(|name| name == "tests.rs") {
             continue;
         }
-        let own = height(floor).unwrap_or_else(|| panic!("docs/architecture.md does not list the floor `{floor}`"));
+        let own = height(layer).unwrap_or_else(|| panic!("docs/architecture.md does not list the layer `{layer}`"));
         for name in used(&fs::read_to_string(&file).unwrap()) {
             match height(name) {
                 Some(other) if other > own => {
-                    wrong.push(format!("{} uses `{name}`, a floor above its own", path.display()))
+                    wrong.push(format!("{} uses `{name}`, a layer above its own", path.display()))
                 }
                 Some(_) => {}
-                None => wrong.push(format!("{} uses `crate::{name}`: name the floor that it is on", path.display())),
+                None => wrong.push(format!("{} uses `crate::{name}`: name the layer that it is on", path.display())),
             }
         }
     }
