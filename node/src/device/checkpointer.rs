@@ -102,7 +102,7 @@ pub enum Error {
         "{what} of type `{name}` was made by version {version} of the type, and cannot become the present one: {why}. Nothing was \
          changed: correct the conversion, or start the release that ran before"
     )]
-    NotConverted { name: String, what: String, version: u32, why: NotConverted },
+    NotConverted { name: String, what: String, version: u32, why: Box<NotConverted> },
 }
 
 /// How much of a cut is collected at a time, from each lane.

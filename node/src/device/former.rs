@@ -189,7 +189,12 @@ impl Conversion {
     }
 
     fn failed(&self, version: &Version, what: &str, why: NotConverted) -> Error {
-        Error::NotConverted { name: version.schema.name.clone(), what: what.into(), version: version.version, why }
+        Error::NotConverted {
+            name: version.schema.name.clone(),
+            what: what.into(),
+            version: version.version,
+            why: Box::new(why),
+        }
     }
 }
 
