@@ -1,6 +1,6 @@
 //! What a message costs a worker of a CPU device, by the size of the actor's state and by what the handler writes of it.
 //!
-//! `cargo run -p ringhold-kernels --example states`. One actor sends itself a chain of messages; the figure is the processor time of
+//! `cargo run --release -p ringhold-kernels --example states`. One actor sends itself a chain of messages; the figure is the processor time of
 //! a message in the fastest of five chains. `docs/measurements.md` has the results.
 
 use std::sync::Arc;
