@@ -73,6 +73,8 @@ pub(crate) struct Checkpointer {
     /// Held while a checkpoint is made, and while a host's term begins.
     pub one: Arc<tokio::sync::Mutex<()>>,
     pub next_epoch: AtomicU64,
+    /// What was held for a checkpoint has left the gateway, and is not delivered yet.
+    pub(super) releasing: AtomicBool,
     /// A cut that was requested and has not arrived completely: the term of the host that was asked, and its epoch.
     open: Mutex<Option<(u64, u64)>>,
     /// The next checkpoint is a full one: the last attempt failed after the device was cut, or most actors change all the time.
@@ -167,6 +169,7 @@ impl Checkpointer {
             restored: Arc::default(),
             open: Mutex::default(),
             whole_next: Mutex::new(false),
+            releasing: AtomicBool::new(false),
             compacting: Arc::default(),
             sweeping: Arc::default(),
         }
@@ -560,6 +563,7 @@ impl Device {
         let adopted_before = {
             let mut gateway = self.gateway.lock();
             let (_, before) = gateway.adopted();
+            checkpointer.releasing.store(committed.is_ok(), SeqCst);
             match &committed {
                 Ok(()) => gateway.commit(&mut out),
                 Err(_) => gateway.give_back(),
@@ -572,6 +576,7 @@ impl Device {
             return committed;
         }
         outlet.carry(self, &mut out);
+        checkpointer.releasing.store(false, SeqCst);
         outlet.committed(self);
         outlet.room();
         let took = began.elapsed();

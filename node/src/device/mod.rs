@@ -414,7 +414,9 @@ impl Device {
     /// Returns the number of messages handled so far, if there is nothing to do in the device or in flight from it.
     pub fn quiet(&self) -> Option<u64> {
         let mut gateway = self.gateway.lock();
-        (!self.carrying.load(SeqCst) && gateway.is_quiet()).then(|| gateway.totals().finished)
+        let releases = self.checkpointer.as_ref().is_some_and(|checkpointer| checkpointer.releasing.load(SeqCst));
+        let has_output = self.carrying.load(SeqCst) || releases || gateway.closes_output();
+        (!has_output && gateway.is_quiet()).then(|| gateway.totals().finished)
     }
 
     /// Notes in which segment the device's records of traced messages are now.

@@ -38,6 +38,18 @@ fn shards_that_move_by_themselves_come_to_rest_with_an_even_share_and_a_balancer
 }
 
 #[test]
+fn a_client_is_told_that_all_is_done_only_once_it_is_and_a_node_that_looks_only_at_itself_is_noticed() {
+    let of = |seed, plant| run(seed, Options { plant, bias: Some(Bias::Settles), ..Options::default() }).violations;
+    // Output waited for a move within a node (12), and for a checkpoint that was being made durable (15).
+    for seed in [12, 15] {
+        let right = of(seed, None);
+        assert!(right.is_empty(), "seed {seed}: {right:#?}");
+    }
+    let wrong = of(0, Some(Plant::Node(Failpoint::SettlesAlone)));
+    assert!(wrong.iter().any(|why| why.contains("was told that all was done")), "{wrong:#?}");
+}
+
+#[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
     let mut sum: BTreeMap<&str, u64> = BTreeMap::new();

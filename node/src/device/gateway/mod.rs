@@ -645,6 +645,14 @@ impl DeviceGateway {
         self.kept.as_ref().is_some_and(held)
     }
 
+    /// Whether any output waits for the checkpoint that is being made durable.
+    pub fn closes_output(&self) -> bool {
+        let closing = self.kept.as_ref().and_then(|kept| kept.closing.as_ref());
+        closing.is_some_and(|cut| {
+            cut.outputs.len() + cut.away.len() + cut.again.len() + cut.leaving.len() + cut.undecided.len() > 0
+        })
+    }
+
     /// Whether there is a message that the next checkpoint numbers.
     pub fn has_unnumbered(&self) -> bool {
         self.kept.as_ref().is_some_and(Kept::has_unnumbered)
