@@ -129,6 +129,8 @@ async fn addresses_that_do_not_work_are_explained() {
     assert!(error.to_string().contains("127.0.0.1:1"), "{error}");
     options.addresses = vec!["no such place".into()];
     assert!(matches!(Client::connect(options.clone()).await.err().unwrap(), Error::Resolve { .. }));
+    // From here on a handshake has to fit into the deadline, also on a busy machine.
+    options.connect_deadline = Duration::from_secs(3);
     // Of a node that says something and one that says nothing, the former is told of.
     let stranger = Options { identity: node.authority.anonymous().unwrap(), ..options.clone() };
     let addresses = vec![node.server.address().to_string(), "127.0.0.1:1".into()];
