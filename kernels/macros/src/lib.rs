@@ -28,7 +28,7 @@ pub fn shared(_: TokenStream, item: TokenStream) -> TokenStream {
     let item = proc_macro2::TokenStream::from(item);
     match front::compile_shared(item.clone()) {
         Ok(module) => native::emit_shared(&module, &item).into(),
-        Err(refusal) => refused(item, refusal).into(),
+        Err(refusal) => refused(&item, refusal, |outline| native::emit_shared(outline, &item)).into(),
     }
 }
 
@@ -51,20 +51,21 @@ fn actor_with(
     }
     match front::compile(attribute, item.clone(), front::shared::used(known)) {
         Ok(module) => native::emit(&module).into(),
-        Err(refusal) => refused(item, refusal).into(),
+        Err(refusal) => refused(&item, refusal, native::emit).into(),
     }
 }
 
 /// The errors, and a module in which the rest of the program finds what it uses: so that rustc speaks of nothing that follows from
 /// them.
 fn refused(
-    item: proc_macro2::TokenStream,
+    item: &proc_macro2::TokenStream,
     (errors, outline): (syn::Error, Option<Box<ir::Module>>),
+    emit: impl Fn(&ir::Module) -> proc_macro2::TokenStream,
 ) -> proc_macro2::TokenStream {
     let errors = errors.into_compile_error();
     let module = match outline {
-        Some(module) => Some(native::emit(&module)),
-        None => syn::parse2::<syn::ItemMod>(item).ok().map(|module| {
+        Some(module) => Some(emit(&module)),
+        None => syn::parse2::<syn::ItemMod>(item.clone()).ok().map(|module| {
             let (vis, ident) = (module.vis, module.ident);
             quote::quote!(#vis mod #ident {})
         }),

@@ -91,7 +91,7 @@ pub fn compile(
     let compiled = compile_module(attribute.clone(), &module, &formers, (&shared, &uses), &errors);
     match errors.into_result() {
         Ok(()) => Ok(compiled.expect("without errors there is a module")),
-        Err(errors) => Err((errors, outline(attribute, &module, (&shared, &uses)).map(Box::new))),
+        Err(errors) => Err((errors, outline(Some(attribute), &module, (&shared, &uses)).map(Box::new))),
     }
 }
 
@@ -101,7 +101,7 @@ pub fn compile_shared(item: TokenStream) -> Result<Module, (syn::Error, Option<B
     flatten_uses(&mut module);
     let errors = Errors::default();
     let compiled = shared_module(&module, &errors);
-    errors.into_result().map_err(|errors| (errors, None))?;
+    errors.into_result().map_err(|errors| (errors, outline(None, &module, (&[], &[])).map(Box::new)))?;
     Ok(compiled.expect("without errors there is a module"))
 }
 
@@ -228,15 +228,21 @@ fn with_types(module: Module, world: World) -> Module {
     Module { structs, enums, foreign, log_lines, ..module }
 }
 
-/// The types and the signatures of a module with errors in it, which were reported; `None` where even those are in doubt.
-fn outline(attribute: TokenStream, module: &ItemMod, (shared, uses): (&[ItemMod], &[Path])) -> Option<Module> {
-    let errors = Errors::default();
-    let name = attribute::parse(attribute, &errors).name.unwrap_or_else(|| plain_name(&module.ident));
+/// The types and the signatures of a module with errors in it, which were reported; `None` where even those are in doubt. A shared
+/// module has no `attribute`.
+fn outline(attribute: Option<TokenStream>, module: &ItemMod, (shared, uses): (&[ItemMod], &[Path])) -> Option<Module> {
+    let (errors, is_shared) = (Errors::default(), attribute.is_none());
+    let name = attribute.and_then(|attribute| attribute::parse(attribute, &errors).name);
     let (_, items) = module.content.as_ref()?;
     // A `use` that was refused is left out, and so is what else may not stand in the module.
-    let code = code_of(items);
+    let (code, mut refused) = (code_of(items), Vec::new());
     let kept = |item: &&Item| match item {
-        Item::Use(item) => items::is_of_module(item, &code, uses),
+        Item::Use(item) if imports::of_variants(&item.tree).is_some() => false,
+        Item::Use(item) if !is_shared && items::is_of_module(item, &code, uses) => true,
+        Item::Use(item) => {
+            refused.extend(imports::names(&item.tree));
+            false
+        }
         _ => matches!(item, Item::Const(_) | Item::Struct(_) | Item::Enum(_) | Item::Fn(_) | Item::Impl(_)),
     };
     let items: Vec<Item> = items.iter().filter(kept).cloned().collect();
@@ -244,27 +250,23 @@ fn outline(attribute: TokenStream, module: &ItemMod, (shared, uses): (&[ItemMod]
     if errors.count() > 0 {
         return None;
     }
+    declared.refused = refused;
     let consts = declared.consts[declared.shared.0..].to_vec();
-    let world = World::new(&mut declared, 1, false, &errors);
-    let roles = Roles::find(&world, module)?;
-    let functions = (0..world.functions.len()).map(|index| body::outline(&world, index)).collect();
-    let known = errors.count();
-    let consts = consts.iter().filter_map(|item| constant(&world, item)).collect();
+    let world = World::new(&mut declared, 1, is_shared, &errors);
+    let mut whole = Module { shared: uses.to_vec(), ..bare(module) };
+    if !is_shared {
+        Roles { state: whole.state, message: whole.message, reply: whole.reply, handle: whole.handle } =
+            Roles::find(&world, module)?;
+    }
+    if errors.count() > 0 {
+        return None;
+    }
+    whole.name = name.unwrap_or(whole.name);
+    whole.functions = (0..world.functions.len()).map(|index| body::outline(&world, index)).collect();
     // A constant with an error is left out.
-    errors.take_from(known);
-    let mut whole = Module {
-        name,
-        consts,
-        functions,
-        state: roles.state,
-        message: roles.message,
-        reply: roles.reply,
-        handle: roles.handle,
-        shared: uses.to_vec(),
-        ..bare(module)
-    };
+    whole.consts = consts.iter().filter_map(|item| constant(&world, item)).collect();
     whole.docs.push(syn::parse_quote!(#[allow(warnings)]));
-    (errors.count() == 0).then(|| with_types(whole, world))
+    Some(with_types(whole, world))
 }
 
 fn constant(world: &World, item: &syn::ItemConst) -> Option<Const> {
