@@ -1,8 +1,8 @@
-//! Writes the random programs that `tests/differential` and the GPU suite compile: a file each, and for each of the two one
-//! that lists them.
+//! Writes the random programs that `tests/differential` and the GPU suite compile: one file per program, and one list for each of
+//! the two.
 //!
 //! `RINGHOLD_PROGRAMS` says how many the tests have, `RINGHOLD_SUITE_PROGRAMS` how many the suite has, and
-//! `RINGHOLD_PROGRAM_SEED` the first one's seed; the next have the next seeds.
+//! `RINGHOLD_PROGRAM_SEED` the first one's seed; the following programs have consecutive seeds.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use std::path::Path;
 
 use programs::Program;
 
-// The tests ask it for more than the build script does.
+// The tests use more of this module than the build script does.
 #[allow(dead_code)]
 #[path = "src/differential/programs/mod.rs"]
 mod programs;
@@ -18,7 +18,7 @@ mod programs;
 mod random;
 
 const PROGRAMS: u64 = 200;
-/// A release build of the suite is one to carry to a GPU. Any other is there to see that it runs.
+/// A release build of the suite is meant for a GPU. Any other build only shows that the suite runs.
 const SUITE_PROGRAMS_RELEASE: u64 = 200;
 const SUITE_PROGRAMS: u64 = 8;
 const FIRST_SEED: u64 = 1;
@@ -43,7 +43,7 @@ fn main() {
     list(out, "suite_programs.rs", &all[..of_suite as usize], first..first + of_suite, "Specimen::of");
 }
 
-/// Lists programs in a file that brings in their modules and makes one of `what` of each.
+/// Writes a file that includes the programs' modules and builds a `what` from each.
 fn list(out: &Path, file: &str, programs: &[Program], seeds: Range<u64>, what: &str) {
     let mut list = String::from("include!(concat!(env!(\"OUT_DIR\"), \"/sink.rs\"));\n");
     let mut subjects = String::new();

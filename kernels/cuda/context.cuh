@@ -1,19 +1,19 @@
-// What a handler may ask of whatever runs it. Handlers are templates over it: the device's worker is one such
-// class, the recorder of the differential tests another. It has
+// The context: what a handler may ask of the code that runs it. Handlers are templates over it. The device's worker is one such
+// class, and the recorder of the differential tests is another. It has
 //
 //     ActorId id() const;         this actor
-//     ActorId sender() const;     who sent the message
+//     ActorId sender() const;     the sender of the message
 //     u64 now() const;            the HLC stamp of this run of the handler
 //     void reply(const R&);       R is the module's Reply; the first counts
 //     void send(u64 delay_us, ActorId to, const M&);
 //                                 M is some module's Message; M::actor_type is the type it is for
 //     void stop();                frees the actor when the handler returns
 //     void log(u32 which, u64 a, u64 b, u64 c);
-//                                 logs a line, if there is room; where the handler uses it, as the next
+//                                 logs a line, if there is room; needed only if the handler uses it, like `timer`
 //     ActorId timer();            makes a timer
 //     u64 random();               draws a number: see `random.cuh`
 //
-// and, where the handler uses them, for an `ActorId` that is the right to answer an ask
+// and, if the handler uses them, these calls, in which an `ActorId` stands for the right to answer an ask
 //
 //     void forward(ActorId to, const M&);
 //                                 as `send`; the reply of the handler of M answers this ask
@@ -21,11 +21,11 @@
 //     void answer(ActorId asker, const R&);
 //                                 R is the Reply of the module that was asked first
 //
-// None of them blocks or fails. A handler that returns a fault has had no effect: it has put the state back, and its
-// caller drops what these recorded. For that the caller gives it `Actor::spare_bytes` of memory, aligned to eight.
+// None of them blocks or fails. A handler that returns a fault has had no effect: it has restored the state, and its caller drops
+// what these calls recorded. For the undo, the caller gives it `Actor::spare_bytes` of memory, aligned to eight.
 //
-// The handler of a wide actor (`Actor::threads_per_actor` above 1) is called by one of the actor's threads. Where it
-// comes to a data-parallel loop it hands the loop to all of them. So the context of a wide actor also has
+// The handler of a wide actor (`Actor::threads_per_actor` above 1) is called by one of the actor's threads. When it reaches a
+// data-parallel loop, it hands the loop to all of them. So the context of a wide actor also has
 //
 //     template <class Loop>
 //     Fault threads(u64 count, const Loop& loop, typename Loop::Partial& into);
@@ -33,24 +33,24 @@
 // which runs the iterations 0 to `count - 1`, each once, by any thread and at any time before it returns:
 //
 //     Fault Loop::run(u64 iteration, Partial& partial) const;
-//         One iteration, by the thread that `partial` belongs to. Gives its fault, or 0. It writes only what no other
+//         Runs one iteration, on the thread that owns `partial`. Returns its fault, or 0. It writes only what no other
 //         iteration reads or writes: its own items of arrays in the state, and `partial`.
 //     struct Loop::Partial;
 //         What one thread's iterations combine into; `static Partial neutral()` changes nothing when combined.
 //     void Partial::combine(const Partial& later);
-//         Makes the two one. Associative, but for the rounding of sums of floats.
+//         Merges `later` into this one. It is associative, except for the rounding of sums of floats.
 //
-// A thread starts from `neutral()`. The partials are combined in the order of the threads, and `into`, which holds what
-// the locals were before the loop, with the outcome. When iterations fault the call gives the fault of the lowest one
-// that does, whichever thread had it: so no iteration below one that has faulted is left out. What the handler wrote
-// before the loop is seen by every iteration, and what they wrote by the handler after it. A `Loop` may be copied byte by
-// byte (to where all threads see it); it holds copies of locals and pointers into the actor's state.
+// A thread starts from `neutral()`. The partials are combined in thread order. Then `into`, which holds the locals' values from
+// before the loop, is combined with the result. If iterations fault, the call returns the fault of the lowest one, whichever
+// thread ran it, so no iteration below a faulting one is skipped. Every iteration sees what the handler wrote before the loop,
+// and the handler sees their writes after it. A `Loop` may be copied byte by byte (to memory that all threads see); it holds
+// copies of locals and pointers into the actor's state.
 #ifndef RH_CONTEXT
 #define RH_CONTEXT
 
 namespace rh {
 
-// Complains at a class that is no context, by what it lacks, rather than somewhere inside a handler.
+// Reports what a class lacks to be a context, so that the compile error does not appear somewhere inside a handler.
 template <class M, class R, class C>
 RH_FN void check_context(C& context, const C& seen, const M* message = nullptr, const R* reply = nullptr) {
     static_assert(Same<decltype(seen.id()), ActorId>::value, "a context has ActorId id() const");
@@ -63,7 +63,7 @@ RH_FN void check_context(C& context, const C& seen, const M* message = nullptr, 
     (void)context, (void)seen, (void)message, (void)reply;
 }
 
-// How large a `Loop` and its `Partial` are, at most. The front end of the macro has the same numbers.
+// The maximum sizes of a `Loop` and its `Partial`. The front end of the macro has the same numbers.
 static constexpr u32 loop_bytes_max = 512;
 static constexpr u32 partial_bytes_max = 64;
 
@@ -73,8 +73,8 @@ struct FitsThreads {
                                   __is_trivially_copyable(Loop) && __is_trivially_copyable(typename Loop::Partial);
 };
 
-// How many numbers are in `low..high`, and in `low..=high`. All 2^64 of a type's numbers count as one fewer: a loop over
-// them does not end while anybody waits.
+// Counts the numbers in `low..high`, and in `low..=high`. A range of all 2^64 numbers counts as one fewer: a loop over it would
+// never end in practice.
 template <class T> RH_FN u64 count_up_to(T low, T high) { return low < high ? (u64)high - (u64)low : 0ull; }
 template <class T> RH_FN u64 count_through(T low, T high) {
     u64 steps = (u64)high - (u64)low;
@@ -90,7 +90,7 @@ struct NoLoop {
     RH_MEMBER Fault run(u64, Partial&) const { return 0; }
 };
 
-// As `check_context`, for what the context of a wide actor has besides.
+// Like `check_context`, but checks the additional members of a wide actor's context.
 template <class C>
 RH_FN void check_wide_context(C& context, NoLoop::Partial* into = nullptr) {
     static_assert(Same<decltype(context.threads(0ull, NoLoop{}, *into)), Fault>::value,

@@ -1,9 +1,9 @@
-// The machine of `machine.cuh` on a host: a block is a thread, a block's threads are fibers on it that take turns at
-// barriers and votes, so that a warp's lanes go in lock step from one to the next.
+// Emulates the machine of `machine.cuh` on a host. A block is a thread, and the block's threads are fibers on it. They take turns
+// at barriers and votes, so that a warp's lanes advance in lock step from one to the next.
 //
-// Under ThreadSanitizer every fiber counts as a thread of its own, and only barriers, votes and atomics order them: what a
-// GPU's threads could race on is reported here. One thing is stronger than on a GPU: a flit is stored as three words and then,
-// with release, its lap, for a host compiler has no 16-byte access that the sanitizers know.
+// Under ThreadSanitizer every fiber counts as a thread of its own, and only barriers, votes and atomics order them: what a GPU's
+// threads could race on is reported here. One thing is stronger than on a GPU: a flit is stored as three words and then, with
+// release, its lap, because a host compiler has no 16-byte access that the sanitizers know.
 #ifndef RH_EMULATED
 #define RH_EMULATED
 #ifndef __CUDACC__
@@ -26,12 +26,13 @@
 
 #define RH_EXPORT extern "C" __attribute__((visibility("default")))
 
-// How far the device's clock is ahead of the host's. A test sets it while the device runs: clocks are set, and run wrong.
+// How far the device's clock is ahead of the host's. A test sets it while the device runs, because real clocks get adjusted and
+// drift.
 RH_EXPORT unsigned long long rh_clock_ahead_ns = 0;
 
 // What the threads of a block share: the emulator gives each block its own.
 #define RH_SHARED static thread_local
-// The scheduler is not part of what is tested, and its words are the block's thread's alone.
+// The scheduler is not under test, and only the block's own thread accesses its data.
 #define RH_SCHEDULER __attribute__((noinline, no_sanitize("thread")))
 
 namespace rh {
@@ -54,7 +55,8 @@ struct Fiber {
 struct Barrier {
     u32 arrived;
     u32 generation;
-    // What ThreadSanitizer knows it by: two in turn, so that who leaves late is not ordered after who has come again.
+    // The addresses by which ThreadSanitizer identifies it. Two alternate, so that a thread that leaves late is not ordered after
+    // one that has already arrived again.
     u8 known[2];
 };
 
@@ -68,7 +70,7 @@ struct Block {
     u32 live;
     Barrier all;
     Barrier warp[warps];
-    // Two, used in turn: nobody is two collectives ahead of anybody.
+    // Two buffers, used alternately: no thread is ever two collectives ahead of another.
     u32 said[2][shape::threads];
     u8 turn[shape::threads];
 };
@@ -89,7 +91,7 @@ RH_SCHEDULER static void switch_fiber(Fiber& from, Fiber& to) {
 #endif
 }
 
-// Lets the next thread of these run that has not ended.
+// Yields to the next thread in this range that has not ended.
 RH_SCHEDULER static void yield_among(u32 first, u32 count) {
     Block& b = *block;
     const u32 me = b.current;
@@ -122,7 +124,7 @@ RH_SCHEDULER static void wait_at(Barrier& barrier, u32 first, u32 count) {
 RH_SCHEDULER static u32 me() { return block->current; }
 RH_SCHEDULER static u32 warp_first() { return block->current / warp_threads * warp_threads; }
 
-// Where this warp's words of this collective are, with one's own said and everybody's arrived.
+// Contributes a word to a collective, waits for the whole warp, and returns the warp's words.
 RH_SCHEDULER static const u32* say(u32 word) {
     Block& b = *block;
     const u32 self = b.current, turn = b.turn[self] ^= 1;
@@ -187,7 +189,7 @@ RH_SCHEDULER static void* block_main(void* argument) {
         __tsan_destroy_fiber(fiber.sanitizer);
 #endif
 #if defined(__SANITIZE_ADDRESS__)
-        // A fiber's frames are never left; the next to get these addresses is not to be told of them.
+        // A fiber never unwinds its frames. Unpoison them, so that the next user of these addresses gets no reports.
         __asan_unpoison_memory_region(fiber.stack, stack_bytes);
 #endif
         munmap(fiber.stack, stack_bytes);
@@ -195,7 +197,7 @@ RH_SCHEDULER static void* block_main(void* argument) {
     return nullptr;
 }
 
-// Runs `body` on the argument once for each thread of each of so many blocks, as a launch does, and returns when all have ended.
+// Runs `body` on the argument once for each thread of each of `blocks` blocks, as a launch does, and returns when all have ended.
 static void launch(u32 blocks, void (*body)(const void*), const void* argument) {
     Block* all = (Block*)calloc(blocks, sizeof(Block));
     pthread_t* threads = (pthread_t*)calloc(blocks, sizeof(pthread_t));
@@ -256,12 +258,12 @@ RH_FN u64 nanoseconds() {
     clock_gettime(CLOCK_MONOTONIC, &now);
     return (u64)now.tv_sec * 1000000000ull + (u64)now.tv_nsec + __atomic_load_n(&rh_clock_ahead_ns, __ATOMIC_RELAXED);
 }
-// A thread that waits lets the others of its block go on, and other blocks.
+// Yields to the other threads of the block, and to other blocks.
 RH_FN void pause(u32) {
     if (shape::threads > 1) emulated::yield_among(0, shape::threads);
     sched_yield();
 }
-// After so many rounds with nothing to do: an emulated device at rest uses next to nothing of the processor.
+// Backs off after this many idle rounds, so that an idle emulated device uses almost no processor time.
 RH_FN void rest(u32 rounds) {
     if (thread_index() != 0 || rounds == 0) return;
     if (rounds < 64) {

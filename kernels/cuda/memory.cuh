@@ -1,5 +1,5 @@
-// Where everything lies: the arena, which is device memory and the device's alone, and the segment, which is host memory
-// and shared with the node. All of it is there before the kernel starts; the kernel allocates nothing.
+// The layout of all memory. The arena is device memory, private to the device. The segment is host memory, shared with the node.
+// Both exist before the kernel starts; the kernel allocates nothing.
 //
 // `shape` comes from `kernels/src/ring_kernel.rs`, which writes it before this text for each device.
 #ifndef RH_MEMORY
@@ -7,7 +7,7 @@
 
 namespace rh {
 
-// A word on a line of its own.
+// A word on its own cache line.
 template <class T>
 struct alignas(128) Line {
     T word;
@@ -15,14 +15,14 @@ struct alignas(128) Line {
 
 // The words of an inbox that its writers and its reader share.
 struct Inbox {
-    // Slots that nobody holds. Taken by writers before they take tickets, given back by the reader.
+    // Free slots. Writers take credits before they take tickets, and the reader returns them.
     Line<u32> credits;
     // The next ticket: the index of the next message.
     Line<u64> tail;
 };
 
-// What a worker says of itself; `io.cuh` carries it to the host. Each word has one writer, but `accepted`, which the
-// ingress blocks add to, and `progress`, to which all threads of the worker add.
+// A worker's counters, which `io.cuh` copies to the host. Each word has one writer, except that the ingress blocks add to
+// `accepted`, and all threads of the worker add to `progress`.
 struct alignas(128) Counters {
     u64 steps;
     u64 idle;
@@ -50,7 +50,7 @@ struct alignas(128) Counters {
     Line<u64> progress;
 };
 
-// The message that a thread of a worker runs now; type 0 for none. `hash` where its actor is suspected: see `suspects.cuh`.
+// The message that a worker's thread is running; type 0 for none. `hash` is set if its actor is suspected: see `suspects.cuh`.
 struct Hand {
     u64 key;
     u64 type;
@@ -60,11 +60,11 @@ struct Hand {
 
 // What the control block notes of a worker, for itself and for the ingress blocks.
 struct Noted {
-    // What its steps and progress came to when the control block last looked.
+    // Its steps and progress at the control block's last poll.
     u64 beat;
     // Whether its queue has passed the high-water mark, and not fallen to the low one since: it gets nothing new from outside.
     u32 throttled;
-    // How often that began.
+    // How often throttling began.
     u32 throttles;
 };
 
@@ -76,7 +76,7 @@ struct TypeCounts {
     u64 busy_ns;
 };
 
-// What a tenant has, and how much it may have: as in `kernels/src/segment/words.rs`.
+// A tenant's usage and quota, as in `kernels/src/segment/words.rs`.
 struct OfTenant {
     u64 actors;
     u64 bytes;
@@ -90,19 +90,19 @@ struct Timings {
     u64 handlers[segment::duration_buckets + 1];
 };
 
-// What the control block wants of all others: bits of one word, which it alone writes.
+// The control block's requests to all other blocks: bits of one word, which only it writes.
 namespace wish {
-// Workers handle nothing and tell no time: the device's clock is being set right.
+// Workers handle nothing and do not use the time, because the device's clock is being corrected.
 static constexpr u32 stand_still = 1;
 // Workers give up their timers.
 static constexpr u32 give_up = 2;
-// Every block returns; a worker once it is idle.
+// Every block returns. A worker does so once it is idle.
 static constexpr u32 end = 4;
 // Every block returns as soon as it can, whatever is left.
 static constexpr u32 leave = 8;
 // All but the control block take part in a cut, once each: `Control::cuts` has its number.
 static constexpr u32 cut = 16;
-// The node itself asks an actor something: what comes from outside is let in though an inbox is about full.
+// The node itself is asking an actor, so messages from outside are admitted even if an inbox is nearly full.
 static constexpr u32 ask = 32;
 }  // namespace wish
 
@@ -110,7 +110,7 @@ static constexpr u32 ask = 32;
 struct PagePool {
     // Not zero while a worker uses this.
     u32 lock;
-    // Pages that were ever handed out: the first ones. The others are as they were when the kernel started.
+    // How many pages were ever handed out, from the start. The others are untouched since the kernel started.
     u32 used;
     // The first page that was given back, plus one, and how many there are.
     u32 back;
@@ -121,47 +121,47 @@ struct PagePool {
 struct Control {
     // Blocks that have set their part up.
     Line<u32> started;
-    // Of `wish`.
+    // Bits of `wish`.
     Line<u32> wishes;
     // Why the device cannot go on: a `DeviceError`, or 0.
     Line<u32> failed;
     // What to add to `nanoseconds()` for nanoseconds since the Unix epoch.
     Line<u64> epoch_offset_ns;
     Line<PagePool> pages;
-    // There are tenants other than the default one. The control block's own.
+    // There are tenants other than the default one. Private to the control block.
     bool has_tenants;
-    // Cuts begun. Written after what the newest is about: its epoch, and whether it is to have all actors.
+    // Cuts begun. Written after the newest cut's parameters: its epoch, and whether it includes all actors.
     Line<u32> cuts;
     u64 epoch;
     u32 whole;
-    // Whether the device makes checkpoints, and so began with one. Written before any block is past its set-up.
+    // Whether the device makes checkpoints, and so began with one. Written before any block finishes its setup.
     u32 keeps;
-    // Messages that may have ended a host: entries of `arena::suspects`. As `keeps`.
+    // The number of entries in `arena::suspects`: messages that may have crashed a host. Written when `keeps` is.
     u64 suspects;
-    // Until when workers run one message at a time, and say which before: see `say_hand`. As `keeps`.
+    // Until this time, workers run one message at a time and announce it first: see `say_hand`. Written when `keeps` is.
     u64 careful_until_ns;
-    // Where the blocks meet that take part in cuts, of all cuts since the start: those that stood, and those that noted what
-    // their part is. Compared by their difference, for they wrap.
+    // The barriers of cuts, counted over all cuts since the start: blocks that have paused, and blocks that have recorded their
+    // part. The counts wrap, so they are compared by their difference.
     Line<u32> stood;
     Line<u32> noted;
-    // Lanes whose part has left, of all cuts.
+    // Lanes that have sent their part, counted over all cuts.
     Line<u32> parted;
-    // Workers that get nothing new from outside. The control block's own.
+    // Workers that get nothing new from outside. Private to the control block.
     Line<u64> throttled;
-    // Workers that have taken in what the device begins with.
+    // Workers that have loaded the device's initial state.
     Line<u32> loaded;
     // Records of traced messages that were begun.
     Line<u64> traces;
 };
 
-// Written to the segment for the host, which says what each is about.
+// Written to the segment for the host, which explains each error.
 enum DeviceError : u32 { out_of_memory = 1, restore_out_of_memory = 2 };
 
-// What a worker has copied of a cut: one filling of its part of the staging memory after the other, of which it has one at a
-// time. Written by the worker before `filled`.
+// What a worker has copied of a cut. It fills its part of the staging memory repeatedly, one filling at a time. The worker writes
+// this before `filled`.
 struct alignas(128) Staged {
     u64 words;
-    // The last of its cut: what follows is of the whole of it.
+    // Whether this is the cut's last filling. The following fields then describe the whole cut.
     u64 last;
     u64 hlc;
     u64 pause_ns;
@@ -170,13 +170,13 @@ struct alignas(128) Staged {
     Line<u64> taken;
 };
 
-// What the ingress block of a lane had in hand at a cut. Written before it stood.
+// What a lane's ingress block was holding at a cut. It is written before the block pauses.
 struct alignas(128) InHand {
     // Messages taken from the host's ring.
     u64 taken;
 };
 
-// A message that may have ended a host: `Suspect` of `kernels/src/suspects.rs`, as it lies in the segment.
+// A message that may have crashed a host: `Suspect` of `kernels/src/suspects.rs`, as it is laid out in the segment.
 struct Suspect {
     u64 key;
     u32 type;
@@ -209,18 +209,18 @@ struct List {
     u32 tail;
 };
 
-// What lies before an actor's state; `Slot` of `kernels/src/table.rs`.
+// The header before an actor's state: `Slot` of `kernels/src/table.rs`.
 //
-// A slot whose `type_id` is 0 has no actor. It is *gone* where it had one that is in the last cut, until the next one: then
-// `handled` is `slot_gone` and the actor's type. Otherwise it is free.
+// A slot whose `type_id` is 0 has no actor. If its former actor is in the last cut, the slot is *gone* until the next cut, and
+// `handled` holds `slot_gone` and the actor's type. Otherwise it is free.
 struct Slot {
     u64 key;
     u32 type_id;
     u32 type_index;
     u64 handled;
-    // Of a free slot: whether it is on the worker's list of changes, as `marked::changed`.
+    // In a free slot: whether it is on the worker's list of changes, as `marked::changed`.
     u32 faults;
-    // Of an actor: bits of `marked`. Of a free slot: the next one.
+    // With an actor: bits of `marked`. In a free slot: the next free slot.
     u32 marks;
     RH_MEMBER u8* state() { return reinterpret_cast<u8*>(this + 1); }
 };
@@ -230,7 +230,7 @@ static constexpr u64 slot_gone = 1ull << 32;
 namespace marked {
 // It is on the worker's list of changes: a message has come to it since the last cut.
 static constexpr u32 changed = 1;
-// The last cut, or what the device began with, has the actor.
+// The actor is in the last cut, or in the device's initial state.
 static constexpr u32 kept = 2;
 }  // namespace marked
 
@@ -238,7 +238,7 @@ static constexpr u32 kept = 2;
 struct Page {
     // Slots that are not free.
     u64 live;
-    // Slots that were ever handed out: the first ones.
+    // How many slots were ever handed out, from the start of the page.
     u32 used;
     // The first free one of them.
     u32 free;
@@ -247,8 +247,8 @@ struct Page {
     u32 open;
 };
 
-// The slots of one type in one worker: the page that new ones are taken from, the first with free ones, and how many those are in
-// all pages.
+// The slots of one type in one worker: the page that new slots come from, the first page with free slots, and the number of free
+// slots in all pages.
 struct Slab {
     u32 newest;
     u32 open;
@@ -265,7 +265,7 @@ namespace arena {
 
 static constexpr u64 aligned(u64 offset) { return (offset + 255) / 256 * 256; }
 
-// By a place that is known when the kernel is compiled: these are small.
+// The small regions, whose offsets are compile-time constants.
 static constexpr u64 control = 0;
 static constexpr u64 inboxes = aligned(control + sizeof(Control));
 static constexpr u64 counters = aligned(inboxes + (shape::workers + shape::lanes) * sizeof(Inbox));
@@ -288,8 +288,8 @@ static constexpr u64 eaten = aligned(fed + shape::lanes * sizeof(Line<u64>));
 static constexpr u64 known_bytes = aligned(eaten + shape::workers * sizeof(Line<u64>));
 static_assert(known_bytes < 1ull << 31, "what lies at a known place is small");
 
-// By a place that is looked up, in their order in memory. ptxas 12.9 crashes, for sm_120, over an address that has an offset of
-// 2 GiB or more in the code.
+// The regions whose offsets are looked up, in memory order. For sm_120, ptxas 12.9 crashes on an address with a constant offset
+// of 2 GiB or more.
 enum Far : u32 { worker_slots, egress_slots, entries, free_entries, timers, index, scratch, changes, feeds, staging, page_notes, pages, far_count };
 static constexpr u64 far_bytes[far_count] = {
     (u64)shape::workers * shape::inbox_slots * shape::slot_bytes,
@@ -305,7 +305,7 @@ static constexpr u64 far_bytes[far_count] = {
     (u64)shape::pages * sizeof(Page),
     (u64)shape::pages * shape::page_bytes,
 };
-// Where one of them begins; of `far_count`, where all have ended.
+// Returns where a region begins. For `far_count`, returns where the last one ends.
 static constexpr u64 place(u32 far) {
     u64 at = known_bytes;
     for (u32 i = 0; i < far; i++) at = aligned(at + far_bytes[i]);
@@ -313,14 +313,14 @@ static constexpr u64 place(u32 far) {
 }
 static constexpr u64 bytes = place(far_count);
 
-// Not a constant to the compiler, which would write the places into the code again.
+// The compiler must not see this as a constant, or it would put the offsets into the code again.
 RH_LOOKED_UP u64 places[far_count] = {place(worker_slots), place(egress_slots), place(entries), place(free_entries),
                                       place(timers), place(index), place(scratch), place(changes), place(feeds),
                                       place(staging), place(page_notes), place(pages)};
 
 }  // namespace arena
 
-// The two memories, by their first bytes; the same for all threads.
+// The base addresses of the two memories. They are the same for all threads.
 struct Memory {
     u8* arena;
     u8* segment;
@@ -334,7 +334,7 @@ struct Memory {
         return reinterpret_cast<T*>(arena + arena::places[far]) + number;
     }
     RH_MEMBER Control& control() const { return *at<Control>(arena::control); }
-    // Of a worker, or behind them of an egress block.
+    // Returns the inbox of a worker or of an egress block. Egress blocks are numbered after the workers.
     RH_MEMBER Inbox& inbox(u32 reader) const { return *at<Inbox>(arena::inboxes, reader); }
     RH_MEMBER Flit* slot(u32 reader, u64 ticket) const {
         if (reader < shape::workers) {
@@ -348,14 +348,14 @@ struct Memory {
     RH_MEMBER Hand& hand(u32 worker, u32 thread) const {
         return *at<Hand>(arena::hands, (u64)worker * shape::threads + thread);
     }
-    // How often an ingress block has looked and found nothing, shifted by one; odd while it finds nothing.
+    // How often an ingress block has polled and found nothing, shifted by one bit. It is odd while the block finds nothing.
     RH_MEMBER u64& ingress_polls(u32 lane) const { return at<Line<u64>>(arena::ingress_polls, lane)->word; }
     RH_MEMBER Noted& noted(u32 worker) const { return *at<Noted>(arena::noted, worker); }
     RH_MEMBER TypeCounts& type_counts(u32 worker, u32 type) const {
         return *at<TypeCounts>(arena::type_counts, (u64)worker * shape::types + type);
     }
     RH_MEMBER OfTenant& tenant(u32 number) const { return *at<OfTenant>(arena::tenants, number); }
-    // Whether all tenants have the same actors of a type.
+    // Returns whether all tenants share the actors of a type.
     RH_MEMBER bool is_shared(u32 type) const {
         const u32* shared = at<u32>(arena::shared_types);
         for (u32 i = 0; i < segment::shared_types_max && shared[i] != 0; i++) {
@@ -370,20 +370,20 @@ struct Memory {
     RH_MEMBER u64* staging(u32 worker) const { return at<u64>(arena::staging, (u64)worker * shape::staging_words); }
     RH_MEMBER InHand& in_hand(u32 lane) const { return *at<InHand>(arena::in_hand, lane); }
     RH_MEMBER Page& page(u32 number) const { return *at<Page>(arena::page_notes, number); }
-    // Of each thread of the ingress block; its kind is 0 where it had none.
+    // The message that a thread of the ingress block was holding. Its kind is 0 if there was none.
     RH_MEMBER Message& in_hand_message(u32 lane, u32 thread) const {
         return *at<Message>(arena::in_hand_messages, (u64)lane * shape::threads + thread);
     }
-    // What comes down a lane for its workers to begin with: a ring of words, and how many were ever put there.
+    // The initial state that a lane delivers to its workers: a ring of words, and how many were ever written to it.
     RH_MEMBER u64& fed(u32 lane) const { return at<Line<u64>>(arena::fed, lane)->word; }
     RH_MEMBER u64& feed(u32 lane, u64 word) const {
         return *at<u64>(arena::feeds, (u64)lane * shape::feed_words + word % shape::feed_words);
     }
-    // How many of them a worker is done with.
+    // How many of those words a worker has consumed.
     RH_MEMBER u64& eaten(u32 worker) const { return at<Line<u64>>(arena::eaten, worker)->word; }
     RH_MEMBER u16 owner(u64 key) const { return at<u16>(arena::owners)[shard_of(key)]; }
 
-    // `Key::mix` of `kernels/src/id.rs`, and the high bits of it.
+    // Returns the high bits of `Key::mix` of `kernels/src/id.rs`.
     RH_FN_MEMBER u32 shard_of(u64 key) {
         u64 x = (key ^ (key >> 32)) * 0x9e3779b97f4a7c15ull;
         return (u32)(((x ^ (x >> 29)) * 0xbf58476d1ce4e5b9ull) >> 52);
@@ -413,7 +413,7 @@ struct Memory {
         return host<u64>(shape::segment_staging_rings + (2ull * lane + 1) * shape::staging_bytes +
                          word * 8 % shape::staging_bytes);
     }
-    // A word of what a worker says of itself in the segment.
+    // A word of a worker's telemetry in the segment.
     template <class T>
     RH_MEMBER T* told(u32 worker, u64 offset) const {
         return reinterpret_cast<T*>(host_worker(worker, segment::worker::telemetry + offset));
@@ -424,12 +424,12 @@ struct Memory {
     }
 };
 
-// Which inbox a destination's messages go into: replies and what goes away leave by the worker's egress lane.
+// Returns the inbox for a destination's messages. Replies and messages for other devices leave by the worker's egress lane.
 RH_FN u32 reader_of(u32 destination, u32 worker) {
     return destination < shape::workers ? destination : shape::workers + worker % shape::lanes;
 }
 RH_FN u32 slots_of(u32 reader) { return reader < shape::workers ? shape::inbox_slots : shape::egress_slots; }
-// Credits that are left to others: half of an egress inbox is kept for replies.
+// Returns the credits that must be left to others: half of an egress inbox is reserved for replies.
 RH_FN u32 floor_of(u32 destination) { return destination == to_away ? shape::egress_slots / 2 : 0; }
 
 }  // namespace rh

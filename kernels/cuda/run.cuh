@@ -1,4 +1,4 @@
-// Running handlers: the context that a handler sees, and one message after the other of one actor.
+// Runs handlers: the context that a handler sees, and the loop over one actor's messages.
 #ifndef RH_RUN
 #define RH_RUN
 
@@ -14,14 +14,14 @@ struct RunContext {
     u64 stamp;
     bool replied;
     bool stopped;
-    // The message's span, where it is traced, and after how many others those come that it leads to.
+    // The message's span, if it is traced, and the hop count of the messages that it leads to.
     u64 span;
     u32 hops;
     u32 traced;
-    // Who waits for an answer: as the handler begins, and once it has taken the right to give it.
+    // The waiting asker: as it is when the handler begins, and after the handler has taken the right to answer.
     ActorId waiting;
     ActorId taken;
-    // Another actor has handed the ask on.
+    // Another actor has forwarded the ask.
     bool handed_on;
     // Askers that the handler has answered or sent on. Beyond `served_max`, asks that it drops do not fail.
     u32 served_count;
@@ -40,7 +40,7 @@ struct RunContext {
         }
     }
 
-    // What this actor's type id has of its tenant. Handlers see ids without it.
+    // Returns the tenant's mark in this actor's type id. Handlers see ids without it.
     RH_MEMBER u32 mark() const { return header.to_type ^ A::type; }
     RH_MEMBER ActorId marked(ActorId id) const {
         if (mark() != 0 && !worker.memory.is_shared(id.type)) id.type ^= mark();
@@ -159,7 +159,7 @@ RH_FN void settle_askers(const T& had, const typename A::State& state, RunContex
     });
 }
 
-// What a thread knows of the actor whose messages it runs, from one of them to the next.
+// What a thread remembers about an actor between two of its messages.
 struct Running {
     Slot* slot;
     // It has stopped: the next message finds a new actor in its place.
@@ -174,12 +174,13 @@ RH_FN Reason reason_of(Fault fault) {
     }
 }
 
-// Whether a message that creates nothing finds an actor. One that has handled none was made for a message behind this one.
+// Returns whether the actor exists for a message that creates nothing. An actor that has handled no message was created for a
+// later one.
 RH_FN bool exists(const Running& running) {
     return running.slot != nullptr && !running.gone && running.slot->handled != 0;
 }
 
-// The actor begins anew, in its place.
+// Starts a new actor in the same slot.
 template <class A>
 RH_FN void begin_anew(Worker& worker, Running& running) {
     u64* words = reinterpret_cast<u64*>(running.slot->state());
@@ -193,7 +194,7 @@ RH_FN void begin_anew(Worker& worker, Running& running) {
     worker.count_for_tenant(running.slot->type_id, running.slot->type_index, 1);
 }
 
-// The actor has stopped: the next message finds a new one in its place.
+// Marks the actor as stopped. The next message finds a new one in its slot.
 RH_FN void let_go(Worker& worker, Running& running) {
     running.gone = true;
     add_shared(&worker.shared.stopped_count, (u64)1);
@@ -224,7 +225,7 @@ RH_FN void run_message(Worker& worker, Running& running, const Message& message,
         return worker.not_handled(message, malformed);
     }
     if constexpr (A::message_has_askers) {
-        // Only an actor can have given a right to answer.
+        // A right to answer is only valid if it comes from an actor.
         bool forged = false;
         each_asker(value, [&](const ActorId& asker) { forged = forged || (header.from_type == 0 && is_waiting(asker)); });
         if (forged) return worker.not_handled(message, malformed);
@@ -244,7 +245,7 @@ RH_FN void run_message(Worker& worker, Running& running, const Message& message,
     const u32 out = shared.out[thread].tail, later = shared.later[thread].tail;
     alignas(8) u8 own[A::spare_in_slot || A::spare_bytes == 0 ? 8 : A::spare_bytes];
     u8* const spare = A::spare_in_slot ? slot.state() + (A::State::size + 7) / 8 * 8 : own;
-    // The askers that the state has now lie at its start.
+    // The askers that the state now holds are saved at the start of the spare memory.
     ActorId* const had = reinterpret_cast<ActorId*>(spare);
     u32 had_count = 0;
     if constexpr (A::state_has_askers) {
@@ -258,7 +259,7 @@ RH_FN void run_message(Worker& worker, Running& running, const Message& message,
     }
     if (begun_ns != 0) worker.note_run(message.header, type_index, begun_ns, timed, span, fault != 0);
     if (fault != 0) {
-        // As if the handler had not run. The clock alone keeps what it ticked.
+        // Undo the handler's effects. Only the clock keeps its ticks.
         worker.entries().cut(shared.out[thread], out, shared.spare[thread]);
         worker.entries().cut(shared.later[thread], later, shared.spare[thread]);
         slot.faults++;
@@ -276,11 +277,11 @@ RH_FN void run_message(Worker& worker, Running& running, const Message& message,
     if (context.stopped) let_go(worker, running);
 }
 
-// An operator stops an actor that keeps itself busy: nothing is run of what it has sent itself until now. All of that waits in its
-// own worker, where it is marked, in place; it goes on its way, and becomes dead letters as its turn comes. The marks are in what a cut
-// has of it, too. `kernels/src/worker/stop.rs` is the same for CPU devices.
+// An operator can stop an actor that keeps itself busy: none of the messages that it has sent itself so far is run. They all wait
+// in its own worker, which marks them in place. They travel on as usual, and become dead letters when their turn comes. Cuts
+// capture the marks too. `kernels/src/worker/stop.rs` does the same for CPU devices.
 
-// Marks a message if the actor that `order` is for has sent it to itself. Returns how many that is.
+// Marks a message if the actor that `order` is for has sent it to itself. Returns 1 if it did, or else 0.
 RH_FN u32 mark_own(Header& header, const Header& order) {
     const bool own = header.kind == tell && header.reason != actor_stopped && header.to_key == order.to_key &&
                      header.to_type == order.to_type && header.from_key == order.to_key && header.from_type == order.to_type;
@@ -294,8 +295,8 @@ RH_OUTLINE u64 mark_list(Entries entries, u32 head, const Header& order) {
     return count;
 }
 
-// Marks what the actor has sent itself, wherever that waits, and says how many messages that are. The first thread, whose run the
-// order is in; `ticket` is the order's, before which all has been run.
+// Marks the messages that the actor has sent itself, wherever they wait, and returns their number. It runs on the first thread,
+// whose run contains the order. `ticket` is the order's ticket; everything before it has been run.
 RH_OUTLINE u64 mark_all_own(const Header& order, u64 ticket) {
     Worker worker;
     const Memory& memory = worker.memory;
@@ -306,7 +307,7 @@ RH_OUTLINE u64 mark_all_own(const Header& order, u64 ticket) {
     u64 count = 0;
     Message message;
     for (u64 at = ticket + 1; at < end; at++) {
-        // What is not there yet is another's.
+        // A message that has not arrived yet is from another sender.
         if (!ready(memory, worker.number, at)) continue;
         read(memory, worker.number, at, message);
         if (mark_own(message.header, order) == 0) continue;
@@ -323,7 +324,7 @@ RH_OUTLINE u64 mark_all_own(const Header& order, u64 ticket) {
         entries[at].delay_us = 0;
         count++;
     }
-    // Its timers are due at once. All are put into the heap anew, which is no longer than what has been taken out of it.
+    // Its timers become due at once. All timers are pushed again in place: the new heap never outgrows the part already read.
     Timers& timers = shared.timers;
     const u32 waiting = timers.count;
     timers.count = 0;
@@ -353,8 +354,8 @@ RH_OUTLINE void stop_actor(Running& running, const Message& order, u64 ticket) {
     if (reply != nullptr) put<u64>(reply->payload(), count);
 }
 
-// Runs the messages of one actor, `from` to `to` of the sorted batch. A function of its own for each type: once in the code,
-// whoever calls it, and its registers are not the batch loop's.
+// Runs the messages of one actor, `from` to `to` of the sorted batch. It is a separate function for each type, so that its code
+// exists once for all callers and it does not share the batch loop's registers.
 template <class A>
 RH_OUTLINE void run_all(u32 from, u32 to) {
     Worker worker;
@@ -365,7 +366,7 @@ RH_OUTLINE void run_all(u32 from, u32 to) {
     Message message;
     for (u32 i = from; i < to; i++) {
         read(worker.memory, worker.number, shared.head + (shared.meta[i] & 0xffffu), message);
-        // Relaxed, at gpu scope: who looks at it, the control block, takes it as a hint.
+        // Relaxed, at gpu scope: its reader, the control block, takes it as a hint.
         store_relaxed_gpu(&hand.key, message.header.to_key);
         store_relaxed_gpu(&hand.hlc, message.header.hlc);
         store_relaxed_gpu(&hand.type, (u64)message.header.to_type);
@@ -385,7 +386,7 @@ RH_OUTLINE void run_all(u32 from, u32 to) {
             worker.not_handled(message, overloaded);
         } else {
             if (shared.careful_until_ns != 0) say_hand(worker.memory, worker.number, hand);
-            // In a run with an inspect the first thread makes the actor when it comes to it.
+            // In a run with an inspect, the first thread creates the actor when it reaches a message that needs it.
             if (running.slot == nullptr && thread == 0) {
                 running.slot = worker.create_for_message(message.header.to_key, message.header.to_type, type_index);
             }
@@ -399,7 +400,7 @@ RH_OUTLINE void run_all(u32 from, u32 to) {
     if (running.gone) exchange_shared(&shared.stops, 1u);
 }
 
-// The same for messages whose type is not registered.
+// Refuses a run of messages whose type is not registered.
 RH_OUTLINE void refuse_all(u32 from, u32 to) {
     Worker worker;
     Message message;

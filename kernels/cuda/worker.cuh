@@ -1,8 +1,8 @@
-// A worker: the block that runs the actors of its shards, one batch a step.
+// A worker: the block that runs the actors of its shards, one batch per step.
 //
-// A step: put due timers and what had spilled on their way; take what has come, at most one message a thread; bring the
-// messages of one actor together, in order; run each actor's messages by one thread; send on what the handlers sent.
-// While little is queued the first warp works alone and the others wait at a barrier: that is the latency mode.
+// A step first sends due timers and spilled messages. It takes the messages that have arrived, at most one per thread, and groups
+// them by actor, in order. One thread runs each actor's messages. Finally the step sends on what the handlers sent. While little
+// is queued, the first warp works alone and the others wait at a barrier: that is the latency mode.
 #ifndef RH_WORKER
 #define RH_WORKER
 
@@ -13,7 +13,7 @@ struct Tag {
     typedef A Actor;
 };
 
-// A type index is the type's place among all, plus as many as there are types for each tenant before the one whose actor it is.
+// A type index is the type's position in the registry, plus the number of types times the number of the actor's tenant.
 static constexpr u32 no_type = 0xffffu;
 static_assert((u64)shape::types * segment::tenants_max <= no_type, "a type index has 16 bits");
 
@@ -39,7 +39,7 @@ RH_FN u32 own_type_index_of(u32 type_id) {
     }
 }
 
-// What a tenant's actors have in their type ids: `kernels/src/tenant.rs`. And the tenant that a mark is of.
+// Convert between a tenant and the mark in its actors' type ids: see `kernels/src/tenant.rs`.
 RH_FN u32 mark_of(u32 tenant) { return tenant * (u32)segment::tenant_mark; }
 RH_FN u32 tenant_of(u32 mark) {
     u32 inverse = (u32)segment::tenant_mark;
@@ -64,7 +64,7 @@ RH_FN u32 type_id_of(u32 type_index) {
 
 template <class A>
 RH_FN constexpr u32 slot_bytes_of() {
-    // What a handler needs to undo a fault lies behind the state, if it is too much for a thread.
+    // A handler's undo memory follows the state, if it is too large for a thread.
     constexpr u32 bytes = (u32)sizeof(Slot) + (A::State::size + 7) / 8 * 8 + (A::spare_in_slot ? A::spare_bytes : 0);
     static_assert(bytes <= shape::page_bytes, "an actor fits into a page");
     return bytes;
@@ -74,7 +74,7 @@ RH_FN constexpr u32 slot_bytes_of() {
 enum class Class : u32 {
     // One thread, beside other actors.
     narrow,
-    // The first thread alone: there is an inspect in it, which needs the worker's scratch.
+    // Only the first thread: the run contains an inspect, which needs the worker's scratch memory.
     serial,
     // All threads together.
     wide,
@@ -83,8 +83,8 @@ enum class Class : u32 {
 // What is known of a message before it is read.
 namespace noted {
 static constexpr u8 inspects = 1;
-// It makes its actor, if that is not there: a tell or an ask, unless it says with the reason `overloaded` that it creates nothing, or is
-// not to be run because its actor was stopped.
+// The message creates its actor if necessary. A tell or an ask does, unless it has the reason `overloaded`, which means that it
+// creates nothing, or will not run because its actor was stopped.
 static constexpr u8 makes = 2;
 }  // namespace noted
 
@@ -102,14 +102,14 @@ struct WorkerShared {
     Memory memory;
     u32 number;
     u64 key[shape::threads];
-    // Type index above the place in the batch: the order of both is the order of the batch.
+    // The type index in the high bits, and the position in the batch in the low bits. The batch is ordered by both.
     u32 meta[shape::threads];
-    // Of a run, at the place where it begins: its actor, and whether that has stopped.
+    // For each run, at its first position: its actor, and whether that has stopped.
     Slot* slot[shape::threads];
     bool stopped[shape::threads];
-    // Of a message by its place among those that came, bits of `noted`.
+    // For each message, in order of arrival: bits of `noted`.
     u8 notes[shape::threads];
-    // Of a thread: what it sends now, what it sends later, and entries that it may take before it asks the pool.
+    // For each thread: what it sends now, what it sends later, and entries that it may take before it asks the pool.
     Chain out[shape::threads];
     Chain later[shape::threads];
     u32 spare[shape::threads];
@@ -120,18 +120,19 @@ struct WorkerShared {
     u32 whole;
     u32 ended;
     Next next;
-    // What the control block wanted when the last step began, bits of `wish`, and what it said of the time.
+    // The control block's requests (bits of `wish`) and clock offset when the last step began.
     u32 wishes;
     u64 epoch_offset_ns;
     // In this step an actor was stopped, or something is sent later.
     u32 stops;
     u32 delays;
-    // Timers have been fired since the worker last said what it did.
+    // Timers have fired since the worker last reported.
     u32 stirred;
     // The last cut that the worker took part in, and the one that it is to take part in next, or 0.
     u32 cuts;
     u32 cut;
-    // Whether the device makes checkpoints. Then slots on the worker's list of changes, and fillings of its staging memory.
+    // Whether the device makes checkpoints. If so, `changes` counts the slots on the worker's list of changes, and `fillings` the
+    // fillings of its staging memory.
     u32 keeps;
     u32 changes;
     // There may be actors that are not on that list.
@@ -140,8 +141,7 @@ struct WorkerShared {
     // A page has no actor any more.
     u32 emptied;
     u64 stood_ns;
-    // Messages that the worker began with and that are not in its inbox yet, and credits for it that nobody gets before they
-    // are.
+    // Restored messages that are not in the worker's inbox yet, and the inbox credits that are withheld until they are.
     Chain restored;
     u32 restored_count;
     u32 withheld;
@@ -166,8 +166,8 @@ struct WorkerShared {
 
 RH_SHARED WorkerShared worker_shared;
 
-// One batch of one worker. All that it has is in shared memory, at a place that the compiler knows. So it is not handed on, and nothing that
-// is computed of it stays in registers for long.
+// One batch of one worker. All its data is in shared memory, at an address that the compiler knows. So it is not passed around,
+// and nothing derived from it stays in registers for long.
 struct Worker {
     const Memory& memory;
     WorkerShared& shared;
@@ -195,7 +195,7 @@ struct Worker {
         }
     }
 
-    // What is known once all blocks are set up. The first thread.
+    // Reads what is known once all blocks are set up. Only the first thread calls it.
     RH_MEMBER void begin() {
         const Control& control = memory.control();
         shared.keeps = control.keeps;
@@ -205,15 +205,15 @@ struct Worker {
 
     RH_MEMBER u64 now_us() const { return (nanoseconds() + shared.epoch_offset_ns) / 1000; }
 
-    // A stamp that nobody has had.
+    // Returns a new, unique stamp.
     RH_MEMBER u64 next_stamp() { return add_shared(&shared.hlc, (u64)1) + 1; }
 
     RH_MEMBER void fail(DeviceError error) {
-        // Relaxed, at gpu scope: the control block looks at it now and then, and nothing else goes with it.
+        // Relaxed, at gpu scope: the control block polls it, and it publishes no other data.
         store_relaxed_gpu(&memory.control().failed.word, error);
     }
 
-    // An entry for what a handler sends, or null: then the device has failed, and ends.
+    // Takes an entry for a message that a handler sends. Returns 0 if there is none; the device has then failed, and ends.
     RH_MEMBER u32 take_entry() {
         u32& spare = shared.spare[thread_index()];
         u32 entry = spare & ~alone;
@@ -226,7 +226,7 @@ struct Worker {
         return entry;
     }
 
-    // Puts a message together behind what this thread has sent; its payload is the caller's to write, and zero so far.
+    // Appends a message to what this thread has sent. Its payload is zeroed, and the caller writes it.
     RH_MEMBER Message* send(u32 destination, Kind kind, Reason reason, ActorId to, ActorId from, u32 len, u64 delay_us) {
         const u32 taken = take_entry();
         if (taken == 0) return nullptr;
@@ -247,7 +247,7 @@ struct Worker {
         return owner == owner_away ? to_away : owner;
     }
 
-    // Answers an asker through the gateway that knows it. The reply is the caller's to write, and zero so far.
+    // Answers an asker through the gateway that knows it. The reply is zeroed, and the caller writes it.
     RH_MEMBER Message* answer_asker(ActorId asker, ActorId from, Kind kind, Reason reason, u32 len) {
         Message* message = send(to_away, tell, (Reason)0, make_id(answers_type, key_of_shard(asker.type - 1u)), from,
                                 len + behind_bytes, 0);
@@ -255,7 +255,7 @@ struct Worker {
         return message;
     }
 
-    // With an `asker`, who waits for the answer to a message that another actor has handed on.
+    // Answers with an error. `asker` is given if another actor has forwarded the message.
     RH_OUTLINE_MEMBER void answer_error(const Header& asked, Reason reason, u32 line, ActorId asker = ActorId{0, 0, 0}) {
         Worker worker;
         // "line N of the actor's source", as a CPU device says it.
@@ -281,8 +281,8 @@ struct Worker {
         for (u32 i = 0; i < length; i++) message->payload()[i] = (u8)text[i];
     }
 
-    // A message that no handler will answer: its asker gets an error, or it goes to the dead-letter queue. One that is put aside
-    // goes there in any case, for somebody to look at.
+    // Disposes of a message that no handler will answer: its asker gets an error, or it goes to the dead-letter queue. A poison
+    // message always goes there, so that an operator can inspect it.
     RH_OUTLINE_MEMBER void not_handled(const Message& message, Reason reason, u32 line = 0) {
         Worker worker;
         const Header& header = message.header;
@@ -302,7 +302,7 @@ struct Worker {
         if (report != nullptr) put<u32>(report->payload(), line);
     }
 
-    // Answers an inspect. By the first thread alone: the state's bytes go through the worker's scratch.
+    // Answers an inspect. Only the first thread may call it, because the state's bytes go through the worker's scratch memory.
     template <class A>
     RH_OUTLINE_MEMBER void answer_inspect(const Message& message, const Slot* slot) {
         Worker worker;
@@ -312,7 +312,7 @@ struct Worker {
         if (slot == nullptr) return answer_error(message.header, no_actor, 0);
         if (payload_bytes_max <= 24) return answer_error(message.header, too_large, 0);
         u8* scratch = worker.memory.at<u8>(arena::scratch, (u64)worker.number * (sizeof(Slot) + shape::state_bytes_max));
-        // The state is written out once for all its pieces, behind a copy of its slot.
+        // The state is encoded once for all its pieces, after a copy of its slot.
         Slot& written = *reinterpret_cast<Slot*>(scratch);
         u8* bytes = written.state();
         if (offset == 0 || written.key != slot->key || written.type_id != slot->type_id || written.handled != slot->handled) {
@@ -341,14 +341,14 @@ struct Worker {
         add_relaxed_gpu(&(memory.type_counts(number, type_index).*which), by);
     }
 
-    // Notes that an actor differs from what the last cut has of it.
+    // Records that an actor has changed since the last cut.
     RH_OUTLINE_MEMBER void change(Slot& slot) {
         Worker worker;
         slot.marks |= marked::changed;
         worker.memory.changes(worker.number)[add_shared(&worker.shared.changes, 1u)] = worker.table().reference(&slot);
     }
 
-    // Notes how long a message has waited and taken, where it was timed, and what became of it, where it is traced.
+    // Records how long a message waited and ran, if it was timed, and its outcome, if it is traced.
     RH_OUTLINE_MEMBER void note_run(const Header& header, u32 type_index, u64 begun_ns, bool timed, u64 traced_span, bool fault) {
         Worker worker;
         const u64 ended_ns = nanoseconds(), took = ended_ns > begun_ns ? ended_ns - begun_ns : 0;
@@ -365,7 +365,7 @@ struct Worker {
                           (u64)header.to_type << 32;
         write_trace(worker.memory, about, traced_span, header.to_key, header.hlc, begun, begun + took);
     }
-    // Has a message be traced to which a traced one led. Of those with a delay only some are: they often go on for ever.
+    // Traces a message that a traced message led to. Only some delayed messages are traced, because their chains often never end.
     RH_OUTLINE_MEMBER void trace_sent_message(Header& header, u64 cause, u32 hops, bool later) {
         Worker worker;
         const u64 span = span_of(header);
@@ -380,12 +380,12 @@ struct Worker {
         if (mark == 0) return;
         u64 bytes = 0;
         with_type(type_index, [&](auto tag) { bytes = slot_bytes_of<typename decltype(tag)::Actor>(); });
-        // Relaxed, at gpu scope, both: counts that stand for themselves.
+        // Relaxed, at gpu scope, both: the counts publish no other data.
         add_relaxed_gpu(&memory.tenant(tenant_of(mark)).actors, by);
         add_relaxed_gpu(&memory.tenant(tenant_of(mark)).bytes, by * bytes);
     }
 
-    // Whether the tenant of an actor that does not exist may have no more of them.
+    // Returns whether the tenant's quota forbids creating this actor.
     RH_MEMBER bool is_over_quota(u32 type_id, u32 type_index) const {
         const u32 mark = type_id ^ type_id_of(type_index % shape::types);
         if (mark == 0) return false;
@@ -397,7 +397,7 @@ struct Worker {
                load_relaxed_gpu(&of.bytes) + bytes > load_relaxed_gpu(&of.bytes_max);
     }
 
-    // A new actor. The first thread alone.
+    // Creates an actor. Only the first thread may call it.
     RH_OUTLINE_MEMBER Slot* create(u64 key, u32 type_id, u32 type_index) {
         Worker worker;
         Slot* made = nullptr;
@@ -415,7 +415,7 @@ struct Worker {
         return made;
     }
 
-    // The same for a message, if the actor's tenant may have another.
+    // Creates an actor for a message, if its tenant's quota allows that.
     RH_MEMBER Slot* create_for_message(u64 key, u32 type_id, u32 type_index) {
         return is_over_quota(type_id, type_index) ? nullptr : create(key, type_id, type_index);
     }

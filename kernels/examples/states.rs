@@ -1,4 +1,5 @@
-//! What a message costs a worker of a CPU device, by the size of the actor's state and by what the handler writes of it.
+//! What a message costs a CPU device's worker, depending on the size of the actor's state and on how much of it the handler
+//! writes.
 //!
 //! `cargo run --release -p ringhold-kernels --example states`. One actor sends itself a chain of messages; the figure is the processor time of
 //! a message in the fastest of five chains. `docs/measurements.md` has the results.
@@ -58,7 +59,7 @@ macro_rules! actor_of {
                         state.items[at].a = left as u64;
                         (left, Message::Put { left: left - 1, one })
                     }
-                    // In the others one can.
+                    // In the other handlers, a fault can follow it.
                     Message::Swap { left, one } => {
                         state.items.swap(at, (at + one) % ITEMS);
                         (left / one, Message::Swap { left: left - 1, one })

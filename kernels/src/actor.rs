@@ -21,12 +21,12 @@ pub trait Actor: Send + Sync + 'static {
     const TYPE: TypeId = TypeId::of(Self::NAME);
     /// The name of the module, by which other modules' device code refers to this one.
     const MODULE: &'static str;
-    /// Whether a handler can end in a fault; if not, nothing is noted to undo what it sends.
+    /// Whether a handler can fault. If it cannot, nothing is recorded to undo its sends.
     const CAN_FAULT: bool;
     const THREADS_PER_ACTOR: u32;
     /// Stack that its handler may need for large values, beyond what any thread has.
     const STACK_BYTES: usize = 0;
-    /// What each of its actors has behind its state in a ring kernel, to undo faults.
+    /// Bytes that each actor has after its state in a ring kernel, for undoing faults.
     const CUDA_SPARE_BYTES: usize = 0;
     /// Grows when state, messages or replies change.
     const VERSION: u32 = 1;
@@ -34,13 +34,13 @@ pub trait Actor: Send + Sync + 'static {
     const LOG_LINES: &'static [&'static str] = &[];
     /// The types of this module as CUDA C++.
     const CUDA_TYPES: &'static str;
-    /// The functions of this module as CUDA C++; every registered module's types come before.
+    /// The functions of this module as CUDA C++. The types of all registered modules precede them.
     const CUDA_FUNCTIONS: &'static str;
 
-    /// Names, types and offsets of state, messages and replies.
+    /// Returns the names, types and offsets of the state, messages and replies.
     fn schema() -> Schema;
 
-    /// What the type looked like in former versions.
+    /// Returns the type's former versions.
     fn formers() -> Vec<Former> {
         Vec::new()
     }
@@ -54,7 +54,7 @@ pub trait MessageOf: Plain {
     type Actor: Actor<Message = Self>;
 }
 
-/// What running a handler came to.
+/// The result of running a handler.
 pub type Handled = Result<(), Fault>;
 
 /// Why a handler could not go on. The message then has had no effect: state, sends and reply are undone.
@@ -80,7 +80,7 @@ pub enum FaultKind {
 
 /// What a handler can do besides changing its state. Nothing here blocks or fails.
 pub struct Context<'a> {
-    /// Of the message that is run: its receiver is this actor.
+    /// The header of the running message. Its receiver is this actor.
     header: &'a Header,
     pub(crate) outbox: &'a mut Outbox,
     /// How many timers the handler has made.
@@ -89,32 +89,32 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// For whoever runs handlers: a worker, or [`crate::trial`].
+    /// Creates a context for the code that runs handlers: a worker, or [`crate::trial`].
     #[inline(always)]
     pub(crate) fn new(header: &'a Header, outbox: &'a mut Outbox, dice: Dice<'a>) -> Context<'a> {
         Context { header, outbox, timers: 0, dice }
     }
 
-    /// This actor.
+    /// Returns this actor's id.
     #[inline(always)]
     pub fn id(&self) -> ActorId {
         self.outbox.without_mark(self.header.to())
     }
 
-    /// Who sent the message. A client's id has type 0 and is good for nothing but comparing.
+    /// Returns the message's sender. A client's id has type 0 and is only useful for comparing.
     #[inline(always)]
     pub fn sender(&self) -> ActorId {
         self.outbox.without_mark(self.header.from())
     }
 
-    /// The time of this run of the handler, in microseconds since the Unix epoch.
+    /// Returns the time of this run of the handler, in microseconds since the Unix epoch.
     #[inline(always)]
     pub fn now_us(&self) -> u64 {
         self.outbox.now.us()
     }
 
-    /// The stamp of this run of the handler: later than that of every message that led to it. It is the time in microseconds
-    /// since the Unix epoch, times 4,096, plus a counter.
+    /// Returns the stamp of this run of the handler, which is later than that of every message that led to it. It is the time in
+    /// microseconds since the Unix epoch, times 4,096, plus a counter.
     #[inline(always)]
     pub fn now(&self) -> u64 {
         self.outbox.now.0
@@ -128,25 +128,25 @@ impl<'a> Context<'a> {
         self.dice.draw(self.header.to())
     }
 
-    /// Answers the asker. The first reply counts; when nobody asked, it goes nowhere and is counted.
+    /// Answers the asker. Only the first reply counts. If the message is not an ask, the reply is dropped and counted.
     #[inline(always)]
     pub fn reply<R: Plain>(&mut self, reply: R) {
         self.outbox.reply(self.header, &reply);
     }
 
-    /// Hands what was asked on to another actor, whose reply answers the asker. A message that nobody waits for is sent as by
-    /// [`Context::send`].
+    /// Forwards the ask to another actor, whose reply answers the asker. If no asker is waiting, this is like [`Context::send`].
     pub fn forward<M: MessageOf>(&mut self, to: ActorId, message: M) {
         self.outbox.hand_on(self.header, to, &message);
     }
 
-    /// Takes the right to answer the asker: for later, or for another actor. It is nobody's if nobody asked, or a reply was given.
-    /// An asker that is neither answered, nor kept in the state, nor sent on is told so when the handler returns.
+    /// Takes the right to answer the asker, to use it later or pass it to another actor. The result is empty if the message is
+    /// not an ask, or already has a reply. If the handler returns without answering the asker, keeping it in the state or sending
+    /// it on, the asker is told so.
     pub fn asker<A: Actor>(&mut self) -> Asker<A> {
         Asker::new(self.outbox.take_asker(self.header))
     }
 
-    /// Answers an asker, whoever was asked. The first answer counts.
+    /// Answers an asker, whichever actor it asked. Only the first answer counts.
     pub fn answer<A: Actor>(&mut self, asker: Asker<A>, reply: A::Reply) {
         self.outbox.answer(self.header.to(), asker.id(), (Kind::Reply, None), &reply.to_bytes());
     }

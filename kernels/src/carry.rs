@@ -1,10 +1,10 @@
-//! From one layout to another, by the names of fields and variants: what has the same name in both is carried over.
+//! Converts values from one layout to another. Fields and variants that have the same name in both are carried over.
 
 use crate::collections::Shape;
 use crate::schema::{Enum, Field, Schema, Type, Variant};
 
-/// The value of type `to` that has all that this value has under the same names, in the same types or wider ones, and is zero
-/// otherwise. `None` if something of the value has no counterpart.
+/// Converts a value to the type `to`. Each part goes to the part with the same name, whose type is the same or wider, and the
+/// rest is zero. Returns `None` if a part of the value has no counterpart.
 pub fn carry(from: &Type, to: &Type, bytes: &[u8]) -> Option<Vec<u8>> {
     let mut out = vec![0; to.size()];
     fill(from, to, bytes, &mut out).then_some(out)
@@ -64,7 +64,7 @@ fn fields(from: &[Field], to: &[Field], bytes: &[u8], out: &mut [u8]) -> bool {
     })
 }
 
-/// Whether an integer type is signed.
+/// Returns whether an integer type is signed.
 fn signed(ty: &Type) -> Option<bool> {
     match ty {
         Type::U8 | Type::U16 | Type::U32 | Type::U64 => Some(false),
@@ -73,7 +73,7 @@ fn signed(ty: &Type) -> Option<bool> {
     }
 }
 
-/// Whether every integer of the one type is one of the other.
+/// Returns whether `to` is a larger integer type that holds every value of `from`.
 fn is_wider(from: &Type, to: &Type) -> bool {
     match (signed(from), signed(to)) {
         (Some(from_signed), Some(to_signed)) => to.size() > from.size() && (to_signed || !from_signed),
@@ -91,8 +91,8 @@ fn widen(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> bool {
     true
 }
 
-/// What [`carry`] would leave behind of some value: the first field or variant without a counterpart. Where arrays are `fixed`, also the
-/// first one that grows: in a ring buffer, the items are at other places once it is longer.
+/// Describes what [`carry`] could lose: the first field or variant without a counterpart. If arrays are `fixed`, an array that
+/// grows counts too, because the items of a ring buffer have other positions in a longer array.
 pub fn lost(from: &Type, to: &Type, fixed: bool) -> Option<String> {
     lost_in(from, to, from.name(), fixed)
 }
@@ -141,7 +141,7 @@ fn lost_of(from: &[Field], to: &[Field], path: &str, fixed: bool) -> Option<Stri
     })
 }
 
-/// What is different between two layouts of one actor type, field by field.
+/// Lists the differences between two layouts of one actor type, field by field.
 pub fn differences(from: &Schema, to: &Schema) -> Vec<String> {
     let mut all = Vec::new();
     for (from, to) in [(&from.state, &to.state), (&from.message, &to.message), (&from.reply, &to.reply)] {
@@ -247,7 +247,7 @@ mod tests {
         (0..random.below(4)).map(|i| (format!("f{i}"), any(random, depth.saturating_sub(1)))).collect()
     }
 
-    /// One after the other: what reads them goes by their offsets.
+    /// Lays the fields out consecutively. Their readers use the offsets.
     fn laid_out(from: u32, fields: Vec<(String, Type)>) -> (Vec<Field>, u32) {
         let mut offset = from;
         let place = |(name, ty): (String, Type)| {
@@ -275,7 +275,7 @@ mod tests {
         Type::Enum(Enum { name: "E".into(), size, align: 1, variants })
     }
 
-    /// The type with more in it: fields and variants before and behind, longer arrays, wider numbers.
+    /// Returns an extended type: more fields and variants at both ends, longer arrays, wider numbers.
     fn grown(random: &mut Random, ty: &Type) -> Type {
         let mut with_more = |fields: &[Field]| {
             let mut more: Vec<(String, Type)> = vec![("a".into(), any(random, 0))];
@@ -302,7 +302,7 @@ mod tests {
         }
     }
 
-    /// A value of the type, with bytes that are one.
+    /// Writes a random, valid value of the type.
     fn value(random: &mut Random, ty: &Type, out: &mut [u8]) {
         match ty {
             Type::Bool => out[0] = random.below(2) as u8,
@@ -337,7 +337,7 @@ mod tests {
         }
     }
 
-    /// Whether all of a value is in the grown one.
+    /// Returns whether the grown value contains all of the original.
     fn is_in(was: &Type, is: &Type, bytes: &[u8], now: &[u8]) -> bool {
         let all = |was: &[Field], is: &[Field]| {
             was.iter().all(|was| {
@@ -363,7 +363,7 @@ mod tests {
         }
     }
 
-    /// The value as one of another type, where nothing is lost in a state.
+    /// Converts the value to another type, if a state would lose nothing by that.
     fn carried<Old: Plain, New: Plain>(old: Old) -> Option<New> {
         let (from, to) = (Old::describe(), New::describe());
         let bytes = carry(&from, &to, &old.to_bytes()).filter(|_| lost(&from, &to, true).is_none())?;

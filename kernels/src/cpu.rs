@@ -13,8 +13,8 @@ use crate::segment::Segment;
 use crate::stack;
 use crate::worker::{Bells, Worker, workers};
 
-/// Idle steps before a worker parks: it looks around for about a microsecond, so that a reply to what it just sent
-/// finds it awake, and never burns a core to wait.
+/// Idle steps before a worker parks. It polls for about a microsecond, so that it is awake for a reply to what it just sent, but
+/// never burns a core to wait.
 const IDLE_STEPS_MAX: u32 = 16;
 
 /// Threads that run a device. Dropping it does not stop them: the segment's stop word does.
@@ -22,8 +22,8 @@ pub struct Host {
     threads: Vec<JoinHandle<()>>,
 }
 
-/// Starts the workers of a device; they say when they are up. `own` holds each worker's bell, `node` the node's. By `timer`, if
-/// there is one, some of the messages are timed.
+/// Starts the workers of a device, which report when they are up. `own` holds each worker's bell, `node` the node's. If there is
+/// a `timer`, it times some of the messages.
 pub fn start(
     segment: &Arc<Segment>,
     registry: &Arc<Registry>,
@@ -36,7 +36,7 @@ pub fn start(
     let bells = Bells { workers: Arc::new(as_bells), node: node.clone() };
     segment.device().pid.store(std::process::id(), Release);
     let mut threads = Vec::new();
-    // Rust's own setting for the stacks of threads counts too.
+    // Rust's own setting for thread stack sizes applies too.
     let usual_bytes = std::env::var("RUST_MIN_STACK").ok().and_then(|bytes| bytes.parse().ok()).unwrap_or(0);
     let stack_bytes = stack::USUAL_BYTES.max(usual_bytes) + registry.stack_bytes();
     for (mut worker, bell) in workers(segment, registry, &bells).into_iter().zip(own) {
@@ -68,7 +68,7 @@ impl Host {
         if failed.is_empty() { Ok(()) } else { Err(format!("panicked: {}", failed.join(", "))) }
     }
 
-    /// Whether any worker has ended, in order or not.
+    /// Returns whether any worker has ended, cleanly or not.
     pub fn is_over(&self) -> bool {
         self.threads.iter().any(JoinHandle::is_finished)
     }
@@ -90,7 +90,7 @@ fn run(mut worker: Worker, bell: &EventBell, clock: &dyn Clock) {
         if idle_steps < IDLE_STEPS_MAX {
             std::hint::spin_loop();
         } else if !step.idle {
-            // Something waits for room on the other side, which rings no bell: look again soon.
+            // Output is waiting for room at its receiver, and no bell signals that: poll again soon.
             std::thread::sleep(Duration::from_micros(50));
         } else if worker.park() {
             bell.wait(step.next_timer_us.map(|due| Duration::from_micros(due.saturating_sub(now_us).max(1))));

@@ -1,14 +1,14 @@
 //! Actor types as one CUDA C++ translation unit.
 //!
-//! The macro leaves the C++ of each module in two constants of its `Actor`; the headers they stand on are in
-//! `kernels/cuda`. What comes out compiles by NVRTC for a GPU and as C++17 on the host.
+//! The macro leaves the C++ of each module in two constants of its `Actor`; the headers they depend on are in `kernels/cuda`. The
+//! result compiles with NVRTC for a GPU and as C++17 on the host.
 
 use std::fmt::Write;
 
 use crate::actor::Actor;
 use crate::registry::ActorType;
 
-/// The headers, each with its name, in the order in which they stand on each other. They need no other.
+/// The headers with their names, in dependency order. They need no other headers.
 pub const PRELUDE: [(&str, &str); 7] = [
     ("types.cuh", include_str!("../cuda/types.cuh")),
     ("arith.cuh", include_str!("../cuda/arith.cuh")),
@@ -19,7 +19,7 @@ pub const PRELUDE: [(&str, &str); 7] = [
     ("context.cuh", include_str!("../cuda/context.cuh")),
 ];
 
-/// The options without which NVRTC might give other bits. What a user leaves unused is for rustc to tell.
+/// The options without which NVRTC might compute different bits. Warnings about unused code are left to rustc.
 pub const NVRTC_OPTIONS: [&str; 7] = [
     "--std=c++17",
     "--fmad=false",
@@ -30,13 +30,13 @@ pub const NVRTC_OPTIONS: [&str; 7] = [
     "--device-as-default-execution-space",
 ];
 
-/// The same for a host compiler in the manner of GCC or Clang. A handler's endless loop must stay one.
+/// The same for a host compiler like GCC or Clang. A handler's endless loop must stay endless.
 pub const HOST_OPTIONS: [&str; 4] = ["-std=c++17", "-ffp-contract=off", "-fno-fast-math", "-fno-finite-loops"];
 
 /// The C++ of one actor type.
 #[derive(Clone, Copy, Debug)]
 pub struct Source {
-    /// The module's name; its C++ namespace is `rh_` and this.
+    /// The module's name. Its C++ namespace is this name with the prefix `rh_`.
     pub module: &'static str,
     pub types: &'static str,
     pub functions: &'static str,
@@ -47,7 +47,7 @@ impl Source {
         Source { module: A::MODULE, types: A::CUDA_TYPES, functions: A::CUDA_FUNCTIONS }
     }
 
-    /// The C++ namespace of the module; `Actor` in it is what a device's worker is a template over.
+    /// Returns the module's C++ namespace. A device's worker is a template over the `Actor` in it.
     pub fn namespace(&self) -> String {
         let ascii =
             self.module.chars().map(|c| if c.is_ascii() { c.to_string() } else { format!("_u{:x}_", c as u32) });
@@ -61,8 +61,8 @@ impl From<&ActorType> for Source {
     }
 }
 
-/// The headers, then every module's types, then every module's functions: a handler may send the messages of
-/// any other module here. Module names must differ from each other.
+/// Concatenates the headers, all modules' types, and then all modules' functions, so that a handler may send the messages of any
+/// of these modules. Module names must be unique.
 pub fn translation_unit(actors: &[Source]) -> String {
     let mut text = String::new();
     for (name, header) in PRELUDE {

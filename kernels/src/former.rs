@@ -1,7 +1,7 @@
-//! Former versions of an actor type: what they looked like, and how their states and messages become today's.
+//! Former versions of an actor type: their layouts, and how their states and messages are converted to the present version.
 //!
-//! A node converts what it reads of a former version before a device gets it. So one conversion serves every kind of device, and a ring
-//! kernel knows the present layout alone.
+//! A node converts data of a former version before a device gets it. So one conversion serves every kind of device, and a ring
+//! kernel knows only the present layout.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::registry::ActorType;
 use crate::schema::{Schema, Type};
 use crate::stack;
 
-/// A version as its module declares it: the types that were different in it, each with a function if it has one.
+/// A version as its module declares it: the types that differed in it, each with an optional conversion function.
 pub struct Former {
     version: u32,
     state: Option<Step>,
@@ -20,14 +20,14 @@ pub struct Former {
     reply: Option<Step>,
 }
 
-/// From one layout to that of the next version.
+/// A conversion from one layout to that of the next version.
 #[derive(Clone)]
 struct Step {
     from: Type,
     to: Type,
-    /// The type's own function; without one, all that has the same name is carried over.
+    /// The type's own conversion function. Without one, everything with the same name is carried over.
     convert: Option<Arc<Convert>>,
-    /// What that function is to look like, and where it belongs; `None` where there can be none.
+    /// That function's signature, and where it belongs; `None` if there can be no such function.
     function: Option<String>,
 }
 
@@ -57,7 +57,8 @@ impl Part {
     }
 }
 
-/// Returns what to write in the module of a type so that it goes on from a layout that it does not know: `then`, if that can be read.
+/// Returns advice on what to write in a type's module so that it can continue from an unknown layout. `then` is that layout, if
+/// it can be read.
 pub fn advice(then: Option<&Schema>, now: &ActorType) -> String {
     let is_raised = now.version > 1 && now.formers.first().is_none_or(|former| former.version + 1 < now.version);
     let version = now.version - u32::from(is_raised);
@@ -84,7 +85,7 @@ pub fn advice(then: Option<&Schema>, now: &ActorType) -> String {
     copy + &functions.collect::<String>()
 }
 
-/// Bytes of the one layout as the other; `None` if they are no value.
+/// Converts bytes from one layout to the other. Returns `None` if they are not a valid value.
 type Convert = dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync;
 
 impl Former {
@@ -92,7 +93,7 @@ impl Former {
         Former { version, state: None, message: None, reply: None }
     }
 
-    /// The state had this type, and the next version has that one.
+    /// Declares that the state had the type `Old`, and has the type `New` in the next version.
     #[must_use]
     pub fn state<Old: Plain, New: Plain>(mut self, convert: Option<fn(Old) -> New>) -> Former {
         self.state = Some(Step::of::<Old, New>(convert));
@@ -105,7 +106,7 @@ impl Former {
         self
     }
 
-    /// Replies go back to those who know the former version.
+    /// Declares the reply's types. Replies are converted backwards, for askers that know the former version.
     #[must_use]
     pub fn reply<Old: Plain, New: Plain>(mut self, convert: Option<fn(New) -> Old>) -> Former {
         self.reply = Some(Step::of::<New, Old>(convert));
@@ -116,7 +117,7 @@ impl Former {
 impl Step {
     fn of<From: Plain, To: Plain>(convert: Option<fn(From) -> To>) -> Step {
         let convert = convert.map(|convert| {
-            // The function takes and gives its values on the stack.
+            // The function's argument and result are on the stack.
             let stack_bytes = stack::COPIES * (From::SIZE + To::SIZE);
             let of_bytes =
                 move |bytes: &[u8]| stack::with(stack_bytes, || Some(convert(*From::boxed(bytes)?).to_bytes()));
@@ -163,10 +164,10 @@ pub enum NotConverted {
     Panicked { function: String, text: String },
 }
 
-/// A former version of a registered type, with the whole way from it to the present one.
+/// A former version of a registered type, with all conversion steps from it to the present one.
 pub struct Version {
     pub version: u32,
-    /// As the build that had it knew it.
+    /// The schema as the build with that version knew it.
     pub schema: Schema,
     pub layout_hash: u64,
     state: Vec<Step>,
@@ -210,7 +211,7 @@ impl Version {
         versions
     }
 
-    /// What a conversion without a function of its own would lose, if anything, and the function that is missing.
+    /// Returns what a conversion without its own function would lose, if anything, and the missing function.
     pub(crate) fn lost(&self) -> Option<(String, String)> {
         let steps = [
             (self.state.first(), Part::State),
@@ -223,10 +224,10 @@ impl Version {
         })
     }
 
-    /// Returns a state of this version as the present one.
+    /// Converts a state of this version to the present version.
     ///
     /// # Errors
-    /// If it is none, or its conversion panics.
+    /// If the bytes are not such a state, or the conversion panics.
     pub fn state(&self, state: &[u8]) -> Result<Vec<u8>, NotConverted> {
         run(&self.state, state)
     }
@@ -239,7 +240,7 @@ impl Version {
         front(&self.message, &self.schema.message, message)
     }
 
-    /// Returns a reply as this version knew it.
+    /// Converts a reply back to this version.
     ///
     /// # Errors
     /// As [`Version::state`]. Also if this version had no such variant.
@@ -255,21 +256,21 @@ impl Version {
     /// # Errors
     /// As [`Version::reply`].
     pub fn reply_from(&self, then: &Version, reply: &[u8]) -> Result<Vec<u8>, NotConverted> {
-        // The way to this version leads through the later ones.
+        // The conversion to this version passes through the later ones.
         run(&self.reply[then.reply.len()..], reply)
     }
 
-    /// Returns a message as this version knew it, by the names of its fields.
+    /// Converts a message back to this version, by the names of its fields.
     ///
     /// # Errors
-    /// As [`Version::state`]. Also if something of it has no counterpart.
+    /// As [`Version::state`]. Also if a part of it has no counterpart.
     pub fn message_for_then(&self, message: &[u8], now: &Schema) -> Result<Vec<u8>, NotConverted> {
         let step = Step { from: now.message.clone(), to: self.schema.message.clone(), convert: None, function: None };
         front(&[step], &now.message, message)
     }
 }
 
-/// Converts a message or a reply, and leaves what is behind it as it is: who asked, for example.
+/// Converts a message or a reply, and keeps the bytes that follow it, such as the asker.
 fn front(steps: &[Step], of: &Type, bytes: &[u8]) -> Result<Vec<u8>, NotConverted> {
     let (value, behind) = bytes.split_at_checked(of.size()).ok_or_else(|| NotConverted::NoValue(of.name()))?;
     let mut converted = run(steps, value)?;

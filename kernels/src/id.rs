@@ -1,12 +1,12 @@
-//! Names of things: keys, actor types, actors.
+//! Identifiers: keys, actor types, actors.
 
 use std::fmt;
 
-/// Which actor of its type: 64 bits, chosen by the user.
+/// Identifies an actor within its type: 64 bits, chosen by the user.
 ///
-/// Whole numbers are themselves. Short names (up to eight bytes of text) are packed without loss by
-/// [`Key::name`], so that `JFK` or `N14228` are keys and print as themselves. Longer text can be hashed with
-/// [`Key::hashed`]; two texts share a key with probability 2⁻⁶⁴ a pair.
+/// An integer is its own key. Short names (up to eight bytes of text) are packed without loss by [`Key::name`], so that `JFK` or
+/// `N14228` are keys and print as themselves. Longer text can be hashed with [`Key::hashed`]; two texts share a key with
+/// probability 2⁻⁶⁴ per pair.
 ///
 /// A packed name is a number too: `A` and 65 are the same key. [`Key::parse`] therefore reads a key from only one of the two,
 /// and asks for a prefix on the other.
@@ -22,11 +22,11 @@ const NAME_BYTES_MAX: usize = 8;
 /// 2³² divided by the golden ratio, which spreads consecutive numbers most evenly (Knuth, TAOCP 3, §6.4), and its inverse.
 const GROUP_FACTOR: u32 = 0x9e37_79b1;
 const GROUP_FACTOR_INVERSE: u32 = 0x0e8b_2f51;
-/// Names up to this length are numbers below 2³², as which keys are far more common.
+/// Names up to this length pack into numbers below 2³², and such keys are far more often meant as numbers.
 const SHORT_NAME_BYTES_MAX: usize = 4;
 
 impl Key {
-    /// Packs up to eight bytes of text, first byte lowest. `None` if it is empty, longer, or holds a NUL.
+    /// Packs up to eight bytes of text, first byte lowest. Returns `None` if the text is empty or longer, or contains a NUL.
     pub const fn name(text: &str) -> Option<Key> {
         let bytes = text.as_bytes();
         if bytes.is_empty() || bytes.len() > NAME_BYTES_MAX {
@@ -44,12 +44,12 @@ impl Key {
         Some(Key(packed))
     }
 
-    /// FNV-1a of the text, 64 bits.
+    /// Hashes the text with 64-bit FNV-1a.
     pub const fn hashed(text: &str) -> Key {
         Key(fnv1a(text.as_bytes()))
     }
 
-    /// The text this key packs, if it is printable ASCII of at least two characters.
+    /// Returns the text that this key packs, if it is printable ASCII of at least two characters.
     pub fn as_name(self) -> Option<String> {
         let text = self.text()?;
         (text.len() >= 2 && text.bytes().all(|b| b.is_ascii_graphic())).then_some(text)
@@ -59,8 +59,8 @@ impl Key {
     /// `group:G/M` ([`Key::near`]); or `number:N` and `name:TEXT`, which are never taken for anything else.
     ///
     /// # Errors
-    /// Also for text that could be either a number or a name, or another number (`007`): the error says how to write each. No two
-    /// texts without a prefix are the same key.
+    /// If the text is not a key. That includes text that could be either a number or a name, or another number (`007`): the error
+    /// says how to write each. No two texts without a prefix are the same key.
     pub fn parse(text: &str) -> Result<Key, String> {
         if let Some(name) = text.strip_prefix(NAME) {
             return Key::name(name).ok_or_else(|| format!("`{name}` is no name: a name has 1 to 8 bytes"));
@@ -105,7 +105,7 @@ impl Key {
         Ok(key)
     }
 
-    /// The text that these bytes are, where all of it can be read on a terminal.
+    /// Returns the bytes as text, if all of it is readable on a terminal.
     fn text(self) -> Option<String> {
         let bytes = self.0.to_le_bytes();
         let len = bytes.iter().rposition(|byte| *byte != 0)? + 1;
@@ -113,18 +113,18 @@ impl Key {
         is_readable(text).then(|| text.into())
     }
 
-    /// The text from which [`Key::parse`] reads this key as a name.
+    /// Returns the text from which [`Key::parse`] reads this key as a name.
     fn plain_name(self) -> Option<String> {
         self.text().filter(|text| is_plain_name(text))
     }
 
-    /// The number, with its prefix where it needs one.
+    /// Formats the key as a number, with a prefix if it needs one.
     fn number(self) -> String {
         let prefix = if self.plain_name().is_some() { NUMBER } else { "" };
         format!("{prefix}{}", self.0)
     }
 
-    /// The name as which this key is shown, so that [`Key::parse`] reads it back; `None` where it is more likely a number.
+    /// Returns the name to show for this key, which [`Key::parse`] reads back, or `None` if the key is more likely a number.
     pub(crate) fn shown_name(self) -> Option<String> {
         let text = self.text()?;
         if is_plain_name(&text) {
@@ -145,29 +145,30 @@ impl Key {
 }
 
 impl Key {
-    /// A key that shares its shard with all of the same group, so that their actors run on one worker, whatever their types.
+    /// Returns a key that shares its shard with all keys of the same group, so that their actors run on one worker, whatever
+    /// their types.
     ///
-    /// Each pair is a key of its own, and groups with neighbouring numbers are spread evenly over the shards.
+    /// Each pair gives a different key, and groups with neighbouring numbers are spread evenly over the shards.
     pub const fn near(group: u32, member: u32) -> Key {
         Key::unmix((group.wrapping_mul(GROUP_FACTOR) as u64) << 32 | member as u64)
     }
 
-    /// The group that [`Key::near`] made this key of. Every key has one.
+    /// Returns the group from which [`Key::near`] makes this key. Every key has one.
     pub const fn group(self) -> u32 {
         ((self.mix() >> 32) as u32).wrapping_mul(GROUP_FACTOR_INVERSE)
     }
 
-    /// The member that [`Key::near`] made this key of.
+    /// Returns the member from which [`Key::near`] makes this key.
     pub const fn member(self) -> u32 {
         self.mix() as u32
     }
 
-    /// A key of this shard, whose number is in the high bits of [`Key::mix`].
+    /// Returns a key in this shard. The shard's number is in the high bits of [`Key::mix`].
     pub const fn of_shard(shard: u32) -> Key {
         Key::unmix((shard as u64) << (64 - crate::outbox::SHARDS.trailing_zeros()))
     }
 
-    /// [`Key::mix`] backwards.
+    /// Inverts [`Key::mix`].
     const fn unmix(mixed: u64) -> Key {
         let x = mixed.wrapping_mul(0x96de_1b17_3f11_9089);
         let x = (x ^ (x >> 29) ^ (x >> 58)).wrapping_mul(0xf1de_83e1_9937_733d);
@@ -178,7 +179,7 @@ impl Key {
 impl std::str::FromStr for Key {
     type Err = String;
 
-    /// As [`Key::parse`].
+    /// Calls [`Key::parse`].
     fn from_str(text: &str) -> Result<Key, String> {
         Key::parse(text)
     }
@@ -190,7 +191,7 @@ impl From<u64> for Key {
     }
 }
 
-/// Whether all of it can be seen, and steers no terminal.
+/// Returns whether all characters are visible, and none controls a terminal.
 fn is_readable(text: &str) -> bool {
     text.chars().all(|c| c.is_ascii_graphic() || c == ' ' || !c.is_ascii() && c.is_alphanumeric())
 }
@@ -206,10 +207,10 @@ fn parse_number(digits: &str) -> Result<Key, String> {
     digits.parse().map(Key).map_err(|_| format!("`{digits}` does not fit 64 bits: the largest key is {}", u64::MAX))
 }
 
-/// Whether this text is a key as a name, and the number that it packs into needs a prefix.
+/// Returns whether this text parses as a name, so that the number that it packs into needs a prefix.
 ///
-/// It holds for few short texts, so that most numbers in use remain keys as they are: a letter, and words of letters and digits,
-/// which may have marks between them. `*` is the number 42 and nothing else.
+/// It holds for few short texts, so that most numbers in use need no prefix. It holds for a letter, and for words of letters and
+/// digits, which may have punctuation between them. `*` is the number 42 and nothing else.
 fn is_plain_name(text: &str) -> bool {
     if text.is_empty() || is_digits(text) || [NUMBER, NAME, HASH].iter().any(|prefix| text.starts_with(prefix)) {
         return false;
@@ -225,7 +226,7 @@ fn ambiguous(text: &str, other: &str, this: &str, that: &str) -> String {
     format!("`{text}` is ambiguous, because the {other} is the same key: write `{this}` or `{that}`")
 }
 
-/// In a form that [`Key::parse`] reads back as the same key.
+/// Writes the key in a form that [`Key::parse`] reads back as the same key.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&self.shown_name().unwrap_or_else(|| self.number()))
@@ -238,9 +239,9 @@ impl fmt::Debug for Key {
     }
 }
 
-/// Which actor type: a hash of its registered name, so that it means the same on every node.
+/// Identifies an actor type. It is a hash of the registered name, so that it means the same on every node.
 ///
-/// Zero is no actor type: it marks a client waiting for a reply.
+/// Zero is not an actor type: it marks a client waiting for a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, serde::Serialize, serde::Deserialize)]
 #[repr(transparent)]
 pub struct TypeId(pub u32);
@@ -249,7 +250,7 @@ impl TypeId {
     /// No actor: the sender is a client, and the key is its ticket.
     pub const CLIENT: TypeId = TypeId(0);
 
-    /// The id of the type registered as `name`. The registry refuses two names with one id.
+    /// Returns the id of the type registered as `name`. The registry refuses two names with one id.
     pub const fn of(name: &str) -> TypeId {
         let hash = fnv1a(name.as_bytes());
         let folded = (hash ^ (hash >> 32)) as u32;
@@ -290,7 +291,7 @@ impl fmt::Debug for ActorId {
     }
 }
 
-/// FNV-1a, 64 bits (Fowler, Noll, Vo): <http://www.isthe.com/chongo/tech/comp/fnv/>.
+/// Computes 64-bit FNV-1a (Fowler, Noll, Vo): <http://www.isthe.com/chongo/tech/comp/fnv/>.
 pub const fn fnv1a(bytes: &[u8]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325u64;
     let mut i = 0;
@@ -364,7 +365,7 @@ mod tests {
             state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
             let random = Key(state).mix();
             check(Key(random));
-            // The same made of printable bytes, of each length.
+            // The same with printable bytes, at each length.
             let text: Vec<u8> = random.to_le_bytes().iter().map(|byte| b' ' + byte % 95).collect();
             (1..=8).for_each(|len| check(Key::name(std::str::from_utf8(&text[..len]).unwrap()).unwrap()));
         }
@@ -381,7 +382,7 @@ mod tests {
                 assert_eq!(Key::parse(&format!("group:{group}/{member}")), Ok(key));
             }
         }
-        // Devices have runs of shards, and their workers take them in turn.
+        // Devices own ranges of shards, and assign them to their workers round-robin.
         let shards: Vec<usize> = (0..400).map(|group| shard_of(Key::near(group, 0))).collect();
         for part in 0..4 {
             let in_run = shards.iter().filter(|shard| *shard / (SHARDS / 4) == part).count();

@@ -36,7 +36,7 @@ use crate::schema::{Enum, Field, Schema, Struct, Type, Variant};
 use crate::suggest;
 use crate::timer::is_timer;
 
-/// Why JSON is no value of a type: the first place where it is not.
+/// Why JSON is not a value of a type. It describes the first mismatch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Error {
     /// Where: `Deposit.cents`, `legs[2].delay`; empty for the whole value.
@@ -57,7 +57,7 @@ impl fmt::Display for Error {
     }
 }
 
-/// The actor types that ids may name. Empty knows none: then any name is taken, and ids print their type as hex.
+/// The actor types that ids may name. If the list is empty, any name is accepted, and ids print their type as hex.
 #[derive(Clone, Debug, Default)]
 pub struct TypeNames(Vec<String>);
 
@@ -70,7 +70,7 @@ impl TypeNames {
         TypeNames::new(schemas.iter().map(|schema| schema.name.as_str()))
     }
 
-    /// The registered name, else `0x` and eight hex digits.
+    /// Returns the registered name, or else `0x` and eight hex digits.
     pub fn name(&self, type_id: TypeId) -> String {
         match self.0.iter().find(|name| TypeId::of(name) == type_id) {
             Some(name) => name.clone(),
@@ -92,22 +92,23 @@ impl TypeNames {
     }
 }
 
-/// A key as JSON: a name where it most likely is one, in the form that [`Key::parse`] reads back as the same key, else a number.
+/// Converts a key to JSON. A key that is most likely a name becomes a string that [`Key::parse`] reads back as the same key. Any
+/// other becomes a number.
 pub fn key_to_json(key: Key) -> Value {
     key.shown_name().map_or_else(|| json!(key.0), Value::String)
 }
 
-/// A schema as text, for [`schema_from_text`].
+/// Encodes a schema as text, for [`schema_from_text`].
 pub fn schema_to_text(schema: &Schema) -> String {
     serde_json::to_string(schema).expect("a schema has names and numbers alone")
 }
 
-/// The schema in a text, or `None` if it is none that this build reads.
+/// Decodes a schema from text. Returns `None` if this build cannot read it.
 pub fn schema_from_text(text: &[u8]) -> Option<Schema> {
     serde_json::from_slice(text).ok()
 }
 
-/// Reads JSON in which no object has a field twice: which of the two values was meant cannot be known.
+/// Parses JSON. It rejects an object that has a field twice, because it cannot know which value was meant.
 pub fn parse(text: &str) -> Result<Value, serde_json::Error> {
     serde_json::from_str(text).map(|Unique(value)| value)
 }
@@ -175,14 +176,14 @@ impl<'de> Visitor<'de> for UniqueVisitor {
     }
 }
 
-/// The bytes of the value that the JSON describes; padding is zero.
+/// Encodes the value that the JSON describes. Padding is zero.
 pub fn to_bytes(ty: &Type, value: &Value, names: &TypeNames) -> Result<Vec<u8>, Error> {
     let mut bytes = vec![0; ty.size()];
     Encoder { names, path: Vec::new() }.value(ty, value, &mut bytes)?;
     Ok(bytes)
 }
 
-/// The value as JSON, or `None` where the bytes are no value of the type (see [`Type::accepts`]).
+/// Decodes a value to JSON. Returns `None` if the bytes are not a value of the type (see [`Type::accepts`]).
 pub fn from_bytes(ty: &Type, bytes: &[u8], names: &TypeNames) -> Option<Value> {
     ty.accepts(bytes).then(|| decode(ty, bytes, names))
 }
@@ -326,7 +327,7 @@ impl<'a> Encoder<'a> {
         let Value::Object(object) = value else { return Err(self.mismatch(what, value)) };
         let missing = || names().filter(|name| !object.contains_key(*name));
         if let Some(name) = object.keys().find(|name| !names().any(|known| known == name.as_str())) {
-            // A field that is there already is not what was meant.
+            // Do not suggest a field that is already present.
             let hint = match missing().next() {
                 Some(_) => suggest::hint(name, missing().collect::<Vec<_>>()),
                 None => format!("known: {}", suggest::list(names())),
@@ -437,7 +438,7 @@ impl Error {
     }
 }
 
-/// What was found, short enough for a line.
+/// Describes what was found, briefly enough for one line.
 fn shortened(value: &Value) -> String {
     match value {
         Value::Object(object) if object.is_empty() => "an empty object".into(),
@@ -454,7 +455,7 @@ fn example(e: &Enum) -> String {
     e.variants.first().map_or(String::new(), |variant| format!("write, for example, {}", variant_example(variant)))
 }
 
-/// A value of the variant as someone would write it: what each field wants in place of its value.
+/// Returns an example of the variant as a user would write it, with a placeholder for each field's value.
 fn variant_example(variant: &Variant) -> String {
     if variant.fields.is_empty() {
         return format!("\"{}\"", variant.name);
@@ -467,7 +468,7 @@ fn variant_example(variant: &Variant) -> String {
     format!("{{\"{}\": {{{}}}}}", variant.name, fields.join(", "))
 }
 
-/// Every message of an enum type as JSON to copy and change, zeros for values.
+/// Returns every message of an enum type as JSON to copy and edit, with zeros as values.
 pub fn examples(e: &Enum) -> Vec<String> {
     e.variants.iter().map(variant_example).collect()
 }
@@ -539,7 +540,7 @@ fn decode(ty: &Type, bytes: &[u8], names: &TypeNames) -> Value {
     }
 }
 
-/// Whether a value of the type can be `null`, so that `null` does not tell whether there is one.
+/// Returns whether a value of the type can be `null`, in which case `null` cannot mean that it is absent.
 fn may_be_null(ty: &Type) -> bool {
     matches!(ty, Type::ActorId) || matches!(ty, Type::Enum(e) if e.optional().is_some())
 }
@@ -569,7 +570,7 @@ fn decode_f64(float: f64) -> Value {
     }
 }
 
-/// 0.1 rather than 0.10000000149011612: the shortest decimal that is this f32.
+/// Returns the shortest decimal that identifies this f32: 0.1 rather than 0.10000000149011612.
 fn decode_f32(float: f32) -> Value {
     let shortest: f64 = format!("{float:?}").parse().expect("a float prints as one");
     // Rounding twice (decimal to f64 to f32) can, rarely, miss by one.

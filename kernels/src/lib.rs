@@ -1,9 +1,8 @@
 //! What an actor is and what runs it.
 //!
-//! This is Ringhold's lowest layer. It holds the words everything else is built from (ids, messages,
-//! hybrid logical clocks, schemas), the shared-memory protocol between a node and its devices (segment,
-//! rings), and the CPU device. It knows nothing of networks, disks, processes or async runtimes: time is an
-//! argument and effects go through two small traits, [`bell::Bell`] and [`clock::Clock`].
+//! This is Ringhold's lowest layer. It holds the basic types (ids, messages, hybrid logical clocks, schemas), the shared-memory
+//! protocol between a node and its devices (segment, rings), and the CPU device. It knows nothing of networks, disks, processes
+//! or async runtimes: time is an argument and effects go through two small traits, [`bell::Bell`] and [`clock::Clock`].
 //!
 //! Read [`actor::Actor`] first (what `#[ringhold::actor]` makes of a module), then [`worker::Worker`] (what
 //! runs it).
@@ -57,7 +56,7 @@ pub mod worker;
 
 pub use ringhold_macros::{actor, shared};
 
-/// What [`ring`] and [`bell`] stand on. The loom test compiles those two files with loom's atomics in this place.
+/// The atomics that [`ring`] and [`bell`] use. The loom test compiles those two files with loom's atomics instead.
 mod atomic {
     pub(crate) use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering, fence};
 }

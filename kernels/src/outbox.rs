@@ -1,7 +1,7 @@
 //! Where a handler's effects go before they leave the worker.
 //!
-//! Everything a handler does but changing its state lands here, so that a fault can undo it: the outbox
-//! marks where its queues stood when the handler began, and cuts them back.
+//! Every effect of a handler, except changes to its state, goes here so that a fault can undo it. The outbox marks the ends of
+//! its queues when the handler begins, and truncates them to these marks after a fault.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use crate::plain::Plain;
 use crate::queue::{Mark, Queue};
 use crate::trace::{LATER_ONE_IN, TRACED_PER_MS};
 
-/// Shards a cluster has: slices of the key space, by the high bits of [`Key::mix`].
+/// The number of shards in a cluster. They are slices of the key space, chosen by the high bits of [`Key::mix`].
 pub const SHARDS: usize = 4096;
 
-/// Which shard an actor belongs to: by its key alone, so actors of different types with one key lie together.
+/// Returns an actor's shard. It depends only on the key, so actors of different types with one key share a shard.
 #[inline(always)]
 pub fn shard_of(key: Key) -> usize {
     (key.mix() >> (64 - SHARDS.trailing_zeros())) as usize
@@ -31,11 +31,11 @@ pub type Owner = u16;
 /// The shard is on another device.
 pub const AWAY: Owner = u16::MAX;
 
-/// The shard is on its way from one device to another: what is sent to its actors waits in the sender's worker until a later
-/// switch says where it goes.
+/// The shard is moving from one device to another. Messages to its actors wait in the sender's worker until a later switch says
+/// where they go.
 pub const PARKED: Owner = u16::MAX - 1;
 
-/// What no shard has.
+/// An owner that no shard has.
 const NO_WORKER: Owner = u16::MAX - 2;
 
 /// Which worker of this device owns each shard.
@@ -43,7 +43,7 @@ const NO_WORKER: Owner = u16::MAX - 2;
 pub struct Owners(Arc<[Owner; SHARDS]>);
 
 impl Owners {
-    /// Every shard on this device, dealt out to its workers in turn.
+    /// Puts every shard on this device, assigned to its workers round-robin.
     pub fn all_here(workers: usize) -> Owners {
         Owners::from_fn(|shard| (shard % workers) as Owner)
     }
@@ -58,12 +58,12 @@ impl Owners {
         self.0[shard_of(key)]
     }
 
-    /// The worker, [`AWAY`] or [`PARKED`].
+    /// Returns the shard's worker, [`AWAY`] or [`PARKED`].
     pub fn of_shard(&self, shard: usize) -> Owner {
         self.0[shard]
     }
 
-    /// Whether a shard is one of this device's workers'.
+    /// Returns whether a worker of this device owns the shard.
     pub fn has(&self, shard: usize) -> bool {
         self.0[shard] < PARKED
     }
@@ -85,13 +85,13 @@ pub struct Timer {
 pub(crate) struct Done(u8);
 
 impl Done {
-    /// Somebody waits for a reply.
+    /// An asker is waiting for a reply.
     pub(crate) const ASKED: Done = Done(1);
     pub(crate) const REPLIED: Done = Done(2);
     pub(crate) const STOPPED: Done = Done(4);
-    /// The handler can fault, so what it does is on record.
+    /// The handler can fault, so what it does is recorded.
     pub(crate) const UNDOABLE: Done = Done(8);
-    /// Another actor has handed the ask on: [`Outbox::asker`] waits.
+    /// Another actor has forwarded the ask, and [`Outbox::asker`] is waiting.
     pub(crate) const HANDED_ON: Done = Done(16);
     /// The handler has taken the right to answer.
     pub(crate) const TAKEN: Done = Done(32);
@@ -115,34 +115,34 @@ impl std::ops::BitOr for Done {
 /// What a worker's handlers sent, by where it goes next.
 pub struct Outbox {
     worker: Owner,
-    /// The worker, while handlers may send to its actors by the short way.
+    /// This worker, while handlers may use the fast path to send to its actors.
     near: Owner,
-    /// Payload bytes that a message may have: what the slots take.
+    /// The largest payload that fits into a slot, in bytes.
     payload_bytes_max: usize,
     owners: Owners,
     /// Every shard is this worker's.
     owns_all: bool,
-    /// The same, while handlers may send by the short way: there is no need to look.
+    /// The same, while handlers may use the fast path. No owner needs to be looked up then.
     alone: bool,
     /// The worker's clock. Every send takes the next stamp.
     pub(crate) hlc: Hlc,
     /// To actors of this worker: its run queue.
     pub(crate) here: Queue,
-    /// To actors of this device's other workers, by worker; what finds no credit waits here.
+    /// Messages to this device's other workers, by worker. Those without a credit wait here.
     pub(crate) others: Vec<Queue>,
     /// Answers, for the node.
     pub(crate) replies: Queue,
     /// To actors of other devices, and dead letters: for the node.
     pub(crate) away: Queue,
-    /// To actors of shards that are on their way.
+    /// Messages to actors of shards that are moving.
     pub(crate) parked: Queue,
     pub(crate) timers: Vec<Timer>,
 
-    /// Types of which all tenants have the same actors.
+    /// Types whose actors all tenants share.
     pub(crate) shared_types: Arc<[TypeId]>,
 
-    // Of the handler that is running:
-    /// What its actor's type id has of its tenant: see [`crate::tenant`].
+    // These fields describe the running handler:
+    /// The tenant's mark in its actor's type id: see [`crate::tenant`].
     pub(crate) mark: u32,
     /// The stamp it began with.
     pub(crate) now: Hlc,
@@ -151,22 +151,22 @@ pub struct Outbox {
     reply_mark: Mark,
     away_mark: Mark,
     timers_mark: usize,
-    /// `others[i]` was sent to in this run and stood at the mark before; of [`PARKED`], `parked`.
+    /// Each `others[i]` that this run has sent to, with its mark from before the send. [`PARKED`] stands for `parked`.
     touched: Vec<(Owner, Mark)>,
-    /// Who waits for its answer, with [`Done::HANDED_ON`].
+    /// The asker that waits for its answer, if [`Done::HANDED_ON`] is set.
     pub(crate) asker: ActorId,
     /// Askers that it has answered or sent on.
     pub(crate) served: Vec<ActorId>,
-    /// Where the handler's message is traced: how many others led to those that it sends.
+    /// If the handler's message is traced, how many messages led to those that it sends.
     traced: Option<u8>,
-    /// The spans of what it has sent, and whether with a delay.
+    /// The spans of the messages that it has sent, and whether each has a delay.
     pub(crate) led_to: Vec<(u64, bool)>,
-    /// What it has logged. That stays, whether it faults or not.
+    /// The lines that it has logged. They are kept even if it faults.
     pub(crate) logged: Vec<LogLine>,
-    /// For the handlers that have one; it is taken out while they run.
+    /// The journal, for handlers that use one. It is taken out while they run.
     pub(crate) journal: Option<Box<Journal>>,
 
-    /// Replies that went nowhere because nobody asked, or one was given before.
+    /// Replies that were dropped because the message was not an ask, or already had a reply.
     pub(crate) replies_unasked: u64,
     pub(crate) dead: u64,
 }
@@ -212,7 +212,7 @@ impl Outbox {
         Outbox { shared_types, ..self }
     }
 
-    /// Before a handler runs: nothing has been done yet. With [`Done::UNDOABLE`], remembers what to cut back to.
+    /// Prepares for a handler's run. With [`Done::UNDOABLE`], it marks the ends of the queues.
     #[inline(always)]
     pub(crate) fn begin(&mut self, flags: Done) {
         self.now = self.hlc;
@@ -226,14 +226,14 @@ impl Outbox {
         }
     }
 
-    /// After a fault: as if the handler had not run. The clock alone keeps what it ticked.
+    /// Undoes the handler's effects after a fault. Only the clock keeps its ticks.
     #[cold]
     pub(crate) fn undo(&mut self) {
         self.here.truncate(self.here_mark);
         self.replies.truncate(self.reply_mark);
         self.away.truncate(self.away_mark);
         self.timers.truncate(self.timers_mark);
-        // Several marks of one queue may lie here; the first is the oldest, so it goes last.
+        // A queue may have several marks here. The first is the oldest, so it is applied last.
         for (worker, mark) in self.touched.drain(..).rev() {
             match worker {
                 PARKED => self.parked.truncate(mark),
@@ -245,7 +245,7 @@ impl Outbox {
         self.done = Done(self.done.0 & (Done::ASKED.0 | Done::HANDED_ON.0));
     }
 
-    /// Has what the next handler sends be traced, or not. Then nothing takes the short way, which does not ask.
+    /// Sets whether the next handler's sends are traced. Tracing disables the fast path, which does not check for it.
     pub(crate) fn trace(&mut self, hops: Option<u8>) {
         (self.traced, self.near) = match hops {
             Some(_) => (hops, NO_WORKER),
@@ -254,13 +254,13 @@ impl Outbox {
         self.alone = hops.is_none() && self.owns_all;
     }
 
-    /// An id as the running handler is to see it.
+    /// Returns an id as the running handler should see it.
     #[inline(always)]
     pub(crate) fn without_mark(&self, id: ActorId) -> ActorId {
         if self.mark == 0 || id.is_client() { id } else { self.marked(id) }
     }
 
-    /// An id that the running handler sends to, as it is inside the cluster.
+    /// Returns the cluster's internal form of an id that the running handler sends to.
     #[inline(always)]
     fn with_mark(&self, to: ActorId) -> ActorId {
         if self.mark == 0 { to } else { self.marked(to) }
@@ -310,7 +310,7 @@ impl Outbox {
         header
     }
 
-    /// The queue that leads to an actor.
+    /// Returns the queue that leads to an actor.
     pub(crate) fn road_to(&mut self, to: Key) -> &mut Queue {
         let (owner, queue) = match self.owners.of(to) {
             owner if owner == self.worker => return &mut self.here,
@@ -328,7 +328,7 @@ impl Outbox {
         &self.owners
     }
 
-    /// Goes on with another table. Between two messages.
+    /// Switches to another shard table. Call it only between two messages.
     pub(crate) fn set_owners(&mut self, owners: Owners) {
         self.done = Done::default();
         self.owns_all = is_alone(self.worker, &owners);
@@ -356,13 +356,13 @@ impl Outbox {
         self.timers.push(Timer { delay_us, header, payload: message.to_bytes().into() });
     }
 
-    /// Messages ever sent to workers of this device, for its account of what is under way.
+    /// Returns how many messages were ever sent to this device's workers, for the device's count of messages in flight.
     pub(crate) fn sent(&self) -> u64 {
         self.here.pushed() + self.others.iter().map(Queue::pushed).sum::<u64>()
     }
 
-    /// Makes a dead letter of a message that is of another type than its receiver, or larger than a slot takes; of that, as much as
-    /// fits is kept.
+    /// Makes a dead letter of a message that has the wrong type for its receiver, or is too large for a slot. The letter keeps as
+    /// much of it as fits.
     #[cold]
     #[inline(never)]
     fn undeliverable<M: MessageOf>(&mut self, from: ActorId, to: ActorId, message: M) {
@@ -417,7 +417,7 @@ impl Outbox {
         self.away.push(&header, &payload);
     }
 
-    /// The asker of the running message. It is waiting, unless nobody asked or a reply was given.
+    /// Returns the asker of the running message. It is waiting, unless the message is not an ask or already has a reply.
     fn waiting_asker(&self, asked: &Header) -> ActorId {
         match () {
             () if !self.done.any(Done::ASKED) || self.done.any(Done::REPLIED) => ActorId::default(),
@@ -472,7 +472,7 @@ impl Outbox {
         }
     }
 
-    /// The queue for a message that was on its way: one for a gateway goes there.
+    /// Returns the queue for a message that was in flight. A message for a gateway goes to the node.
     pub(crate) fn road_of(&mut self, header: &Header) -> &mut Queue {
         if header.is_for_gateway() { &mut self.away } else { self.road_to(header.to().key) }
     }
@@ -501,14 +501,14 @@ fn is_alone(worker: Owner, owners: &Owners) -> bool {
     owners.iter().all(|owner| owner == worker)
 }
 
-/// Pushes a message whose payload is `value`. The header is made where it goes: made elsewhere and copied, its
-/// fields would be stored one by one and loaded again in wider pieces, which stalls until the stores are in the cache.
+/// Pushes a message whose payload is `value`. The header is built in place. If it were built elsewhere and copied, its fields
+/// would be stored one by one and loaded again in wider pieces, which stalls until the stores are in the cache.
 #[inline(always)]
 fn put<T: Plain>(queue: &mut Queue, kind: Kind, to: ActorId, from: ActorId, stamp: Hlc, value: &T) {
     match queue.reserve_here(T::SIZE) {
-        // SAFETY: room for the message, as `fill` asks for.
+        // SAFETY: there is room for the message, as `fill` requires.
         Some(at) => unsafe { fill(at, kind, to, from, stamp, value) },
-        // By value: a reference would have every caller store its message twice.
+        // Passed by value: a reference would make every caller store its message twice.
         None => put_in_new_chunk(queue, kind, to, from, stamp, *value),
     }
 }
@@ -517,7 +517,7 @@ fn put<T: Plain>(queue: &mut Queue, kind: Kind, to: ActorId, from: ActorId, stam
 #[inline(never)]
 fn put_in_new_chunk<T: Plain>(queue: &mut Queue, kind: Kind, to: ActorId, from: ActorId, stamp: Hlc, value: T) {
     let at = queue.reserve(T::SIZE);
-    // SAFETY: room for the message, as `fill` asks for.
+    // SAFETY: there is room for the message, as `fill` requires.
     unsafe { fill(at, kind, to, from, stamp, &value) }
 }
 

@@ -7,43 +7,43 @@ use crate::{schema, stack};
 
 /// Plain data with the C layout: what states, messages and replies are made of.
 ///
-/// The zero bytes of any such type are a value of it (the first variant of an enum, `None`, `false`, 0), and it
-/// is what a new actor's state is.
+/// Zero bytes are a valid value of any such type (the first variant of an enum, `None`, `false`, 0). A new actor's state has that
+/// value.
 ///
 /// # Safety
-/// `SIZE`, `ALIGN` and every offset that `write`, `read` and `describe` use are those of the C layout of the type. In memory
-/// the Rust type is no larger, and where `IS_ZEROED` holds, zeroed memory is the value that zero bytes are.
+/// `SIZE`, `ALIGN` and every offset that `write`, `read` and `describe` use are those of the C layout of the type. In memory the
+/// Rust type is no larger, and where `IS_ZEROED` holds, zeroed memory is the value that zero bytes encode.
 pub unsafe trait Plain: Copy + Send + Sync + 'static {
     const SIZE: usize;
     const ALIGN: usize;
 
-    /// Whether zeroed memory is the value that zero bytes are. Rust lays out its own enums and tuples as it likes.
+    /// Whether zeroed memory is the value that zero bytes encode. Rust chooses the layout of its own enums and tuples.
     const IS_ZEROED: bool = true;
 
     /// Whether it can hold the right to answer an ask.
     const HAS_ASKERS: bool = false;
 
-    /// The type's description, with the offsets of its fields.
+    /// Describes the type, with the offsets of its fields.
     fn describe() -> schema::Type;
 
-    /// Calls `see` with each [`Asker`](crate::asker::Asker) in it, also with those that are nobody's.
+    /// Calls `see` with each [`Asker`](crate::asker::Asker) in it, including empty ones.
     fn each_asker(&self, _see: &mut dyn FnMut(ActorId)) {}
 
-    /// Writes every field at its offset; padding is left as it was, so callers start from zeros.
-    /// A NaN is written in its one pattern.
+    /// Writes every field at its offset; padding is left as it was, so callers start from zeros. A NaN is written in its
+    /// canonical pattern.
     ///
     /// # Safety
     /// `to` is valid for writes of `SIZE` bytes; it need not be aligned.
     unsafe fn write(&self, to: *mut u8);
 
-    /// Reads a value, or `None` where the bytes are none (a bool above 1, a tag of no variant).
+    /// Reads a value. Returns `None` if the bytes are invalid (a bool above 1, an unknown tag).
     ///
     /// # Safety
     /// `from` is valid for reads of `SIZE` bytes; it need not be aligned.
     unsafe fn read(from: *const u8) -> Option<Self>;
 
-    /// Reads a value into its place, with no more of the caller's stack than a small value takes. Returns false where the bytes
-    /// are none, and then the place may hold no value.
+    /// Reads a value in place, using no more of the caller's stack than a small value needs. Returns false if the bytes are
+    /// invalid; `to` may then hold an invalid value.
     ///
     /// # Safety
     /// `from` is as for [`Plain::read`]; `to` is aligned and valid for writes.
@@ -60,12 +60,12 @@ pub unsafe trait Plain: Copy + Send + Sync + 'static {
         }
     }
 
-    /// The value that zero bytes are.
+    /// Returns the value that zero bytes encode.
     fn zeros() -> Self {
         *Self::boxed(&vec![0; Self::SIZE]).expect("zeros are a value of every type")
     }
 
-    /// As [`Plain::from_bytes`], for a value that may be too large for the stack.
+    /// Decodes like [`Plain::from_bytes`], for a value that may be too large for the stack.
     fn boxed(bytes: &[u8]) -> Option<Box<Self>> {
         let mut value = Box::<Self>::new_uninit();
         // SAFETY: the slice has at least SIZE bytes, and the box holds a value once it has been read.
@@ -75,7 +75,7 @@ pub unsafe trait Plain: Copy + Send + Sync + 'static {
         }
     }
 
-    /// The bytes of the value, padding zero.
+    /// Encodes the value. Padding is zero.
     fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = vec![0; Self::SIZE];
         // SAFETY: the vector has SIZE bytes.
@@ -83,14 +83,14 @@ pub unsafe trait Plain: Copy + Send + Sync + 'static {
         bytes
     }
 
-    /// The value these bytes hold, or `None` where they are too short or hold none.
+    /// Decodes a value. Returns `None` if the bytes are too short or invalid.
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
         // SAFETY: the slice has at least SIZE bytes.
         (bytes.len() >= Self::SIZE).then(|| unsafe { Self::read(bytes.as_ptr()) }).flatten()
     }
 }
 
-/// Makes the value at `to` that which zero bytes are, in place.
+/// Writes the value that zero bytes encode to `to`, in place.
 ///
 /// # Safety
 /// `to` is aligned and valid for writes.
@@ -237,7 +237,7 @@ unsafe impl<T: Plain, const N: usize> Plain for [T; N] {
     }
 }
 
-// SAFETY: nothing.
+// SAFETY: it has no bytes.
 unsafe impl Plain for () {
     const SIZE: usize = 0;
     const ALIGN: usize = 1;
@@ -256,19 +256,19 @@ pub(crate) const fn larger(a: usize, b: usize) -> usize {
     if a > b { a } else { b }
 }
 
-/// Where what a variant holds begins, behind the tag: for all variants where the strictest wants it.
+/// Returns the offset of a variant's contents after the tag. All variants share it, so it has the strictest alignment.
 const fn held_at(align: usize) -> usize {
     TAG_BYTES.next_multiple_of(align)
 }
 
-/// The size of an enum whose variants hold at most that.
+/// Returns the size of an enum whose variants' contents have at most this size and alignment.
 const fn enum_bytes(size: usize, align: usize) -> usize {
     (held_at(align) + size.next_multiple_of(align)).next_multiple_of(larger(align, TAG_BYTES))
 }
 
 const TAG_BYTES: usize = 4;
 
-/// `Some`, `Ok` and `Err` with what they hold, which for `()` is nothing.
+/// Describes `Some`, `Ok` or `Err` with its contents. For `()` it has no field.
 fn variant<T: Plain>(name: &str, align: usize) -> schema::Variant {
     let held = schema::Field { name: schema::HELD.into(), offset: held_at(align) as u32, ty: T::describe() };
     let is_nothing = std::any::TypeId::of::<T>() == std::any::TypeId::of::<()>();
@@ -443,7 +443,7 @@ plain_tuple!(A 0, B 1, C 2, D 3, E 4, F 5, G 6, H 7);
 mod tests {
     use super::*;
 
-    /// The value as its bytes and back.
+    /// Checks that the value encodes to these bytes, and decodes from them.
     fn lies_at<T: Plain + PartialEq + std::fmt::Debug>(value: T, bytes: &[u8]) {
         assert_eq!(value.to_bytes(), bytes, "{value:?}");
         assert_eq!(T::from_bytes(bytes), Some(value));

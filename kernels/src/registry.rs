@@ -38,7 +38,7 @@ pub struct ActorType {
     pub(crate) run: Run,
     pub(crate) store: Store,
     pub(crate) load: Load,
-    /// Makes the state of a new actor, where zeroed memory is none.
+    /// Initializes a new actor's state, for types whose initial state is not zeroed memory.
     pub(crate) begin: Option<Begin>,
 }
 
@@ -46,42 +46,42 @@ pub struct ActorType {
 /// messages it is.
 ///
 /// # Safety
-/// `state` is an aligned, valid state of the type that nothing else refers to; the type's message size of payload
-/// lies behind `message`, and both stay as they are while this runs.
+/// `state` is an aligned, valid state of the type that nothing else refers to. A payload of the type's message size follows
+/// `message`, and neither header nor payload changes during the call.
 pub(crate) type Run = unsafe fn(state: *mut u8, message: NonNull<Header>, number: u64, outbox: &mut Outbox) -> Ran;
 
-/// Writes the state at the first pointer as its bytes to the second; padding is left as it was.
+/// Encodes `state` into `to`. Padding is left unchanged.
 ///
 /// # Safety
 /// `state` is an aligned, valid state of the type, and `to` is valid for writes of the type's `state_bytes`.
 pub(crate) type Store = unsafe fn(state: *const u8, to: *mut u8);
 
-/// Makes the state at the pointer that which the bytes are; false where they are none, and then it is no state.
+/// Decodes the bytes into the state. Returns false if they are invalid; the state is then invalid too.
 ///
 /// # Safety
 /// `state` is aligned and valid for writes of a state of the type; `bytes` has the type's `state_bytes`.
 pub(crate) type Load = unsafe fn(bytes: *const u8, state: *mut u8) -> bool;
 
-/// Makes what is at the pointer the state that zero bytes are.
+/// Initializes the state to the value that zero bytes encode.
 ///
 /// # Safety
-/// It is aligned and valid for writes of a state of the type.
+/// `state` is aligned and valid for writes of a state of the type.
 pub(crate) type Begin = unsafe fn(state: *mut u8);
 
-/// What came of running a message. One word, so that it comes back in a register.
+/// The result of running a message. It is one word, so that it is returned in a register.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ran(u64);
 
 impl Ran {
     pub(crate) const DONE: Ran = Ran(0);
-    /// The payload is no message of the type; the handler did not run.
+    /// The payload is not a message of the type; the handler did not run.
     pub(crate) const MALFORMED: Ran = Ran(1 << 63);
 
     fn fault(fault: Fault) -> Ran {
         Ran((fault.line as u64) << 8 | fault.kind as u64)
     }
 
-    /// The fault it ended in, if it did.
+    /// Returns the fault, if the run ended in one.
     pub(crate) fn as_fault(self) -> Option<Fault> {
         let kinds = [FaultKind::DivisionByZero, FaultKind::IndexOutOfBounds, FaultKind::ClampBounds];
         let kind = kinds.into_iter().find(|kind| *kind as u64 == self.0 & 0xff)?;
@@ -115,12 +115,12 @@ impl ActorType {
         }
     }
 
-    /// The former version that had this layout.
+    /// Returns the former version that had this layout.
     pub fn former(&self, layout_hash: u64) -> Option<&Version> {
         self.formers.iter().find(|former| former.layout_hash == layout_hash)
     }
 
-    /// The version with this layout, if it is the present one or a former one.
+    /// Returns the version with this layout, if it is the present one or a former one.
     pub fn version_of(&self, layout_hash: u64) -> Option<u32> {
         match self.layout_hash == layout_hash {
             true => Some(self.version),
@@ -141,7 +141,7 @@ unsafe fn run<A: Actor>(state: *mut u8, message: NonNull<Header>, number: u64, o
     let Some(message) = (unsafe { A::Message::read(payload.as_ptr()) }) else { return Ran::MALFORMED };
     let dice = Dice::new(number, payload);
     let has_askers = A::State::HAS_ASKERS || A::Message::HAS_ASKERS;
-    // Only an actor can have given a right to answer.
+    // A right to answer is only valid if it comes from an actor.
     if A::Message::HAS_ASKERS && header.from().is_client() && !askers(&message).is_empty() {
         return Ran::MALFORMED;
     }
@@ -155,7 +155,7 @@ unsafe fn run<A: Actor>(state: *mut u8, message: NonNull<Header>, number: u64, o
     Ran::DONE
 }
 
-/// Returns those in a value who wait for an answer.
+/// Returns the waiting askers in a value.
 #[cold]
 fn askers<T: Plain>(value: &T) -> Vec<ActorId> {
     let mut found = Vec::new();
@@ -163,7 +163,8 @@ fn askers<T: Plain>(value: &T) -> Vec<ActorId> {
     found
 }
 
-/// Tells the askers whom nobody will answer: the handler had the right to, and has neither done so, nor kept it, nor given it away.
+/// Notifies the askers that can no longer be answered: the handler had the right to answer them, but did not use it, keep it or
+/// pass it on.
 #[cold]
 fn settle_askers<S: Plain>(header: &Header, mut had: Vec<ActorId>, state: &S, outbox: &mut Outbox) {
     if outbox.done.any(Done::TAKEN) {
@@ -203,7 +204,7 @@ unsafe fn begin<A: Actor>(state: *mut u8) {
 #[derive(Default)]
 pub struct Registry {
     types: Vec<ActorType>,
-    /// The place of each type, and the tenant, by the ids that a type has.
+    /// The type's index and the tenant, for each id that a type has.
     by_id: HashMap<TypeId, (usize, Tenant)>,
 }
 
@@ -237,7 +238,7 @@ pub enum Error {
     StateTooLarge { name: String, bytes: usize },
 }
 
-/// An actor type whose messages are larger than the slots of a device take: none of them could be delivered.
+/// An actor type whose messages are too large for a device's slots, so that none of them could be delivered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the messages of actor type `{name}` take {bytes} bytes, and a slot of {slot_bytes} bytes holds {room}: {remedy}", remedy = remedy(*bytes))]
 pub struct TooLarge {
@@ -254,10 +255,10 @@ fn remedy(bytes: usize) -> String {
     }
 }
 
-/// The size of an actor's state, at most.
+/// The maximum size of an actor's state.
 pub const STATE_BYTES_MAX: usize = 16 << 20;
 
-/// Actor types in one binary.
+/// The maximum number of actor types in one binary.
 pub const TYPES_MAX: usize = 1024;
 
 impl Registry {
@@ -299,13 +300,13 @@ impl Registry {
         Ok(self)
     }
 
-    /// The type with this id, whichever tenant's actors it is for.
+    /// Returns the type with this id, for any tenant.
     pub fn get(&self, type_id: TypeId) -> Option<&ActorType> {
         self.index_of(type_id).map(|index| &self.types[index])
     }
 
-    /// A type as devices know it, to be changed before there is one: what a device compiles is then no longer what the macro
-    /// wrote. For tests, which try what no handler can do.
+    /// Returns a type for modification before any device exists. A device then compiles something other than what the macro
+    /// wrote. Tests use this to try what no handler can do.
     pub fn get_mut(&mut self, type_id: TypeId) -> Option<&mut ActorType> {
         self.index_of(type_id).map(|index| &mut self.types[index])
     }
@@ -336,17 +337,17 @@ impl Registry {
         self.by_id.get(&type_id).map(|(place, _)| *place)
     }
 
-    /// The id of the type itself, of one that it has for a tenant's actors; another id is left as it is.
+    /// Removes the tenant's mark from a type id. Any other id is returned unchanged.
     pub fn plain(&self, type_id: TypeId) -> TypeId {
         self.get(type_id).map_or(type_id, |of| of.type_id)
     }
 
-    /// Whose actors have this type id; `None` where there is no such type.
+    /// Returns the tenant whose actors have this type id, or `None` if there is no such type.
     pub fn tenant_of(&self, type_id: TypeId) -> Option<Tenant> {
         self.by_id.get(&type_id).map(|(_, tenant)| *tenant)
     }
 
-    /// One hash for all: a node and its device host must have been built with the same types.
+    /// Returns one hash of all layouts. A node and its device host must have been built with the same types.
     pub fn layout_hash(&self) -> u64 {
         let hashes: Vec<u8> = self.types.iter().flat_map(|t| t.layout_hash.to_le_bytes()).collect();
         fnv1a(&hashes)

@@ -1,8 +1,8 @@
 //! The ring kernel as one translation unit: the headers, the registered actors, the sizes of one device, the runtime.
 //!
-//! Everything that a device is made for is a constant in the text, so the compiler sees it, and a kernel allocates nothing:
-//! how much device memory it needs is known before it starts. What the text is compiled by (NVRTC for a GPU, a host
-//! compiler for the emulated device) is for others to know.
+//! Every parameter of a device is a constant in the source, so the compiler sees it. A kernel allocates nothing: the device
+//! memory that it needs is known before it starts. This module does not know what compiles the source (NVRTC for a GPU, a host
+//! compiler for the emulated device).
 
 use std::fmt::Write;
 
@@ -17,8 +17,8 @@ use crate::telemetry::{Telemetry, Timings, TypeCounts};
 use crate::tenant::{MARK, TENANTS_MAX};
 use crate::{histogram, log_line, trace};
 
-/// The device runtime, in the order in which its parts stand on each other. They stand on [`cuda::PRELUDE`], the
-/// device's sizes, and, from `worker.cuh` on, the actors.
+/// The parts of the device runtime, in dependency order. They depend on [`cuda::PRELUDE`], the device's sizes, and, from
+/// `worker.cuh` on, the actors.
 pub const RUNTIME: [(&str, &str); 21] = [
     ("machine.cuh", include_str!("../cuda/machine.cuh")),
     ("emulated.cuh", include_str!("../cuda/emulated.cuh")),
@@ -44,16 +44,16 @@ pub const RUNTIME: [(&str, &str); 21] = [
 ];
 const ENTRY: (&str, &str) = ("kernel.cuh", include_str!("../cuda/kernel.cuh"));
 
-/// The name of the kernel, and in a cubin of the 8-byte constant that says how many bytes of device memory it needs.
+/// The names of the kernel and of the 8-byte constant in a cubin that says how many bytes of device memory it needs.
 pub const KERNEL: &str = "rh_ring_kernel";
 pub const ARENA_BYTES: &str = "rh_arena_bytes";
 
-/// Threads of a GPU's block where no actor asks for more.
+/// Threads in a GPU's block, unless an actor asks for more.
 pub const THREADS_MIN: u32 = 128;
 /// Threads that any GPU runs in one block.
 pub const THREADS_MAX: u32 = 1024;
 
-/// Threads of each block of a device that gives every actor type the threads it asks for, and has `least` at least.
+/// Returns the threads per block that give every actor type as many as it asks for, but no fewer than `least`.
 pub fn threads(registry: &Registry, least: u32) -> u32 {
     registry.types().iter().map(|actor| actor.schema.threads_per_actor).fold(least, u32::max)
 }
@@ -63,24 +63,24 @@ pub fn threads(registry: &Registry, least: u32) -> u32 {
 pub struct Plan {
     /// Threads of each block: a power of two, at most [`THREADS_MAX`]. See [`threads`].
     pub threads: u32,
-    /// Messages that a worker can hold back: sent and without a credit, or waiting for their time. A power of two.
+    /// Messages that a worker can hold back because they lack a credit or are delayed. A power of two.
     pub entries: u32,
     /// Timers of a worker.
     pub timers: u32,
-    /// Places in a worker's index of actors, of which three quarters are used. A power of two.
+    /// Entries in a worker's index of actors, of which three quarters are used. A power of two.
     pub index_slots: u32,
-    /// Bytes into which a worker copies its part of a cut. A cut that takes more has the worker stand still until the rest
+    /// The size of the buffer into which a worker copies its part of a cut. If a cut needs more, the worker pauses until the rest
     /// has left.
     pub staging_bytes: u64,
-    /// Bytes of the pages in which actors lie; at least one actor of every type fits.
+    /// The size of a page of actors. At least one actor of any type fits.
     pub page_bytes: u64,
     /// Pages of the whole device.
     pub pages: u32,
 }
 
 impl Plan {
-    /// Divides about `bytes` of device memory between so many workers: three eighths of it for actors, the rest for the messages
-    /// that wait, for the index and the lists of what has changed, and for the copies of cuts.
+    /// Divides about `bytes` of device memory between the workers. Three eighths are for actors. The rest is for waiting
+    /// messages, the index, the lists of changes, and the copies of cuts.
     pub fn divide(bytes: u64, threads: u32, registry: &Registry, shape: &Shape) -> Plan {
         let workers = u64::from(shape.workers);
         let page_bytes = page_bytes(registry);
@@ -100,16 +100,16 @@ impl Plan {
         }
     }
 
-    /// What so many workers have for their actors, with the index of these: as telemetry counts what is taken of it.
+    /// Returns the bytes that this many workers have for actors and their index. Telemetry counts the used bytes the same way.
     pub fn table_bytes(&self, workers: u32) -> u64 {
         u64::from(self.pages) * self.page_bytes + u64::from(workers) * u64::from(self.index_slots) * 8
     }
 }
 
-/// Bytes of all pages: an actor is known by 32 bits in units of 8 bytes, and 0 is none.
+/// The maximum size of all pages together. A reference to an actor has 32 bits, in units of 8 bytes, and 0 means none.
 const PAGE_BYTES_MAX: u64 = (1 << 35) - (1 << 20);
 
-/// A page holds 64 KiB, or one of the largest actors.
+/// Returns the page size: 64 KiB, or enough for one of the largest actors.
 fn page_bytes(registry: &Registry) -> u64 {
     let largest = registry
         .types()
@@ -129,10 +129,10 @@ pub enum Error {
     Threads(u32),
 }
 
-/// The text of the ring kernel that serves a segment of this shape.
+/// Returns the source of the ring kernel that serves a segment of this shape.
 ///
 /// # Errors
-/// Where the messages of some type are larger than the slots take.
+/// If the messages of some type are too large for the slots.
 ///
 /// # Panics
 /// If the segment is not framed in flits.
@@ -153,11 +153,11 @@ pub fn source(registry: &Registry, shape: &Shape, plan: &Plan) -> Result<String,
     Ok(text)
 }
 
-/// The device's sizes, as constants of the namespace `rh::shape`.
+/// Writes the device's sizes as constants of the namespace `rh::shape`.
 fn sizes(text: &mut String, registry: &Registry, shape: &Shape, plan: &Plan) {
     let state_bytes = registry.types().iter().map(|t| t.state_bytes.next_multiple_of(8)).max().unwrap_or(8);
     let offsets = shape.offsets();
-    // The device's own queue before an egress lane: what its workers may have sent and the node has not room for.
+    // The device's own queue in front of an egress lane. It holds what workers have sent while the node has no room.
     let egress_slots = shape.inbox_slots;
     // The largest record: of an actor, or of a timer with the longest message.
     let record_words = ((32 + state_bytes).max(56 + shape.payload_bytes_max().next_multiple_of(8)) / 8) as u64;
@@ -185,7 +185,7 @@ fn sizes(text: &mut String, registry: &Registry, shape: &Shape, plan: &Plan) {
     ];
     let large = [
         ("page_bytes", plan.page_bytes),
-        // As many slots as a worker can have: of three quarters of its index's places, and of those that are gone.
+        // The most slots that a worker can have: live ones for three quarters of its index, plus those that are gone.
         ("changes", 2 * u64::from(plan.index_slots)),
         ("handler_stack_bytes", registry.stack_bytes().next_multiple_of(1 << 16) as u64),
         ("careful", CAREFUL),

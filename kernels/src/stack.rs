@@ -1,15 +1,15 @@
-//! Stack for code that has large values on it: the user's own, and Rust's enums, which cannot be made in place.
+//! Stack space for code with large values on the stack: user code, and Rust's enums, which cannot be built in place.
 
-/// What a thread has for everything but large values. Rust gives as much to any thread.
+/// A thread's stack for everything but large values. This is Rust's default for any thread.
 pub(crate) const USUAL_BYTES: usize = 2 << 20;
 
-/// So much is taken from the stack of whatever thread calls.
+/// Up to this much is taken from the calling thread's stack.
 pub(crate) const SPARE_BYTES: usize = 256 << 10;
 
-/// How many copies of a value a compiler may make that does not optimize, on its way through some functions.
+/// How many copies of a value an unoptimized build may make while passing it through a few functions.
 pub(crate) const COPIES: usize = 16;
 
-/// Runs `work` with so many bytes of stack for its large values: on a thread of its own, unless they are few.
+/// Runs `work` with this many bytes of stack for its large values. Unless that is little, it uses a new thread.
 ///
 /// # Panics
 /// If `work` does, or if no thread can be started.
@@ -17,7 +17,7 @@ pub(crate) fn with<T: Send>(bytes: usize, work: impl FnOnce() -> T + Send) -> T 
     if bytes <= SPARE_BYTES { here(work) } else { on_thread(bytes, work) }
 }
 
-/// Not inlined: the frame of `work` would become part of the caller's, whichever way that goes.
+/// Calls `work`. If this were inlined, the frame of `work` would become part of the caller's, whichever branch the caller takes.
 #[inline(never)]
 fn here<T>(work: impl FnOnce() -> T) -> T {
     work()

@@ -1,6 +1,6 @@
-//! One handler run on its own, with everything it did on record: for tests and comparisons between devices.
+//! Runs one handler in isolation and records everything that it does, for tests and for comparisons between devices.
 //!
-//! And what a test says that cannot be made here.
+//! It also lets a test report that it cannot run on this machine.
 
 use std::fmt::Display;
 use std::io::Write;
@@ -30,7 +30,7 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// An ask that is the actor's first message.
+    /// Returns an ask that is the actor's first message.
     pub fn ask(id: ActorId, sender: ActorId, now: Hlc) -> Delivery {
         Delivery { kind: Kind::Ask, id, sender, now, number: 1 }
     }
@@ -48,9 +48,9 @@ pub struct Outcome {
     /// Replies after the first.
     pub replies_extra: u32,
     pub stopped: bool,
-    /// Replies to asks of others, or of earlier messages: `ctx.answer`.
+    /// Replies to asks of other actors or earlier messages, made with `ctx.answer`.
     pub answers: Vec<Vec<u8>>,
-    /// Those of a run that ended in a fault too.
+    /// The logged lines, even if the run ended in a fault.
     pub logged: Vec<LogLine>,
 }
 
@@ -71,7 +71,7 @@ pub fn run<A: Actor>(state: &mut [u8], message: &[u8], id: ActorId, sender: Acto
     run_as::<A>(Kind::Ask, state, message, id, sender, now)
 }
 
-/// The same for a message of this kind, a tell or an ask.
+/// Does the same for a message of this kind, a tell or an ask.
 ///
 /// # Panics
 /// As [`run`].
@@ -86,7 +86,7 @@ pub fn run_as<A: Actor>(
     deliver::<A>(state, message, Delivery { kind, ..Delivery::ask(id, sender, now) })
 }
 
-/// The same for any delivery.
+/// Does the same for any delivery.
 ///
 /// # Panics
 /// As [`run`].
@@ -98,7 +98,7 @@ pub fn deliver<A: Actor>(state: &mut [u8], payload: &[u8], delivery: Delivery) -
     outcome
 }
 
-/// The same for a state where it lies.
+/// Does the same on a state in place.
 ///
 /// # Panics
 /// If `payload` is not the bytes of a message.
@@ -122,14 +122,14 @@ fn handle<A: Actor>(state: &mut A::State, payload: &[u8], delivery: Delivery) ->
     }
 }
 
-/// Says that the calling test is skipped, and why: to whoever runs the tests, though this one passes. What `println!` says is kept
-/// from them then.
+/// Reports that the calling test is skipped, and why. It writes directly to stderr, because the test harness hides the `println!`
+/// output of a test that passes.
 pub fn skipped(why: impl Display) {
     let thread = std::thread::current();
     let _ = writeln!(std::io::stderr(), "skipped: {}: {why}", thread.name().unwrap_or("a test"));
 }
 
-/// The outbox's queues as one record. Every send took a stamp, so the stamps tell their order.
+/// Collects the outbox's queues into one record. Every send took a stamp, so the stamps give their order.
 fn record(mut outbox: Outbox) -> Outcome {
     let mut sends: Vec<(u64, Sent)> = Vec::new();
     let (mut reply, mut answers) = (None, Vec::new());
@@ -152,7 +152,7 @@ fn record(mut outbox: Outbox) -> Outcome {
     }
     sends.sort_by_key(|(stamp, _)| *stamp);
     outbox.replies.drain(|header, payload| {
-        // One that says that the answer comes later is none.
+        // A notice that the answer comes later is not a reply.
         reply = (!header.is_handed_on()).then(|| payload.to_vec());
         true
     });

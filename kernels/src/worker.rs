@@ -1,10 +1,11 @@
-//! A worker: the event loop that runs actors, one batch a step.
+//! A worker: the event loop that runs actors, one batch per step.
 //!
-//! It has no clock and no thread of its own. Whoever drives it calls [`Worker::step`] with the time, and parks
-//! when told that there is nothing to do: a thread (see [`crate::cpu`]), or a task of the simulator.
+//! It has no clock and no thread of its own. Its driver is a thread (see [`crate::cpu`]) or a task of the simulator. The driver
+//! calls [`Worker::step`] with the time, and parks when there is nothing to do.
 //!
-//! A step: take part in a cut, if one is wanted (see `cut.rs`); fire due timers; run what is queued here, at most a batch; run what other workers sent; run what came
-//! from outside, unless the queue is past its high-water mark; then send on what the handlers sent.
+//! A step first takes part in a cut, if one is requested (see `cut.rs`), and fires due timers. It runs at most a batch from its
+//! own queue, then messages from other workers, and then messages from outside, unless the queue is past its high-water mark.
+//! Finally it sends on what the handlers sent.
 
 mod cut;
 mod inspect;
@@ -38,7 +39,7 @@ use watch::{From, Watch};
 
 type Siblings = Arc<Vec<Inbox<LocalRing>>>;
 
-/// How many messages before its own an actor is fetched, where actors are not in the cache anyway.
+/// How many messages ahead an actor is prefetched, if actors do not fit into the cache.
 const FETCHED_AHEAD: u64 = 6;
 
 /// One of a device's workers. See the module's documentation.
@@ -76,7 +77,7 @@ struct Hot {
     run: Run,
     /// [`Header::len_and_reason`] of its messages.
     plain: u32,
-    /// What every run of it begins with.
+    /// The flags with which each run begins.
     flags: Done,
     actors: u64,
     handled: u64,
@@ -102,7 +103,7 @@ impl std::ops::Deref for OwnInbox {
     }
 }
 
-/// What a step came to.
+/// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
     /// Messages run.
@@ -130,8 +131,8 @@ struct Counts {
     from_future: u64,
 }
 
-/// A timer in the heap: the earliest first, and of two at once the one with the smaller stamp: so the older, where both are of
-/// one sender.
+/// A timer in the heap. The earliest comes first. On a tie the smaller stamp comes first, which is the older timer if both have
+/// the same sender.
 struct Due {
     at_us: u64,
     header: Header,
@@ -155,7 +156,7 @@ impl Ord for Due {
     }
 }
 
-/// All workers of a device, over its segment. They start with no actors, or with those that the node has them load.
+/// Creates all workers of a device on its segment. They start with no actors, or with those that the node gives them to load.
 pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) -> Vec<Worker> {
     let shape = segment.shape();
     let count = shape.workers as usize;
@@ -201,7 +202,7 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
     (0..count).map(worker).collect()
 }
 
-/// The reading end of a worker's ingress ring, behind whatever the last host had begun.
+/// Returns the consumer of a worker's ingress ring, positioned after the messages that the previous host had begun.
 fn resume(segment: &Arc<Segment>, index: usize) -> Consumer<SegmentRing> {
     let mut ingress = Consumer::attach(segment.ingress(index));
     ingress.skip_to(segment.worker(index).ingress.0.begun.load(Acquire));
@@ -230,10 +231,10 @@ impl Worker {
         self.start_timers(now_us);
         self.flush();
         if self.throttled {
-            // A worker that says so and then waits for messages would get none.
+            // Update the throttle now: a worker that parks while it reports being throttled would get no messages.
             self.admits();
         }
-        // Where cuts are made, what they list must stay where it is until the next one.
+        // If cuts are made, the slots that they list must not move until the next cut.
         if self.table.is_untidy() && self.changes.generation == 0 {
             self.table.tidy();
         }
@@ -245,8 +246,8 @@ impl Worker {
         Step { ran, idle, next_timer_us: self.timers.peek().map(|due| due.at_us) }
     }
 
-    /// Says that the caller is about to wait for this worker's bell. False if something came in just now: then it
-    /// must step again instead.
+    /// Marks the worker as about to wait for its bell. Returns false if something has just arrived; the caller must then step
+    /// again instead.
     pub fn park(&mut self) -> bool {
         let parked = &self.segment.worker(self.index).parked.0;
         park(parked, 1);
@@ -257,14 +258,14 @@ impl Worker {
         false
     }
 
-    /// Says that the caller waits no more, whoever or whatever woke it.
+    /// Marks the worker as awake.
     pub fn unpark(&mut self) {
         self.segment.worker(self.index).parked.0.store(0, Relaxed);
     }
 
-    /// Whether the node has asked for the end, and nothing is left to do before it; of an end at once, whatever is left. Timers are not
-    /// waited for: they are in the last checkpoint, or where none are made, what they hold goes to the dead-letter queue, which takes
-    /// another step.
+    /// Returns whether the node has asked the worker to stop, and no work is left. An immediate stop ignores remaining work. The
+    /// worker does not wait for timers: they are in the last checkpoint. Without checkpoints their messages go to the dead-letter
+    /// queue, which takes another step.
     pub fn may_end(&mut self, idle: bool) -> bool {
         match self.segment.node().stop.load(Relaxed) {
             STOP_AT_ONCE => return true,
@@ -282,7 +283,7 @@ impl Worker {
         !waited
     }
 
-    /// Says that this worker is done for good.
+    /// Reports that this worker has stopped for good.
     pub fn end(&mut self) {
         self.telemetry().pulse.store(Pulse::Stopped as u32, Release);
         wake(&self.segment.node().parked, &*self.bells.node);
@@ -298,7 +299,7 @@ impl Worker {
         unsafe { self.telemetry.as_ref() }
     }
 
-    /// Runs a batch from each place that messages come from.
+    /// Runs a batch from each source of messages.
     fn run_batches(&mut self) -> usize {
         let batch = self.segment.shape().batch as usize;
         let mut ran = self.run_queued(batch);
@@ -312,16 +313,16 @@ impl Worker {
         ran
     }
 
-    /// Whether its actors have sent so much more than they handle that it would use up the machine's memory.
+    /// Returns whether its actors have sent so much more than they handle that the backlog would use up the machine's memory.
     fn holds_too_much(&self) -> bool {
-        // Of what was spilled, not what waits for the node: dead letters are among that.
+        // Spilled messages that wait for the node do not count, because they include dead letters.
         let for_node = self.outbox.replies.len() + self.outbox.away.len();
         let spilled = self.counts.spill_waiting.saturating_sub(for_node);
         self.outbox.here.len() + spilled + self.timers.len() > self.segment.shape().waiting_max as usize
     }
 
-    /// Makes dead letters of a batch of messages that wait, instead of running them: what they sent would wait too. Of none while the
-    /// node is behind with taking those.
+    /// Turns a batch of waiting messages into dead letters instead of running them, since what they sent would wait too. Does
+    /// nothing while the node is behind with taking dead letters.
     #[cold]
     fn give_up_queued(&mut self) -> usize {
         let shape = *self.segment.shape();
@@ -349,10 +350,10 @@ impl Worker {
         let mut ahead = None;
         while ran < batch {
             let Some(front) = self.outbox.here.front() else { break };
-            // SAFETY: what the queue gives is a whole message, which stays where it is until it is popped.
+            // SAFETY: the queue returns a whole message, which stays where it is until it is popped.
             let id = unsafe { front.message.as_ref() }.to();
             let guess = ahead.unwrap_or_else(|| self.table.guess(id));
-            // While this message runs, the next one's actor comes into the cache, and where a later one's is to be found.
+            // While this message runs, prefetch the next one's actor and a later one's index entry.
             if let Some(later) = self.outbox.here.far_ahead(&front) {
                 self.table.expect(later);
             }
@@ -371,7 +372,7 @@ impl Worker {
     fn run_inbox(&mut self, batch: usize) -> usize {
         self.watch.enter(From::Siblings);
         let mut ran = 0;
-        // The slot stays ours until credits are given, so the message is run where it lies.
+        // The slot stays ours until credits are given, so the message is run in place.
         while ran < batch
             && let Some(at) = self.inbox.next(|at| at)
         {
@@ -391,7 +392,7 @@ impl Worker {
             && let Some(at) = self.ingress.next(|at| at)
         {
             let begun = &self.segment.worker(self.index).ingress.0.begun;
-            // Release: whoever sees the count after our death finds the message begun and not waiting.
+            // Release: a reader that sees the count after this host dies treats the message as begun, not as waiting.
             begun.store(self.ingress.taken(), Release);
             self.counts.accepted += 1;
             self.telemetry().accepted.store(self.counts.accepted, Relaxed);
@@ -416,7 +417,7 @@ impl Worker {
         ran
     }
 
-    /// Has the actors of later messages from outside brought towards the cache: first the place that leads to one, then the actor.
+    /// Prefetches the actors of later messages from outside: first the index entry, then the actor.
     #[inline(always)]
     fn fetch_ahead(&self) {
         // SAFETY: a whole message lies there, which stays where it is until it is taken.
@@ -429,8 +430,8 @@ impl Worker {
         }
     }
 
-    /// Whether messages from outside may come in: not while the queue is past its high-water mark, and then not
-    /// again before it has fallen below its low-water mark.
+    /// Returns whether messages from outside are admitted. Admission stops when the queue passes its high-water mark, and resumes
+    /// when it falls below its low-water mark.
     fn admits(&mut self) -> bool {
         let shape = self.segment.shape();
         let percent = if self.throttled { shape.low_water_percent } else { shape.high_water_percent };
@@ -448,7 +449,7 @@ impl Worker {
         self.outbox.here.len() + self.waiting()
     }
 
-    /// Messages in spill lists.
+    /// Returns the number of messages in spill lists.
     fn waiting(&self) -> usize {
         let others: usize = self.outbox.others.iter().map(Queue::len).sum();
         others + self.outbox.replies.len() + self.outbox.away.len() + self.outbox.parked.len()
@@ -458,7 +459,7 @@ impl Worker {
         self.queued() == 0
     }
 
-    /// Runs one message where it lies.
+    /// Runs one message in place.
     fn run(&mut self, at: NonNull<Header>) {
         // SAFETY: a whole message lies there, and its place stays as it is until the caller frees it.
         let header = unsafe { at.as_ref() };
@@ -499,7 +500,8 @@ impl Worker {
         }
     }
 
-    /// Whether the message ended two hosts. Where it is for an actor that a message of was suspected, says which it is.
+    /// Returns whether the message has crashed two hosts. If its actor has a suspected message, this also publishes which message
+    /// is running.
     #[cold]
     fn is_condemned(&self, at: NonNull<Header>) -> bool {
         // SAFETY: as for `run`.
@@ -533,7 +535,7 @@ impl Worker {
         self.handle(slot, at);
     }
 
-    /// Runs a message of an actor of another tenant than the default one.
+    /// Runs a message for an actor of a non-default tenant.
     #[inline(never)]
     fn run_for_tenant(&mut self, slot: NonNull<Slot>, at: NonNull<Header>) {
         // SAFETY: as for `run_on`.
@@ -566,7 +568,7 @@ impl Worker {
         (SLOT_BYTES + self.registry.types()[type_index].state_bytes.next_multiple_of(8)) as u64
     }
 
-    /// Whether the tenant of an actor that does not exist may have no more of them.
+    /// Returns whether the tenant's quota forbids creating this actor.
     fn is_over_quota(&self, type_id: TypeId, type_index: usize) -> bool {
         type_id != self.hot[type_index].type_id
             && self.registry.tenant_of(type_id).is_some_and(|tenant| {
@@ -574,7 +576,7 @@ impl Worker {
             })
     }
 
-    /// Runs the handler of a message that has the length it should.
+    /// Runs the handler for a message that has the expected length.
     #[inline(always)]
     fn handle(&mut self, slot: NonNull<Slot>, at: NonNull<Header>) {
         // SAFETY: as for `run`.
@@ -582,7 +584,7 @@ impl Worker {
         self.handle_asked(slot, at, asked);
     }
 
-    /// The same for a message of which it is known whether somebody waits for an answer.
+    /// Does the same when it is already known whether an asker is waiting.
     #[inline(always)]
     fn handle_asked(&mut self, slot: NonNull<Slot>, at: NonNull<Header>, asked: Done) {
         // SAFETY: as for `run_on`.
@@ -600,7 +602,7 @@ impl Worker {
         }
     }
 
-    /// What is left to do for a handler that was asked, or that stopped its actor.
+    /// Finishes the run of a handler that was asked, stopped its actor, or logged a line.
     #[inline(never)]
     fn settle(&mut self, slot: NonNull<Slot>, at: NonNull<Header>) {
         let done = self.outbox.done;
@@ -687,8 +689,8 @@ impl Worker {
         }
     }
 
-    /// A message that no handler will answer: its asker gets an error, or it goes to the dead-letter queue. One that is put aside
-    /// goes there in any case, for somebody to look at.
+    /// Disposes of a message that no handler will answer: its asker gets an error, or it goes to the dead-letter queue. A poison
+    /// message always goes there, so that an operator can inspect it.
     #[cold]
     fn not_handled(&mut self, at: NonNull<Header>, reason: Reason, line: Option<u32>) {
         // SAFETY: as for `run`.
@@ -715,7 +717,7 @@ impl Worker {
         self.outbox.away.push(&header.with_kind(Kind::DeadLetter).with_reason(reason), payload);
     }
 
-    /// Who waits for the answer to a message that another actor has handed on.
+    /// Returns the asker of a message that another actor has forwarded.
     fn asker_behind(&self, at: NonNull<Header>) -> Option<ActorId> {
         // SAFETY: as for `run`.
         let (header, payload) = unsafe { parts(at) };
@@ -735,7 +737,7 @@ impl Worker {
         self.say_error(asked, reason, text);
     }
 
-    /// Answers a client, or the node itself.
+    /// Sends an error to a client, or to the node itself.
     fn say_error(&mut self, asked: &Header, reason: Reason, text: &[u8]) {
         let header = self.answer(asked, Kind::Error, text.len()).with_reason(reason);
         self.outbox.replies.push(&header, text);
@@ -786,8 +788,8 @@ impl Worker {
         self.counts.spill_waiting = waiting;
     }
 
-    /// Publishes the counters. `accepted` and `finished` are published message by message; the pulse last, so that whoever sees
-    /// an idle worker sees counters that are up to date.
+    /// Publishes the counters. `accepted` and `finished` are published after each message. The pulse is written last, so that a
+    /// reader that sees an idle worker also sees current counters.
     fn report(&self, idle: bool) {
         let telemetry = self.telemetry();
         let counts = &self.counts;

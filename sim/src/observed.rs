@@ -1,7 +1,7 @@
-//! An actor type under observation: every run of its handler is written down.
+//! An actor type under observation: every run of its handler is recorded.
 //!
-//! [`Observed`] wraps what `#[ringhold::actor]` made, under the same name and layout, so that clients and other
-//! actors know no difference. It changes nothing in what the handler does.
+//! [`Observed`] wraps what `#[ringhold::actor]` made, under the same name and layout, so that clients and other actors see no
+//! difference. It changes nothing in what the handler does.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub struct Place {
 pub struct Run {
     pub at: Duration,
     pub place: Place,
-    /// The worker ended the step of which this was part; otherwise its host died before.
+    /// Whether the worker completed the step that contained this run. If not, its host died first.
     pub completed: bool,
     pub id: ActorId,
     pub sender: ActorId,
@@ -51,7 +51,7 @@ pub enum Slip {
     Skipped,
     /// The handler runs twice.
     Repeated,
-    /// The stamp written down is that of long before.
+    /// The recorded stamp is far too old.
     Stamp,
 }
 
@@ -68,27 +68,27 @@ thread_local! {
     static OBSERVER: RefCell<Observer> = RefCell::default();
 }
 
-/// Begins a new record on this thread. `slip` is made at the run of that number.
+/// Starts a new recording on this thread. `slip` is planted in the run with the given number.
 pub fn begin(trace: &Trace, slip: Option<(Slip, u64)>) {
     OBSERVER.with(|o| *o.borrow_mut() = Observer { trace: Some(trace.clone()), slip, ..Observer::default() });
 }
 
-/// Gives what was written down so far, and goes on.
+/// Takes the runs recorded so far, and continues recording.
 pub fn so_far() -> Vec<Run> {
     OBSERVER.with(|o| std::mem::take(&mut o.borrow_mut().runs))
 }
 
-/// Counts the runs written down so far of which this is true.
+/// Counts the runs recorded so far that satisfy the predicate.
 pub fn count(is_so: impl Fn(&Run) -> bool) -> usize {
     OBSERVER.with(|o| o.borrow().runs.iter().filter(|run| is_so(run)).count())
 }
 
-/// Ends the record and gives it.
+/// Ends the recording and returns it.
 pub fn take() -> Vec<Run> {
     OBSERVER.with(|o| std::mem::take(&mut *o.borrow_mut())).runs
 }
 
-/// Says whose step it is while `f` runs.
+/// Runs `f`, and attributes the handler runs in it to this step.
 pub fn during<R>(place: Place, life: &Arc<Life>, f: impl FnOnce() -> R) -> R {
     OBSERVER.with(|o| o.borrow_mut().at = Some((place, life.clone())));
     let result = f();
@@ -96,14 +96,14 @@ pub fn during<R>(place: Place, life: &Arc<Life>, f: impl FnOnce() -> R) -> R {
     result
 }
 
-/// Says that a step came to its end.
+/// Marks a step as completed.
 pub fn completed(place: Place) {
     OBSERVER.with(|o| {
         o.borrow_mut().runs.iter_mut().rev().take_while(|run| run.place == place).for_each(|run| run.completed = true);
     });
 }
 
-/// An actor type whose runs are written down.
+/// An actor type whose runs are recorded.
 pub struct Observed<A>(std::marker::PhantomData<fn(A)>);
 
 /// The message of an observed type: the same bytes.
@@ -183,7 +183,7 @@ fn note<M: Plain, S: Plain>(
     state: &S,
     slip: Option<Slip>,
 ) {
-    // A minute ago: what comes from a clock that was hours ahead is stamped with earlier times on purpose.
+    // A minute earlier, because messages from a clock that was hours ahead get earlier stamps on purpose.
     let early = if slip == Some(Slip::Stamp) { Hlc::at_us(60_000_000).0 } else { 0 };
     let stamp = ctx.now().saturating_sub(early);
     let run = Run {

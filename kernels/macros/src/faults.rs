@@ -5,7 +5,7 @@
 
 use crate::ir::{BinOp, Builtin, Expr, ExprKind, Ty};
 
-/// Whether an operation can fault once its operands are known. Indexes and calls are not meant.
+/// Returns whether an operation can fault once its operands are known. This does not cover indexes and calls.
 pub fn checks_operands(expr: &Expr) -> bool {
     match &expr.kind {
         ExprKind::Binary(BinOp::Div | BinOp::Rem, _, divisor)

@@ -123,7 +123,7 @@ pub struct Variant {
     pub fields: Vec<Field>,
 }
 
-/// Types of Rust's own that a module uses: the front end declares those of its `structs` and `enums` that they come to.
+/// Built-in types that a module uses. The front end declares their instances among the module's `structs` and `enums`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Made {
     /// `None` and `Some`.
@@ -131,11 +131,11 @@ pub enum Made {
     /// `Ok` and `Err`. A variant that holds `()` has no field.
     Result,
     Tuple,
-    /// Text of up to so many bytes: one field, an array of them, with zeros behind the text.
+    /// Text of up to this many bytes. Its only field is an array of them, padded with zeros.
     Text(u32),
-    /// A queue of up to so many items: the fields `head`, `len` and `items`.
+    /// A queue of up to this many items: the fields `head`, `len` and `items`.
     Ring(u32),
-    /// A map of up to so many entries: the fields `len`, `keys` and `values`.
+    /// A map of up to this many entries: the fields `len`, `keys` and `values`.
     Map(u32),
 }
 
@@ -175,7 +175,8 @@ pub enum Ty {
     Array(Box<Ty>, u32),
     Struct(usize),
     Enum(usize),
-    /// `&T`, and where it is true `&mut T`: of a local, of what a function gives, or in a local's `Option`, `Result` or tuple.
+    /// `&T`, or `&mut T` if the flag is true. It is the type of a local or a function's result, or part of a local's `Option`,
+    /// `Result` or tuple.
     Ref(Box<Ty>, bool),
     /// The message enum of `foreign[i]`; only ever the message argument of a send.
     ForeignMessage(usize),
@@ -190,7 +191,7 @@ pub enum Pass {
 }
 
 pub struct Function {
-    /// Of a copy for one type of integer, with that.
+    /// The name. For a copy of a generic function, it includes the integer type.
     pub ident: Ident,
     pub vis: syn::Visibility,
     /// Whether it is written in a shared module.
@@ -211,7 +212,7 @@ pub struct Function {
 }
 
 impl Function {
-    /// Whether others than the actor can call it.
+    /// Returns whether code outside the actor can call it.
     pub fn is_open(&self) -> bool {
         let is_public = !matches!(self.vis, syn::Visibility::Inherited);
         is_public && self.params.iter().all(|param| param.kind == ParamKind::Plain)
@@ -280,7 +281,7 @@ pub enum ExprKind {
     Int(i128),
     /// The bits as an f64; an f32 literal was rounded once, from the decimal text, to f32 and then widened.
     Float(f64),
-    /// The value that zero bytes are.
+    /// The value that zero bytes encode.
     Zero,
     /// Reading a place.
     Place(Place),
@@ -310,7 +311,7 @@ pub enum ExprKind {
         foreign: Option<usize>,
         key: Box<Expr>,
     },
-    /// `&place`, and where it is true `&mut place`.
+    /// `&place`, or `&mut place` if the flag is true.
     Borrow(Place, bool),
     /// `&value` and `&mut value`, as an argument: the value lives as long as the call.
     Lend(Box<Expr>, bool),
@@ -425,8 +426,8 @@ pub enum ExprKind {
     IdType(Box<Expr>),
 }
 
-/// A data-parallel loop. No iteration sees what another one does, there is no way out of the body but its end and
-/// `continue`, and nothing in it uses the context but to read `id`, `sender` and `now`.
+/// A data-parallel loop. No iteration sees what another does. The body is left only at its end or by `continue`, and uses the
+/// context only to read `id`, `sender` and `now`.
 pub struct Threads {
     pub label: u32,
     pub local: Local,
@@ -435,8 +436,8 @@ pub struct Threads {
     pub to: Expr,
     pub inclusive: bool,
     pub body: Block,
-    /// The locals from outside of the body that it reads: reference parameters point into the actor's state, of
-    /// others each thread has a copy.
+    /// The outer locals that the body reads. Reference parameters point into the actor's state; each thread has a copy of the
+    /// others.
     pub captures: Vec<Local>,
     /// Whether the body reads `ctx.id()`, `ctx.sender()`, `ctx.now()`.
     pub reads_id: bool,
@@ -445,7 +446,7 @@ pub struct Threads {
     pub reductions: Vec<Reduction>,
 }
 
-/// A local from outside of a data-parallel loop that its iterations combine into, and only that.
+/// An outer local that a data-parallel loop's iterations combine into, and do not use otherwise.
 pub struct Reduction {
     pub local: Local,
     pub by: Combine,
@@ -457,7 +458,7 @@ pub struct Reduction {
 pub enum Combine {
     /// `x += e`
     Add,
-    /// `x |= e`, also of bools, as the next two.
+    /// `x |= e`. It applies to bools too, as do the next two.
     Or,
     And,
     Xor,
@@ -601,8 +602,8 @@ pub struct Arm {
     pub body: Expr,
 }
 
-/// Patterns bind by copy, but for locals that are references to what is none: those point to what they match.
-/// Every alternative of an `Or` binds the same locals.
+/// Patterns bind by copy, except that a reference local that matches a non-reference points to it. Every alternative of an `Or`
+/// binds the same locals.
 pub enum Pattern {
     Wild,
     /// `name` or `name @ pattern`.
@@ -628,6 +629,6 @@ pub enum Pattern {
         fields: Vec<(usize, Pattern)>,
     },
     Or(Vec<Pattern>),
-    /// `&pattern`, and where it is true `&mut pattern`. Other patterns go through a reference by themselves.
+    /// `&pattern`, or `&mut pattern` if the flag is true. Other patterns dereference automatically.
     Deref(Box<Pattern>, bool),
 }

@@ -4,7 +4,7 @@ use crate::ir::{Expr, ExprKind, Module, Pass, Place, Ty};
 use crate::layout;
 use crate::walk::Part;
 
-/// Values up to this size are made on the stack, as a compiler likes it.
+/// Values up to this size are built on the stack, however the compiler chooses.
 const SMALL_BYTES_MAX: u64 = 1024;
 /// No stack is larger.
 const STACK_BYTES_MAX: u64 = 1 << 30;
@@ -18,7 +18,7 @@ fn large_bytes(module: &Module, ty: &Ty) -> Option<u64> {
 pub enum Piece {
     /// As a whole: the value of [`InPlace::values`] with this number.
     Value(usize),
-    /// As the value that zero bytes are.
+    /// As the value that zero bytes encode.
     Zero,
     /// Each item of an array of this length.
     Items(u32, Box<Piece>),
@@ -36,7 +36,7 @@ pub struct InPlace<'a> {
 }
 
 impl<'a> InPlace<'a> {
-    /// Returns `None` if the value is small, or no literal. Rust cannot write `variants` in place.
+    /// Returns `None` if the value is small, or not a literal. Rust cannot write `variants` in place.
     pub fn of(module: &Module, value: &'a Expr, variants: bool) -> Option<InPlace<'a>> {
         let mut values = Vec::new();
         let piece = piece(module, value, variants, &mut values);
@@ -62,7 +62,7 @@ fn piece<'a>(module: &Module, value: &'a Expr, variants: bool, values: &mut Vec<
     }
 }
 
-/// Returns the large place that an assignment through a reference copies, if finding the place to copy it to cannot change it.
+/// Returns the large place that an assignment through a reference copies, if evaluating the destination cannot change it.
 pub fn copied<'a>(module: &Module, to: &Place, value: &'a Expr) -> Option<&'a Place> {
     let ExprKind::Place(from) = &value.kind else { return None };
     let mut writes = false;

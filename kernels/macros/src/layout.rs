@@ -1,4 +1,4 @@
-//! Where everything lies: the C layout of the types of a module.
+//! The C layout of the types of a module.
 //!
 //! A struct is `#[repr(C)]`. An enum is a u32 tag at 0 and, where a variant has fields, the union of the
 //! variants' structs behind it (`#[repr(C, u32)]`). Both back ends assert these numbers about what their
@@ -59,7 +59,7 @@ pub fn of(module: &impl Types, ty: &Ty) -> Layout {
     }
 }
 
-/// Whether Rust lays it out as C does: it does what it likes with its own types.
+/// Returns whether Rust lays the type out as C does. Rust chooses the layout of its built-in types.
 pub fn is_c(module: &impl Types, ty: &Ty) -> bool {
     let all = |fields: &[Field]| fields.iter().all(|field| is_c(module, &field.ty));
     match ty {
@@ -78,7 +78,7 @@ pub fn has_askers(module: &impl Types, ty: &Ty) -> bool {
     holds(module, ty, &|ty| matches!(ty, Ty::Asker(_) | Ty::Timer))
 }
 
-/// Whether it is a reference or holds one, and so is no plain data.
+/// Returns whether it is or holds a reference, and so is not plain data.
 pub fn has_references(module: &impl Types, ty: &Ty) -> bool {
     holds(module, ty, &|ty| matches!(ty, Ty::Ref(..)))
 }

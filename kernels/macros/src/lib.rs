@@ -55,8 +55,8 @@ fn actor_with(
     }
 }
 
-/// The errors, and a module in which the rest of the program finds what it uses: so that rustc speaks of nothing that follows from
-/// them.
+/// Returns the errors, and a stub module with the items that the rest of the program uses, so that rustc reports no follow-up
+/// errors.
 fn refused(
     item: &proc_macro2::TokenStream,
     (errors, outline): (syn::Error, Option<Box<ir::Module>>),

@@ -57,7 +57,7 @@ pub fn of_argument(argument: &Argument) -> Option<Part<'_>> {
 }
 
 impl<'a> Part<'a> {
-    /// Returns its own parts: of a block the statements, of a place the indexes.
+    /// Returns its direct parts: a block's statements, or a place's indexes.
     pub fn parts(self) -> Vec<Part<'a>> {
         match self {
             Part::Expr(expr) => parts(expr),

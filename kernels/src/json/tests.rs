@@ -1,4 +1,4 @@
-//! JSON to bytes and back, and what wrong JSON is told.
+//! Tests JSON to bytes and back, and the errors for wrong JSON.
 
 use super::*;
 
@@ -212,7 +212,7 @@ impl Random {
         }
     }
 
-    /// Any bits a value can have; floats are often NaN, infinite or subnormal.
+    /// Writes any bits that a value can have. Floats are often NaN, infinite or subnormal.
     fn bytes(&mut self, ty: &Type, to: &mut [u8]) {
         let any = self.next();
         match ty {

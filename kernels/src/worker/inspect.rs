@@ -5,7 +5,7 @@ use crate::id::ActorId;
 use crate::message::{Header, Inspected, Kind, Reason};
 use crate::table::state_of;
 
-/// A state of which more pieces will be asked for: it is written out once, not for each of them.
+/// A state that is being read in pieces. It is encoded once, not for each piece.
 pub(super) struct Inspection {
     id: ActorId,
     handled: u64,
@@ -37,7 +37,7 @@ impl Worker {
             worker: self.index as u32,
         };
         let from = bytes.len().min(offset as usize);
-        // The smallest slots take less than what is said about a state.
+        // The smallest slots cannot even hold the description of a state.
         let Some(room) = self.segment.shape().payload_bytes_max().checked_sub(size_of::<Inspected>()) else {
             return self.say_error(header, Reason::TooLarge, &[]);
         };

@@ -5,7 +5,7 @@ use ringhold_kernels::former::NotConverted;
 use ringhold_kernels::plain::Plain;
 use ringhold_kernels::registry::{ActorType, Error, Registry};
 
-/// As release 1 of a program has it.
+/// The type as release 1 of a program has it.
 mod first {
     #[ringhold::actor(name = "account")]
     pub mod account1 {
@@ -146,7 +146,7 @@ fn what_was_made_by_a_former_version_becomes_the_present_one() {
     assert_eq!(v1.message(&[9; 8]), Err(NotConverted::NoValue("Message".into())));
 }
 
-/// In it the meaning alone has changed.
+/// Only the meaning has changed in this type.
 #[ringhold::actor(version = 2)]
 pub mod secretly {
     pub struct State {

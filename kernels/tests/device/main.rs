@@ -1,5 +1,5 @@
-//! Devices keep their promises: order, nothing lost, nothing in silence, no deadlock at full queues. The CPU device,
-//! stepped by hand; and the ring kernel as the emulated device, with blocks of one thread, of one warp, of two warps.
+//! Devices keep their promises: order, no loss, no silent failures, no deadlock with full queues. The tests run on the CPU
+//! device, stepped by hand, and on the ring kernel as the emulated device, with blocks of one thread, one warp and two warps.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -102,7 +102,8 @@ pub mod odd {
     }
 }
 
-/// A row of cells that a block mixes: more threads than some blocks have, and a loop that is no multiple of them.
+/// A row of cells that a block mixes. It asks for more threads than some blocks have, and its loop's length is not a multiple of
+/// them.
 #[ringhold::actor(threads_per_actor = 64)]
 pub mod mixer {
     const CELLS: u32 = 200;
@@ -177,7 +178,8 @@ pub mod mixer {
     }
 }
 
-/// As wide as actors get: more bricks than a block can have threads, and no multiple of them.
+/// The widest possible actor. It has more bricks than a block can have threads, and their number is not a multiple of the
+/// threads.
 #[ringhold::actor(threads_per_actor = 1024)]
 pub mod wall {
     const BRICKS: u32 = 2500;
@@ -245,13 +247,14 @@ impl Bell for NoBell {
 enum Engine {
     /// Workers that are stepped by hand, in an order that a seed decides.
     Cpu,
-    /// The ring kernel with so many threads a block.
+    /// The ring kernel with this many threads per block.
     Emulated(u32),
 }
 
 const ENGINES: [Engine; 4] = [Engine::Cpu, Engine::Emulated(1), Engine::Emulated(32), Engine::Emulated(64)];
 
-/// Options for the compiler where `RINGHOLD_SANITIZER` names one: `thread` or `address`, whose library must be preloaded.
+/// Returns compiler options for the sanitizer that `RINGHOLD_SANITIZER` names: `thread` or `address`. Its library must be
+/// preloaded.
 fn sanitizer() -> Vec<&'static str> {
     match std::env::var("RINGHOLD_SANITIZER").as_deref() {
         Ok("thread") => vec!["-fsanitize=thread", "-O1", "-g1"],
@@ -292,7 +295,7 @@ impl Bench {
         Bench::of(engine, shape, registry, &owners)
     }
 
-    /// A device with these actor types and shards.
+    /// Starts a device with these actor types and shards.
     fn of(engine: Engine, shape: Shape, registry: Registry, owners: &Owners) -> Bench {
         let registry = Arc::new(registry);
         let count = shape.workers as usize;
@@ -324,7 +327,7 @@ impl Bench {
         matches!(self.running, Running::Kernel { .. })
     }
 
-    /// All workers die where they stand and new ones take over.
+    /// Kills all workers abruptly, and starts new ones.
     fn crash(&mut self) {
         let Running::Workers(now) = &mut self.running else { panic!("a kernel ends in order, or with its process") };
         now.clear();
@@ -334,7 +337,7 @@ impl Bench {
         *now = workers(&self.segment, &self.registry, &self.bells);
     }
 
-    /// The device ends in order, and another takes over.
+    /// Stops the device gracefully, and starts another.
     fn relaunch(&mut self) {
         self.link.stop();
         match &mut self.running {
@@ -378,7 +381,7 @@ impl Bench {
         self.link.drain(7, |header, payload| answers.push((*header, payload.to_vec())))
     }
 
-    /// One step of a worker that the seed picks, or a moment for the kernel. Whether the device is idle, as far as is seen.
+    /// Steps a worker that the seed picks, or gives the kernel a moment. Returns whether the device appears idle.
     fn step_one(&mut self) -> bool {
         let Running::Workers(workers) = &mut self.running else {
             std::thread::sleep(Duration::from_micros(50));
@@ -407,7 +410,7 @@ impl Bench {
         panic!("the device does not come to rest: {:#?}", self.link.read());
     }
 
-    /// The newest answer that was collected.
+    /// Returns the newest answer that was collected.
     fn last_answer(&mut self) -> (Header, Vec<u8>) {
         self.answers.last().unwrap_or_else(|| panic!("an ask has an answer: {:#?}", self.link.read())).clone()
     }
@@ -446,7 +449,7 @@ impl Drop for Bench {
             && let Some(host) = host.take()
         {
             self.link.stop();
-            // A test that fails leaves the kernel to the end of the process.
+            // A failing test leaves the kernel running until the process ends.
             if !std::thread::panicking() {
                 host.join().unwrap();
             }
@@ -458,7 +461,7 @@ fn small(workers: u32) -> Shape {
     Shape { workers, ingress_slots: 16, egress_slots: 16, inbox_slots: 16, batch: 5, ..Shape::default() }
 }
 
-/// Waits until something holds, with the device given its moments.
+/// Runs the device until a condition holds.
 fn wait_until(bench: &mut Bench, what: &str, mut holds: impl FnMut(&mut Bench) -> bool) {
     let began = Instant::now();
     while !holds(bench) {
@@ -553,7 +556,7 @@ fn what_is_not_handled_is_answered_or_becomes_a_dead_letter() {
         }
         let expected = [Reason::Malformed, Reason::UnknownType, Reason::FaultDivisionByZero, Reason::WrongType];
         assert_eq!(reasons, expected.map(|r| (Some(r), 1)).into());
-        // Of the fault the node is told more than its dead letter says: where it was.
+        // The node learns more about the fault than its dead letter says: the line where it happened.
         let line =
             include_str!("main.rs").lines().position(|line| line.trim() == "state.value /= by;").unwrap() as u32 + 1;
         let [(header, payload)] = &reports[..] else { panic!("{engine:?}: {reports:?}") };

@@ -1,4 +1,4 @@
-//! What happens to nodes, and shards that move meanwhile.
+//! Mishaps that happen to nodes, and the shard moves that go on meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,17 +20,17 @@ use crate::random::{Random, Stream};
 use crate::recovery::clients::connect;
 use crate::recovery::plan::{Moves, SHARED};
 
-/// A disk that is not written to fails after so long all the same.
+/// If a disk is not written to, it fails after this long anyway.
 const WRITE_LIMIT: Duration = Duration::from_secs(3);
-/// Half of fewer nodes is one that is cut off.
+/// With fewer nodes, a split would only cut off one node.
 const SPLIT_MIN: usize = 4;
-/// So many devices give shards to that of a new node.
+/// At most this many devices give shards to a new node's device.
 const GIVERS_MAX: usize = 4;
-/// An operator tries again after so long.
+/// An operator retries after this long.
 const AGAIN: Duration = Duration::from_millis(100);
 
 impl World {
-    /// One of the nodes; for some numbers the one that leads.
+    /// Picks a node. Some numbers pick the leader.
     fn pick(&self, number: u64) -> &Arc<Site> {
         let leads = |site: &&Arc<Site>| {
             let control = site.node().map(|node| node.cluster.control().clone());
@@ -47,12 +47,12 @@ impl World {
     }
 }
 
-/// Has something happen, and waits until it is over.
+/// Makes a mishap happen, and waits until it is over.
 pub async fn happen(world: Arc<World>, mishap: Mishap) {
     match mishap {
         Mishap::Crash { node, write, down } => {
             let site = world.pick(node);
-            // One that is down has no power that could fail.
+            // A node that is down cannot lose power.
             let Some(node) = site.node() else { return };
             world.figures.lock().power_failures += 1;
             if let Some(write) = write {
@@ -138,7 +138,7 @@ pub async fn happen(world: Arc<World>, mishap: Mishap) {
     }
 }
 
-/// Has one machine not hear others, or they not it.
+/// Cuts the network between one machine and others, in either or both directions.
 async fn cut(world: &World, one: &Machine, others: &[Arc<Machine>], (deaf, mute): (bool, bool), span: Duration) {
     world.figures.lock().cuts += 1;
     let set = |cut| {
@@ -161,7 +161,7 @@ impl World {
         self.members().into_iter().map(|site| site.machine.clone()).collect()
     }
 
-    /// The number that the cluster has given to a node, while it is a member. Where no node runs, it waits until one does.
+    /// Returns the number that the cluster has given to a node, if it is a member. If no node is running, it waits until one is.
     async fn number_of(&self, name: &str) -> Option<NodeNumber> {
         let state = loop {
             match self.newest() {
@@ -172,7 +172,7 @@ impl World {
         state.nodes.iter().find(|(_, member)| member.name == name).map(|(number, _)| *number)
     }
 
-    /// Has an operator ask for something; whether it was done.
+    /// Sends an operator's request, and returns whether it succeeded.
     async fn ask(&self, client: &Client, request: admin::Request) -> bool {
         let request = Request::Cluster(request);
         let done = client.request(request.clone(), ADMIN_PATIENCE).await;
@@ -180,7 +180,7 @@ impl World {
         done.is_ok()
     }
 
-    /// Has all shards of a node move to another.
+    /// Moves all shards of a node to another node.
     async fn move_away(&self, client: &Client, node: NodeNumber) {
         let state = self.newest();
         for (device, _) in state.iter().flat_map(|state| state.devices_of(node)) {
@@ -194,7 +194,7 @@ impl World {
     }
 }
 
-/// Has nothing more be given to a node, and its shards move to others, for a while.
+/// Drains a node for a while: it gets no new shards, and its shards move to other nodes.
 async fn drain(world: &World, name: &str, span: Duration) {
     let client = connect(world.client_options(true)).await;
     let Some(node) = world.number_of(name).await else { return };
@@ -202,7 +202,7 @@ async fn drain(world: &World, name: &str, span: Duration) {
         world.move_away(&client, node).await;
         sleep(span).await;
     }
-    // It is to be taken back, whatever happens meanwhile, but that it is removed.
+    // Retry until the drain is cancelled or the node is removed.
     while !world.ask(&client, admin::Request::Drain { node, draining: false }).await
         && world.number_of(name).await.is_some()
     {
@@ -211,7 +211,7 @@ async fn drain(world: &World, name: &str, span: Duration) {
     let _ = client.close().await;
 }
 
-/// Has a new node join, and gives it some of the shards of others.
+/// Adds a new node, and gives it some shards of the other nodes.
 async fn join(world: &World) {
     let Some(site) = world.sites.iter().find(|site| site.absent.load(Relaxed) && !site.lost.load(Relaxed)) else {
         return;
@@ -240,10 +240,10 @@ async fn join(world: &World) {
     let _ = client.close().await;
 }
 
-/// Has a node leave for good, as an operator does: it is given nothing more, what it has moves away, and it is removed.
+/// Removes a node for good, as an operator does: drains it, moves its shards away, and removes it.
 async fn leave(world: &World, site: &Site) {
     let client = connect(world.client_options(true)).await;
-    // What is refused is tried again, for shards may have come back to it while others died; and so is what nobody has answered.
+    // Retry a refused request, because shards may have come back to the node when others died. Retry an unanswered one too.
     while let Some(node) = world.number_of(&site.name()).await {
         if world.ask(&client, admin::Request::Drain { node, draining: true }).await {
             world.move_away(&client, node).await;
@@ -257,7 +257,7 @@ async fn leave(world: &World, site: &Site) {
     let _ = client.close().await;
 }
 
-/// Has shards move from one device to another all the time. It does not end.
+/// Keeps moving shards from one device to another, until `World::stays` is set.
 pub async fn move_shards(world: Arc<World>, moves: Moves) {
     let client = connect(world.client_options(true)).await;
     let mut random = Random::new(world.seed, Stream::Moves, 0);

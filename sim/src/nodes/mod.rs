@@ -1,4 +1,4 @@
-//! The fourth scenario: whole nodes of a cluster, which go on with each other's devices while some die and lose each other.
+//! The fourth scenario: whole nodes of a cluster, which take over each other's devices while some die or lose contact.
 
 mod mishaps;
 pub mod plan;
@@ -55,20 +55,20 @@ pub struct Options {
 /// A planted fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
-    /// In nodes.
+    /// A fault in nodes.
     Node(Failpoint),
-    /// In what they do about leases.
+    /// A fault in the handling of leases.
     Leases(about_leases::Failpoint),
-    /// In what moves shards by itself.
+    /// A fault in the balancer.
     Balancer(balancer::Failpoint),
-    /// A run of a handler is written down with a stamp of long ago.
+    /// A handler's run is recorded with a stamp that is far too old.
     Stamp,
 }
 
-/// Which run of a handler has the wrong stamp, where one has.
+/// Which handler run gets the wrong stamp, if that fault is planted.
 const STAMPED_WRONG: u64 = 60;
 
-/// What happened in a run: whether it was worth running.
+/// What happened in a run. It shows whether the run was worthwhile.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     pub answers: u64,
@@ -76,27 +76,27 @@ pub struct Figures {
     pub power_failures: u64,
     pub stops: u64,
     pub cuts: u64,
-    /// Nodes that stood still for a while, and times that all lost their power at once.
+    /// How often a node was paused, and how often all nodes lost power at once.
     pub pauses: u64,
     pub full_stops: u64,
-    /// Nodes that were far away for a while, and times that half of them did not reach the others.
+    /// How often a node's network was slowed, and how often half of the nodes could not reach the others.
     pub slowed: u64,
     pub splits: u64,
-    /// Nodes that became members later, and that were removed.
+    /// Nodes that joined later, and nodes that were removed.
     pub joined: u64,
     pub left: u64,
-    /// Nodes that lived and were given up.
+    /// Nodes that were given up while they were alive.
     pub given_up: u64,
-    /// Devices that began on another node.
+    /// Devices that failed over to another node.
     pub failovers: u64,
     pub device_restarts: u64,
-    /// Times that shards moved from one device to another, of those between nodes, and that it was called off.
+    /// How often shards moved between devices, how many of these moves were between nodes, and how many were cancelled.
     pub migrations: u64,
     pub migrations_between: u64,
     pub migrations_called_off: u64,
     pub writes_lost: u64,
     pub datagrams: u64,
-    /// The longest that a client waited for all its answers, of those that came when a node had died for good.
+    /// The longest wait for all answers, among the clients that started after a node had died for good.
     pub failover_ms: u64,
 }
 
@@ -129,18 +129,18 @@ impl Figures {
 
 /// In simulated time: everything is handled within this.
 const SETTLE_BUDGET: Duration = Duration::from_secs(60);
-/// In simulated time: once nothing goes wrong any more all nodes are up, hold their leases, and have copies, within this.
+/// In simulated time: within this after the last mishap, all nodes are up, hold their leases, and have replicas.
 const WELL_BUDGET: Duration = Duration::from_secs(60);
-/// In simulated time: a client that comes when a node has died for good has all its answers within this, beside the lease,
+/// In simulated time: a client that starts after a node has died for good has all its answers within this, plus the lease.
 const FAILOVER_BUDGET: Duration = Duration::from_secs(8);
-/// and so much more where datagrams are lost.
+/// The extra time that such a client gets if datagrams are lost.
 const LOSS_BUDGET: Duration = Duration::from_secs(10);
-/// In simulated time: once all is well, shards that move by themselves are even within this, and then stay for so long.
+/// In simulated time: once all is well, the balancer evens out the shards within `EVEN_BUDGET`. They then stay put for `REST`.
 const EVEN_BUDGET: Duration = Duration::from_secs(60);
 const REST: Duration = Duration::from_secs(60);
 /// In simulated time: a whole run ends within this.
 const RUN_BUDGET: Duration = Duration::from_secs(1_800);
-/// How often it is looked whether something is so.
+/// How often a condition is polled.
 const LOOK: Duration = Duration::from_millis(5);
 /// How long an operator waits.
 const ADMIN_PATIENCE: Duration = Duration::from_secs(10);
@@ -208,11 +208,11 @@ pub struct World {
     net: Net,
     authority: Authority,
     sites: Vec<Arc<Site>>,
-    /// Those of clients.
+    /// The clients' machines.
     machines: Mutex<Vec<Arc<Machine>>>,
     /// What each client has done and heard.
     logs: Mutex<Vec<Log>>,
-    /// When.
+    /// When they did so.
     moments: Arc<Mutex<Moments>>,
     violations: Mutex<Vec<String>>,
     figures: Mutex<Figures>,
@@ -259,7 +259,7 @@ impl World {
                 break;
             }
             self.trace.event(format_args!("{mishap:?}"));
-            // One who comes while something happens.
+            // A client that starts during the mishap.
             self.begin(self.plan.newcomer.clone(), &mut working);
             let happens = mishaps::happen(self.clone(), mishap);
             match self.plan.one_by_one {
@@ -297,7 +297,7 @@ impl World {
             clients.push(client.expect("a client's panic is noted where it happens"));
         }
         if let Some(node) = self.plan.failover {
-            // Shards that were just moving have come to a device of which others may not have everything yet.
+            // Shards may just have moved to a device whose replicas are not in sync yet.
             if let Err(why) = self.well_within(WELL_BUDGET).await {
                 self.violation(format!("{} s after the last move {why}", WELL_BUDGET.as_secs()));
             }
@@ -307,7 +307,7 @@ impl World {
         watching.abort();
     }
 
-    /// Waits until each node has its share of the shards, and looks whether it stays so.
+    /// Waits until each node has its share of the shards, and checks that this lasts.
     async fn comes_to_rest(&self) -> Result<(), String> {
         let state = || self.newest().ok_or("no node runs");
         let before = state()?;
@@ -325,7 +325,7 @@ impl World {
         self.trace.event(format_args!("the shards are even after {} ms", since.elapsed().as_millis()));
         sleep(REST).await;
         let terms = |state: &State| state.shards.iter().map(|shard| shard.term).collect::<Vec<_>>();
-        // Each move, and each failover, makes it one more.
+        // Each move and each failover increments a shard's term.
         let moved = terms(&before).into_iter().zip(terms(&*state()?)).map(|(before, after)| after - before).max();
         match moved.unwrap_or(0) {
             0 | 1 => Ok(()),
@@ -333,12 +333,12 @@ impl World {
         }
     }
 
-    /// Those that belong to the cluster.
+    /// Returns the sites that belong to the cluster.
     fn members(&self) -> Vec<&Arc<Site>> {
         self.sites.iter().filter(|site| !site.absent.load(Relaxed)).collect()
     }
 
-    /// Waits until all nodes with which it begins are members, and all is well.
+    /// Waits until all initial nodes are members, and all is well.
     async fn come_up(&self) -> Result<(), String> {
         let founders = usize::from(self.plan.nodes);
         let all = || {
@@ -370,7 +370,7 @@ impl World {
         }
     }
 
-    /// Has each device have as many shards.
+    /// Gives each device the same number of shards.
     async fn spread(&self) {
         let client = connect(self.client_options(true)).await;
         let manual = admin::Request::Set { name: "rebalance".into(), value: "manual".into() };
@@ -378,7 +378,7 @@ impl World {
         let devices = usize::from(self.plan.nodes) * usize::from(self.plan.devices);
         for device in 1..devices {
             let shards = ranges((0..SHARDS as u32).filter(|shard| *shard as usize % devices == device));
-            // The first node's devices have them all, in turn.
+            // At first they are all on the first node's devices, round-robin.
             for _ in 0..20 {
                 let owners = self.newest().map(|state| state.shards.clone()).unwrap_or_default();
                 let mut of: BTreeMap<DeviceNumber, Vec<u32>> = BTreeMap::new();
@@ -399,7 +399,7 @@ impl World {
         let _ = client.close().await;
     }
 
-    /// Has shards of one device move to another, as an operator does.
+    /// Moves shards from one device to another, as an operator does.
     async fn migrate(&self, client: &Client, shards: Vec<u32>, to: DeviceNumber) {
         let nodes = |state: &State| {
             let from = state.shards.get(*shards.first()? as usize)?.owner?;
@@ -418,7 +418,7 @@ impl World {
         self.trace.event(format_args!("that came to {:?}", moved.map_err(|e| e.to_string())));
     }
 
-    /// Has one more client do what it wants.
+    /// Starts another client with this plan.
     fn begin(&self, plan: doing::Client, working: &mut JoinSet<Client>) {
         let mut logs = self.logs.lock();
         let source = logs.len() as u32;
@@ -450,24 +450,24 @@ impl World {
         options
     }
 
-    /// The nodes that run.
+    /// Returns the running nodes.
     fn running(&self) -> Vec<(&Arc<Site>, Running)> {
         self.sites.iter().filter_map(|site| Some((site, site.node()?))).collect()
     }
 
-    /// The newest state that any of them knows.
+    /// Returns the newest state that any running node knows.
     fn newest(&self) -> Option<Arc<State>> {
         let states = self.running().into_iter().map(|(_, node)| node.cluster.control().state_at());
         states.max_by_key(|(version, _)| *version).map(|(_, state)| state)
     }
 
-    /// The machine of a node: they get their numbers as they come.
+    /// Returns a node's site. Nodes are numbered in the order in which they join.
     fn site_of(&self, state: &State, node: NodeNumber) -> Option<&Arc<Site>> {
         let member = state.nodes.get(&node)?;
         self.sites.iter().find(|site| site.name() == member.name)
     }
 
-    /// Waits until all is well, but for nodes that are lost; says what is not.
+    /// Waits until all is well, ignoring lost nodes. The error says what is wrong.
     async fn well_within(&self, budget: Duration) -> Result<(), String> {
         let since = Instant::now();
         loop {
@@ -519,10 +519,10 @@ impl World {
         Ok(())
     }
 
-    /// A node dies for good, and a client that comes then is served soon. The client.
+    /// Kills a node for good, and checks that a new client is served soon. Returns that client.
     async fn lose_one(&self, number: u64) -> Option<Client> {
         let members = self.members();
-        // Of two nodes one votes.
+        // With two nodes, only one votes.
         if members.len() < 3 {
             return None;
         }
@@ -553,9 +553,10 @@ impl World {
         client.map(|client| client.expect("a client's panic is noted where it happens"))
     }
 
-    /// Looks at what there is.
+    /// Checks the final state.
     async fn end(&self, clients: Vec<Client>) {
-        // What a node had taken and has lost with its power comes again, once its client has noticed: it may have heard nothing since.
+        // A client resends what a node accepted and then lost in a power failure. It must notice the failure first, and may have
+        // heard nothing since.
         sleep(IDLE_TIMEOUT + Duration::from_secs(1)).await;
         for client in &clients {
             match timeout(SETTLE_BUDGET, client.flush()).await {
@@ -567,7 +568,7 @@ impl World {
             }
         }
         self.settle().await;
-        // Past every timer; and a device that is just being restarted is up again.
+        // Wait until every timer has fired, and any restarting device is up again.
         sleep(DELAY_MAX + Duration::from_secs(1)).await;
         let client = connect(self.client_options(true)).await;
         self.settle_for(&client).await;
@@ -598,7 +599,7 @@ impl World {
         figures.failovers = newest.iter().flat_map(|state| state.devices.values()).map(|device| device.term - 1).sum();
         *self.figures.lock() = figures;
         let mut refused: BTreeSet<u32> = BTreeSet::new();
-        // What had not been let in by a node that stopped in good order was refused.
+        // A node that stopped gracefully refused what it had not admitted yet.
         for reason in [Reason::Overloaded, Reason::Stopping] {
             refused.extend(self.sites.iter().flat_map(|site| clients::refused(&*site.letters, reason)));
         }
@@ -621,7 +622,7 @@ impl World {
         check::check(&evidence).into_iter().for_each(|violation| self.violation(violation));
     }
 
-    /// What a client is told to be done is done: nothing is handled after that.
+    /// Waits for the cluster to settle. Once a client is told that all is done, nothing more may be handled.
     async fn settle_for(&self, client: &Client) {
         match client.settle(SETTLE_BUDGET).await {
             Ok(settled) if settled.settled => {}
@@ -649,7 +650,7 @@ impl World {
     }
 }
 
-/// Looks all the time whether two nodes hold a device. It does not end.
+/// Keeps checking that no two nodes hold the same device. It never returns.
 async fn watch(world: Arc<World>) {
     loop {
         let mut held: BTreeMap<DeviceNumber, NodeNumber> = BTreeMap::new();

@@ -22,66 +22,66 @@ pub struct Plan {
     pub nodes: u8,
     /// Nodes that may join later.
     pub joining: u8,
-    /// Of each node.
+    /// Devices per node.
     pub devices: u16,
-    /// Of each node, but for its name, where it listens, and whom it joins.
+    /// Each node's configuration, except for its name, its address, and the nodes that it joins.
     pub config: Config,
-    /// A job of a disk takes up to so long.
+    /// The longest time that a disk job takes.
     pub job_max: Duration,
     pub weather: Weather,
-    /// By how much the wall clock of each node is ahead, and by how many thousandths its steady clock is fast.
+    /// For each node, how far its wall clock is ahead, and by how many thousandths its steady clock is fast.
     pub clocks: Vec<(i64, i64)>,
     pub clients: Vec<Client>,
-    /// The client that comes with each mishap.
+    /// The client that starts with each mishap.
     pub newcomer: Client,
     /// Clients look at journals too.
     pub looks: bool,
-    /// Not only the actor that was asked answers.
+    /// Actors other than the one that was asked may answer.
     pub hands: bool,
-    /// How shards move between all devices, where they do.
+    /// How shards move between all devices, if they do.
     pub moves: Option<Moves>,
-    /// They move only between the devices of a node: more than one where others have died.
+    /// Shards move only between the devices of one node. A node has several if other nodes have died.
     pub moves_within_nodes: bool,
-    /// One shard moves at a time, of those that have actors.
+    /// Shards move one at a time, and only those that have actors.
     pub moves_one: bool,
-    /// Shards move by themselves, and not when an operator says so.
+    /// The balancer moves shards, rather than an operator.
     pub balances: bool,
-    /// Out of a thousand starts of a node, so many have a device with mishaps of its own.
+    /// In how many of a thousand node starts a device has mishaps of its own.
     pub unlucky_per_mille: u64,
     pub pause_per_mille: u64,
     pub pause_max: Duration,
-    /// What happens, and how long after the one before.
+    /// The mishaps, each with its delay after the previous one.
     pub mishaps: Vec<(Duration, Mishap)>,
-    /// Each mishap comes when nothing is left of the one before.
+    /// Each mishap waits until the cluster has recovered from the previous one.
     pub one_by_one: bool,
-    /// In the end a node dies for good of which others have everything.
+    /// At the end, a node whose replicas are in sync dies for good.
     pub failover: Option<u64>,
-    /// Each node has another release from its first restart on: see `upgrade.rs`.
+    /// Each node runs the next release from its first restart on: see `upgrade.rs`.
     pub upgrades: bool,
-    /// A client has actors pass a ball, and waits until all is done: see `rally.rs`.
+    /// A client makes actors pass a ball, and waits until all is done: see `rally.rs`.
     pub rallies: bool,
 }
 
-/// What happens to nodes. Which one it is a number says, of those that there are then.
+/// What happens to nodes. A number selects the node among those that exist at the time.
 #[derive(Clone, Copy, Debug)]
 pub enum Mishap {
-    /// Its power fails, and comes back after a while; at a write of its disk, where that is said.
+    /// Its power fails, and comes back after a while. With `write`, it fails at a write to its disk.
     Crash { node: u64, write: Option<u64>, down: Duration },
-    /// It reaches none of the others, or none of them reaches it, or both; and so it is with clients, where that is said.
+    /// It reaches no other node, or none reaches it, or both. With `clients`, the same goes for clients.
     CutOff { node: u64, deaf: bool, mute: bool, clients: bool, span: Duration },
-    /// Two of them lose each other again and again.
+    /// Two nodes repeatedly lose contact.
     Flap { node: u64, other: u64, times: u32, span: Duration },
-    /// It is stopped in good order, and started again.
+    /// It is stopped gracefully, and restarted.
     Stop { node: u64, down: Duration },
-    /// Nothing more is given to it for a while, and what it has is moved away.
+    /// It gets no new shards for a while, and its shards are moved away.
     Drain { node: u64, span: Duration },
-    /// It stands still for a while, and then goes on as if nothing had been.
+    /// It is paused for a while, and then continues as if nothing had happened.
     Pause { node: u64, span: Duration },
-    /// The power of all fails at once, and comes back to each after up to so long.
+    /// All nodes lose power at once. Each gets it back within `down`.
     Blackout { down: Duration },
-    /// What it sends, and what it is sent, takes longer.
+    /// Its traffic is delayed in both directions.
     Slow { node: u64, by: Duration, span: Duration },
-    /// Half of them do not reach the others, from the node on, around: of four or more.
+    /// Half of the nodes cannot reach the others. That half starts at `node` and wraps around. It takes four or more nodes.
     Split { node: u64, span: Duration },
     /// A new node joins, and is given shards.
     Join,
@@ -89,20 +89,20 @@ pub enum Mishap {
     Leave { node: u64 },
 }
 
-/// What a run makes likely, where all troubles together would leave little of what one of them shows.
+/// A situation that a run makes likely. With all kinds of trouble at once, the effects of a single kind would rarely show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Bias {
     /// Nodes die one after the other, each for longer than its lease, while clients send all the time; nothing else goes wrong.
     Deaths,
-    /// The same of nodes that are cut off.
+    /// The same, but nodes are cut off instead.
     Cuts,
-    /// Deaths, and shards move all the time between the devices of each node: what a dead node had, and what was there before.
+    /// Like `Deaths`, and shards keep moving between each node's devices: those taken over from a dead node, and its own.
     Moves,
     /// Shards that have actors move between nodes, one after the other, while one node or another is a little slow.
     Singles,
     /// Nodes die or are restarted one after the other, and shards move by themselves.
     Balance,
-    /// A client waits again and again until all is done, while nodes die, stop or are cut off, and shards move.
+    /// A client repeatedly waits until all is done, while nodes die, stop or are cut off, and shards move.
     Settles,
 }
 
@@ -133,7 +133,7 @@ impl Bias {
             plan.config.devices.0.truncate(1);
             plan.moves = Some(Moves { pause_max: ms(r.pick(&[5, 30])), shards_per_mille: 300 });
             plan.moves_within_nodes = true;
-            // Quick moves, and clients that hear late of them.
+            // Moves are quick, and clients learn of them late.
             (plan.weather.delay_min, plan.weather.delay_max) = (ms(5), ms(10));
             plan.job_max = Duration::ZERO;
             (plan.config.checkpoints.interval, plan.config.checkpoints.committed_interval) = (ms(10), ms(10));
@@ -190,8 +190,8 @@ impl Plan {
         plan
     }
 
-    /// Has a shard with actors move again and again, and clients that send several messages at once, and then none for longer than a
-    /// move takes: each knows of some moves, and not of others.
+    /// Moves a shard with actors repeatedly. Clients send bursts of messages, and pause for longer than a move takes, so each
+    /// client knows of some moves and misses others.
     fn move_one_by_one(&mut self) {
         let ms = Duration::from_millis;
         self.moves = Some(Moves { pause_max: ms(1), shards_per_mille: 0 });
@@ -200,7 +200,7 @@ impl Plan {
         self.clients = vec![in_bursts; 10];
     }
 
-    /// Makes the cluster a larger one, which comes to be larger still, and smaller. This came later too.
+    /// Enlarges the cluster, and lets nodes join and leave it. This was added later too.
     fn grow(&mut self, seed: u64) {
         let r = &mut Random::new(seed, Stream::Plan, 6);
         let ms = Duration::from_millis;
@@ -287,7 +287,7 @@ impl Plan {
         let newcomer =
             Client { operations: 12, asks_per_mille: 900, pause_per_mille: 0, pause_max: Duration::ZERO, asks_max: 12 };
         let mut mishaps: Vec<_> = (0..r.between(1, 4)).map(|_| (ms(r.between(0, 1_500)), mishap(r))).collect();
-        // These came later: the other seeds go on standing for what they stood for.
+        // These were added later, so the other seeds must keep their meaning.
         if seed % 5 == 1 {
             let later = &mut Random::new(seed, Stream::Plan, 5);
             for _ in 0..later.between(1, 2) {
@@ -322,12 +322,12 @@ impl Plan {
         }
     }
 
-    /// The types of which nothing goes out before it is durable.
+    /// Returns the types whose output is held back until it is durable.
     pub fn committed(&self) -> BTreeSet<TypeId> {
         self.config.actors.committed.iter().map(|name| TypeId::of(name)).collect()
     }
 
-    /// The configuration of a node, by its number from 1 on.
+    /// Returns a node's configuration. Nodes are numbered from 1.
     pub fn config_of(&self, number: u8) -> Config {
         let others = (1..=self.nodes).filter(|other| *other != number && number != 1);
         Config {
@@ -341,7 +341,7 @@ impl Plan {
         }
     }
 
-    /// How the devices of one start of a node behave.
+    /// Returns how a node's devices behave in one of its starts.
     pub fn devices_of(&self, seed: u64, number: u8, start: u64) -> Vec<devices::Plan> {
         let mut random = Random::new(seed, Stream::Plan, 1 << 16 | u64::from(number) << 8 | start);
         let r = &mut random;
@@ -354,7 +354,7 @@ impl Plan {
             .collect()
     }
 
-    /// How a device behaves that a node is given while it runs.
+    /// Returns the behaviour of a device that a running node is given.
     pub fn later(&self) -> devices::Plan {
         devices::Plan {
             pause_per_mille: self.pause_per_mille,
@@ -366,14 +366,14 @@ impl Plan {
     }
 }
 
-/// How far a wall clock is ahead, and by how many thousandths a steady clock is fast.
+/// Draws how far a wall clock is ahead, and by how many thousandths a steady clock is fast.
 fn clock(r: &mut Random) -> (i64, i64) {
     let most = DRIFT_PER_MILLE;
     let skew_us = r.pick(&[0, 0, 20_000, -20_000, 2_000_000, -2_000_000]);
     (skew_us, r.below(2 * most + 1) as i64 - most as i64)
 }
 
-/// What the node of a machine is called.
+/// Returns the name of a machine's node.
 pub fn name(machine: u8) -> String {
     format!("n{machine}")
 }

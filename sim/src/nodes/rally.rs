@@ -1,4 +1,4 @@
-//! A client that has actors on all nodes pass a ball, and waits until all is done. When it is told so, the rally must be over.
+//! A client that makes actors on all nodes pass a ball, and waits until all is done. Once it is told so, the rally must be over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,7 +74,7 @@ pub async fn play(world: Arc<World>) {
     let _ = client.close().await;
 }
 
-/// Serves, and waits. All rallies together have `passes` then.
+/// Serves the ball, and waits. `passes` is the total that all rallies must have by then.
 async fn play_one(
     world: &World,
     client: &Client,
@@ -103,7 +103,7 @@ async fn play_one(
         match client.ask_all(0..PLAYERS, player::Message::Count, SETTLE_BUDGET, count).await {
             Err(error) => return Err(error.to_string()),
             Ok(()) if counted == passes => return Ok(()),
-            // A node that fails after its last look does again what is not in its checkpoint, maybe behind these asks.
+            // A node that fails after it was last polled repeats what is not in its checkpoint, possibly after these asks.
             Ok(()) if counted < passes && failures() > before => {}
             Ok(()) => {
                 return Err(format!("a client was told that all was done, and found {counted} of {passes} passes"));

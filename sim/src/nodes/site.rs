@@ -1,4 +1,4 @@
-//! A node's machine: what stays of it when its power fails, and the node that is started on it again and again.
+//! A node's machine: what survives a power failure, and the node that is repeatedly started on it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,12 +34,12 @@ pub struct Site {
     pub disk: SimDisk,
     pub letters: Arc<InMemory>,
     state: Mutex<State>,
-    /// It has another node, or none.
+    /// Notified when a node starts or ends on it.
     changed: Notify,
     ordered: Notify,
     /// It is not started again.
     pub lost: AtomicBool,
-    /// It is no member of the cluster: not yet, or not any more.
+    /// It is not a member of the cluster: not yet, or no longer.
     pub absent: AtomicBool,
     called: Notify,
 }
@@ -48,7 +48,7 @@ pub struct Site {
 struct State {
     node: Option<Running>,
     order: Option<Order>,
-    /// Those of each start.
+    /// The devices of each start.
     devices: Vec<Arc<SimDevices>>,
 }
 
@@ -59,21 +59,21 @@ pub struct Running {
     pub cluster: Arc<Cluster>,
 }
 
-/// What is to become of a node. `down`: how long it stays away; `None` for ever.
+/// What should happen to a node. `down` is how long it stays down; `None` means forever.
 #[derive(Clone, Copy, Debug)]
 pub enum Order {
     Crash {
         down: Option<Duration>,
     },
-    /// In good order.
+    /// A graceful stop.
     Stop {
         down: Duration,
     },
 }
 
-/// How soon what watches over a process starts another.
+/// How soon a process supervisor restarts a node.
 const RESTART: Duration = Duration::from_millis(200);
-/// In simulated time: a node that reaches the others is up so soon after it was started.
+/// In simulated time: a node that reaches the others is up within this after its start.
 const UP_BUDGET: Duration = Duration::from_secs(20);
 
 impl Site {
@@ -110,7 +110,7 @@ impl Site {
         plan::name(self.number)
     }
 
-    /// The node, once it has started and while it runs.
+    /// Returns the node, if it has started and is still running.
     pub fn node(&self) -> Option<Running> {
         self.state.lock().node.clone()
     }
@@ -120,13 +120,13 @@ impl Site {
         self.ordered.notify_one();
     }
 
-    /// Has a node start on it that joins the others.
+    /// Starts a node on it that joins the others.
     pub fn join(&self) {
         self.absent.store(false, Relaxed);
         self.called.notify_one();
     }
 
-    /// Has the node stand still, or go on: see [`Net::hold`] and [`SimDisk::hold`].
+    /// Pauses or resumes the node: see [`Net::hold`] and [`SimDisk::hold`].
     ///
     /// [`Net::hold`]: crate::network::Net::hold
     pub fn pause(&self, world: &World, paused: bool) {
@@ -134,12 +134,12 @@ impl Site {
         self.disk.hold(paused);
     }
 
-    /// Those of each start of the node.
+    /// Returns the devices of each start of the node.
     pub fn devices(&self) -> Vec<Arc<SimDevices>> {
         self.state.lock().devices.clone()
     }
 
-    /// Resolves once there is another node than this one, or none.
+    /// Resolves once this node has ended or been replaced.
     pub async fn death(&self, node: &Running) {
         loop {
             let changed = self.changed.notified();
@@ -150,7 +150,7 @@ impl Site {
         }
     }
 
-    /// Starts the node, again each time that it has ended, until it is not to be any more.
+    /// Starts the node, and restarts it whenever it ends, until it is gone for good.
     pub async fn keep(self: Arc<Site>, world: Arc<World>) {
         if self.absent.load(Relaxed) {
             self.called.notified().await;
@@ -176,7 +176,7 @@ impl Site {
         }
     }
 
-    /// A life of the node; how long it is down after it.
+    /// Runs the node once, and returns how long it stays down afterwards.
     async fn live(&self, world: &World, handle: Handle) -> Option<Duration> {
         let began = Instant::now();
         let node = match self.start(world, &handle).await {
@@ -216,7 +216,7 @@ impl Site {
         }
     }
 
-    /// It has to end.
+    /// Handles the node's dismissal, which ends it.
     fn dismissed(&self, world: &World, why: Dismissed) -> Option<Duration> {
         match why {
             Dismissed::Removed => return self.leaves(world),

@@ -1,6 +1,6 @@
-//! The next release of the nodes, in which the states of actors look otherwise: [`Next`] wraps an actor type and adds a field.
+//! The next release of the nodes, in which actor states have another layout: [`Next`] wraps an actor type and adds a field.
 //!
-//! Clients keep to the first release. A node has the next one from its first restart on.
+//! Clients stay on the first release. A node runs the next one from its first restart on.
 
 use std::marker::PhantomData;
 
@@ -17,7 +17,7 @@ use crate::recovery::actors::{journal, sketch};
 /// What the conversion puts into the new field.
 const CONVERTED: u64 = 0x5eed;
 
-/// The state of the next version: that of the one before, and whether it comes from there.
+/// The state of the next version: the previous version's state, and whether it was converted from that.
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct State<S> {

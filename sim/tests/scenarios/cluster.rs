@@ -40,8 +40,8 @@ fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
     }
 }
 
-/// Seeds that once failed. A leader that had started again went on in its term, and let others read what was before its last entries;
-/// a log whose node had not voted yet was taken for damaged.
+/// Seeds that once failed. A restarted leader continued in its term, and served reads from before its last entries. A log whose
+/// node had not voted yet was treated as damaged.
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn seeds_that_once_failed_pass() {
@@ -51,7 +51,7 @@ fn seeds_that_once_failed_pass() {
     }
 }
 
-/// A planted fault fails seeds, and what is said of it is about that fault.
+/// A planted fault makes seeds fail, with a report about that fault.
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn planted_mistakes_are_noticed() {
@@ -74,7 +74,7 @@ fn planted_mistakes_are_noticed() {
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn planted_mistakes_about_leases_are_noticed() {
-    // It takes two nodes that hold one lease for a moment: seeds that have it are rare.
+    // Two nodes must hold one lease at the same moment, which few seeds bring about.
     let mistakes =
         [(Failpoint::CountsFromTheAnswer, 59), (Failpoint::DoesNotWait, 4), (Failpoint::GrantsWithoutMajority, 61)];
     for (failpoint, from) in mistakes {
@@ -82,7 +82,7 @@ fn planted_mistakes_about_leases_are_noticed() {
     }
 }
 
-/// Some seed from this one on fails for it, and says so.
+/// Asserts that the planted fault makes some seed from `from` on fail, with the expected report.
 fn assert_noticed(plant: Plant, from: u64, says: &[&str]) {
     let mut said = BTreeSet::new();
     let noticed = (from..from + 200).find(|seed| {

@@ -1,6 +1,6 @@
 //! Each scenario keeps its promises: seeds repeat, seeds pass, and mistakes that are made on purpose are noticed.
 //!
-//! Those that take minutes: `cargo test --workspace --test scenarios -- --ignored`
+//! To run the tests that take minutes: `cargo test --workspace --test scenarios -- --ignored`
 
 mod cluster;
 mod node;

@@ -17,7 +17,7 @@ fn the_same_seed_gives_the_same_trace_and_another_seed_another() {
     assert_ne!(first.hash, other.hash);
 }
 
-/// Addresses, hash seeds and process ids differ between processes; the trace may not.
+/// Addresses, hash seeds and process ids differ between processes; the trace must not.
 #[test]
 fn the_same_seed_gives_the_same_trace_in_another_process() {
     for seed in [5, 11] {
@@ -29,7 +29,7 @@ fn the_same_seed_gives_the_same_trace_in_another_process() {
     }
 }
 
-/// Seeds that once failed. 1795468941: a client that was cut off held a drain open, for its last acknowledgement came so late
+/// Seeds that once failed. 1795468941: a client that was cut off held a drain open, because its last acknowledgement came so late
 /// that QUIC took its path for a slow one and waited half a minute.
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
@@ -55,7 +55,7 @@ fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
     }
 }
 
-/// A planted fault fails seeds, and what is said of it is about that fault.
+/// A planted fault makes seeds fail, with a report about that fault.
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn planted_mistakes_are_noticed() {

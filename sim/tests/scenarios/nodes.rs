@@ -63,17 +63,19 @@ fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
     }
 }
 
-/// Seeds that once failed. A node that joined while its cluster was being founded got the founder's number (17); what a client sent to
-/// a device that had just begun beside others was taken for what these had heard (92, 122), and a client that closed waited for a dead
-/// node (122); one whose ask was durable and not answered did not come back for the answer (109); shards that were given to a device
-/// that began on the very node that gave them were nobody's (13). What a node that had been given up was sent for its device was passed
-/// on without its number, and came twice (1227); one that was asked to hold what it sends to shards, by a node that had started again
-/// since, did so for ever (1920). A node that was given up just when another died did not count any more as having everything of that
-/// one's devices, and they were nobody's for ever (10226); one that stopped without its lease refused, and kept as a dead letter, what
-/// its client had another handle that had its devices by then (11677). With shards that moved one by one: those that came with a device
-/// shared a client's mark (200391), an answer did not go along with a shard that moved twice (200601), what another node sent to a shard
-/// that moved within one was done twice (200721), and what an actor had sent came behind what it sent next (300381). And what the scenario
-/// itself took for wrong: that a node which is cut off and stops refuses what it cannot let in (298), and that nobody knows that his node is gone who has not noticed yet (1148).
+/// Seeds that once failed. A node that joined while its cluster was being founded got the founder's number (17). What a client
+/// sent to a device that had just started beside others was mistaken for what those had received (92, 122). A closing client
+/// waited for a dead node (122). A client whose ask was durable but unanswered did not come back for the answer (109). Shards had
+/// no owner after they were given to a device that started on the very node that gave them (13). A node that had been given up
+/// forwarded a message for its device without its number, so it arrived twice (1227). A node held its messages to some shards
+/// forever, because the node that had asked for that had restarted (1920). A node that was given up just as another died no
+/// longer counted as in sync for that node's devices, so they never got an owner (10226). A node that stopped without its lease
+/// refused a message and kept it as a dead letter, although the client had it handled by the node that ran those devices by then
+/// (11677). With shards that moved one by one: shards that came with a device shared a client's mark (200391); an answer did not
+/// follow a shard that moved twice (200601); another node's message to a shard that moved within a node was handled twice
+/// (200721); and an actor's message arrived after its next one (300381). The scenario itself wrongly rejected two things: a node
+/// that is cut off and stops refuses what it cannot admit (298), and a client does not know that its node is gone until it
+/// notices (1148).
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn seeds_that_once_failed_pass() {
@@ -92,9 +94,8 @@ fn a_stamp_before_that_of_its_cause_is_noticed() {
     assert!(noticed);
 }
 
-/// A planted fault fails seeds that pass without it. Each is looked for where the situation is likely in which it matters:
-/// there one seed of six or more notices it, and fewer of `Singles`, so that a change of the times at which things happen hides none from
-/// all of them.
+/// A planted fault makes seeds fail that pass without it. Each fault runs with the bias under which it is likely to matter. There
+/// at least one seed in six notices it (fewer with `Singles`), so a change in timing cannot hide a fault from all seeds.
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn planted_mistakes_are_noticed() {

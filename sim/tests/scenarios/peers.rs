@@ -1,4 +1,4 @@
-//! Nodes that talk to each other over the simulated network, in bad weather: and the same seed gives the same trace.
+//! Nodes that talk to each other over the simulated network, in bad weather. The same seed gives the same trace.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ fn start(machine: Arc<Machine>, authority: &Authority, id: u8, incarnation: u64)
     Node { machine, peers, endpoint, _service: service }
 }
 
-/// What a node's server does with a connection, as far as other nodes go.
+/// Accepts connections from other nodes, as a node's server does.
 async fn accept(endpoint: Endpoint, peers: Peers, counters: Arc<Counters>) {
     while let Some(incoming) = endpoint.accept().await {
         let (peers, counters) = (peers.clone(), counters.clone());
@@ -85,7 +85,7 @@ impl Node {
         answer
     }
 
-    /// Until it is answered again; says how long that took.
+    /// Asks until it gets an answer, and returns how long that took.
     async fn ask_until_answered(&self, other: &Node) -> Duration {
         let started = Instant::now();
         while self.ask(other, b"are you there").await.is_err() {
@@ -140,7 +140,7 @@ async fn scenario(seed: u64) -> (u64, Duration) {
     net.cut(&nodes[0].machine, &nodes[1].machine, false);
     let mended = nodes[0].ask_until_answered(&nodes[1]).await;
 
-    // One does not reach the other, but hears it: what it sends meanwhile is sent again ever more seldom.
+    // One node hears the other but cannot reach it. What it sends meanwhile is resent at growing intervals.
     net.cut_one_way(&nodes[0].machine, &nodes[1].machine, true);
     let cut = Instant::now();
     while cut.elapsed() < Duration::from_millis(10_500) {
@@ -151,7 +151,7 @@ async fn scenario(seed: u64) -> (u64, Duration) {
     let heard = nodes[0].ask_until_answered(&nodes[1]).await;
     assert!(heard < Duration::from_secs(5), "seed {seed}: it took {heard:?} after it was out of reach");
 
-    // A node loses its power and starts again, as the same one.
+    // A node loses power and restarts with the same identity.
     let gone = nodes.pop().unwrap();
     net.power_off(&gone.machine);
     let machine = gone.machine.clone();

@@ -1,4 +1,4 @@
-//! The scenario of recovery keeps its promises: seeds repeat, seeds pass, and mistakes in what recovery stands on are noticed.
+//! The scenario of recovery keeps its promises: seeds repeat, seeds pass, and mistakes in what recovery depends on are noticed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -39,8 +39,8 @@ fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
     }
 }
 
-/// Seeds that once failed. A client that came after a start got the answers of one before it: the sessions of both had one number.
-/// And what a client sent again was refused, because the node was short of something, though it had been answered (8478).
+/// Seeds that once failed. A client that connected after a restart got an earlier client's answers, because their sessions had
+/// the same number. A resent message was refused because the node was short of a resource, although it had been answered (8478).
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn seeds_that_once_failed_pass() {
@@ -50,7 +50,7 @@ fn seeds_that_once_failed_pass() {
     }
 }
 
-/// A planted fault fails seeds, and what is said of it is about that fault.
+/// A planted fault makes seeds fail, with a report about that fault.
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn planted_mistakes_are_noticed() {

@@ -1,14 +1,14 @@
-//! Checkpoints of devices: written as drafts, committed as a whole, chained, compacted, checked, found again.
+//! Checkpoints of devices: they are written as drafts, committed atomically, chained, compacted, verified and looked up.
 //!
-//! A checkpoint is a *manifest* and *chunks* (`layout.rs`). A [`Draft`] writes chunks; when it commits it syncs them, then
-//! writes the manifest, and syncs that: a manifest that is there stands for chunks that are all there. Chunks without a
-//! manifest are what an unfinished draft left, and are removed when the store is opened.
+//! A checkpoint is a *manifest* and *chunks* (`layout.rs`). A [`Draft`] writes chunks. To commit, it syncs them, and then writes
+//! and syncs the manifest. So if a manifest exists, all its chunks do. Chunks without a manifest are left from an unfinished
+//! draft, and are removed when the store is opened.
 //!
-//! An incremental checkpoint has a *base*, that may have one too: a *chain*, which ends in a full checkpoint. A checkpoint
-//! is *whole* where every byte of its chain is there and has its checksum. [`Checkpoints::compact`] turns a chain into one
-//! full checkpoint of the same epoch, beside commits. What is kept is the newest checkpoint with its chain, and as many
-//! older ones as are asked for that share no byte with it or with each other; everything else is removed, the manifests
-//! first. A power failure in the middle of that leaves some of it, and the next start removes it.
+//! An incremental checkpoint has a *base*, which may have a base too. They form a *chain*, which ends in a full checkpoint. A
+//! checkpoint is *whole* if every byte of its chain exists and matches its checksum. [`Checkpoints::compact`] turns a chain into
+//! one full checkpoint of the same epoch, while commits continue. The store keeps the newest checkpoint with its chain, and the
+//! configured number of older ones that share no byte with it or with each other. It removes everything else, manifests first. If
+//! a power failure interrupts that, the next start removes the rest.
 
 mod draft;
 mod forget;
@@ -50,11 +50,11 @@ impl Default for Options {
 
 /// A chain this long is due to be compacted, whatever it holds.
 const CHAIN_MAX: usize = 4_096;
-/// A chain whose increments are smaller than this is not yet due.
+/// A chain whose increments are smaller than this is not yet due for compaction.
 const INCREMENTS_BYTES_MIN: u64 = 1 << 20;
-/// What a checkpoint costs beside its bytes, about.
+/// The approximate overhead of a checkpoint, beyond its bytes.
 const CHECKPOINT_BYTES: u64 = 4_096;
-/// Manifests that one commit, or one step of a compaction, removes at most.
+/// The most manifests that one commit, or one step of a compaction, removes.
 const PRUNED_MAX: usize = 64;
 
 /// The checkpoints of a node's devices. A cheap handle; every call blocks on the disk.
@@ -87,7 +87,7 @@ struct Device {
 }
 
 struct Kept {
-    /// `None` where it cannot be read.
+    /// `None` if it cannot be read.
     manifest: Option<Arc<Manifest>>,
     /// What is known to be wrong with the checkpoint.
     damage: Option<String>,
@@ -95,9 +95,9 @@ struct Kept {
 
 /// Chunks of a checkpoint that is gone.
 struct Loose {
-    /// Whoever still reads the checkpoint has it too.
+    /// Any remaining reader of the checkpoint shares this reference.
     manifest: Arc<Manifest>,
-    /// What is left.
+    /// The parts that are still to be removed.
     parts: Vec<PartInfo>,
 }
 
@@ -147,13 +147,13 @@ pub struct Damage {
     pub what: String,
 }
 
-/// An actor type whose states in a checkpoint are none of this binary's.
+/// An actor type whose states in a checkpoint do not match this binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mismatch {
     pub name: String,
     /// The layout hash in the checkpoint.
     pub kept: u64,
-    /// This binary's; `None` where it has no such type.
+    /// This binary's layout hash; `None` if it has no such type.
     pub built: Option<u64>,
     /// What has changed, field by field, where that is known.
     pub differences: Vec<String>,
@@ -177,7 +177,7 @@ impl fmt::Display for Mismatch {
     }
 }
 
-/// Those of these types that are held, and are none of the registry's.
+/// Returns the held types that do not match the registry.
 pub fn mismatches(types: &[Type], registry: &Registry) -> Vec<Mismatch> {
     let mut mismatches: Vec<Mismatch> = Vec::new();
     for kept in types {
@@ -207,11 +207,11 @@ fn list(mismatches: &[Mismatch]) -> String {
 /// The checkpoint to recover a device from.
 #[derive(Clone, Debug, Default)]
 pub struct Found {
-    /// The newest whole one; `None` where there is none.
+    /// The newest whole checkpoint, if there is one.
     pub checkpoint: Option<Arc<Manifest>>,
-    /// The newest epoch of the device, whole or not: the next one is greater.
+    /// The device's newest epoch, whole or not. The next epoch must be greater.
     pub newest: Option<u64>,
-    /// When that was cut, where it can be read.
+    /// When that epoch was cut, if this can be read.
     pub newest_at_us: Option<u64>,
     /// Newer ones that are not whole, the newest first.
     pub passed_over: Vec<Damage>,
@@ -220,7 +220,7 @@ pub struct Found {
 }
 
 impl Found {
-    /// What recovering from this checkpoint costs, in sentences; `None` where it costs nothing.
+    /// Describes in sentences what recovering from this checkpoint loses. Returns `None` if it loses nothing.
     pub fn cost(&self) -> Option<String> {
         let mut cost: Vec<String> = self.passed_over.iter().map(|damage| format!("{damage}.")).collect();
         if self.lost_syncs > 0 {
@@ -254,7 +254,7 @@ impl Found {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compacted {
     pub epoch: u64,
-    /// Checkpoints in the chain that is one now.
+    /// How many checkpoints were merged into one.
     pub checkpoints: usize,
     pub bytes_before: u64,
     pub bytes_after: u64,
@@ -265,14 +265,14 @@ pub struct Compacted {
 pub struct Looked {
     pub device: String,
     pub epoch: u64,
-    /// `None` where it cannot be read.
+    /// `None` if it cannot be read.
     pub manifest: Option<Arc<Manifest>>,
-    /// What is wrong with it or with one it stands on; `None` where it is whole.
+    /// What is wrong with it or with one of its bases; `None` if it is whole.
     pub damage: Option<Damage>,
 }
 
 impl Checkpoints {
-    /// Opens the store, making it first where there is none. What unfinished drafts left is removed.
+    /// Opens the store, or creates it if there is none. Removes what unfinished drafts left.
     pub fn open(blocks: Arc<dyn Blocks>, options: Options) -> Result<Checkpoints, Error> {
         check_format(&*blocks)?;
         let mut state = State::default();
@@ -291,7 +291,7 @@ impl Checkpoints {
                 },
             );
         }
-        // Chunks that seem to be nobody's may be those of a manifest that cannot be read: they stay as long as it does.
+        // Chunks that seem orphaned may belong to an unreadable manifest, so they stay as long as it does.
         let damaged = state.devices.values().flat_map(|device| device.epochs.values()).any(|e| e.manifest.is_none());
         let mut last = sets.iter().max().copied().unwrap_or(0);
         let mut from = chunk_key(0, 0, 0);
@@ -309,49 +309,50 @@ impl Checkpoints {
         devices.iter().for_each(|device| state.spread_damage(device));
         let (manifests, state) = (Mutex::default(), Mutex::new(state));
         let store = Store { blocks, options, manifests, state };
-        // Of checkpoints that were being removed some may be there and others not, which is no damage.
+        // An interrupted removal may have left some checkpoints and not others. That is not damage.
         devices.iter().for_each(|device| while store.prune(device) {});
         Ok(Checkpoints(Arc::new(store)))
     }
 
-    /// Begins a checkpoint: a full one, or one that tells the changes since its base.
+    /// Begins a checkpoint: a full one, or one that holds the changes since its base.
     pub fn begin(&self, device: &str, epoch: u64, base: Option<u64>) -> Result<Draft, Error> {
         check_name(device)?;
         hold(&self.0.state).admit(device, epoch, base)?;
         Ok(Draft::new(self.0.clone(), draft::Place::Newest, device, epoch, base))
     }
 
-    /// As [`Checkpoints::begin`], for a full one that takes the place of all others of its device when it commits,
-    /// whatever their epochs.
+    /// Begins a full checkpoint like [`Checkpoints::begin`]. On commit it replaces all others of its device, whatever their
+    /// epochs.
     pub fn begin_instead(&self, device: &str, epoch: u64) -> Result<Draft, Error> {
         check_name(device)?;
         Ok(Draft::new(self.0.clone(), draft::Place::Alone, device, epoch, None))
     }
 
-    /// Removes a part of what older checkpoints have left behind, after one was committed: it takes about as long as writing that.
+    /// Removes some of what older checkpoints have left behind, after a commit. It takes about as long as writing the committed
+    /// checkpoint.
     pub fn sweep(&self, committed: &Manifest) {
         self.0.sweep_after(committed);
     }
 
-    /// The names of the devices that have checkpoints, but for those of which there are only copies here.
+    /// Returns the names of the devices that have checkpoints, except those that only have replicas here.
     pub fn devices(&self) -> Vec<String> {
         let own = |name: &&String| replica_of(name).is_none();
         hold(&self.0.state).devices.keys().filter(own).cloned().collect()
     }
 
-    /// The manifests that can be read, by device and epoch.
+    /// Returns the readable manifests, ordered by device and epoch.
     pub fn manifests(&self) -> Vec<Arc<Manifest>> {
         let state = hold(&self.0.state);
         let entries = state.devices.values().flat_map(|device| device.epochs.values());
         entries.filter_map(|entry| entry.manifest.clone()).collect()
     }
 
-    /// What is known of a checkpoint beside its records.
+    /// Returns a checkpoint's metadata.
     pub fn about(&self, manifest: &Manifest) -> Result<About, Error> {
         self.0.about(manifest)
     }
 
-    /// The manifests of a checkpoint's chain, the newest, its own, first.
+    /// Returns the manifests of a checkpoint's chain, newest first, starting with its own.
     pub fn chain(&self, device: &str, epoch: u64) -> Result<Vec<Arc<Manifest>>, Error> {
         hold(&self.0.state).chain(device, epoch)
     }
@@ -382,7 +383,7 @@ impl Checkpoints {
         Ok(found)
     }
 
-    /// Refuses a checkpoint that holds actors, or messages to them, of types that are not the registry's.
+    /// Refuses a checkpoint that holds actors, or messages to them, of types that do not match the registry.
     ///
     /// A type counts as held where any checkpoint of the chain holds one.
     pub fn check_types(&self, device: &str, epoch: u64, registry: &Registry) -> Result<(), Error> {
@@ -395,8 +396,8 @@ impl Checkpoints {
         if mismatches.is_empty() { Ok(()) } else { Err(Error::Types { device: device.into(), epoch, mismatches }) }
     }
 
-    /// Passes on what a checkpoint stands for: each actor once, in its newest state, then every other record of the
-    /// checkpoint itself, part by part, in the order in which it was appended.
+    /// Visits a checkpoint's contents: first each actor once, in its newest state, and then every other record of the checkpoint
+    /// itself, part by part, in the order in which they were appended.
     ///
     /// It keeps the ids of the actors that it has seen: some 20 bytes for each.
     pub fn visit<E: From<Error>>(
@@ -408,7 +409,7 @@ impl Checkpoints {
         self.0.visit(&self.chain(device, epoch)?, &mut |_| (), &mut each)
     }
 
-    /// Whether the chain of a device's newest checkpoint is so long that compacting it is worth its while.
+    /// Returns whether the chain of a device's newest checkpoint is long enough to be worth compacting.
     pub fn is_due(&self, device: &str) -> bool {
         let chain = {
             let state = hold(&self.0.state);
@@ -421,8 +422,8 @@ impl Checkpoints {
         bytes > full.bytes().max(INCREMENTS_BYTES_MIN) || chain.len() >= CHAIN_MAX
     }
 
-    /// Whether the newest checkpoint tells changes of so many actors that a full one would have cost about as much: if the next is
-    /// full, there is nothing to compact.
+    /// Returns whether the newest checkpoint changes so many actors that a full one would have cost about as much. If the next
+    /// one is full, there is nothing to compact.
     pub fn changes_most(&self, device: &str) -> bool {
         let state = hold(&self.0.state);
         let chain = state.newest(device).and_then(|newest| state.chain(device, newest).ok());
@@ -430,13 +431,13 @@ impl Checkpoints {
         newest.bytes() >= (full.bytes() / 2).max(INCREMENTS_BYTES_MIN)
     }
 
-    /// Turns the chain of a device's newest checkpoint into one full checkpoint in its place, and removes what is not
-    /// kept any more. Commits go on meanwhile. `None` where there was nothing to do.
+    /// Replaces the chain of a device's newest checkpoint with one full checkpoint, and removes what is no longer kept. Commits
+    /// continue meanwhile. Returns `None` if there was nothing to do.
     ///
-    /// `progress` is told the bytes done, of as many as the chain has. It may rest, to leave the disk to commits.
+    /// `progress` receives the bytes done, out of the chain's total. It may sleep, to leave the disk to commits.
     pub fn compact(&self, device: &str, progress: &mut dyn FnMut(u64)) -> Result<Option<Compacted>, Error> {
         let chain = {
-            // As one look: a commit beside this may make another the newest, and prune this one.
+            // Read both under one lock: a concurrent commit may add a newer checkpoint and prune this one.
             let state = hold(&self.0.state);
             let newest = state.newest(device);
             newest.map(|epoch| state.chain(device, epoch)).transpose()?.unwrap_or_default()
@@ -462,7 +463,7 @@ impl Checkpoints {
         Ok(compacted)
     }
 
-    /// Every checkpoint that is kept, by device and epoch, and what is known of it without reading it.
+    /// Lists every kept checkpoint, by device and epoch, with what is known about it without reading it.
     pub fn looked(&self) -> Vec<Looked> {
         let state = hold(&self.0.state);
         let mut looked = Vec::new();
@@ -475,9 +476,9 @@ impl Checkpoints {
         looked
     }
 
-    /// Reads everything that is kept, and says of each checkpoint whether it is whole, by device and epoch.
+    /// Reads everything that is kept, and reports whether each checkpoint is whole, by device and epoch.
     ///
-    /// `progress` is told the bytes done, of as many as all manifests together have.
+    /// `progress` receives the bytes done, out of the total of all manifests.
     pub fn verify(&self, progress: &mut dyn FnMut(u64)) -> Result<Vec<Looked>, Error> {
         let (mut checked, mut done) = (HashMap::new(), 0);
         let mut looked = self.looked();
@@ -495,7 +496,7 @@ impl Checkpoints {
         Ok(looked)
     }
 
-    /// Syncs that the disk has lost: see [`Blocks::lost_syncs`].
+    /// Returns how many syncs the disk has lost: see [`Blocks::lost_syncs`].
     pub fn lost_syncs(&self) -> u64 {
         self.0.blocks.lost_syncs()
     }
@@ -529,7 +530,7 @@ fn check_format(blocks: &dyn Blocks) -> Result<(), Error> {
     }
 }
 
-/// The keys that start with the prefix, in order.
+/// Returns the keys that start with the prefix, in order.
 fn keys<'a>(blocks: &'a dyn Blocks, prefix: &'a [u8]) -> impl Iterator<Item = Result<Vec<u8>, blocks::Error>> + 'a {
     let mut from = prefix.to_vec();
     std::iter::from_fn(move || {
@@ -553,7 +554,7 @@ fn read_manifest(blocks: &dyn Blocks, device: &str, epoch: u64, key: &[u8]) -> R
 }
 
 impl State {
-    /// Takes in that a checkpoint is there, or never will be.
+    /// Records that a pending checkpoint is committed, or never will be.
     fn has_come(&mut self, manifest: &Arc<Manifest>) {
         if self.coming.get(&manifest.device).is_some_and(|coming| Arc::ptr_eq(coming, manifest)) {
             self.coming.remove(&manifest.device);
@@ -564,7 +565,7 @@ impl State {
         self.devices.get(device)?.epochs.keys().next_back().copied()
     }
 
-    /// Whether a checkpoint may be made.
+    /// Checks that a checkpoint may be made.
     fn admit(&self, device: &str, epoch: u64, base: Option<u64>) -> Result<(), Error> {
         if let Some(newest) = self.newest(device).filter(|newest| *newest >= epoch) {
             return Err(Error::Stale { device: device.into(), epoch, newest });
@@ -578,7 +579,7 @@ impl State {
         Err(Error::Base { device: device.into(), epoch, base, why })
     }
 
-    /// As far as is known without reading chunks.
+    /// Returns a checkpoint's chain, checked as far as is possible without reading chunks.
     fn chain(&self, device: &str, epoch: u64) -> Result<Vec<Arc<Manifest>>, Error> {
         let unknown = || Error::Unknown { device: device.into(), epoch };
         let epochs = &self.devices.get(device).ok_or_else(unknown)?.epochs;
@@ -598,12 +599,12 @@ impl State {
         }
     }
 
-    /// Marks what stands on damaged or missing checkpoints as damaged, too.
+    /// Marks checkpoints that depend on damaged or missing ones as damaged too.
     fn spread_damage(&mut self, device: &str) {
         let Some(device) = self.devices.get_mut(device) else { return };
         let mut damaged: HashMap<u64, String> = HashMap::new();
         let all: HashSet<u64> = device.epochs.keys().copied().collect();
-        // Bases come before what stands on them.
+        // Bases come before the checkpoints that depend on them.
         for (epoch, entry) in &mut device.epochs {
             let base = entry.manifest.as_ref().and_then(|manifest| manifest.base);
             let below = base.and_then(|base| match damaged.get(&base) {
@@ -617,7 +618,7 @@ impl State {
         }
     }
 
-    /// The checkpoints of a device that are not to be kept, the newest first: each before what it stands on.
+    /// Returns a device's checkpoints that should not be kept, newest first, so that each precedes its base.
     fn unwanted(&self, device: &str, kept: usize) -> Vec<u64> {
         let Some(found) = self.devices.get(device) else { return Vec::new() };
         let mut wanted = BTreeSet::new();
@@ -633,7 +634,7 @@ impl State {
                     points += 1;
                 }
                 Ok(_) => unwanted.push(*epoch),
-                // It stays until there are newer ones enough: somebody may want to look at it.
+                // It stays until there are enough newer ones, because an operator may want to inspect it.
                 Err(_) => {}
             }
         }
@@ -642,7 +643,7 @@ impl State {
 }
 
 impl Store {
-    /// Removes at most so many chunks of checkpoints that are gone and that nobody reads.
+    /// Removes at most `budget` chunks of checkpoints that are gone and have no readers.
     fn sweep(&self, mut budget: u64) -> Result<(), Error> {
         while budget > 0 {
             let mut loose = {
@@ -669,7 +670,7 @@ impl Store {
         Ok(())
     }
 
-    /// Removes manifests of a device that are not to be kept, at most [`PRUNED_MAX`], and says whether there are more.
+    /// Removes up to [`PRUNED_MAX`] of a device's unwanted manifests, and returns whether there are more.
     fn prune(&self, device: &str) -> bool {
         let _manifests = hold(&self.manifests);
         let mut state = hold(&self.state);
@@ -679,7 +680,7 @@ impl Store {
         let unwanted = state.unwanted(device, self.options.kept);
         let more = unwanted.len() > PRUNED_MAX;
         for epoch in unwanted.into_iter().take(PRUNED_MAX) {
-            // One that cannot be removed stays, and its chunks with it: the next commit meets the same error.
+            // A manifest that cannot be removed stays, with its chunks. The next commit meets the same error.
             if self.blocks.remove(&layout::manifest_key(device, epoch)).is_err() {
                 return false;
             }
@@ -704,7 +705,7 @@ impl Store {
         Ok(value)
     }
 
-    /// Passes on a part's bytes.
+    /// Passes a part's bytes to a callback.
     fn read<E: From<Error>>(
         &self,
         manifest: &Manifest,
@@ -724,7 +725,7 @@ impl Store {
         Err(Error::from(Damage { device: manifest.device.clone(), epoch: manifest.epoch, what }).into())
     }
 
-    /// Passes on a part's records.
+    /// Passes a part's records to a callback.
     fn records<E: From<Error>>(
         &self,
         manifest: &Manifest,
@@ -772,7 +773,7 @@ impl Store {
         })
     }
 
-    /// `progress` is told the bytes done, of as many as the chain has.
+    /// Visits a chain's contents. `progress` receives the bytes done, out of the chain's total.
     fn visit<E: From<Error>>(
         &self,
         chain: &[Arc<Manifest>],
@@ -810,7 +811,7 @@ impl Store {
         Ok(())
     }
 
-    /// Reads and checks every byte of a chain, but of those checkpoints that were already `checked`, by their set.
+    /// Reads and checks every byte of a chain. It skips the checkpoints whose set is already in `checked`.
     fn check_chain(
         &self,
         device: &str,
@@ -819,7 +820,7 @@ impl Store {
         progress: &mut dyn FnMut(u64),
     ) -> Result<Arc<Manifest>, Error> {
         let chain = hold(&self.state).chain(device, epoch)?;
-        // The oldest first: that is where several have their damage.
+        // Start with the oldest, because damage there affects several checkpoints.
         for manifest in chain.iter().rev() {
             let damage = match checked.entry(manifest.set) {
                 Entry::Occupied(damage) => damage.into_mut(),
@@ -831,7 +832,7 @@ impl Store {
             };
             if let Some(damage) = damage {
                 self.note(damage);
-                // What it says of this one, which stands on that.
+                // Report the error for this checkpoint, which depends on the damaged one.
                 hold(&self.state).chain(device, epoch)?;
                 return Err(Error::Unknown { device: device.into(), epoch });
             }

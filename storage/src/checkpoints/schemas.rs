@@ -1,4 +1,4 @@
-//! What actor types look like, by the hash of their layout: so that a build that has one otherwise can say what is different.
+//! The schemas of actor types, stored by layout hash, so that a build with another layout can say what differs.
 
 use ringhold_kernels::carry::differences;
 use ringhold_kernels::former::advice;
@@ -14,7 +14,7 @@ fn key(layout_hash: u64) -> Vec<u8> {
 }
 
 impl Checkpoints {
-    /// Keeps the schemas of these types, unless they are there. One that does not fit into a value is left out.
+    /// Stores the schemas of these types, unless they are already stored. A schema that does not fit into a value is skipped.
     ///
     /// # Errors
     /// If the disk fails.

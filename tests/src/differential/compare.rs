@@ -1,4 +1,4 @@
-//! One subject, many messages, both sides.
+//! Compares both sides of one subject over many messages.
 
 use std::fmt;
 
@@ -119,7 +119,7 @@ pub fn compare(subject: &Subject, library: &mut Library, index: usize, plan: Pla
     Ok(tally)
 }
 
-/// Changes a byte of a message: both readers take what comes out, or neither.
+/// Changes a byte of a message, and checks that both readers accept the result or both reject it.
 fn agree_on_what_is_a_message(
     subject: &Subject,
     schema: &Schema,
@@ -139,7 +139,7 @@ fn agree_on_what_is_a_message(
     assert_eq!(native, schema.message.accepts(&message), "`{name}`: {} by the schema", hex(&message));
 }
 
-/// What each side did and left behind, where it is not the same.
+/// Lists the differences in what the two sides did and in their resulting states.
 pub(super) fn differences(
     schema: &Schema,
     (native, native_state): (&Outcome, &[u8]),
@@ -171,7 +171,7 @@ pub(super) fn differences(
     found
 }
 
-/// The innermost values that differ, by their paths.
+/// Collects the innermost values that differ, with their paths.
 fn values_differ(path: &str, native: &Value, cpp: &Value, found: &mut Vec<String>) {
     match (native, cpp) {
         _ if native == cpp => {}

@@ -1,8 +1,8 @@
-//! The C++ of actors inside a ring kernel: what a GPU would run, with its rings, its batches and its threads, against the native
-//! handlers. The kernel is that of an emulated device, or the PTX for a GPU in an interpreter.
+//! Compares the C++ of actors inside a ring kernel with the native handlers. That is what a GPU would run, with its rings,
+//! batches and threads. The kernel is an emulated device's, or a GPU's PTX in an interpreter.
 //!
-//! All shards are another device's. So whatever an actor sends leaves the device, where it can be seen, and nothing comes to
-//! an actor but what the test sends.
+//! All shards belong to another device. So whatever an actor sends leaves the device and can be observed, and an actor receives
+//! only what the test sends.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use super::random::Random;
 use super::{Subject, values};
 use crate::interpreted::{self, ARCHITECTURE};
 
-/// Threads of a block, as of the emulated devices that ship.
+/// Threads per block, as in the shipped emulated devices.
 const THREADS: u32 = 32;
 /// Room for the largest message of any program.
 const SLOT_BYTES: u32 = 1024;
@@ -38,8 +38,8 @@ const RING_SLOTS: u32 = 1024;
 const MEMORY_BYTES: u64 = 512 << 20;
 /// How long the device has for what is expected of it: many times what it takes on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Messages' stamps lie so far apart, and in a time to come (the year 2077), so that each is run with its own plus one where it
-/// is alone.
+/// The stamps of messages are far apart and in the future (the year 2077), so a message that is alone runs with its own stamp
+/// plus one.
 const STAMP_FIRST: u64 = 3 << 62;
 const STAMP_STEP: u64 = 1 << 20;
 
@@ -63,7 +63,7 @@ impl Kernel {
     /// Compiles the ring kernel with these actors. `foreign` are those that they send to.
     ///
     /// # Errors
-    /// The compiler's own words where it refuses the code; what to install where there is none.
+    /// The compiler's output if it rejects the code, or what to install if there is no compiler.
     pub fn compile(subjects: &[&Subject], foreign: &[&Subject]) -> Result<Kernel, String> {
         let folder = tempfile::tempdir().map_err(|e| format!("no temporary folder: {e}"))?;
         Kernel::of(subjects, foreign, |source| {
@@ -75,7 +75,7 @@ impl Kernel {
     /// Does the same with NVIDIA's compiler, for a GPU. An interpreter runs the code.
     ///
     /// # Errors
-    /// The compiler's own words where it refuses the code; an instruction that the interpreter does not know.
+    /// The compiler's output if it rejects the code, or an instruction that the interpreter does not know.
     pub fn compile_ptx(subjects: &[&Subject], foreign: &[&Subject], nvrtc: &Nvrtc) -> Result<Kernel, String> {
         Kernel::of(subjects, foreign, |source| {
             let ptx = nvrtc.ptx(source, ARCHITECTURE)?;
@@ -108,13 +108,13 @@ impl Kernel {
         Ok(Kernel { code: compile(&source)?, shape, layout_hash: registry.layout_hash() })
     }
 
-    /// Starts a device, sends it random sequences of messages, each to an actor of its own, and ends it. Everything that
-    /// comes out is what the native handler does.
+    /// Starts a device, sends each random sequence of messages to a separate actor, and stops the device. All output must match
+    /// the native handler's.
     ///
-    /// An actor begins at the zero state. What it does with replies after its first is not seen here.
+    /// An actor starts from the zero state. Replies after its first are not visible here.
     pub fn compare(&self, subject: &Subject, plan: Plan) -> Result<Tally, Box<Mismatch>> {
         let schema = (subject.schema)();
-        // The stamp that a handler sees is known beforehand only of a message that is alone.
+        // The stamp that a handler sees is predictable only for a message that is alone.
         let stamped = ["->now()", "->timer()"].iter().any(|call| subject.source.functions.contains(call));
         let mut sequences: Vec<Sequence> = Vec::new();
         let mut keys = HashSet::new();
@@ -152,11 +152,12 @@ struct Sequence {
     number: u32,
     id: ActorId,
     messages: Vec<(Header, Vec<u8>)>,
-    /// For each message of the subject: the state before it, its bytes, and what comes of it; `None` where it is no message.
+    /// For each message of the subject: the state before it, its bytes, and its outcome, which is `None` if the bytes are
+    /// invalid.
     steps: Vec<(Vec<u8>, Vec<u8>, Option<Outcome>)>,
-    /// Afterwards; `None` where the last message has stopped the actor.
+    /// The final state; `None` if the last message stopped the actor.
     state: Option<Vec<u8>>,
-    /// Answers expected, those to the inspects included, and messages that leave at once.
+    /// The expected numbers of answers, including those to inspects, and of immediate sends.
     answers_due: usize,
     sends_due: usize,
     /// What came, in order.
@@ -174,19 +175,19 @@ struct Answer {
 /// How a message left the device.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Came {
-    /// So long after its sequence's device was started.
+    /// This long after its sequence's device started.
     After(Duration),
     /// At the end, when the device gave up its timers.
     GivenUp,
 }
 
-/// Bytes of state in one answer to an inspect.
+/// Returns how many bytes of state fit into one answer to an inspect.
 fn inspected_bytes() -> usize {
     Shape { slot_bytes: SLOT_BYTES, ..Shape::default() }.payload_bytes_max() - size_of::<Inspected>()
 }
 
 impl Sequence {
-    /// Makes up messages, and has the native handler run them.
+    /// Generates messages, and runs the native handler on them.
     fn new(
         subject: &Subject,
         schema: &Schema,
@@ -211,7 +212,7 @@ impl Sequence {
         for _ in 0..1 + random.below(plan.messages_max) {
             let mut message = values::value(&schema.message, &types, &mut random);
             if random.chance(5) && !message.is_empty() {
-                // It may be no message any more.
+                // This may make the message invalid.
                 let at = random.below(message.len());
                 message[at] = random.bits() as u8;
             }
@@ -259,7 +260,7 @@ impl Sequence {
         self.answers.len() < self.answers_due || self.sends.len() < self.sends_due
     }
 
-    /// What the device did is what the native handler did.
+    /// Checks that the device did what the native handler did.
     fn check(&mut self, schema: &Schema, plan: Plan) -> Result<(), Box<Mismatch>> {
         let names = TypeNames::of(std::slice::from_ref(schema));
         let mut sends: VecDeque<_> = std::mem::take(&mut self.sends).into();
@@ -276,7 +277,7 @@ impl Sequence {
                 differences,
             })
         };
-        // Those that the handler sent with a delay: they leave when they are due, between others, or at the end.
+        // Delayed sends leave between the others when they are due, or at the end.
         let mut delayed: Vec<(usize, &Sent)> = Vec::new();
         for (step, (before, message, did)) in self.steps.iter().enumerate() {
             let Some(answer) = answers.pop_front() else { return Err(mismatch(step, vec!["no answer came".into()])) };
@@ -297,7 +298,7 @@ impl Sequence {
                     device.sends.push(sent.clone());
                     continue;
                 }
-                // Whatever had to wait for its time may have come before it.
+                // Delayed sends may have arrived before it.
                 while let Some((came, next)) = sends.pop_front() {
                     if next == *sent {
                         device.sends.push(next);
@@ -344,10 +345,10 @@ impl Sequence {
     }
 }
 
-/// Takes a message that has come out of those that wait for their time.
+/// Removes a message that has left the device from the delayed sends.
 fn take(delayed: &mut Vec<(usize, &Sent)>, came: Came, sent: &Sent) -> Result<(), String> {
     let same = |other: &Sent| other.to == sent.to && other.payload == sent.payload;
-    // Of several that are the same, the first to be due.
+    // Among equal messages, take the one that is due first.
     let which = (0..delayed.len()).filter(|at| same(delayed[*at].1)).min_by_key(|at| delayed[*at].1.delay_us);
     let Some(which) = which else {
         return Err(format!("a message to {:?} that no handler sends, or not now: {}", sent.to, hex(&sent.payload)));
@@ -362,7 +363,7 @@ fn take(delayed: &mut Vec<(usize, &Sent)>, came: Came, sent: &Sent) -> Result<()
 }
 
 impl Answer {
-    /// What the handler did, as far as its answer tells.
+    /// Returns what the handler did, as far as its answer shows.
     fn outcome(&self) -> Result<Outcome, String> {
         use ringhold_kernels::actor::{Fault, FaultKind};
         let kind = match (self.kind, self.reason) {
@@ -415,7 +416,7 @@ impl Host {
 /// A device that runs.
 struct Device {
     link: Link,
-    /// Past the link, which would hold back what is for a shard of another device.
+    /// This bypasses the link, which would hold back messages for another device's shards.
     ingress: Producer<SegmentRing>,
     host: Option<Host>,
     began: Instant,
@@ -451,7 +452,7 @@ impl Device {
                 return sequence.answers.push(Answer { kind, reason, payload: payload.to_vec() });
             }
             let came = if reason == Some(Reason::Stopping) { Came::GivenUp } else { Came::After(after) };
-            // A dead letter but for that is one to an id of another type.
+            // Apart from a message that was given up, a dead letter is one that was sent to an id of the wrong type.
             let message_type = (reason != Some(Reason::WrongType)).then_some(header.to().type_id);
             sequence.sends.push((came, Sent { delay_us: 0, to: header.to(), message_type, payload: payload.to_vec() }));
         });
@@ -460,7 +461,7 @@ impl Device {
         }
     }
 
-    /// Ends it in order, and takes what leaves it then: messages whose time had not come.
+    /// Stops the device gracefully, and collects the messages that were not due yet.
     fn end(mut self, by_key: &HashMap<Key, usize>, sequences: &mut [Sequence]) {
         self.link.stop();
         let host = self.host.take().expect("it runs");

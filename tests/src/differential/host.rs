@@ -13,7 +13,7 @@ use ringhold_kernels::trial::{Delivery, Outcome, Sent};
 
 use super::Subject;
 
-/// Effects of one message, at most.
+/// The maximum size of one message's effects.
 const EFFECTS_BYTES_MAX: usize = 1 << 20;
 const RECORD_HEAD_BYTES: usize = 32;
 const MALFORMED: u32 = u32::MAX;
@@ -62,11 +62,11 @@ pub struct Library {
 }
 
 impl Library {
-    /// Compiles and loads the C++ of these actors, without a warning. `optimise` is a compiler's `-O` level.
-    /// `foreign` are those that they send to.
+    /// Compiles and loads the C++ of these actors, which must cause no warning. `optimise` is the compiler's `-O` level.
+    /// `foreign` are the actors that they send to.
     ///
     /// # Errors
-    /// The compiler's own words where it refuses the code; what to install where there is none.
+    /// The compiler's output if it rejects the code, or what to install if there is no compiler.
     pub fn compile(subjects: &[&Subject], foreign: &[&Subject], optimise: &str) -> Result<Library, String> {
         let folder = tempfile::tempdir().map_err(|e| format!("no temporary folder: {e}"))?;
         let text = translation_unit(subjects, foreign);
@@ -126,7 +126,7 @@ impl Library {
         read_effects(&self.effects[..recorder.length as usize], recorder.replies, recorder.stopped != 0)
     }
 
-    /// Whether bytes are a message, by the C++ reader.
+    /// Returns whether the C++ reader accepts the bytes as a message.
     pub fn accepts(&self, index: usize, message: &[u8]) -> bool {
         let (_, _, accept) = self.entries[index];
         let mut result = 0;
@@ -136,7 +136,7 @@ impl Library {
     }
 }
 
-/// The headers, the actors, and an entry for each subject. Also what NVRTC is given.
+/// Returns the source with the headers, the actors, and an entry point for each subject. NVRTC gets the same source.
 pub fn translation_unit(subjects: &[&Subject], foreign: &[&Subject]) -> String {
     let sources: Vec<_> = foreign.iter().chain(subjects).map(|subject| subject.source).collect();
     let mut text = cuda::translation_unit(&sources);
@@ -179,8 +179,8 @@ fn run_compiler(source: &Path, library: &Path, optimise: &str) -> Result<(), Str
     let output = Command::new(&compiler)
         .args(cuda::HOST_OPTIONS)
         .args([optimise, "-Wall", "-Wextra", "-Werror"])
-        // What a user leaves unused is for rustc to tell; a variant's fields are written only under its tag, which
-        // a C++ compiler cannot know.
+        // Warnings about unused code are left to rustc. A variant's fields are written only under its tag, which a C++ compiler
+        // cannot know.
         .args(["-Wno-unused", "-Wno-unused-parameter", "-Wno-maybe-uninitialized"])
         .args(["-shared", "-fPIC", "-fvisibility=hidden", "-o"])
         .args([library, source])

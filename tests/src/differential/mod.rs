@@ -1,9 +1,8 @@
 //! The proof that an actor is the same on every device: its native handler against its generated C++.
 //!
-//! A [`Subject`] is an actor type with its native side behind plain functions; a [`Library`] is the C++ of
-//! many, compiled by the host's compiler and loaded. [`mod@compare`] runs both on the same random messages, from
-//! the same states, and wants the same bytes back: state, replies, sends, faults. `docs/sameness.md` says what
-//! that proves.
+//! A [`Subject`] is an actor type with its native side behind plain functions; a [`Library`] is the C++ of many, compiled by the
+//! host's compiler and loaded. [`mod@compare`] runs both on the same random messages, from the same states, and expects the same
+//! bytes: state, replies, sends, faults. `docs/sameness.md` says what that proves.
 
 pub mod compare;
 pub mod device;
@@ -29,9 +28,9 @@ pub struct Subject {
     pub schema: fn() -> Schema,
     /// Runs the native handler.
     pub run: fn(&mut [u8], &[u8], Delivery) -> Outcome,
-    /// Whether bytes are a message, by the native reader.
+    /// Returns whether the native reader accepts the bytes as a message.
     pub accepts: fn(&[u8]) -> bool,
-    /// The same state with zeros between its values, and behind those of a variant that is shorter than another.
+    /// Returns the same state with zeros between its values, and after a variant that is shorter than another.
     pub tidy: fn(&[u8]) -> Vec<u8>,
     pub register: fn(&mut Registry) -> Result<(), registry::Error>,
 }

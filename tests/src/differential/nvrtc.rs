@@ -30,10 +30,10 @@ type Destroy = unsafe extern "C" fn(*mut Program) -> c_int;
 type Count = unsafe extern "C" fn(*mut c_int) -> c_int;
 
 impl Nvrtc {
-    /// From the folder in `RINGHOLD_NVRTC`, or by the loader's own rules (`LD_LIBRARY_PATH`).
+    /// Loads NVRTC from the folder in `RINGHOLD_NVRTC`, or by the loader's own rules (`LD_LIBRARY_PATH`).
     ///
     /// # Panics
-    /// If `RINGHOLD_NVRTC` is set and holds none that loads: setting it asks for the checks.
+    /// If `RINGHOLD_NVRTC` is set but NVRTC does not load from there. Setting it requests the checks.
     pub fn find() -> Option<Nvrtc> {
         let found = Nvrtc::look();
         let folder = std::env::var_os("RINGHOLD_NVRTC");
@@ -41,14 +41,14 @@ impl Nvrtc {
         found
     }
 
-    /// The same for callers that can do without it.
+    /// Does the same for callers that can do without it.
     pub fn look() -> Option<Nvrtc> {
         let folder = std::env::var_os("RINGHOLD_NVRTC").unwrap_or_default();
         // SAFETY: loading NVRTC runs nothing but its own initialisers.
         NAMES.iter().find_map(|name| unsafe { Library::new(Path::new(&folder).join(name)) }.ok()).map(Nvrtc)
     }
 
-    /// The architectures it compiles for, as in 70 for `sm_70`.
+    /// Returns the architectures that it compiles for, such as 70 for `sm_70`.
     pub fn architectures(&self) -> Vec<u32> {
         let (count, list) =
             (self.function::<Count>("nvrtcGetNumSupportedArchs"), self.function("nvrtcGetSupportedArchs"));
@@ -64,18 +64,18 @@ impl Nvrtc {
         numbers.into_iter().map(|number| number as u32).collect()
     }
 
-    /// Compiles to machine code, with the options that Ringhold uses. What the compiler says, if it refuses, and
-    /// also if it warns.
+    /// Compiles to machine code, with the options that Ringhold uses. Fails with the compiler's output on errors, and also on
+    /// warnings.
     pub fn compile(&self, source: &str, architecture: u32) -> Result<(), String> {
         self.run(source, &format!("sm_{architecture}")).map(drop)
     }
 
-    /// The same as PTX, for `ptxas`.
+    /// Compiles to PTX, for `ptxas`.
     pub fn ptx(&self, source: &str, architecture: u32) -> Result<Vec<u8>, String> {
         self.run(source, &format!("compute_{architecture}"))
     }
 
-    /// Compiles; what comes out is PTX for a `compute_` architecture, and otherwise empty.
+    /// Compiles the source. Returns PTX for a `compute_` architecture, and no bytes otherwise.
     fn run(&self, source: &str, architecture: &str) -> Result<Vec<u8>, String> {
         let create: Symbol<Create> = self.function("nvrtcCreateProgram");
         let compile: Symbol<Compile> = self.function("nvrtcCompileProgram");
@@ -86,7 +86,7 @@ impl Nvrtc {
         let destroy: Symbol<Destroy> = self.function("nvrtcDestroyProgram");
         let source = CString::new(source).expect("no zero in generated code");
         let architecture = format!("--gpu-architecture={architecture}");
-        // PTX has the lines that it was made of.
+        // The PTX includes source line numbers.
         let options: Vec<CString> = (cuda::NVRTC_OPTIONS.into_iter())
             .chain([architecture.as_str()])
             .chain(architecture.contains("compute_").then_some("--generate-line-info"))
@@ -108,14 +108,14 @@ impl Nvrtc {
                 assert_eq!(ptx_size(program, &mut size), 0);
                 made = vec![0u8; size];
                 assert_eq!(ptx(program, made.as_mut_ptr().cast()), 0);
-                // The zero at its end is no PTX.
+                // The terminating zero is not part of the PTX.
                 made.pop();
             }
             destroy(&mut program);
             let text = CStr::from_bytes_until_nul(&text).map(|text| text.to_string_lossy().into_owned());
             (status, text.unwrap_or_default(), made)
         };
-        // That an old architecture will go one day is no fault of the code.
+        // A warning that an old architecture is deprecated is not about the code.
         let of_the_code = |line: &&str| !line.trim().is_empty() && !line.contains("Architectures prior to");
         if status == 0 && said.lines().filter(of_the_code).count() == 0 {
             Ok(made)

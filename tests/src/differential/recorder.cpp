@@ -1,6 +1,5 @@
-// What runs a handler in the differential tests: a context that writes down all that is done through it.
-// It stands behind the headers and the actors, and before a `RUN` for each actor. It also compiles as CUDA, so
-// that every handler is instantiated there too.
+// Runs handlers in the differential tests, with a context that records every call. This file follows the headers and the actors,
+// and precedes a `RUN` for each actor. It also compiles as CUDA, so that every handler is instantiated there too.
 
 #ifdef __CUDACC__
 #define RECORDER_FN __device__
@@ -52,7 +51,7 @@ struct Recorder {
 
     template <class M>
     RECORDER_FN void send(rh::u64 delay_us, rh::ActorId to, const M& message) {
-        // To an id of another type it is a dead letter, at once.
+        // A message to an id of another type becomes a dead letter at once.
         bool fits = to.type == M::actor_type;
         rh::u32 type = fits ? M::actor_type : 0xffffffffu;
         record(fits ? delay_us : 0ull, to, type, message);
@@ -79,8 +78,8 @@ struct Recorder {
         }
     }
 
-    // The actor's threads one after another, the last one first, so that nothing comes in the order of a plain loop.
-    // By the stamp, iterations are dealt out in turn or in blocks.
+    // Runs the actor's threads one after another, last first, so that the order differs from a plain loop's. The stamp decides
+    // whether iterations are assigned round-robin or in blocks.
     template <class Loop>
     RECORDER_FN rh::Fault threads(rh::u64 count, const Loop& loop, typename Loop::Partial& into) {
         bool in_turn = stamp % 2 == 0;
@@ -107,8 +106,8 @@ struct Recorder {
     }
 };
 
-// Runs one message; after a fault the state is what the handler has put back. `result` becomes the fault, or all ones where state or
-// message are no values.
+// Runs one message. After a fault, the state is what the handler has restored. `result` receives the fault, or all ones if the
+// state or the message is invalid.
 template <class Actor>
 RH_FN void run(rh::u8* state, const rh::u8* message, Recorder* recorder, rh::u32* result) {
     typename Actor::State value;
@@ -126,7 +125,7 @@ RH_FN void run(rh::u8* state, const rh::u8* message, Recorder* recorder, rh::u32
     store(state, value);
 }
 
-// Whether bytes are a message.
+// Checks whether the bytes are a valid message.
 template <class Actor>
 RH_FN void accept(const rh::u8* message, rh::u32* result) {
     typename Actor::Message received;

@@ -5,7 +5,7 @@ use ringhold_kernels::schema::{Field, Type};
 
 use super::random::Random;
 
-/// A random value of the type, as `Plain::write` would write it. Ids are of `types`, or of none.
+/// Returns a random value of the type, as `Plain::write` would write it. Ids have one of `types`, or no type.
 pub fn value(ty: &Type, types: &[TypeId], random: &mut Random) -> Vec<u8> {
     let mut bytes = vec![0; ty.size()];
     fill(ty, types, random, &mut bytes);
@@ -64,7 +64,8 @@ fn integer(bits: u32, random: &mut Random) -> u64 {
     }
 }
 
-/// The bits of an f32. A NaN has its one pattern: what else a message holds is made so before a handler sees it.
+/// Returns the bits of an f32. A NaN has the canonical pattern, because any other NaN in a message is normalized before a handler
+/// sees it.
 fn single(random: &mut Random) -> u32 {
     const EDGES: [f32; 14] = [
         0.0,

@@ -1,4 +1,4 @@
-//! An actor made of what is easily got wrong: orders of evaluation, guards, edges of types, early exits.
+//! An actor made of constructs that are easy to get wrong: orders of evaluation, guards, edges of types, early exits.
 
 #[ringhold::actor]
 pub mod corners {
@@ -51,7 +51,7 @@ pub mod corners {
     const STEP: u64 = 31;
     const LIMITS: [i32; 4] = [i32::MIN, -1, 1, i32::MAX];
 
-    /// Writes down that it was called, so that the order of calls shows in the state.
+    /// Records that it was called, so that the order of calls shows in the state.
     fn note(value: u64, trace: &mut u64) -> u64 {
         *trace = *trace * STEP + value;
         value

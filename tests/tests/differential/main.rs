@@ -1,7 +1,7 @@
 //! An actor does the same natively and as C++: state, replies, sends and faults, to the byte.
 //!
-//! More programs, or one again: `RINGHOLD_PROGRAMS=1000 RINGHOLD_PROGRAM_SEED=7 cargo test -p ringhold-tests
-//! --test differential random_programs`. What a mismatch looks like is in `docs/sameness.md`.
+//! To run more programs, or to repeat one: `RINGHOLD_PROGRAMS=1000 RINGHOLD_PROGRAM_SEED=7 cargo test -p ringhold-tests --test
+//! differential random_programs`. `docs/sameness.md` shows what a mismatch looks like.
 
 #[allow(clippy::all, unused)]
 mod corners;
@@ -18,7 +18,7 @@ use ringhold_tests::differential::host::translation_unit;
 use ringhold_tests::differential::nvrtc::{self, Nvrtc};
 use ringhold_tests::differential::{Library, Mismatch, Plan, Subject, Tally, compare, programs as generator};
 
-/// As the build script wrote them.
+/// The programs that the build script wrote.
 #[allow(warnings, clippy::all)]
 mod programs {
     use ringhold_tests::differential::Subject;
@@ -28,7 +28,7 @@ mod programs {
 /// Programs in one C++ translation unit, or in one ring kernel.
 const UNIT: usize = 100;
 
-/// The actors of the shipped binary, all of them.
+/// Returns all actors of the shipped binary.
 fn shipped() -> Vec<Subject> {
     use ringhold::shipped::flights::{aircraft, airport, carrier};
     use ringhold::shipped::{account, counter, rod};
@@ -145,7 +145,7 @@ fn a_sum_of_floats_differs_by_its_order_and_no_more() {
     assert!(differ > 1_000, "the orders are not as different as they should be: {differ} of 2000");
 }
 
-/// Programs of which the code for a GPU is run.
+/// How many programs have their GPU code run.
 const PTX_PROGRAMS: usize = 20;
 
 #[test]
@@ -229,7 +229,7 @@ fn random_programs_are_the_same_in_a_ring_kernel() {
     assert!(reports.is_empty(), "{} of {} programs differ; the first:\n{}", reports.len(), subjects.len(), reports[0]);
 }
 
-/// What a person needs to see it again.
+/// Formats what is needed to reproduce a mismatch.
 fn report(mismatch: &Mismatch, (seed, source): (u64, &str)) -> String {
     let source: String = source.lines().enumerate().map(|(at, line)| format!("{:4} {line}\n", at + 1)).collect();
     format!(
@@ -248,9 +248,9 @@ fn the_fixed_programs_use_every_operator_at_every_width() {
     assert!(missing.is_empty(), "no program has {missing:?}");
 }
 
-/// Architectures that Ringhold runs on, of which an NVRTC knows some.
+/// Architectures that Ringhold runs on. A given NVRTC knows only some of them.
 const ARCHITECTURES: [u32; 7] = [70, 75, 80, 86, 89, 90, 100];
-/// Of the random programs, how many NVRTC compiles: it takes some tenths of a second for each.
+/// How many of the random programs NVRTC compiles. Each takes a few tenths of a second.
 const NVRTC_PROGRAMS: usize = 20;
 
 #[test]

@@ -1,4 +1,4 @@
-//! Actors whose states are too large to be copied for each message: every way to write one, with a fault behind it.
+//! Actors whose states are too large to be copied for each message. They cover every way to write a state, followed by a fault.
 
 #[ringhold::shared]
 pub mod windows {

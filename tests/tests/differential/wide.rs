@@ -1,4 +1,4 @@
-//! Actors of many threads: what is easily got wrong in data-parallel loops, and sums of floats.
+//! Actors of many threads: what is easy to get wrong in data-parallel loops, and sums of floats.
 
 #[ringhold::actor(threads_per_actor = 32)]
 pub mod wide {
@@ -49,7 +49,7 @@ pub mod wide {
 
     const LENGTH: u32 = 48;
 
-    /// The bits of the trace after it was noted that something came.
+    /// Returns the trace with an event added.
     fn note(trace: u64, what: u64) -> u64 {
         trace * 31 + what
     }
@@ -101,7 +101,7 @@ pub mod wide {
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         match message {
             Message::Fill { from, to, value } => {
-                // Often out of bounds: then nothing of it stays.
+                // This is often out of bounds, and then all of it is undone.
                 for i in ctx.threads(from..to) {
                     state.cells[i] = value + i as i32;
                 }
@@ -163,7 +163,7 @@ pub mod wide {
                 ctx.send(ctx.id(), Message::Grid { row, add: most });
             }
             Message::Divide { by, from } => {
-                // Two lines that can fault: what is told is what the lowest faulting iteration does.
+                // Two lines can fault. The fault of the lowest faulting iteration is reported.
                 for i in ctx.threads(from..LENGTH) {
                     state.next[i] = 100 / other(i, by);
                     state.cells[i] = state.next[i] / (by - 3 * i as i32).clamp(-9, by);
@@ -171,7 +171,7 @@ pub mod wide {
                 ctx.reply(Reply::Count { count: from });
             }
             Message::Faults { a, b, c } => {
-                // Iterations of different threads fault on different lines: the lowest is told.
+                // Iterations of different threads fault on different lines: the lowest iteration's fault is reported.
                 let mut sum = 0;
                 for i in ctx.threads(0..100u8) {
                     if i == a {

@@ -8,11 +8,12 @@ use crate::undo::Plan;
 /// Spare memory up to this size is a thread's own. Most threads of a wide actor would never use theirs.
 const LOCAL_BYTES_MAX: u64 = 4096;
 const LOCAL_BYTES_MAX_WIDE: u64 = 512;
-/// A journal that may overflow takes this part of the state's size, or the least: then a copy of the state is no longer much dearer.
+/// A journal that may overflow gets this fraction of the state's size, or the minimum. Beyond that, copying the state is not much
+/// more expensive.
 const JOURNAL_SHARE: u64 = 8;
 const JOURNAL_BYTES_MIN: u64 = 256;
 
-/// The memory that a run of the handler needs beside the state, in the order in which it lies there.
+/// The memory that a handler's run needs besides the state, in memory order.
 pub struct Spare {
     /// Askers that the state had before, of 16 bytes each.
     askers: u64,
@@ -39,7 +40,7 @@ impl Spare {
         16 * self.askers + self.journal_bytes + self.shadow_bytes
     }
 
-    /// What lies behind the state of each actor: all of it or nothing.
+    /// Returns how much of it follows each actor's state: all or nothing.
     pub fn in_slot_bytes(&self) -> u64 {
         if self.bytes() > self.local_bytes_max { self.bytes() } else { 0 }
     }
@@ -52,7 +53,7 @@ pub fn emit(module: &Module, plan: &Plan, spare: &Spare, functions: &str) -> Str
         [Ty::Struct(module.state), Ty::Enum(module.message), Ty::Enum(module.reply)].map(|ty| names::ty(module, &ty));
     let state_has_askers = layout::has_askers(module, &Ty::Struct(module.state));
     let message_has_askers = layout::has_askers(module, &Ty::Enum(module.message));
-    // All names of the user's have a prefix.
+    // All user-defined names have a prefix.
     let calls_askers = ["->forward(", "->asker(", "->answer("].iter().any(|call| functions.contains(call));
     let uses_askers = calls_askers || state_has_askers || message_has_askers;
     let (threads, can_fault) = (module.threads_per_actor, module.functions[module.handle].can_fault);

@@ -1,9 +1,8 @@
 //! The functions of a module as C++ statements.
 //!
-//! An expression is lowered to statements that are written at once, and a [`Value`]: C++ text without effects.
-//! When lowering a later operand writes statements, the values of the operands before it are first kept in
-//! constants, so that nothing is read later than Rust would read it. Where control does not come back from an
-//! expression there is no value, and nothing more is written.
+//! An expression is lowered to statements, which are written at once, and a [`Value`]: C++ text without effects. If lowering a
+//! later operand writes statements, the earlier operands' values are first saved in constants, so that nothing is read later than
+//! Rust would read it. An expression that diverges has no value, and nothing more is written.
 //!
 //! A function that can fault returns an `rh::Fault` and gives its result through its first parameter; its
 //! callers return the fault at once.
@@ -32,7 +31,7 @@ pub fn emit(module: &Module, plan: &Plan) -> String {
     both.collect()
 }
 
-/// What an expression came to: text without effects.
+/// The result of lowering an expression: text without effects.
 #[derive(Clone)]
 pub struct Value {
     pub text: String,
@@ -161,7 +160,7 @@ impl<'a> Lower<'a> {
         }
     }
 
-    /// Writes what `inner` does into lines of its own, one level deeper.
+    /// Captures what `inner` writes as separate lines, indented one level deeper.
     pub fn nested<T>(&mut self, inner: impl FnOnce(&mut Self) -> T) -> (Vec<String>, T) {
         let outside = std::mem::take(&mut self.lines);
         self.indent += 1;
@@ -170,9 +169,9 @@ impl<'a> Lower<'a> {
         (std::mem::replace(&mut self.lines, outside), result)
     }
 
-    /// A constant that holds the value from here on.
+    /// Saves the value in a constant.
     fn hold(&mut self, value: Value, ty: &Ty) -> Value {
-        // What is held is used twice: a stable value too is worked out once, unless it is a name or a number.
+        // A held value is used twice, so even a stable one is computed only once, unless it is a name or a number.
         let is_work = ["::", "?", "&&", "||"].iter().any(|sign| value.text.contains(sign));
         if *ty == Ty::Unit || (value.stable && !is_work) {
             return value;
@@ -217,7 +216,7 @@ impl<'a> Lower<'a> {
 
     // ---- Statements.
 
-    /// In the same C++ scope: the names of locals are unique in their function.
+    /// Lowers a block without opening a C++ scope, because the names of locals are unique in their function.
     pub fn block(&mut self, block: &Block) -> Option<Value> {
         for statement in &block.statements {
             match statement {
@@ -490,7 +489,7 @@ impl<'a> Lower<'a> {
 
     /// The values of operands evaluated one after another.
     fn operands<'e>(&mut self, operands: impl IntoIterator<Item = Operand<'e>>) -> Option<Vec<Value>> {
-        // Where each value was had, and its type.
+        // Each value, its type, and the position in the output at which it was computed.
         let mut values: Vec<(Value, Ty, usize)> = Vec::new();
         for operand in operands {
             let (value, ty) = match operand {
@@ -508,7 +507,7 @@ impl<'a> Lower<'a> {
             if *at == end || value.stable {
                 continue;
             }
-            // Something was written after this value was had: keep it from before.
+            // Statements were written after this value was computed, so save it before them.
             let after = self.lines.split_off(*at);
             *value = self.hold(value.clone(), ty);
             self.lines.extend(after);
@@ -731,7 +730,7 @@ fn is_quiet(lines: &[String]) -> bool {
     lines.iter().all(|line| line.trim_start().starts_with("//"))
 }
 
-/// What a value in a line is.
+/// Returns the kind of a value in a log line.
 fn log_kind(ty: &Ty) -> u32 {
     match ty {
         Ty::Int(int) if is_signed(*int) => 1,
@@ -764,7 +763,7 @@ fn in_declared_order(fields: &[(usize, Expr)], values: &[Value]) -> Vec<String> 
     ordered.into_iter().map(|(_, value)| value.text.clone()).collect()
 }
 
-/// Whether any alternative matches; nothing where one always does.
+/// Returns the condition that any alternative matches, or `None` if one always does.
 fn either(alternatives: &[Alternative]) -> Option<String> {
     let conditions: Option<Vec<_>> = alternatives.iter().map(Alternative::condition).collect();
     let conditions = conditions?;

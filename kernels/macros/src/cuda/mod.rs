@@ -1,8 +1,8 @@
 //! The device's back end: an actor module as CUDA C++.
 //!
-//! The text compiles by NVRTC for a GPU and, with a host compiler, as C++17 for the tests; the headers in
-//! `kernels/cuda` come before it. Rust evaluates operands in a strict order and C++ does not, so the functions
-//! are lowered to statements in Rust's order, and what is left inside one C++ expression has no effects.
+//! The text compiles with NVRTC for a GPU and, with a host compiler, as C++17 for the tests; the headers in `kernels/cuda` come
+//! before it. Rust evaluates operands in a strict order and C++ does not, so the functions are lowered to statements in Rust's
+//! order, and what is left inside one C++ expression has no effects.
 
 mod actor;
 mod lower;
@@ -14,12 +14,12 @@ mod types;
 use crate::ir::Module;
 use crate::undo::{Plan, Target};
 
-/// The text of a module. Every registered module's types come before any module's functions, for a function
-/// may send another module's message.
+/// The text of a module. Every registered module's types come before any module's functions, because a function may send another
+/// module's message.
 pub struct Source {
     pub types: String,
     pub functions: String,
-    /// What each actor has behind its state in a ring kernel.
+    /// The bytes that each actor has after its state in a ring kernel.
     pub slot_spare_bytes: u64,
 }
 

@@ -1,12 +1,12 @@
-//! What things are called in the C++: every user's name behind a prefix, so that none is a keyword, a macro or
-//! a name of ours, and two things never share one.
+//! Names in the C++. Every user-defined name gets a prefix, so that it cannot clash with a keyword, a macro, one of our names, or
+//! another name.
 
 use proc_macro2::Ident;
 
 use crate::ir::{Float, Function, Int, Local, Module, Ty};
 use crate::native::plain_name;
 
-/// The name as C++ can have it: what is not ASCII is written out.
+/// Returns the name in a form that C++ accepts, with non-ASCII characters escaped.
 fn ascii(ident: &Ident) -> String {
     let mut text = String::new();
     for c in plain_name(ident).chars() {
@@ -27,7 +27,7 @@ pub fn field(ident: &Ident) -> String {
     format!("m_{}", ascii(ident))
 }
 
-/// The member of the union, and with `tag_` the number.
+/// Returns the name of a variant's union member. With `tag_` it names the variant's number.
 pub fn variant(ident: &Ident) -> String {
     format!("v_{}", ascii(ident))
 }
@@ -66,7 +66,7 @@ pub fn ty(module: &Module, of: &Ty) -> String {
     }
 }
 
-/// The type of what does not change any more.
+/// Returns the C++ type of an immutable value.
 pub fn constant(module: &Module, of: &Ty) -> String {
     match of {
         Ty::Ref(..) => format!("{} const", ty(module, of)),
@@ -112,7 +112,7 @@ pub fn int_literal(value: i128, int: Int) -> String {
     }
 }
 
-/// The bits, exactly, with what a person reads beside them.
+/// Returns a literal with the exact bits, and the readable value beside it.
 pub fn float_literal(value: f64, float: Float) -> String {
     let bits = value.to_bits();
     if !value.is_finite() {

@@ -26,8 +26,8 @@ impl Alternative {
     }
 }
 
-/// The ways in which `subject`, an expression without effects, can match. An or-pattern is several, for Rust
-/// tries its arm's guard on each.
+/// Returns the ways in which `subject`, an expression without effects, can match. An or-pattern gives several, because Rust tries
+/// the arm's guard on each.
 pub fn alternatives(module: &Module, pattern: &Pattern, subject: &str, ty: &Ty) -> Vec<Alternative> {
     let test = |test: String| vec![Alternative { tests: vec![test], binds: Vec::new() }];
     match pattern {
@@ -73,7 +73,7 @@ pub fn alternatives(module: &Module, pattern: &Pattern, subject: &str, ty: &Ty) 
     }
 }
 
-/// The alternatives of all fields with each other, those of the first field slowest.
+/// Returns all combinations of the fields' alternatives. Those of the first field vary slowest.
 fn each_field(module: &Module, of: &[Field], fields: &[(usize, Pattern)], subject: &str) -> Vec<Alternative> {
     let mut all = vec![Alternative::default()];
     for (index, pattern) in fields {

@@ -1,11 +1,11 @@
-//! Data-parallel loops as C++: a struct that holds what the iterations read and runs one of them, and the call that
-//! has the actor's threads run them all.
+//! Data-parallel loops as C++: a struct that holds what the iterations read and runs one of them, and the call that makes the
+//! actor's threads run them all.
 
 use super::lower::{Lower, Value};
 use super::names;
 use crate::ir::{Combine, Local, Pass, Reduction, Threads, Ty};
 
-/// Where the lowering is inside of a loop's body, which is a function of its own.
+/// The state of lowering inside a loop's body, which becomes a separate function.
 #[derive(Clone, Default)]
 pub struct Inside {
     pub label: u32,
@@ -36,7 +36,7 @@ impl Lower<'_> {
         let mut members: Vec<String> = parts.iter().map(|part| part.value.replace("$", &context)).collect();
         members[0] = first;
         let call = format!("{context}->threads({count}, {name}{{{}}}, {partial})", members.join(", "));
-        // A body that cannot fault gives none, and then this function may have no way to report one.
+        // A body that cannot fault returns no fault, and this function may then have no way to report one.
         match self.function.can_fault {
             true => self.put(format!("if (const rh::Fault fault = {call}) return fault;")),
             false => self.put(format!("{call};")),
@@ -143,7 +143,7 @@ fn function(by: Combine) -> &'static str {
     }
 }
 
-/// What changes nothing when it is combined. Of floats: `x + -0.0` is `x` for every `x`, and a NaN loses to a number.
+/// Returns a reduction's neutral element. For floats, `x + -0.0` is `x` for every `x`, and a NaN loses to a number.
 fn neutral(Reduction { by, ty, .. }: &Reduction) -> String {
     match (ty, by) {
         (Ty::Bool, by) => (*by == Combine::And).to_string(),

@@ -23,7 +23,7 @@ pub fn emit(module: &Module) -> String {
     text
 }
 
-/// Declares a type of the module, what it is made of before it.
+/// Declares a type of the module, after the types that it contains.
 fn declare(text: &mut String, module: &Module, ty: &Ty, declared: &mut Vec<Ty>) {
     if let Ty::Array(item, _) | Ty::Ref(item, _) = ty {
         return declare(text, module, item, declared);
@@ -135,7 +135,7 @@ fn enumeration(text: &mut String, module: &Module, id: usize) {
         make(text, module, id, variant);
     }
 
-    // What holds a reference is a local's type, and never bytes.
+    // A type that holds a reference is only used for locals, and is never encoded.
     if layout::has_references(module, &Ty::Enum(id)) {
         return;
     }
@@ -223,7 +223,7 @@ fn load(member: &str, field: &Field, offset: u64) -> String {
     format!("{function}(to.{member}{}, from + {offset})", names::field(&field.ident))
 }
 
-/// The functions of the module's own types stand in its namespace, the others in `rh`.
+/// Returns the name to call. Functions for the module's own types are in its namespace, the others in `rh`.
 fn plain_function(ty: &Ty, name: &str) -> String {
     match ty {
         Ty::Struct(_) | Ty::Enum(_) => name.into(),

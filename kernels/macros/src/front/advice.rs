@@ -8,7 +8,7 @@ use syn::{Expr, ExprLit, Lit, Token, UnOp};
 use super::errors::sketch;
 use crate::ir::Field;
 
-/// An expression as text that any operator may stand beside.
+/// Formats an expression so that it is safe next to any operator.
 pub fn term(e: &Expr) -> String {
     let text = sketch(e);
     match e {
@@ -26,7 +26,8 @@ pub fn under_parentheses(e: &Expr) -> &Expr {
     }
 }
 
-/// A cast, as text that any operator may stand beside: `-x as i64` and `x as i64 < y` mean something else, or nothing.
+/// Formats a cast so that it is safe next to any operator. Unparenthesized, `-x as i64` and `x as i64 < y` mean something else,
+/// or do not parse.
 pub fn cast(e: &Expr, to: &str) -> String {
     format!("({} as {to})", term(e))
 }

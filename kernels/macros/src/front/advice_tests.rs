@@ -6,8 +6,8 @@ use proc_macro2::TokenStream;
 
 use super::compile;
 
-/// What `x` is given, from `a` and `b: i64`, `n: u32` and `flag: bool`. What stands between « and » is refused, and replaced by what its
-/// error suggests.
+/// Code that computes `x` from `a` and `b: i64`, `n: u32` and `flag: bool`. The text between « and » is refused, and replaced by
+/// what its error suggests.
 struct Case {
     code: &'static str,
     /// The same in plain Rust, where it is not the refused code itself.
@@ -213,7 +213,7 @@ const CASES: &[Case] = &[
         "use Shape::*; let shape = if flag { Oblong { width: a, height: b } } else { Dot }; x = match shape { Dot => 1, \
          Oblong { width, .. } => width };",
     ),
-    // `Ring` and `Map` do what those for programs do.
+    // `Ring` and `Map` behave as they do in ordinary programs.
     plain(
         "let mut ring: Ring<i64, 3> = Ring::new(); for i in a..b { x += ring.push(i).unwrap_or(0); } for v in ring.iter() \
          { x = x * 3 + v; }",
@@ -261,7 +261,7 @@ const CASES: &[Case] = &[
     plain("x = «i64::max(a + 1, b)» * 2;"),
     plain("x = «i64::abs(-5)» + «i64::pow(a - b, 2)»;"),
     means("if «(a * 0 + 8).is_power_of_two()» { x = 1; }", "x = 1;"),
-    // Types that do not fit: there is no such Rust, but one that is meant.
+    // Mismatched types: the code is not valid Rust, but its intent is clear.
     means("x = «n + 1»;", "x = i64::from(n + 1);"),
     means("x = a - «n»;", "x = a - i64::from(n);"),
     means("x = a; x -= «n»;", "x = a - i64::from(n);"),
@@ -300,7 +300,7 @@ fn actor(code: &str) -> String {
 }
 
 impl Case {
-    /// The code with each refused part replaced in turn: the first is the one that the first error is of.
+    /// Returns the code with each refused part replaced in turn. The first error refers to the first part.
     fn advised(&self) -> String {
         let mut code = self.code.to_owned();
         while let (Some(from), Some(to)) = (code.find('«'), code.find('»')) {

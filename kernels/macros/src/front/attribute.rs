@@ -91,7 +91,7 @@ fn threads_per_actor(value: &Expr, errors: &Errors) -> Option<u32> {
         let rule =
             "an actor is run by one thread, by a warp of 32, or by a block: write 1, 32, 64, 128, 256, 512 or 1024";
         errors.at(value, rule);
-        // As if it were wide, so that nothing is said of its loops.
+        // Treat it as wide, so that its loops cause no further errors.
         return Some(THREADS[1]);
     }
     number

@@ -55,15 +55,15 @@ pub struct Checker<'w, 'a> {
     /// Fields of other modules' messages, whose types nothing here may guess.
     pub foreign_fields: Vec<(At, Type)>,
     pub calls: Vec<(usize, At)>,
-    /// Calls of generic functions, with the type that is to be known.
+    /// Calls of generic functions, with the type to be inferred.
     pub generic_calls: Vec<(usize, Type, At)>,
     /// The name of the call that is being checked, for errors without tokens of their own.
     pub call_span: Span,
     pub in_constant: bool,
     pub in_closure: bool,
-    /// While our own code for a method is checked.
+    /// Set while our own code for a method is being checked.
     pub inline: Option<Rc<Inline>>,
-    /// The variants that each of the blocks around brings in with `use`.
+    /// The variants that each enclosing block imports with `use`.
     pub imports: Vec<Vec<Imported>>,
     /// Whether the function stands in a shared module; `None` for a constant.
     pub is_shared: Option<bool>,
@@ -279,7 +279,7 @@ impl<'w, 'a> Checker<'w, 'a> {
         self.world.errors.at(tokens, message);
     }
 
-    /// Indexes that nothing fixed are `u32`; numbers for other modules' messages must have been fixed.
+    /// Defaults unconstrained indexes to `u32`, and requires the numbers in other modules' messages to have known types.
     fn settle_open_numbers(&mut self) {
         let indexes = std::mem::take(&mut self.indexes).into_iter().map(|ty| (ty, Int::U32));
         for (ty, int) in indexes.chain(std::mem::take(&mut self.amounts).into_iter().map(|ty| (ty, Int::U64))) {
@@ -333,7 +333,7 @@ impl<'w, 'a> Checker<'w, 'a> {
         self.scopes.last_mut().expect("a function has a scope").push((name, local));
     }
 
-    /// Knows the names in a pattern that was refused, as of unknown types.
+    /// Declares the names in a refused pattern, with unknown types.
     pub fn bring_in_refused(&mut self, pattern: &Pat) {
         for name in refuse::names_in(pattern) {
             self.local(name, Type::Error, true, Origin::Let);
@@ -396,7 +396,7 @@ impl<'w, 'a> Checker<'w, 'a> {
         node
     }
 
-    /// Requires that a block gives `ty`; `promise` is what says so.
+    /// Requires that a block has the type `ty`. `promise` is the source of that requirement.
     pub fn coerce_block(&mut self, node: &BlockNode, block: &syn::Block, ty: &Type, promise: &impl quote::ToTokens) {
         match (&node.value, block.stmts.last()) {
             (Some(value), Some(Stmt::Expr(e, _))) => self.coerce(&value.ty, e, ty),

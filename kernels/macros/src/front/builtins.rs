@@ -98,7 +98,7 @@ fn counted(name: &str) -> Option<Builtin> {
     Some(match name {
         "wrapping_shl" => Builtin::WrappingShl,
         "wrapping_shr" => Builtin::WrappingShr,
-        // Arithmetic wraps on every device, so that the two are one.
+        // Arithmetic wraps on every device, so the two are the same.
         "pow" | "wrapping_pow" => Builtin::Pow,
         "rotate_left" => Builtin::RotateLeft,
         "rotate_right" => Builtin::RotateRight,
@@ -143,7 +143,7 @@ fn of_float(name: &str) -> Option<(Builtin, usize)> {
     })
 }
 
-/// The methods there are for a kind of number, for a message.
+/// Lists the methods of a kind of number, for an error message.
 pub fn method_names(kind: Kind) -> &'static str {
     match kind {
         Kind::Integer => {

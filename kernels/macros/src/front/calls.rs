@@ -99,7 +99,7 @@ impl Checker<'_, '_> {
         Node::error(at)
     }
 
-    /// `f64::from_bits(x)`, and what there is not.
+    /// Checks `f64::from_bits(x)`, and reports functions that numbers do not have.
     fn call_of_number(&mut self, ty: &Ident, name: &Ident, call: &ExprCall, at: At) -> Node {
         let text = ty.to_string();
         if let (Some(float), true) = (float_named(&text), name == "from_bits") {
@@ -168,7 +168,7 @@ impl Checker<'_, '_> {
         Node::error(at)
     }
 
-    /// Looks for errors in the arguments of a call that is one itself.
+    /// Checks the arguments of a call that already has an error.
     pub fn check_anyway(&mut self, arguments: &Arguments) {
         for argument in arguments {
             if !matches!(argument, Expr::Reference(_) | Expr::Closure(_) | Expr::Range(_))
@@ -193,7 +193,7 @@ impl Checker<'_, '_> {
         Node::new(Type::ActorId, at, move |f| ExprKind::MakeId { foreign, key: key.boxed(f) })
     }
 
-    /// Arguments by value, of these types; nothing where their number is wrong, which was reported.
+    /// Checks by-value arguments against these types. A wrong number of arguments is reported, and none are returned.
     pub fn fixed_arguments(
         &mut self,
         arguments: &Arguments,
@@ -241,7 +241,7 @@ impl Checker<'_, '_> {
             Some(number) => self.generic_calls.push((function, number.clone(), At::from(name.span()))),
             None => self.calls.push((function, At::from(name.span()))),
         }
-        // Where two copies differ is what the type stands for.
+        // The type parameter is wherever two copies differ.
         let of_call = |here: &Type, there: &Type| match &number {
             Some(number) => open(here, there, number),
             None => here.clone(),
@@ -382,7 +382,7 @@ impl Checker<'_, '_> {
     }
 }
 
-/// Whether one of the two is changed through a reference while the other refers to the same storage.
+/// Returns whether one argument mutably borrows storage that the other also refers to.
 fn borrows_clash(a: &ArgumentNode, b: &ArgumentNode) -> bool {
     match (a, b) {
         (ArgumentNode::RefMut(a), ArgumentNode::RefMut(b) | ArgumentNode::Ref(b))
@@ -391,7 +391,7 @@ fn borrows_clash(a: &ArgumentNode, b: &ArgumentNode) -> bool {
     }
 }
 
-/// Whether this makes a value, and is no place.
+/// Returns whether this is a value rather than a place.
 fn is_value(e: &Expr) -> bool {
     match e {
         Expr::Unary(unary) => !matches!(unary.op, syn::UnOp::Deref(_)),
@@ -406,7 +406,7 @@ fn is_value(e: &Expr) -> bool {
     }
 }
 
-/// The type of a generic function with `number` for what differs between its copies.
+/// Returns a type of a generic function, with `number` wherever its copies differ.
 fn open(here: &Type, there: &Type, number: &Type) -> Type {
     match (here, there) {
         (Type::Array(a, length), Type::Array(b, _)) => Type::Array(Box::new(open(a, b, number)), *length),
@@ -419,7 +419,7 @@ fn open(here: &Type, there: &Type, number: &Type) -> Type {
     }
 }
 
-/// The value in the place: where it was no place to begin with, the value itself.
+/// Returns the value in the place. For a temporary, that is the original value.
 pub fn value_of(mut place: PlaceNode) -> Node {
     match place.take_temporary() {
         Some((_, value)) if place.projections.is_empty() && !place.deref => value,

@@ -145,7 +145,7 @@ impl World<'_> {
     }
 }
 
-/// Computes checked expressions. What it cannot compute is an error at its place.
+/// Evaluates checked expressions. It reports an error at anything that it cannot evaluate.
 struct Evaluator<'e> {
     errors: &'e Errors,
     locals: HashMap<Local, Value>,

@@ -10,11 +10,11 @@ use super::infer::{Kind, Type};
 use super::tree::Node;
 use crate::ir::{self, BinOp, ExprKind, Int, Ty};
 
-/// Values in a line that is logged, and lines of an actor, as `kernels/src/log_line.rs` has room for.
+/// The limits on values per log line and on lines per actor, which `kernels/src/log_line.rs` sets.
 const VALUES_MAX: usize = 3;
 const LINES_MAX: usize = 4096;
 
-/// Of a stamp's bits, those of its counter: `LOGICAL_BITS` in `kernels/src/hlc.rs`.
+/// The number of counter bits in a stamp: `LOGICAL_BITS` in `kernels/src/hlc.rs`.
 const LOGICAL_BITS: i128 = 12;
 
 const CONTEXT_OFFERS: &str = "`id()`, `sender()`, `now_us()`, `now()`, `random()`, `reply(reply)`, `send(id, message)`, `send_after(delay_us, id, message)`, `forward(id, message)`, `asker()`, `answer(asker, reply)`, `timer()`, `log(text, values)`, `stop()`, and `threads(range)` for a wide actor's loops";
@@ -93,7 +93,7 @@ impl Checker<'_, '_> {
         }
     }
 
-    /// `ctx.answer(asker, reply)`: the reply is of the module whose asker it is.
+    /// Checks `ctx.answer(asker, reply)`. The reply belongs to the same module as the asker.
     fn answer(&mut self, args: &Arguments, at: At) -> Node {
         let asker = self.operand(&args[0], Hint::None);
         let reply = match self.vars.shallow(&asker.ty) {
@@ -135,7 +135,7 @@ impl Checker<'_, '_> {
         self.foreign_variant(e, "Message")
     }
 
-    /// The same of its `Message` or of its `Reply`.
+    /// Checks a literal of another module's `Message` or `Reply`.
     fn foreign_variant(&mut self, e: &Expr, which: &'static str) -> Node {
         let (path, fields) = match e {
             Expr::Struct(literal) => (&literal.path, Some(literal)),

@@ -40,7 +40,7 @@ impl Checker<'_, '_> {
         }
     }
 
-    /// The first branch that ends gives the type, where nothing else did.
+    /// The first branch that does not diverge determines the type, unless it is already known.
     fn join_type(&mut self, join: &mut Join, ty: &Type) {
         if *ty != Type::Never {
             join.all_diverge = false;
@@ -194,7 +194,7 @@ impl Checker<'_, '_> {
         node.for_reference(was_reference)
     }
 
-    /// Matching is for what patterns can tell apart.
+    /// Refuses a subject whose values patterns cannot tell apart.
     fn refuse_subject(&mut self, ty: &Type, e: &Expr) {
         if self.vars.kind(ty) == Kind::Float {
             self.error(e, "floats are not matched: write `if` with `<`, `>` and `==`");
@@ -421,7 +421,7 @@ fn joined(join: Join) -> Type {
     }
 }
 
-/// `return value` or `break value` where the value is nothing: it is run, then control leaves.
+/// Builds `return value` or `break value` for a unit value: the value is evaluated, and then control leaves.
 fn last_words(value: crate::ir::Expr, exit: ExprKind) -> ExprKind {
     let exit = crate::ir::Expr { ty: Ty::Never, span: value.span, kind: exit };
     let statements = vec![Statement::Expr(value), Statement::Expr(exit)];

@@ -1,4 +1,4 @@
-//! Errors at tokens: every one of a module is collected, so that the user sees them all at once.
+//! Errors at tokens. All errors of a module are collected, so that the user sees them at once.
 
 use std::cell::RefCell;
 use std::fmt::Display;
@@ -55,7 +55,7 @@ impl Errors {
         self.list.borrow_mut().push(error);
     }
 
-    /// Takes back what was reported since there were so many.
+    /// Removes and returns the errors after the first `count`.
     pub fn take_from(&self, count: usize) -> Vec<syn::Error> {
         self.list.borrow_mut().split_off(count)
     }
@@ -74,7 +74,7 @@ impl Errors {
     }
 }
 
-/// The user's tokens as text for a suggestion, spaced as a person would; `..` where they are long.
+/// Formats the user's tokens for a suggestion, with natural spacing. Long ones become `..`.
 pub fn sketch(tokens: &impl ToTokens) -> String {
     let mut text = String::new();
     spell(tokens.to_token_stream(), &mut text);
@@ -94,7 +94,7 @@ const KEYWORDS: [&str; 14] =
 enum Before {
     /// Nothing, or something that the token follows at once.
     Nothing,
-    /// A word that is no value: an operator after it stands before its only operand.
+    /// A word that is not a value. An operator after it is unary.
     Keyword,
     Value,
 }

@@ -20,7 +20,7 @@ fn missing_in<'p>(types: &dyn Types, patterns: impl Iterator<Item = &'p Pattern>
     witness.into_iter().next()
 }
 
-/// What a row says of each of the values looked at; it has no or-pattern and no binding at its head.
+/// A row's pattern for each of the examined values. Its head is neither an or-pattern nor a binding.
 type Row<'p> = Vec<&'p Pattern>;
 
 const WILD: &Pattern = &Pattern::Wild;
@@ -80,7 +80,7 @@ fn useful(types: &dyn Types, rows: &[Row], tys: &[&Ty]) -> Option<Vec<String>> {
                 })
             })
         }
-        // Nothing but wildcards matches other types, and that case is above.
+        // Only wildcards match other types, and that case is handled above.
         _ => None,
     }
 }
@@ -98,7 +98,7 @@ fn leaf_rows<'p>(rows: &[Row<'p>], matches: impl Fn(&Pattern) -> bool) -> Vec<Ro
     kept.flat_map(|row| expand(row[1..].to_vec())).collect()
 }
 
-/// The fields that a head pattern names, where it is of the constructor looked at.
+/// Returns the fields that a head pattern names, if it has the examined constructor.
 type Select<'s> = &'s dyn for<'p> Fn(&'p Pattern) -> Option<&'p Vec<(usize, Pattern)>>;
 
 /// Looks into the fields of a struct or of one variant.

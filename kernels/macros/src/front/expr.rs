@@ -1,4 +1,4 @@
-//! Expressions: literals, names, structs and arrays, and the way to all others.
+//! Expressions: literals, names, structs and arrays, and the dispatch to all other kinds.
 
 use proc_macro2::Ident;
 use syn::{Expr, ExprStruct, Lit, Member, Path};
@@ -16,8 +16,8 @@ use super::world::Named;
 use crate::ir::{Block, Enum, ExprKind, Field, Float, Int, Made, Statement, Ty, UnOp};
 
 impl Checker<'_, '_> {
-    /// Checks an expression. Where `hint` requires a type and the expression has branches, the branches
-    /// are held to it; otherwise the caller is, by [`Checker::coerce`].
+    /// Checks an expression. If `hint` requires a type and the expression has branches, each branch must have that type.
+    /// Otherwise the caller enforces it with [`Checker::coerce`].
     pub fn expr(&mut self, e: &Expr, hint: Hint) -> Node {
         let node = match e {
             Expr::Paren(inner) => self.expr(&inner.expr, hint),
@@ -84,7 +84,7 @@ impl Checker<'_, '_> {
         node
     }
 
-    /// Checks an expression whose value is used, whatever its type. A reference is none.
+    /// Checks an expression whose value is used, whatever its type. A reference is not accepted.
     pub fn operand(&mut self, e: &Expr, hint: Hint) -> Node {
         let node = self.operand_or_reference(e, hint);
         self.no_reference(node, e)
@@ -108,18 +108,18 @@ impl Checker<'_, '_> {
         node
     }
 
-    /// Makes the types one, or reports the mismatch at `e` with what to write.
+    /// Unifies the types, or reports the mismatch at `e` with a suggestion.
     pub fn coerce(&mut self, found: &Type, e: &Expr, expected: &Type) {
         self.coerce_beside(found, e, expected, false);
     }
 
-    /// The same for an operand: with an `operator` beside it, what to write stands in parentheses.
+    /// Does the same for an operand. Next to an `operator`, the suggestion is parenthesized.
     pub fn coerce_beside(&mut self, found: &Type, e: &Expr, expected: &Type, operator: bool) {
         if *found == Type::Never {
             return;
         }
         match (self.vars.shallow(found), self.vars.shallow(expected)) {
-            // As in Rust: what can change can also be read.
+            // As in Rust, a mutable reference coerces to a shared one.
             (Type::Ref(to, true), Type::Ref(wanted, false)) if self.vars.unify(&to, &wanted) => return,
             (Type::Ref(..), Type::Ref(..) | Type::Var(_)) | (Type::Var(_) | Type::Error, _) => {}
             (Type::Ref(..), wanted) if wanted != Type::Error => return self.error(e, is_reference(e)),
@@ -143,7 +143,7 @@ impl Checker<'_, '_> {
         self.error(e, format!("expected {want}, found {have}{advice}"));
     }
 
-    /// Makes the types one, or reports the mismatch at tokens that are no expression.
+    /// Unifies the types, or reports the mismatch at tokens that are not an expression.
     pub fn same(&mut self, found: &Type, expected: &Type, tokens: &impl quote::ToTokens) {
         if !self.vars.unify(found, expected) {
             let (want, have) = (self.world.quoted(&self.vars, expected), self.world.quoted(&self.vars, found));
@@ -184,7 +184,7 @@ impl Checker<'_, '_> {
         }
     }
 
-    /// `let` in a condition with more to it: its names are known, so that their uses are not errors as well.
+    /// Reports a `let` inside a larger condition. It still declares its names, so that their uses cause no further errors.
     fn misplaced_let(&mut self, condition: &syn::ExprLet) -> Node {
         let message = "`let` stands alone in an `if`: nest two, as in `if let .. = .. { if .. { } }`";
         self.error(&condition.let_token, message);
@@ -220,7 +220,7 @@ impl Checker<'_, '_> {
         }
     }
 
-    /// Text, where its length is known from what it meets.
+    /// Checks a text literal, whose capacity comes from the context.
     fn text(&mut self, text: &syn::LitStr, at: At, hint: Hint) -> Node {
         let Some(Type::Made(Made::Text(length), _)) = hint.required().map(|ty| self.vars.shallow(ty)) else {
             let advice = "nothing says how long this text may be: write it where a `Text<32>` is expected, as in \
@@ -362,7 +362,7 @@ impl Checker<'_, '_> {
         if place.bare { self.reference_to(place) } else { place.read() }.for_reference(was_reference)
     }
 
-    /// A single name that is no local.
+    /// Resolves a single name that is not a local.
     fn global(&mut self, ident: &Ident, at: At, hint: Hint) -> Node {
         if ident == "None" {
             return self.made_variant("None", None, at, hint);

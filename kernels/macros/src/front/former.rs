@@ -1,7 +1,7 @@
 //! What an actor looked like in a former version: `pub mod v1 { .. }` in its module.
 //!
-//! Its types are read as the actor's own are. Its functions are the host's and stay as they are written, because a node converts what it
-//! reads before a device has it.
+//! Its types are read like the actor's own. Its functions run on the host and stay as written, because a node converts data
+//! before a device gets it.
 
 use proc_macro2::Ident;
 use quote::ToTokens;
@@ -36,7 +36,7 @@ fn version_of(ident: &Ident) -> Option<u32> {
     text.strip_prefix('v')?.parse().ok().filter(|version| *version > 0 && text == format!("v{version}"))
 }
 
-/// Reads what [`take`] gave. `around` are the actor's items, whose types a former version may still have.
+/// Compiles what [`take`] returned. `around` are the actor's items, whose types a former version may still use.
 pub fn compile(
     formers: &[(u32, ItemMod)],
     version: u32,
@@ -88,7 +88,7 @@ fn former(
         errors.at(&module.ident, format!("write `pub mod {}`", module.ident));
     }
     let (types, code): (Vec<&Item>, Vec<&Item>) = items.iter().partition(|item| is_type(item));
-    // What it has under a name of its own is not that of today.
+    // A type that the version declares itself hides the present type of that name.
     let own = |item: &Item| name(item).is_some_and(|name| types.iter().any(|own| self::name(own) == Some(name)));
     let outer = shared.iter().filter_map(|module| module.content.as_ref()).flat_map(|(_, items)| items);
     let mut others = module.clone();

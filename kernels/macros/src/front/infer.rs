@@ -1,7 +1,7 @@
-//! Types while they are being inferred, and what makes two of them one.
+//! Types during inference, and their unification.
 //!
-//! Inference is by unification within one function body, as in Rust: a literal without a suffix has a
-//! variable for a type until something fixes it; what nothing fixes becomes `i32` or `f64`.
+//! Inference is by unification within one function body, as in Rust: a literal without a suffix has a type variable until
+//! something fixes it. If nothing does, it becomes `i32` or `f64`.
 
 use crate::ir::{Float, Int, Made, Ty};
 
@@ -19,13 +19,13 @@ pub enum Type {
     Array(Box<Type>, u32),
     Struct(usize),
     Enum(usize),
-    /// A type of Rust's own, with the types that it is made of.
+    /// A built-in type, with its component types.
     Made(Made, Vec<Type>),
-    /// `&T`, and where it is true `&mut T`.
+    /// `&T`, or `&mut T` if the flag is true.
     Ref(Box<Type>, bool),
     Foreign(usize),
     Var(usize),
-    /// An error was reported where this type came from: it goes with everything, in silence.
+    /// An error was already reported for this type. It unifies with everything, without further errors.
     Error,
 }
 
@@ -70,7 +70,7 @@ impl Vars {
         Type::Var(self.slots.len() - 1)
     }
 
-    /// The type with what is known of its outermost layer.
+    /// Resolves the type's outermost layer as far as it is known.
     pub fn shallow(&self, ty: &Type) -> Type {
         let mut ty = ty;
         while let Type::Var(var) = ty {
@@ -96,7 +96,7 @@ impl Vars {
         }
     }
 
-    /// Makes the two types one; `false`, with nothing changed at the top, where they cannot be.
+    /// Unifies two types. If that is impossible, it returns `false` and leaves the outermost layer unchanged.
     pub fn unify(&mut self, a: &Type, b: &Type) -> bool {
         match (self.shallow(a), self.shallow(b)) {
             (Type::Error, _) | (_, Type::Error) => true,
@@ -151,8 +151,8 @@ impl Vars {
         }
     }
 
-    /// The final type: open integers are `i32`, open floats `f64`. `Err(true)` where nothing fixed it,
-    /// `Err(false)` where an error was reported before. `make` gives the module's definition of a type of Rust's own.
+    /// Returns the final type: open integers become `i32`, open floats `f64`. Fails with `Err(true)` if nothing fixed the type,
+    /// and with `Err(false)` if an error was already reported. `make` returns the module's definition of a built-in type.
     pub fn settle(&self, ty: &Type, make: &dyn Fn(Made, Vec<Ty>) -> Ty) -> Result<Ty, bool> {
         Ok(match self.shallow(ty) {
             Type::Unit => Ty::Unit,

@@ -191,7 +191,7 @@ fn implementation<'a>(item: &'a ItemImpl, declared: &mut Declared<'a>, errors: &
     }
 }
 
-/// The actor's module that this uses. Reports what else it is.
+/// Returns the actor module that this imports, or reports what else it is.
 fn actor_module(item: &ItemUse, errors: &Errors) -> Option<Foreign> {
     let mut path: Vec<&Ident> = Vec::new();
     let mut tree = &item.tree;
@@ -247,7 +247,7 @@ fn no_generics(generics: &Generics, declared: &mut Declared, errors: &Errors) {
     }
 }
 
-/// The name that stands for a type of integer, and the function for a copy for each.
+/// Returns the function's integer type parameter. The function is copied for each integer type.
 pub fn number_of(sig: &Signature) -> Option<&Ident> {
     let [GenericParam::Type(param)] = &sig.generics.params.iter().collect::<Vec<_>>()[..] else { return None };
     let is_integer =

@@ -1,4 +1,4 @@
-//! Structs and enums: their fields' types, and their order, what is used before what uses it.
+//! Structs and enums: their fields' types, and their dependency order.
 
 use quote::format_ident;
 use syn::{Fields, ItemEnum, ItemStruct, spanned::Spanned};
@@ -53,7 +53,7 @@ pub fn declare(world: &mut World, declared: &Declared) {
     }
 }
 
-/// What an actor without `enum Reply` can answer.
+/// Returns the reply type of an actor without `enum Reply`.
 fn no_reply() -> Enum {
     let nothing = Variant { ident: format_ident!("Nothing"), docs: Vec::new(), fields: Vec::new() };
     Enum {

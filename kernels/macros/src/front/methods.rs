@@ -1,4 +1,4 @@
-//! Calls of methods: which receiver has which, and what to write where it has none.
+//! Method calls: which methods each receiver has, and what to suggest for a missing one.
 
 use syn::{Expr, ExprMethodCall};
 

@@ -64,8 +64,8 @@ use self::world::{INTS, Named, World};
 use crate::ir::{Const, Function, Int, Module, ParamKind, Pass, Ty};
 use crate::native::plain_name;
 
-/// Checks the module under `#[ringhold::actor(attribute)]`. Where there are errors, a module with the same types and signatures comes
-/// with them if it can, so that what uses the actor is not wrong as well.
+/// Checks the module under `#[ringhold::actor(attribute)]`. If possible, errors come with a module that has the same types and
+/// signatures, so that code using the actor gets no further errors.
 pub fn compile(
     attribute: TokenStream,
     item: TokenStream,
@@ -77,7 +77,7 @@ pub fn compile(
     let (mut shared, mut uses) = (Vec::new(), Vec::new());
     for Used { path, module: tokens } in used {
         let Some(tokens) = tokens else { continue };
-        // It has been through its own macro.
+        // Its own macro has already checked it.
         shared.extend(syn::parse2::<ItemMod>(tokens).map(|mut module| {
             flatten_uses(&mut module);
             module
@@ -111,7 +111,7 @@ fn flatten_uses(module: &mut ItemMod) {
     }
 }
 
-/// Takes `prices::` away where the module uses `super::prices`.
+/// Removes the prefix `prices::` if the module uses `super::prices`.
 fn unqualify(items: &mut Vec<Item>, path: &Path) {
     let code = code_of(&*items);
     let is_module = |item: &Item| match item {
@@ -234,7 +234,7 @@ fn outline(attribute: Option<TokenStream>, module: &ItemMod, (shared, uses): (&[
     let (errors, is_shared) = (Errors::default(), attribute.is_none());
     let name = attribute.and_then(|attribute| attribute::parse(attribute, &errors).name);
     let (_, items) = module.content.as_ref()?;
-    // A `use` that was refused is left out, and so is what else may not stand in the module.
+    // Leave out a refused `use`, and anything else that the module may not contain.
     let (code, mut refused) = (code_of(items), Vec::new());
     let kept = |item: &&Item| match item {
         Item::Use(item) if imports::of_variants(&item.tree).is_some() => false,
@@ -275,8 +275,8 @@ fn constant(world: &World, item: &syn::ItemConst) -> Option<Const> {
     Some(Const { ident: item.ident.clone(), vis: item.vis.clone(), docs: kept(&item.attrs), ty, value })
 }
 
-/// The functions, callees first, and where each of the world's functions is among them. Of a generic function there are the copies
-/// that are called.
+/// Returns the functions, callees first, and the position of each of the world's functions among them. A generic function
+/// contributes the copies that are called.
 fn functions(world: &World) -> (Vec<Function>, Vec<usize>) {
     let mut complaints = Vec::new();
     let checked: Vec<Checked> = (0..world.functions.len())
@@ -289,7 +289,7 @@ fn functions(world: &World) -> (Vec<Function>, Vec<usize>) {
         })
         .collect();
     let called = called(world, &checked);
-    // What is wrong in all copies is said once.
+    // An error that all copies share is reported once.
     let mut said = Vec::new();
     for (index, complaints) in complaints.into_iter().enumerate() {
         for complaint in complaints.into_iter().filter(|_| called[index]) {
@@ -316,7 +316,7 @@ fn functions(world: &World) -> (Vec<Function>, Vec<usize>) {
     (functions, order)
 }
 
-/// Which functions there are to be: all, but of a generic one only the copies that others call, or one where none does.
+/// Selects the functions to emit: all ordinary ones, and the called copies of a generic one, or one copy if none is called.
 fn called(world: &World, checked: &[Checked]) -> Vec<bool> {
     let number = |function: usize| world.functions[function].number.as_ref().map(|(_, int)| *int);
     let mut called = vec![false; checked.len()];

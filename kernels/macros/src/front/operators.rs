@@ -76,7 +76,7 @@ impl Checker<'_, '_> {
         })
     }
 
-    /// Where the type is known already; what is known only later is caught when types are final.
+    /// Refuses to negate a type that is already known to be unsigned. Other cases are caught when types are final.
     fn refuse_negative_unsigned(&mut self, ty: &Type, unary: &ExprUnary) {
         if let Type::Int(int) = self.vars.shallow(ty)
             && !is_signed(int)
@@ -149,7 +149,7 @@ impl Checker<'_, '_> {
         node.pointing_at(operator_span(binary))
     }
 
-    /// Requires that the operator is there for these operands, and that they have one type.
+    /// Requires that the operator exists for these operands, and that they have the same type.
     pub fn operator_fits(&mut self, op: BinOp, left: &Type, (right, e): (&Node, &Expr), binary: &ExprBinary) {
         if *left == Type::Error || right.ty == Type::Error {
             return;
@@ -239,7 +239,7 @@ pub fn operator_span(binary: &ExprBinary) -> Span {
     At::of(&binary.op).start
 }
 
-/// Division of integers can fault, but for a divisor that is known.
+/// Records that an integer division can fault, unless its divisor is known.
 pub fn note_division(f: &mut Finish, op: BinOp, divisor: &crate::ir::Expr) {
     let divides = matches!((op, &divisor.ty), (BinOp::Div | BinOp::Rem, Ty::Int(_)));
     if divides && matches!(divisor.kind, ExprKind::Int(0)) {

@@ -20,14 +20,14 @@ pub struct Bindings {
     bound: Vec<(String, Local)>,
     /// In the later alternatives of an or-pattern: the names of the first, which have to be bound again.
     again: Option<Vec<(String, Local)>>,
-    /// Under a reference, whether it can change what it points to: names are bound as references then.
+    /// Under a reference, whether that is mutable. Names are then bound as references.
     by: Option<bool>,
     /// As [`Node::was_reference`].
     was_reference: bool,
 }
 
 impl Bindings {
-    /// None yet, for a pattern that this value is matched with.
+    /// Returns empty bindings for a pattern that is matched against this value.
     pub fn of(subject: &Node) -> Bindings {
         Bindings { was_reference: subject.was_reference, ..Bindings::default() }
     }
@@ -114,7 +114,7 @@ impl Checker<'_, '_> {
         PatternNode::new(move |f| Pattern::Bind { local, inner: inner.map(|inner| Box::new(inner.finish(f))) })
     }
 
-    /// A variant without its enum, or a constant that is not there, would bind a new name and match everything.
+    /// Detects a variant without its enum, or a missing constant. Either would bind a new name and match everything.
     fn is_misread(&mut self, ident: &Ident, ty: &Type) -> bool {
         let is_upper = ident.to_string().starts_with(|c: char| c.is_uppercase());
         if is_upper && self.world.is_refused(ident) {
@@ -153,7 +153,7 @@ impl Checker<'_, '_> {
         })
     }
 
-    /// The types of a tuple's items, as many as the pattern has or, where it leaves some out, as the value has.
+    /// Returns the types of a tuple's items: one for each item of the pattern, or of the value if the pattern omits some.
     pub fn tuple_types(&mut self, tuple: &syn::PatTuple, ty: &Type) -> Vec<Type> {
         match self.vars.shallow(ty) {
             Type::Made(Made::Tuple, types) if types.len() == tuple.elems.len() || rest(tuple).is_some() => types,
@@ -506,7 +506,7 @@ fn wild() -> PatternNode {
     PatternNode::new(|_| Pattern::Wild)
 }
 
-/// The type and the variant that `Some`, `Ok` or `Err` is of.
+/// Returns the type and the variant that `Some`, `Ok` or `Err` names.
 fn made_variant(path: &Path) -> Option<(Made, usize)> {
     match path.get_ident()?.to_string().as_str() {
         "Some" => Some((Made::Option, 1)),

@@ -13,7 +13,7 @@ use super::world::parts_of;
 use crate::ir::{BinOp, ExprKind, Made, Pass};
 
 impl Checker<'_, '_> {
-    /// The place that `e` names and that is read: a reference must have been gone through with `*`.
+    /// Checks the place that `e` names, for reading. A reference must be dereferenced with `*`.
     pub fn place(&mut self, e: &Expr) -> PlaceNode {
         let mut place = self.place_or_reference(e);
         if place.bare {
@@ -24,7 +24,7 @@ impl Checker<'_, '_> {
         place
     }
 
-    /// The place that `e` names, or the reference that it is. A value becomes a place of its own.
+    /// Checks the place that `e` names, which may be a reference. A value is put into a temporary.
     pub fn place_or_reference(&mut self, e: &Expr) -> PlaceNode {
         match e {
             Expr::Paren(inner) => self.place_or_reference(&inner.expr),
@@ -61,7 +61,7 @@ impl Checker<'_, '_> {
         PlaceNode { at: At::of(e), ..self.place_of(value) }
     }
 
-    /// The value in a place of its own, or what it refers to.
+    /// Puts the value into a temporary. For a reference, returns what it points to.
     pub fn place_of(&mut self, value: Node) -> PlaceNode {
         let root = self.temporary(value.ty.clone(), value.at.start);
         self.locals[root.0].was_reference = value.was_reference;
@@ -79,7 +79,7 @@ impl Checker<'_, '_> {
         place
     }
 
-    /// Whether the reference that a place goes through can change what it points to.
+    /// Returns whether the reference that a place goes through is mutable.
     fn is_exclusive(&self, place: &PlaceNode) -> bool {
         let data = &self.locals[place.root.0];
         match self.vars.shallow(&data.ty) {
@@ -110,7 +110,7 @@ impl Checker<'_, '_> {
         self.reference(place, reference.mutability.is_some())
     }
 
-    /// A reference to the place, as the one that it goes through.
+    /// Returns a reference to the place, of the same kind as the one that the place goes through.
     pub fn reference_to(&mut self, place: PlaceNode) -> Node {
         let mutable = self.is_exclusive(&place);
         self.reference(place, mutable)
@@ -370,7 +370,8 @@ impl Checker<'_, '_> {
         })
     }
 
-    /// Makes an assignment. Where a call gives the reference to the place, as in `*side(state) = 5`, it comes behind the value.
+    /// Builds an assignment. If a call returns the reference to the place, as in `*side(state) = 5`, the call is evaluated after
+    /// the value.
     fn value_then_place(
         &mut self,
         value: Node,

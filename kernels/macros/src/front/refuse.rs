@@ -7,7 +7,7 @@ use syn::{Attribute, Expr, Ident, Item, ItemMod, Pat, Path};
 use super::errors::{Errors, sketch};
 use super::sequences::Sequence;
 
-/// Reports every attribute of the module that does not stay.
+/// Reports every attribute of the module that is not kept.
 pub fn attributes(module: &ItemMod, errors: &Errors) {
     Attributes { errors, in_body: false }.visit_item_mod(module);
 }
@@ -58,7 +58,7 @@ impl<'s> Visit<'s> for Attributes<'_> {
     }
 }
 
-/// An item that may not stand in an actor's module.
+/// Reports an item that an actor's module may not contain.
 pub fn item(item: &Item, errors: &Errors) {
     let say = |tokens: &dyn quote::ToTokens, message: &str| errors.at(&tokens.to_token_stream(), message);
     match item {
@@ -81,7 +81,7 @@ pub fn item(item: &Item, errors: &Errors) {
     }
 }
 
-/// Why a type of this name is not there, and what to use.
+/// Explains why a type of this name is unavailable, and what to use instead.
 pub fn type_name(name: &str) -> Option<&'static str> {
     Some(match name {
         "usize" => "`usize` differs between devices: write `u32` or `u64`; an index may have any integer type",
@@ -127,7 +127,7 @@ pub fn outside(name: &str) -> Option<&'static str> {
     })
 }
 
-/// Why there is no reference to this type where a value's type stands.
+/// Explains why a reference to this type is not allowed as a value's type.
 pub fn reference_type(to: &syn::Type) -> &'static str {
     match to {
         syn::Type::Path(path) if path.path.is_ident("str") => type_name("str").unwrap_or_default(),
@@ -139,7 +139,7 @@ pub fn reference_type(to: &syn::Type) -> &'static str {
     }
 }
 
-/// Why there is no type of this form.
+/// Explains why types of this form are not allowed.
 pub fn type_form(ty: &syn::Type) -> &'static str {
     match ty {
         syn::Type::Slice(_) => "no slices here: write a fixed array such as `[u32; 16]`",
@@ -176,7 +176,7 @@ pub fn macro_call(path: &Path, errors: &Errors) {
     errors.at(path, format!("`{name}!`: {advice}"));
 }
 
-/// An expression that may not stand in a function.
+/// Reports an expression that a function may not contain.
 pub fn expression(e: &Expr, errors: &Errors) {
     let say = |tokens: &dyn quote::ToTokens, message: &str| errors.at(&tokens.to_token_stream(), message);
     match e {
@@ -207,7 +207,7 @@ fn closure_head(e: &syn::ExprClosure) -> TokenStream {
     quote::quote!(#open #inputs #close)
 }
 
-/// A pattern that is never allowed, wherever it stands.
+/// Reports a pattern that is not allowed anywhere.
 pub fn pattern(pattern: &Pat, errors: &Errors) {
     let message = match pattern {
         Pat::Reference(_) => "this is a value and no reference: leave `&` away",
@@ -221,7 +221,7 @@ pub fn pattern(pattern: &Pat, errors: &Errors) {
     errors.at(pattern, message);
 }
 
-/// The names in a refused pattern: they are known, so that their uses are not errors as well.
+/// Returns the names in a refused pattern. They are declared anyway, so that their uses cause no further errors.
 pub fn names_in(pattern: &Pat) -> Vec<&Ident> {
     struct Names<'p>(Vec<&'p Ident>);
     impl<'p> Visit<'p> for Names<'p> {

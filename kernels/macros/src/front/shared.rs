@@ -1,14 +1,14 @@
 //! What actors share: `#[ringhold::shared]`.
 //!
-//! A macro sees the tokens under it and no others. So a shared module has a macro of its own, [`MACRO`], that hands its tokens on, and
-//! an actor that uses such a module is compiled in the answer to that macro's call. Its functions and types are then part of every
-//! actor that uses them, on the device; as Rust they stay where they are.
+//! A macro sees only the tokens that it is applied to. So a shared module defines its own macro, [`MACRO`], which passes its
+//! tokens on, and an actor that uses the module is compiled in that macro's expansion. On the device, the shared functions and
+//! types become part of every actor that uses them. In Rust they stay where they are.
 
 use proc_macro2::{Delimiter, Group, Ident, TokenStream, TokenTree};
 use quote::{ToTokens, format_ident, quote};
 use syn::{Item, ItemMod, Path, UseTree};
 
-/// What an actor's module looks for in a module that it uses. Where there is none, rustc says so, by this name.
+/// The macro that an actor's module looks for in a module that it uses. If it is missing, rustc reports this name.
 pub const MACRO: &str = "ringhold_shared";
 
 /// What other modules use of an actor.
@@ -30,7 +30,7 @@ pub enum Import {
     Module(Path),
 }
 
-/// Whether a path is known to lead to no module of an actor, and to no shared one.
+/// Returns whether a path is known to lead to neither an actor's module nor a shared one.
 pub fn is_library(path: &[&Ident]) -> bool {
     let libraries = ["std", "core", "alloc", "rand", "fastrand", "chrono"];
     path.first()
@@ -126,19 +126,19 @@ pub fn code_of<'i>(items: impl IntoIterator<Item = &'i Item>) -> TokenStream {
     items.into_iter().filter(|item| !matches!(item, Item::Use(_))).map(ToTokens::to_token_stream).collect()
 }
 
-/// Asks the first of `wanted` for its tokens. Paths are written in the module, and this stands around it.
+/// Asks the first of `wanted` for its tokens. The paths are relative to the module, but this call is outside it.
 pub fn ask(attribute: &TokenStream, item: &TokenStream, known: &TokenStream, wanted: &[Path]) -> TokenStream {
     let mut path = wanted[0].clone();
     if path.segments[0].ident == "super" {
         path.segments = path.segments.into_iter().skip(1).collect();
     }
-    // Where there is none, rustc shows the module that the user named.
+    // If the macro is missing, rustc points at the module that the user named.
     let span = path.segments[path.segments.len() - 1].ident.span();
     let (name, wanted) = (format_ident!("{MACRO}", span = span), wanted.iter());
     quote!(#path::#name! { (#attribute) { #item } [#known] [#((#wanted))*] })
 }
 
-/// What [`ask`] gave to the macro, and before it what that has answered.
+/// What [`ask`] passed to the macro, preceded by the macro's answer.
 pub struct Answer {
     pub attribute: TokenStream,
     pub item: TokenStream,
@@ -187,7 +187,7 @@ pub fn used(known: TokenStream) -> Vec<Used> {
     pairs.collect()
 }
 
-/// The code with `module::` taken away: its items are the module's own here.
+/// Removes `module::` from the code, because that module's items are local here.
 pub fn unqualified(code: TokenStream, module: &Ident) -> TokenStream {
     let trees: Vec<TokenTree> = code.into_iter().collect();
     let mut kept = TokenStream::new();

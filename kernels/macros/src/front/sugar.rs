@@ -1,4 +1,4 @@
-//! Forms that are short for others: written out here, and then checked as what they are short for.
+//! Syntactic sugar. It is expanded here, and the expansion is then checked.
 
 use proc_macro2::{TokenStream, TokenTree};
 use quote::{ToTokens, quote, quote_spanned};
@@ -7,11 +7,11 @@ use syn::spanned::Spanned;
 use syn::visit::Visit;
 use syn::{Expr, ExprWhile, Macro, Pat, PatIdent, Token};
 
-/// Stands around a block that has to leave.
+/// Wraps a block that must diverge.
 pub const LEAVES: &str = "__leaves";
 
-/// `let PATTERN = value else { .. }`, as the `match` that gives its names, and the pattern that takes them. Without the `else` the pattern has
-/// to match always.
+/// Expands `let PATTERN = value else { .. }` to a `match` that yields its names, and the pattern that binds them. Without the
+/// `else`, the pattern must be irrefutable.
 pub fn let_else(pattern: &Pat, value: &Expr, otherwise: Option<&Expr>) -> (Expr, Pat) {
     struct Names<'p>(Vec<&'p PatIdent>);
     impl<'p> Visit<'p> for Names<'p> {
@@ -61,7 +61,7 @@ pub fn while_let(conditional: &ExprWhile, condition: &syn::ExprLet) -> Expr {
     written(quote_spanned!(span=> #label loop { match #value { #pattern => #body _ => break, } }))
 }
 
-/// `matches!(value, PATTERN if guard)`, as a `match`; nothing where it is not written so.
+/// Expands `matches!(value, PATTERN if guard)` to a `match`. Returns `None` if the call has another form.
 pub fn matches(call: &Macro) -> Option<Expr> {
     let parser = |input: ParseStream| {
         let value: Expr = input.parse()?;
@@ -78,7 +78,7 @@ pub fn matches(call: &Macro) -> Option<Expr> {
     Some(written(quote_spanned!(call.path.span()=> match #value { #pattern #guard => true, _ => false })))
 }
 
-/// Code of ours as the user's.
+/// Parses generated code as if the user had written it.
 pub fn written(code: TokenStream) -> Expr {
     syn::parse2(code).expect("what was written out here is an expression")
 }

@@ -1,9 +1,8 @@
 //! `for i in ctx.threads(LOW..HIGH)`: a loop whose iterations are dealt out to the actor's threads.
 //!
-//! The threads run at the same time and in any order, and the result has to be that of a plain loop. So an
-//! iteration may change its own locals, its own item of arrays in the state (`state.cells[i]`), and locals that all
-//! iterations only combine into (`sum += e`); what one iteration writes no other reads. The rules are checked on the
-//! finished body, where every name is resolved.
+//! The threads run at the same time and in any order, and the result has to be that of a plain loop. So an iteration may change
+//! its own locals, its own item of arrays in the state (`state.cells[i]`), and locals that all iterations only combine into (`sum
+//! += e`); no iteration reads what another writes. The rules are checked on the finished body, where every name is resolved.
 
 use std::collections::HashSet;
 
@@ -20,7 +19,7 @@ use crate::ir::{
 };
 use crate::layout::{self, Types};
 
-/// What a loop may take along of the locals outside: each thread gets a copy. As in `kernels/cuda/context.cuh`.
+/// The maximum size of the outer locals that a loop captures. Each thread gets a copy. It matches `kernels/cuda/context.cuh`.
 const LOOP_BYTES_MAX: u64 = 512;
 /// Locals that one loop combines into: eight numbers of eight bytes, as in `kernels/cuda/context.cuh`.
 const REDUCTIONS_MAX: usize = 8;
@@ -100,7 +99,7 @@ impl Checker<'_, '_> {
         })
     }
 
-    /// `ctx.threads(..)` that is no loop's range.
+    /// Refuses a `ctx.threads(..)` that is not a loop's range.
     pub fn refuse_threads(&mut self, call: &ExprMethodCall, at: At) -> Node {
         self.error(&call.method, "`threads` deals out a loop: write `for i in ctx.threads(0..LENGTH) { .. }`");
         for argument in &call.args {
@@ -364,7 +363,7 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
 
     // ---- Places.
 
-    /// Whether it is a local of the body, or what one refers to: that was looked at where it was borrowed.
+    /// Returns whether it is a local of the body, or what such a local refers to. The latter was checked where it was borrowed.
     fn is_inside(&self, place: &Place) -> bool {
         self.inside.contains(&place.root)
     }
@@ -526,12 +525,12 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
         }
     }
 
-    // ---- What one iteration writes no other uses.
+    // ---- No iteration uses what another writes.
 
     fn no_item_is_shared(&self) {
         for (position, access) in self.accesses.iter().enumerate() {
             let others = self.accesses.iter().enumerate().filter(|(other, _)| *other != position);
-            // Of two writes the later one is told.
+            // If two writes clash, the later one is reported.
             let mut clashing = others.filter(|(other, with)| with.writes && (!access.writes || *other < position));
             if clashing.any(|(_, with)| !self.apart(access.place, with.place)) {
                 let (text, counter) = (self.text(access.place), self.name(self.counter));
@@ -544,7 +543,7 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
         }
     }
 
-    /// Whether two iterations never mean the same storage by the two places.
+    /// Returns whether the two places never name the same storage in different iterations.
     fn apart(&self, a: &Place, b: &Place) -> bool {
         let pairs = a.projections.iter().zip(&b.projections);
         a.root != b.root

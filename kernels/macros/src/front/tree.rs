@@ -44,7 +44,7 @@ pub struct PatternNode(pub Build<Pattern>);
 pub struct PlaceNode {
     pub root: Local,
     pub deref: bool,
-    /// A reference, not yet gone through with `*`, a field, an index or a method.
+    /// A reference that has not been dereferenced yet by `*`, a field, an index or a method.
     pub bare: bool,
     pub projections: Vec<ProjectionNode>,
     pub ty: Type,
@@ -98,7 +98,7 @@ pub struct Finish<'f, 'a> {
 }
 
 impl<'f, 'a> Finish<'f, 'a> {
-    /// Where nothing is called.
+    /// Creates one for code that calls no functions.
     pub fn new(world: &'f World<'a>, vars: &'f Vars) -> Finish<'f, 'a> {
         Finish {
             world,
@@ -123,10 +123,10 @@ impl<'f, 'a> Finish<'f, 'a> {
         })
     }
 
-    /// The function's place in the module's order. What its threads reach has to be in the state.
+    /// Returns the function's position in the module's order. Whatever its threads access must be in the state.
     pub fn call(&mut self, function: usize, arguments: &[Argument]) -> usize {
         let index = self.order[function];
-        // There is none where functions call each other in a circle, which was reported.
+        // The callee is missing if the calls are recursive, which was already reported.
         let Some(callee) = self.functions.get(index) else { return index };
         self.can_fault |= callee.can_fault;
         for (param, argument) in callee.params.iter().zip(arguments) {
@@ -156,7 +156,7 @@ impl Node {
         Node { ty, at, span: at.start, was_reference: false, must_use: None, build: Box::new(build) }
     }
 
-    /// What stands where an error was reported.
+    /// Returns a placeholder for an expression whose error was reported.
     pub fn error(at: At) -> Node {
         Node::new(Type::Error, at, |_| ExprKind::Bool(false))
     }
@@ -171,7 +171,7 @@ impl Node {
         Node { was_reference, ..self }
     }
 
-    /// The same, held to have this type: a mismatch inside was reported there.
+    /// Returns the node with this type. A mismatch inside it was already reported there.
     pub fn retyped(self, ty: Type) -> Node {
         Node { ty, ..self }
     }
@@ -275,7 +275,7 @@ pub fn with_temporary(temporary: Option<(Local, Node)>, node: Node) -> Node {
 }
 
 impl ProjectionNode {
-    /// The same once more, where it is the part of a value.
+    /// Copies the projection, if it selects a part of a value.
     pub fn again(&self) -> ProjectionNode {
         match self {
             ProjectionNode::Field { id, index } => ProjectionNode::Field { id: *id, index: *index },

@@ -9,7 +9,7 @@ use super::refuse;
 use super::world::{Named, World};
 use crate::ir::Made;
 
-/// Most items an array may have, its inner arrays counted out.
+/// The most items that an array may have, including those of nested arrays.
 const ITEMS_MAX: u64 = 1 << 20;
 
 /// As `kernels/src/plain.rs` has it.
@@ -65,7 +65,7 @@ impl World<'_> {
         if of.contains(&Type::Error) { Type::Error } else { Type::Made(made, of) }
     }
 
-    /// A type in an `Option` or a `Result`, where `()` is one too.
+    /// Resolves a type inside an `Option` or a `Result`, where `()` is allowed too.
     fn held(&self, ty: &syn::Type, owner: Option<Named>) -> Type {
         match ty {
             syn::Type::Tuple(tuple) if tuple.elems.is_empty() => Type::Unit,
@@ -181,7 +181,7 @@ impl World<'_> {
         }
         let plain = last.arguments == PathArguments::None;
         if self.is_refused(first) {
-            // The error stands where the name comes from.
+            // The error is reported where the name is introduced.
         } else if let Some(advice) = refuse::type_name(&name) {
             self.errors.at(path, advice);
         } else if name == "Context" {

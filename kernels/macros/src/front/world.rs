@@ -51,7 +51,7 @@ pub struct World<'a> {
     pub types: HashMap<String, Named>,
     pub structs: Vec<Struct>,
     pub enums: Vec<Enum>,
-    /// How many structs and enums the module declares. The types of Rust's own that it uses come behind them.
+    /// How many structs and enums the module declares. The built-in types that it uses follow them.
     pub declared: (usize, usize),
     made: MadeTypes,
     /// Whether it is a shared module, and no actor.
@@ -71,7 +71,7 @@ pub struct World<'a> {
     methods: HashMap<(Named, String), usize>,
 }
 
-/// The definitions of types of Rust's own. There is no end to them but that of the compilation, which is near.
+/// The definitions of built-in types. They live until the compilation ends, which is soon.
 #[derive(Default)]
 struct MadeTypes {
     structs: RefCell<Vec<(Made, Vec<Ty>, &'static Struct)>>,
@@ -84,12 +84,13 @@ pub struct Signature<'a> {
     pub owner: Option<Named>,
     pub params: Vec<Parameter>,
     pub result: Type,
-    /// A copy for this type of integer, which the name stands for. All copies follow each other, in the order of [`INTS`].
+    /// For a copy of a generic function, the type parameter's name and its integer type. All copies are consecutive, in the order
+    /// of [`INTS`].
     pub number: Option<(String, Int)>,
 }
 
 impl Signature<'_> {
-    /// The function's name; of a copy, with what it is for.
+    /// Returns the function's name. A copy's name includes its type.
     pub fn ident(&self) -> Ident {
         let ident = &self.item.sig.ident;
         match self.number {
@@ -224,7 +225,7 @@ impl<'a> World<'a> {
         if *ty == Ty::Unit { Type::Error } else { self.type_of(ty) }
     }
 
-    /// The definition of a type of Rust's own, made when it is first used.
+    /// Returns the definition of a built-in type, and creates it on first use.
     fn make(&self, made: Made, of: Vec<Ty>) -> Ty {
         let field = |(index, ty): (usize, &Ty)| Field {
             ident: format_ident!("_{index}"),
@@ -399,7 +400,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Which parameter a reference in the result points into has to be clear.
+    /// Requires that it is unambiguous which parameter a returned reference points into.
     fn check_source(&self, item: &FunctionItem, params: &[Parameter]) {
         let is_reference = |param: &&Parameter| param.kind == ParamKind::Plain && param.pass != Pass::Value;
         let references: Vec<&Parameter> = params.iter().filter(is_reference).collect();

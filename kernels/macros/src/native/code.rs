@@ -52,7 +52,7 @@ impl<'a> Emitter<'a> {
 }
 
 impl Emitter<'_> {
-    /// Of a function and its twin, either may be the only one that is called.
+    /// Writes the function. If it has a twin, either of the two may be unused.
     fn function(&self, has_twin: bool) -> TokenStream {
         let function = self.function.expect("only constants are emitted without a function");
         let Function { ident, docs, params, result, body, .. } = function;
@@ -741,7 +741,8 @@ impl Emitter<'_> {
     }
 }
 
-/// What the actor calls the function by. One that others can call too has its own name for them.
+/// Returns the name by which the actor calls the function. If outside code can call it and it can fault, the original name is
+/// left for that code.
 fn inner_name(function: &Function) -> Ident {
     match function.is_open() && function.can_fault {
         true => format_ident!("__{}", function.ident),
@@ -749,7 +750,7 @@ fn inner_name(function: &Function) -> Ident {
     }
 }
 
-/// The name of the function as it is where it saves what it writes.
+/// Returns the name of the function's twin, which saves places before it writes them.
 pub fn twin_name(function: &Function) -> Ident {
     format_ident!("__undoable_{}", function.ident)
 }

@@ -50,7 +50,7 @@ pub fn emit(module: &Module) -> TokenStream {
 fn former(former: &Former) -> TokenStream {
     let (Module { ident, vis, docs, .. }, code) = (&former.module, &former.code);
     let (types, allowed) = (types::emit(&former.module), allowed());
-    // One that the version's own code has stays.
+    // Keep a `Default` that the version's own code defines.
     let has_default = code.iter().any(|item| syn::parse2(item.clone()).is_ok_and(|item| is_default_of_state(&item)));
     let state = former.state.as_ref().filter(|_| !has_default).and_then(|state| {
         former.module.structs.iter().position(|definition| definition.ident == state.ident && !definition.shared)

@@ -27,7 +27,7 @@ pub fn default_state(module: &Module, id: usize) -> TokenStream {
     let state = &module.structs[id].ident;
     let zeros = if layout::is_c(module, &Ty::Struct(id)) {
         quote! {
-            // SAFETY: zero bytes are a value of every type that is laid out as C does.
+            // SAFETY: zero bytes are a valid value of every type that has the C layout.
             unsafe { ::core::mem::zeroed() }
         }
     } else {
@@ -112,7 +112,7 @@ fn bounded(made: Made) -> TokenStream {
     if matches!(made, Made::Ring(_)) { quote!(::ringhold::rt::Ring) } else { quote!(::ringhold::rt::Map) }
 }
 
-/// The value that zero bytes are, without a call that allocates.
+/// Returns code for the value that zero bytes encode, without a call that allocates.
 pub fn zero(module: &Module, of: &Ty) -> TokenStream {
     let named = |fields: &[Field]| {
         let (names, values) =
@@ -123,7 +123,7 @@ pub fn zero(module: &Module, of: &Ty) -> TokenStream {
         Ty::Unit => quote!(()),
         _ if layout::is_c(module, of) => {
             let of = ty(module, of);
-            // Zero bytes are a value of every type that is laid out as C does.
+            // Zero bytes are a valid value of every type that has the C layout.
             quote!((unsafe { ::core::mem::zeroed::<#of>() }))
         }
         Ty::Array(item, length) => {
@@ -370,7 +370,7 @@ fn enum_type(module: &Module, id: usize) -> TokenStream {
     }
 }
 
-/// Asserts the size that was worked out. Where Rust lays a part out as it likes, it may be smaller.
+/// Asserts the computed size. The type may be smaller if Rust chooses the layout of a part.
 fn laid_out(ident: &Ident, is_c: bool, size: &Literal, align: &Literal) -> TokenStream {
     let is = if is_c { quote!(==) } else { quote!(<=) };
     quote! {

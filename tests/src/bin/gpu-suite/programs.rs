@@ -1,12 +1,12 @@
-//! Random programs do on the device what they do natively, one message at a time.
+//! Random programs behave the same on the device as natively, one message at a time.
 //!
-//! They are those of `tests/differential` (`tests/build.rs` writes them), compiled into this binary for the native side, and by
-//! the device's own compiler for the other. On the device an actor is here and everybody it can send to is on another: what it
-//! sends leaves the device, and is compared. The stamps of the messages are far in the future, so that the device's clock
-//! follows them, and `ctx.now()` is known before.
+//! They are the programs of `tests/differential` (`tests/build.rs` writes them). This binary contains their native side, and the
+//! device's own compiler builds the other. The actor under test is on the device, and every actor that it can send to is on
+//! another, so its sends leave the device and are compared. The messages' stamps are far in the future, so that the device's
+//! clock follows them and `ctx.now()` is known in advance.
 //!
-//! Much of what a program does shows only from other states than the first, which is zero. So a stamp can also say at which of
-//! some random states a handler is to begin; the C++ that does so is the one thing that is not the macro's.
+//! Much of a program's behaviour shows only in states other than the initial zeros. So a stamp can also select one of several
+//! random states for a handler to start from. The C++ for that is the only code that the macro did not write.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -33,11 +33,11 @@ use super::Suite;
 use super::correctness::Checked;
 use super::device::{Device, Failed, Kernel, Sizes, expect, failed};
 
-/// A program, and what makes it known to a device.
+/// A program, and the means to register it with a device.
 pub struct Specimen {
     subject: Subject,
     register: fn(&mut Registry) -> Result<(), registry::Error>,
-    /// The bytes of the same state with zeros where no value is: behind a variant that is smaller than another.
+    /// Returns the same state with zeros in the unused bytes after a variant that is smaller than another.
     tidy: fn(&[u8]) -> Vec<u8>,
 }
 
@@ -51,14 +51,14 @@ impl Specimen {
     }
 }
 
-/// As the build script wrote them.
+/// The programs that the build script wrote.
 #[allow(warnings, clippy::all)]
 mod list {
     use super::Specimen;
     include!(concat!(env!("OUT_DIR"), "/suite_programs.rs"));
 }
 
-/// Programs in one ring kernel: so many that the kernel itself is little of it, and so few that all cores have some to compile.
+/// Programs per ring kernel: enough that the runtime is a small part of it, and few enough that all cores have some to compile.
 const GROUP: usize = 25;
 /// Actors of each program.
 const ACTORS: u64 = 4;
@@ -73,13 +73,13 @@ pub fn are_native(suite: &Suite) -> Checked {
     let (mut tally, mut differ) = (Tally::default(), Vec::new());
     let mut compiled_after = Duration::ZERO;
     std::thread::scope(|scope| {
-        // Compiled side by side, and run as they come.
+        // The groups compile in parallel, and each runs when it is ready.
         let (made, compiled) = mpsc::channel();
         for _ in 0..std::thread::available_parallelism().map_or(1, |n| n.get()).min(groups.len()) {
             let (made, next, groups) = (made.clone(), &next, &groups);
             scope.spawn(move || {
                 while let Some(group) = groups.get(next.fetch_add(1, Relaxed)) {
-                    // Nobody takes any more where one has failed.
+                    // The receiver is gone if a group has failed.
                     let _ = made.send((group, compile(suite, group.0)));
                 }
             });
@@ -109,7 +109,7 @@ pub fn are_native(suite: &Suite) -> Checked {
     ))
 }
 
-/// How much of what was compared was worth it.
+/// How much of the comparison was meaningful.
 #[derive(Debug, Default)]
 struct Tally {
     messages: u64,
@@ -124,7 +124,7 @@ fn compile(suite: &Suite, specimens: &[Specimen]) -> Result<Kernel, Failed> {
     Kernel::compile(&suite.machine, registry, sizes, &suite.folder)
 }
 
-/// What makes a kernel of one worker with these programs in it.
+/// Returns the registry and sizes for a kernel with one worker and these programs.
 fn recipe(specimens: &[Specimen], usual: Sizes) -> Result<(Registry, Sizes), Failed> {
     let mut registry = Registry::new();
     registry.register::<list::sink::Actor>().map_err(failed)?;
@@ -144,24 +144,24 @@ fn recipe(specimens: &[Specimen], usual: Sizes) -> Result<(Registry, Sizes), Fai
     Ok((registry, Sizes { workers: 1, lanes: 1, threads, slots: 1024, slot_bytes, memory: 256 << 20 }))
 }
 
-/// Random states that a program's handler can be told to begin at; a power of two.
+/// How many random states a program's handler can start from; a power of two.
 const STATES: usize = 8;
-/// The low bits of a stamp that tells it to. The bits above are the number of the state.
+/// The low bits of a stamp that selects a start state. The bits above them are the state's number.
 const BEGIN: u64 = 0xfff;
 
-/// The states of a type, as bytes: the same in the device's code and here.
+/// Returns a type's start states as bytes. The device's code has the same ones.
 fn states(schema: &Schema) -> Vec<Vec<u8>> {
     let own_type = schema.type_id();
     let mut random = Random::new(u64::from(own_type.0));
     (0..STATES).map(|_| values::value(&schema.state, &types(own_type), &mut random)).collect()
 }
 
-/// Types of the ids in states and messages.
+/// Returns the types of the ids in states and messages.
 fn types(own: TypeId) -> [TypeId; 4] {
     [own, own, TypeId::of("sink"), TypeId(0x1234_5678)]
 }
 
-/// Has what devices compile of a type begin at one of its states where the stamp of a message says so.
+/// Patches a type's device code to start from one of its states if a message's stamp says so.
 fn begin_anywhere(registry: &mut Registry, schema: &Schema) {
     const CHECK: &str = "rh::check_context<Message, Reply>(context, context);";
     let actor = registry.get_mut(schema.type_id()).expect("it was registered just now");
@@ -227,16 +227,16 @@ fn run_group(
 struct Group<'a> {
     device: Device<'a>,
     owners: Owners,
-    /// Of each type, what was sent to be delivered later: it comes when it is due, or when the device ends.
+    /// The delayed messages that each type has sent. They arrive when they are due, or when the device ends.
     waiting: HashMap<TypeId, Vec<(ActorId, Vec<u8>)>>,
-    /// The last one given to a message.
+    /// The last stamp given to a message.
     stamp: u64,
-    /// For each actor.
+    /// Messages per actor.
     messages: u32,
 }
 
 impl Group<'_> {
-    /// Sends one actor of a program messages, from the first on.
+    /// Sends messages to a new actor of a program, and compares the results.
     fn compare(&mut self, specimen: &Specimen, seed: u64, key: Key, tally: &mut Tally) -> Result<(), String> {
         let subject = &specimen.subject;
         let schema = (subject.schema)();
@@ -250,7 +250,7 @@ impl Group<'_> {
         for step in 0..self.messages {
             let message = values::value(&schema.message, &types, &mut random);
             let sender = ActorId::new(*random.pick(&types), Key(random.bits() >> random.below(64)));
-            // By more than the device's clock ticks by itself meanwhile.
+            // Advance by more than the device's clock ticks by itself meanwhile.
             self.stamp = (self.stamp + (1 << 20) + (random.bits() >> 30)) & !BEGIN;
             let mut native_state = state.clone().unwrap_or_else(|| vec![0; schema.state.size()]);
             if random.chance(50) {
@@ -261,7 +261,7 @@ impl Group<'_> {
             let number = if state.is_some() { handled + 1 } else { 1 };
             let native =
                 (subject.run)(&mut native_state, &message, Delivery { number, ..Delivery::ask(id, sender, now) });
-            // It would be delivered here, and run: the next message is tried.
+            // Such a send would be delivered and run on this device, so skip to the next message.
             let comes_back = |sent: &Sent| sent.message_type.is_some() && self.owners.of(sent.to.key) != AWAY;
             if native.sends.iter().any(comes_back) {
                 continue;
@@ -287,7 +287,7 @@ impl Group<'_> {
         Ok(())
     }
 
-    /// Waits for the answer and for what was sent at once. What an earlier message sent for later may come in between.
+    /// Waits for the answer and the immediate sends. Delayed sends of earlier messages may arrive in between.
     fn take_all(&mut self, id: ActorId, sender: ActorId, native: &Outcome) -> Result<(), String> {
         let (at_once, later): (Vec<&Sent>, Vec<&Sent>) =
             native.sends.iter().partition(|sent| sent.delay_us == 0 || sent.message_type.is_none());
@@ -327,14 +327,14 @@ impl Group<'_> {
         Ok(())
     }
 
-    /// Takes a message out of those that were sent for later.
+    /// Removes a message from the expected delayed sends, and returns whether it was among them.
     fn was_due(&mut self, header: &Header, payload: &[u8]) -> bool {
         let Some(waiting) = self.waiting.get_mut(&header.from().type_id) else { return false };
         let found = waiting.iter().position(|(to, bytes)| *to == header.to() && bytes == payload);
         found.map(|at| waiting.swap_remove(at)).is_some()
     }
 
-    /// Ends the device. What waited for its time comes now, and nothing else.
+    /// Stops the device. The remaining delayed messages must arrive now, and nothing else.
     fn end(mut self, differ: &mut Vec<String>) -> Result<(), Failed> {
         self.device.stop()?;
         for (header, payload) in std::mem::take(&mut self.device.answers) {
@@ -352,7 +352,7 @@ impl Group<'_> {
     }
 }
 
-/// Whether it is the answer to a message that natively came to this.
+/// Returns whether an answer matches the native outcome.
 fn is_outcome(native: &Outcome, header: &Header, payload: &[u8]) -> bool {
     match (&native.fault, &native.reply) {
         (Some(fault), _) => {
@@ -369,7 +369,7 @@ fn is_outcome(native: &Outcome, header: &Header, payload: &[u8]) -> bool {
     }
 }
 
-/// Whether it is what an actor sent.
+/// Returns whether a message matches what an actor sent.
 fn is_sent(sent: &Sent, from: ActorId, header: &Header, payload: &[u8]) -> bool {
     let kind = match sent.message_type {
         Some(_) => header.is(Kind::Tell),
@@ -382,7 +382,7 @@ fn is_sent(sent: &Sent, from: ActorId, header: &Header, payload: &[u8]) -> bool 
 pub mod tests {
     use super::*;
 
-    /// What makes a kernel with the first programs in it.
+    /// Returns the registry and sizes for a kernel with the first `count` programs.
     pub fn first(count: usize, usual: Sizes) -> (Registry, Sizes) {
         recipe(&list::subjects()[..count.min(list::SOURCES.len())], usual).expect("the programs fit")
     }

@@ -1,15 +1,15 @@
-//! One operator or method, straight on the state: so that a set of programs has them all, at every width.
+//! Drills apply one operator or method directly to the state, so that a set of programs covers them all, at every width.
 
 use super::{
     BINARY, COMPARE, FLOAT_METHODS, Generator, METHODS_1, METHODS_2, METHODS_SIGNED, METHODS_U32, Type, all_features,
     signed, unsigned,
 };
 
-/// In one program. Programs of neighbouring seeds have different ones; 200 of them have all.
+/// Drills per program. Programs with neighbouring seeds have different ones; 200 programs cover all.
 const DRILLS: usize = 3;
 
 impl Generator {
-    /// The drills of the program with this seed.
+    /// Returns the drills of the program with this seed.
     pub(super) fn drills(&mut self, seed: u64) -> Vec<String> {
         let features = all_features();
         let features: Vec<_> = features.iter().filter_map(|feature| feature.rsplit_once(' ')).collect();
@@ -75,7 +75,7 @@ impl Generator {
     }
 }
 
-/// Whether it is an operator or a method of one number type.
+/// Returns whether it is an operator or a method of one number type.
 fn drillable(op: &str, ty: &str) -> bool {
     let of_numbers = super::INTS.contains(&ty) || ty == "f32" || ty == "f64";
     let named = ["!", "clamp", "mul_add", "from_bits", "to_bits", "is_nan", "is_power_of_two", "min", "max"];

@@ -1,4 +1,4 @@
-//! Random expressions, as text that stands as an operand.
+//! Random expressions, as text that can be used as an operand.
 
 use super::{
     BINARY, COMPARE, FLOAT_METHODS, Generator, METHODS_1, METHODS_2, METHODS_U32, Type, bits, signed, unsigned,
@@ -48,7 +48,7 @@ impl Generator {
         }
     }
 
-    /// A branch, or a loop with a value.
+    /// Generates a branch, or a loop with a value.
     pub(super) fn choice(&mut self, ty: &Type, depth: usize) -> String {
         match self.random.below(4) {
             0 | 1 => {
@@ -86,7 +86,7 @@ impl Generator {
         }
     }
 
-    /// A block that changes something on the way: its place among the operands matters.
+    /// Generates a block with a side effect, so that its position among the operands matters.
     pub(super) fn with_effect(&mut self, ty: &Type, depth: usize) -> String {
         self.note("effect inside");
         let outside = self.scope.clone();
@@ -96,7 +96,7 @@ impl Generator {
         format!("({{ {statement} {value} }})")
     }
 
-    /// A place read, changed and read again in one expression: what comes out tells the order.
+    /// Generates an expression that reads, changes and rereads a place. Its result shows the order of evaluation.
     pub(super) fn order(&mut self, ty: &Type, depth: usize) -> Option<String> {
         let (Type::Int(name) | Type::Float(name)) = ty else { return None };
         let place = self.place(ty, true, 0)?;
@@ -200,7 +200,7 @@ impl Generator {
         }
     }
 
-    /// A struct, enum or array made in place.
+    /// Generates a struct, enum or array literal.
     pub(super) fn made(&mut self, ty: &Type, depth: usize) -> String {
         match ty {
             Type::Struct(id) => {
@@ -297,10 +297,10 @@ impl Generator {
         }
     }
 
-    /// What is hardly ever zero.
+    /// Generates a value that is rarely zero.
     pub(super) fn divisor(&mut self, int: &'static str, depth: usize) -> String {
         let ty = Type::Int(int);
-        // Now and then it may be zero; written out, that would be refused.
+        // Now and then use a place that may be zero. A literal zero would be rejected.
         let may_be_zero = if self.random.chance(12) { self.place(&ty, false, 0) } else { None };
         if let Some(place) = may_be_zero {
             return place;
@@ -397,7 +397,7 @@ impl Generator {
         }
     }
 
-    /// A method whose result may be of another type: cast to this one, if it is.
+    /// Generates a method call, and casts its result if that has another type.
     pub(super) fn int_method(&mut self, int: &'static str, depth: usize) -> String {
         let from = self.int();
         let mut methods: Vec<&str> = METHODS_1.to_vec();

@@ -2,7 +2,7 @@
 
 use super::{Generator, Type, Variable, signed};
 
-/// What programs have of these, as features name them.
+/// The feature names of these constructs.
 pub(super) const MADE: [&str; 21] = [
     "array method",
     "constant struct",
@@ -28,7 +28,7 @@ pub(super) const MADE: [&str; 21] = [
 ];
 
 impl Generator {
-    /// A type of Rust's own.
+    /// Picks one of Rust's built-in types.
     pub(super) fn made_type(&mut self) -> Type {
         match self.random.below(8) {
             0..=3 => Type::Option(Box::new(self.scalar())),
@@ -39,7 +39,7 @@ impl Generator {
         }
     }
 
-    /// Two functions that are there for every integer: what they do is written without a type.
+    /// Writes two functions that are generic over all integers.
     pub(super) fn generic_function(&mut self) {
         let mut term = |depth: usize| {
             let mut text = (*self.random.pick(&["a", "b", "x", "3", "7"])).to_string();
@@ -61,7 +61,7 @@ impl Generator {
         self.line("fn g1<T: Integer>(a: T, items: &[T; 3]) -> Option<T> { for x in items { if g0(*x, a) > a { return Some(*x); } } None }");
     }
 
-    /// A call of one of them.
+    /// Generates a call of one of them.
     fn generic_call(&mut self, ty: &Type, depth: usize) -> String {
         if self.random.chance(60) {
             self.note("generic");
@@ -72,7 +72,7 @@ impl Generator {
         format!("g1({a}, &[{b}, {other}, {c}]).unwrap_or({other})")
     }
 
-    /// A value of such a type, made in place; typed, for nothing else may say what it is.
+    /// Generates a literal of such a type. It is annotated, because nothing else may determine its type.
     pub(super) fn made_value(&mut self, ty: &Type, depth: usize) -> String {
         let value = match ty {
             Type::Option(_) if self.random.chance(25) => "None".into(),
@@ -95,7 +95,7 @@ impl Generator {
         format!("({{ let {name}: {} = {value}; {name} }})", self.name(ty))
     }
 
-    /// A value of any type, out of one of these; or nothing where there is none for it.
+    /// Extracts a value of any type from one of these types. Returns `None` if none fits.
     pub(super) fn taken_out(&mut self, ty: &Type, depth: usize) -> Option<String> {
         let inner = depth.saturating_sub(1);
         let option = Type::Option(Box::new(ty.clone()));
@@ -149,7 +149,7 @@ impl Generator {
         }
     }
 
-    /// What one of these says as a `bool`.
+    /// Generates a `bool` query on one of these types.
     pub(super) fn asked(&mut self, depth: usize) -> String {
         match self.random.below(5) {
             0 => {
@@ -182,7 +182,7 @@ impl Generator {
         }
     }
 
-    /// An array in reach, and its items' type.
+    /// Picks an array in scope, and returns it with its item type.
     pub(super) fn items(&mut self, of: Option<&Type>, mutable: bool) -> Option<(String, Type)> {
         let declared = self.structs.iter().flat_map(|structure| &structure.fields);
         let arrays: Vec<Type> = declared.map(|(_, ty)| ty.clone()).filter(|ty| matches!(ty, Type::Array(..))).collect();
@@ -237,7 +237,7 @@ impl Generator {
         arms
     }
 
-    /// A pattern for a scalar or a tuple; with `narrow` it need not match.
+    /// Generates a pattern for a scalar or a tuple. With `narrow` it may be refutable.
     fn item_pattern(&mut self, ty: &Type, narrow: bool) -> String {
         match ty {
             Type::Tuple(of) => {
@@ -258,7 +258,7 @@ impl Generator {
         }
     }
 
-    /// Without what these places are in: it is borrowed.
+    /// Borrows the variables that contain these places. A mutable borrow hides them, and a shared one makes them read-only.
     fn borrow(&mut self, places: &[&str], mutable: bool) {
         let is_in = |name: &str, place: &str| {
             let place = place.trim_start_matches("(*");
@@ -275,7 +275,7 @@ impl Generator {
         }
     }
 
-    /// Statements with a reference into something: kept in a `let`, bound by a pattern, or an item of an array.
+    /// Generates statements with a reference into something: kept in a `let`, bound by a pattern, or an item of an array.
     pub(super) fn with_reference(&mut self, depth: usize) -> String {
         if self.pure {
             return self.declaration(depth);
@@ -365,7 +365,7 @@ impl Generator {
         Some(format!("{label}: for {pattern} in {over} {body}"))
     }
 
-    /// Other statements of this kind.
+    /// Generates other statements of this kind.
     pub(super) fn made_statement(&mut self, depth: usize) -> String {
         let scalar = self.scalar();
         let option = Type::Option(Box::new(scalar.clone()));
@@ -420,7 +420,7 @@ impl Generator {
         }
     }
 
-    /// What leaves for certain.
+    /// Generates an unconditional exit.
     fn way_out_of_all(&mut self) -> Option<String> {
         if let Some((_, None)) = self.loops.last() {
             return Some((*self.random.pick(&["break", "continue"])).into());
@@ -434,7 +434,7 @@ impl Generator {
         })
     }
 
-    /// The value of a constant of a struct's type, if it may have one.
+    /// Generates the value of a constant of a struct's type, if the type allows one.
     pub(super) fn constant(&mut self, ty: &Type) -> Option<String> {
         Some(match ty {
             Type::Bool => self.random.chance(50).to_string(),

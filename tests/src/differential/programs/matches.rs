@@ -3,7 +3,7 @@
 use super::{Generator, Type, Variable, signed};
 
 impl Generator {
-    /// What to match on: a place or a value.
+    /// Generates the subject of a match: a place or a value.
     pub(super) fn subject(&mut self, depth: usize) -> (String, Type) {
         let ty = match self.random.below(8) {
             6 => Type::Option(Box::new(self.scalar())),
@@ -138,7 +138,7 @@ impl Generator {
         }
     }
 
-    /// Binds some fields; with `narrow`, some fields are tested too, so that it need not match.
+    /// Generates a pattern that binds some fields. With `narrow` it also tests some, so that it may not match.
     pub(super) fn variant_pattern(&mut self, id: usize, variant: usize, narrow: bool) -> String {
         let (name, fields) = self.enums[id].variants[variant].clone();
         let head = format!("{}::{name}", self.enums[id].name);
@@ -191,7 +191,7 @@ impl Generator {
         patterns.join(", ")
     }
 
-    /// Two variants in one arm; where both have a field of one type, it is bound in both.
+    /// Generates a pattern for two variants in one arm. If both have a field of the same type, both bind it.
     pub(super) fn either_pattern(&mut self, id: usize, variant: usize) -> String {
         let name = self.enums[id].name.clone();
         let (a, a_fields) = self.enums[id].variants[variant].clone();

@@ -18,14 +18,14 @@ mod threads;
 use super::random::Random;
 
 pub struct Program {
-    /// The module, `p_` and the seed.
+    /// The module's name: `p_` followed by the seed.
     pub module: String,
     pub source: String,
     /// Which operators it has at which types, as in `add i8`.
     pub features: Vec<String>,
 }
 
-/// Another actor, to which the programs send: a field of every number.
+/// Another actor, to which the programs send. It has a field of every number type.
 pub const SINK: &str = "\
 #[ringhold::actor]
 pub mod sink {
@@ -46,14 +46,14 @@ pub mod sink {
 }
 ";
 
-/// One in so many programs is an actor of many threads.
+/// One in this many programs is an actor of many threads.
 const WIDE: u64 = 4;
 
 /// Programs of this seed and above are small, and quick to compile: they have only what `items.rs` writes.
 pub const SMALL_FROM: u64 = 1_000_000;
 
 pub fn program(seed: u64) -> Program {
-    // Neighbouring seeds must not give programs alike.
+    // Neighbouring seeds must not give similar programs.
     let random = Random::new(seed.wrapping_mul(0xd134_2543_de82_ef95) ^ 0x5bd1_e995);
     let mut generator = Generator {
         random,
@@ -92,7 +92,7 @@ pub fn program(seed: u64) -> Program {
 
 const INTS: [&str; 8] = ["i8", "i16", "i32", "i64", "u8", "u16", "u32", "u64"];
 
-/// Every feature that a large enough set of programs is expected to have.
+/// Returns every feature that a large enough set of programs is expected to have.
 pub fn all_features() -> Vec<String> {
     let mut all = Vec::new();
     for int in INTS {
@@ -260,15 +260,15 @@ struct Generator {
     consts: Vec<(String, Type)>,
     scope: Vec<Variable>,
     names: usize,
-    /// Labels of the loops around, innermost last, and whether a `break` takes a value.
+    /// Labels of the enclosing loops, innermost last, and whether a `break` takes a value.
     loops: Vec<(String, Option<Type>)>,
-    /// What the function gives; `None` for nothing.
+    /// The function's return type, if it has one.
     result: Option<Type>,
-    /// Where nothing may be changed: a borrow is alive.
+    /// Whether nothing may be changed, because a borrow is alive.
     pure: bool,
-    /// Whether `ctx` is there.
+    /// Whether `ctx` is in scope.
     context: bool,
-    /// Whether it is an actor of many threads, and the items of its state that their loops write, which are arrays.
+    /// Whether the actor has many threads, and the arrays in its state that their loops write.
     wide: bool,
     rows: Vec<(String, Type)>,
     held: items::Held,
@@ -333,7 +333,7 @@ impl Generator {
         let variants = self.variants(2, 2);
         self.enums.push(Enum { name: "Shape".into(), variants });
         let mut fields = self.fields("f", 2, 4);
-        // Of every scalar there is one to read and to change: what is made of literals alone proves little.
+        // The state has a field of every scalar type to read and change, because expressions of only literals prove little.
         let scalars = INTS.map(Type::Int).into_iter().chain([Type::Bool, Type::Float("f32"), Type::Float("f64")]);
         for ty in scalars {
             let at = self.random.below(fields.len() + 1);
@@ -384,7 +384,7 @@ impl Generator {
         variants
     }
 
-    /// A type made of those declared so far.
+    /// Picks a type made of those declared so far.
     fn field_type(&mut self) -> Type {
         match self.random.below(12) {
             0 => Type::Id,

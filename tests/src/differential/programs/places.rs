@@ -3,7 +3,7 @@
 use super::{Generator, Pass, Type};
 
 impl Generator {
-    /// A place of that type, its indexes written out.
+    /// Picks a place of that type, and generates its indexes.
     pub(super) fn place(&mut self, ty: &Type, mutable: bool, depth: usize) -> Option<String> {
         let mut found = Vec::new();
         for variable in &self.scope {
@@ -56,7 +56,7 @@ impl Generator {
             return format!("{}{suffix}", self.random.below(length));
         }
         let int = self.int();
-        // Now and then it may be out of bounds; written out, that would be refused.
+        // Now and then use a place that may be out of bounds. Such a literal would be rejected.
         let may_be_outside = if self.random.chance(15) { self.place(&Type::Int(int), false, 0) } else { None };
         match may_be_outside {
             Some(place) if self.random.chance(50) => place,
@@ -65,7 +65,7 @@ impl Generator {
         }
     }
 
-    /// A call of a function, or nothing where its reference cannot be given here.
+    /// Generates a call of a function. Returns `None` if its reference argument is not available here.
     pub(super) fn call(&mut self, id: usize, depth: usize) -> Option<String> {
         let function = &self.functions[id];
         if (self.pure && function.has_effects()) || (function.context && (!self.context || self.parallel.is_some())) {
@@ -82,7 +82,7 @@ impl Generator {
         if let Some((ty, pass)) = &owner {
             self.note("method");
             let receiver = self.place(ty, *pass == Pass::RefMut, 0)?;
-            // `self` is borrowed while the arguments are evaluated: they may look, but not change.
+            // `self` is borrowed while the arguments are evaluated: they may read, but not write.
             let before = std::mem::replace(&mut self.pure, true);
             let mut arguments: Vec<String> = params.iter().map(|ty| self.expr(ty, inner)).collect();
             self.pure = before;

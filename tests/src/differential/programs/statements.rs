@@ -3,7 +3,7 @@
 use super::{BINARY, Generator, Type, Variable, signed};
 
 impl Generator {
-    /// Statements written straight into the output; their variables stay in scope.
+    /// Writes statements directly to the output. Their variables stay in scope.
     pub(super) fn block_lines(&mut self, count: usize, depth: usize) {
         self.indent += 1;
         for _ in 0..count {
@@ -64,7 +64,7 @@ impl Generator {
         let ty = self.any_type();
         let value = self.expr(&ty, depth);
         let mutable = self.random.chance(60);
-        // Sometimes a name that is taken: the value was still written with the old one.
+        // Sometimes shadow a name. The value above still refers to the old variable.
         let taken: Vec<String> =
             self.scope.iter().filter(|v| v.name.starts_with('v')).map(|v| v.name.clone()).collect();
         let name = if !taken.is_empty() && self.random.chance(20) {
@@ -153,7 +153,7 @@ impl Generator {
         format!("{label}: for {mutable}{name} in {from}{}{to} {body}", if inclusive { "..=" } else { ".." })
     }
 
-    /// Two ends of a range of at most eight numbers, some of them at the edges of the type.
+    /// Generates the ends of a range of at most eight numbers. Some ranges are at the limits of the type.
     pub(super) fn bounds(&mut self, int: &'static str, depth: usize) -> (String, String, bool) {
         let inclusive = self.random.chance(50);
         let ty = Type::Int(int);
@@ -216,7 +216,7 @@ impl Generator {
         })
     }
 
-    /// Something done through the context.
+    /// Generates an effect through the context.
     pub(super) fn effect(&mut self, depth: usize) -> String {
         if !self.context || self.pure || self.parallel.is_some() {
             return self.assignment(depth);

@@ -1,15 +1,15 @@
-//! Random loops over an actor's threads, as text. What a body may use is what the macro lets it.
+//! Random loops over an actor's threads, as text. A body uses only what the macro allows.
 
 use super::{Generator, Type, Variable};
 
-/// Items of the arrays that such loops write: more than a warp has threads, and no multiple of them.
+/// The length of the arrays that such loops write. It is more than a warp's threads, and not a multiple of them.
 const ITEMS: usize = 70;
 
 /// Ways to combine, as features name them.
 pub(super) const COMBINE: [&str; 6] = ["+=", "|=", "&=", "^=", "min", "max"];
 
 impl Generator {
-    /// The fields of the state that only loops over threads know.
+    /// Generates the fields of the state that only loops over threads use.
     pub(super) fn rows(&mut self) -> Vec<(String, Type)> {
         (0..3).map(|index| (format!("row{index}"), self.scalar())).collect()
     }
@@ -18,7 +18,8 @@ impl Generator {
         self.rows.iter().map(|(name, ty)| format!("pub {name}: [{}; {ITEMS}]", self.name(ty))).collect()
     }
 
-    /// Some sums, the loop that adds to them and changes items of the state, or something else where there is none.
+    /// Generates some sums, and a loop that adds to them and changes items of the state. If no such loop is possible, it
+    /// generates something else.
     pub(super) fn threads_loop(&mut self, depth: usize) -> String {
         let is_state = |v: &&Variable| v.ty == Type::Struct(1) && v.reference && v.mutable;
         let state = self.scope.iter().find(is_state).map(|v| v.name.clone());
@@ -34,7 +35,7 @@ impl Generator {
         let from = self.random.below(3);
         let dots = *self.random.pick(&["..", "..="]);
         self.names += 1;
-        // No declaration takes a name like this one again: the items below hold it.
+        // No later declaration reuses such a name, because the items below refer to it.
         let (counter, label) = (format!("t{}", self.names), format!("'t{}", self.names));
 
         let outside = self.scope.clone();
@@ -52,7 +53,7 @@ impl Generator {
         });
         self.scope.push(Variable { name: counter.clone(), ty: Type::Int(int), mutable: false, reference: false });
         for (index, (row, ty)) in self.rows.clone().into_iter().enumerate() {
-            // Of the last row any item may be read; of the others, which are written, its own.
+            // An iteration may read any item of the last row, but only its own item of the other rows, which are written.
             let item = match index {
                 2 => format!("{state}.{row}[({counter} as u32 * 7 + 5) % {ITEMS}]"),
                 _ => format!("{state}.{row}[{counter}]"),
@@ -79,7 +80,7 @@ impl Generator {
         let range = format!("{from}{int}{dots}{items}{int}");
         text.push_str(&format!("{label}: for {counter} in ctx.threads({range}) {{\n{}\n}}", body.join("\n")));
         for (name, ty, _) in sums {
-            // Seen in the state, whatever the program does with it.
+            // Make the result visible in the state, whatever else the program does with it.
             let op = if matches!(ty, Type::Float(_)) { "=" } else { "^=" };
             text.push_str(&format!("\n{state}.of_{} {op} {name};", self.name(&ty)));
             self.scope.push(Variable { name, ty, mutable: true, reference: false });
@@ -87,7 +88,7 @@ impl Generator {
         text
     }
 
-    /// A local that the iterations combine into. Floats only in ways that no order changes.
+    /// Declares a local that the iterations combine into. Floats are combined only in ways that do not depend on the order.
     fn sum(&mut self, text: &mut String) -> (String, Type, &'static str) {
         let ty = self.scalar();
         let by = match ty {

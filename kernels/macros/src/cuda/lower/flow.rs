@@ -40,7 +40,7 @@ impl Lower<'_> {
         comes_back.then(|| Value::stable(result.unwrap_or_default()))
     }
 
-    /// Declares what the branches leave their value in.
+    /// Declares the variable that receives the branches' value.
     pub(super) fn result(&mut self, ty: &Ty) -> Option<String> {
         if !has_value(ty) {
             return None;
@@ -50,7 +50,7 @@ impl Lower<'_> {
         Some(name)
     }
 
-    /// At the end of a branch, one level deeper.
+    /// Assigns a branch's value to the result, indented one level deeper.
     pub(super) fn give(&mut self, result: &Option<String>, value: Option<Value>) {
         if let (Some(result), Some(value)) = (result, value) {
             self.put(format!("    {result} = {};", value.text));
@@ -108,7 +108,7 @@ impl Lower<'_> {
         comes_back.then(|| Value::stable(result.unwrap_or_default()))
     }
 
-    /// An arm of a match in which some arm has a guard: it jumps behind the match when it was taken.
+    /// Writes an arm of a match that has guards. If the arm is taken, it jumps past the match.
     pub(super) fn jumping_arm(
         &mut self,
         arm: &Arm,
@@ -337,7 +337,7 @@ impl Lower<'_> {
                  more{number} = rh::lt(first{number}, {count}), {count} = rh::sub({count}, {one})) {{"
             )
         } else if reversed {
-            // It counts ahead of the loop, so that it never has to go below the first number.
+            // The counter stays one ahead of the loop variable, so that it never has to go below the first number.
             format!("for ({ty} {count} = {end}; rh::lt(first{number}, {count}); {count} = rh::sub({count}, {one})) {{")
         } else if inclusive {
             // The last number may be the type's largest, so the count stops before it would wrap.

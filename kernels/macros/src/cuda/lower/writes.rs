@@ -74,7 +74,7 @@ impl Lower<'_> {
         }
     }
 
-    /// For an assignment: the value, then the place's indexes.
+    /// Lowers an assignment's value, and then the place's indexes.
     pub(super) fn value_then_place(&mut self, value: &Expr, place: &Place) -> Option<(Value, Value)> {
         let had = self.expr(value)?;
         let at = self.lines.len();

@@ -8,7 +8,7 @@ fn ours(name: &str) -> Ident {
 }
 
 impl Emitter<'_> {
-    /// An expression's code, behind what is saved before it.
+    /// Returns an expression's code, preceded by the saves that it needs.
     pub(super) fn after_saves(&self, expr: &Expr, code: TokenStream) -> TokenStream {
         let saved = self.undo.map(|plan| plan.saves_before(expr)).unwrap_or_default();
         if saved.is_empty() {
@@ -80,7 +80,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// The value first, then the place, and the place once.
+    /// Evaluates the value first, and then the place, only once.
     pub(super) fn assign_op(&self, op: BinOp, place: &Place, value: &Expr, span: Span) -> TokenStream {
         let (of, held, value_tokens) = (&place.ty, ours("value"), self.expr(value));
         let indexed = place.projections.iter().any(|projection| matches!(projection, Projection::Index { .. }));
