@@ -213,6 +213,16 @@ const CASES: &[Case] = &[
         "use Shape::*; let shape = if flag { Oblong { width: a, height: b } } else { Dot }; x = match shape { Dot => 1, \
          Oblong { width, .. } => width };",
     ),
+    plain(
+        "let (mut all, mut other) = ([Some(a), None], b); all.iter_mut().for_each(|v| *v.as_mut().unwrap_or(&mut other) += 1); \
+         x = all[0].unwrap_or(0) * 100 + other;",
+    ),
+    plain(
+        "let mut all = [a, b, 3]; \
+         for (_, v) in all.iter_mut().enumerate().filter(|pair| [1, 2].iter().any(|i| *i == pair.0)) { *v += 1; } \
+         let last: Option<(&i64, u8)> = all.last().map(|v| (v, 2)); x = all[0] + last.map_or(0, |(v, _)| v * 9);",
+    ),
+    plain("let done: Result<(), u32> = if flag { Ok(()) } else { Err(n) }; x = done.map(|()| a).unwrap_or(b);"),
     // `Ring` and `Map` behave as they do in ordinary programs.
     plain(
         "let mut ring: Ring<i64, 3> = Ring::new(); for i in a..b { x += ring.push(i).unwrap_or(0); } for v in ring.iter() \

@@ -67,6 +67,7 @@ impl Checker<'_, '_> {
         let is_reference = matches!(self.vars.shallow(&place.ty), Type::Ref(..));
         match pattern {
             Pat::Wild(_) => {}
+            Pat::Tuple(nothing) if nothing.elems.is_empty() => self.same(&Type::Unit, &place.ty, pattern),
             Pat::Paren(inner) => self.bind_as(&inner.pat, place, mode, out),
             Pat::Type(typed) => {
                 let (written, found) = (self.annotation(&typed.ty), self.behind(&place.ty));

@@ -456,10 +456,7 @@ impl<'w, 'a> Checker<'w, 'a> {
     }
 
     pub fn annotation(&mut self, ty: &syn::Type) -> Type {
-        match ty {
-            syn::Type::Reference(reference) => self.world.reference(reference, self.owner),
-            _ => self.world.ty(ty, self.owner),
-        }
+        self.world.type_of_local(ty, self.owner)
     }
 
     fn let_later(&mut self, pattern: &Pat, ty: Option<Type>, out: &mut Vec<StatementNode>) {

@@ -82,6 +82,7 @@ pub struct Looping {
     most: Option<u32>,
     /// Whether items are copies where Rust has references, because their array is a value and no place.
     pub copies: bool,
+    /// Whether items are or hold a `&mut` into the source.
     pub is_exclusive: bool,
 }
 
@@ -280,7 +281,7 @@ impl Checker<'_, '_> {
         let sequence = self.sequence_for(&ty, &source, chain)?;
         let name = looping.fresh("items").to_string();
         let it = self.name(&mut looping.expansion, &name, value);
-        looping.most = Some(looping.most.unwrap_or(u32::MAX).min(sequence.capacity()));
+        looping.most = Some(sequence.capacity());
         let count = sequence.count(&it);
         let count = match (looping.is_wide, sequence) {
             (false, Sequence::Array(_)) => count,
@@ -370,7 +371,10 @@ impl Checker<'_, '_> {
                     self.error(&call.method, format!("write `{}` behind `zip(..)`, for the pairs", call.method));
                     return None;
                 }
+                // Each side numbers its own items.
+                let most = looping.most.take();
                 let Positions { count: other_count, item: other } = self.positions(looping, &beside)?;
+                looping.most = most.into_iter().chain(looping.most).min();
                 let pair = move |at: TokenStream| {
                     let (a, b) = (item(at.clone()), other(at));
                     quote_spanned!(span=> (#a, #b))
@@ -403,6 +407,7 @@ impl Checker<'_, '_> {
         } else {
             self.takes(call, 0, "nothing").then_some(quote!())?
         };
+        looping.is_exclusive &= !is(call, &["map", "filter_map", "copied", "cloned"]);
         let step = match name.as_str() {
             "map" => quote_spanned!(span=> let __item = #given;),
             "filter" => quote_spanned!(span=> if #given {} else { continue; }),

@@ -88,7 +88,7 @@ impl Checker<'_, '_> {
                 let round = quote!(if __left == 0 { break '__found Some(__item); } __left -= 1;);
                 (quote!(let mut __left = #skipped;), round, quote!(None))
             }
-            _ if looping.is_exclusive && name != "min" && name != "max" => {
+            _ if looping.is_exclusive => {
                 let advice = "find its place with `iter().enumerate()`, and change the item there";
                 self.error(&call.method, format!("`{name}` gives no item to change: {advice}"));
                 return None;

@@ -88,6 +88,11 @@ impl Checker<'_, '_> {
     /// Computes next what the place depends on. It is borrowed only after the arguments, which may read it.
     pub fn pin(&mut self, expansion: &mut Expansion, mut place: PlaceNode) -> PlaceNode {
         place.bare = false;
+        // These take their arguments before a call that gives the receiver, so `side(state).fill(state.value)` compiles.
+        let is_late = ["fill", "swap", "contains", "replace"].iter().any(|name| expansion.inline.method == name);
+        if is_late && place.deref && place.temporary.is_some() {
+            return place;
+        }
         if let Some((local, value)) = place.take_temporary() {
             expansion.lets.push(StatementNode::Let { local, value: Some(value) });
         }
@@ -269,8 +274,28 @@ impl Checker<'_, '_> {
     fn bind_given(&mut self, pattern: &Pat, given: &Expr, was_reference: bool, out: &mut Vec<StatementNode>) {
         let Expr::Path(path) = given else { unreachable!("our code passes locals") };
         let local = self.find(&path.path.segments[0].ident).expect("our code passes locals");
-        let place = PlaceNode::local(local, self.locals[local.0].ty.clone(), At::of(pattern));
+        let ty = self.vars.shallow(&self.locals[local.0].ty);
+        if let Pat::Ident(name @ syn::PatIdent { mutability: None, by_ref: None, subpat: None, .. }) = pattern
+            && matches!(ty, Type::Made(..))
+            && self.holds_exclusive(&ty)
+        {
+            // A `let` would move it away from the code behind `filter`. So the name stands for our local, which no other may hide.
+            let data = &mut self.locals[local.0];
+            (data.ident, data.was_reference) =
+                (format_ident!("__{}", local.0, span = name.ident.span()), was_reference);
+            return self.bring_in(name.ident.to_string(), local);
+        }
+        let place = PlaceNode::local(local, ty, At::of(pattern));
         self.bind_place(pattern, place, was_reference, out);
+    }
+
+    /// Whether the type is a `&mut` or holds one, so that its values move where all others are copied.
+    pub fn holds_exclusive(&self, ty: &Type) -> bool {
+        match self.vars.shallow(ty) {
+            Type::Ref(_, mutable) => mutable,
+            Type::Made(_, of) => of.iter().any(|ty| self.holds_exclusive(ty)),
+            _ => false,
+        }
     }
 
     /// Checks the body of a closure where it is called.

@@ -124,6 +124,13 @@ impl Checker<'_, '_> {
             self.error(&call.method, format!("this holds a reference already: leave `{name}()` away"));
             return Some(Node::error(at));
         }
+        if receiver == Receiver::Exclusive && self.holds_exclusive(&held) {
+            self.error(
+                &call.method,
+                format!("a `&mut` is not taken out: leave `{name}` away, and match on the `Option`"),
+            );
+            return Some(Node::error(at));
+        }
         if receiver == Receiver::Exclusive {
             self.require_mutable(&place);
         }
@@ -172,7 +179,7 @@ impl Checker<'_, '_> {
     fn is_value_for_reference(&self, e: &Expr, held: &Type, was_reference: bool) -> bool {
         let is_shared = matches!(self.vars.shallow(held), Type::Ref(_, false));
         match under_parentheses(e) {
-            Expr::Reference(_) => is_shared || was_reference,
+            Expr::Reference(reference) => reference.mutability.is_none() && (is_shared || was_reference),
             Expr::Lit(_) => is_shared,
             _ => false,
         }

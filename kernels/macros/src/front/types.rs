@@ -1,6 +1,7 @@
 //! Type syntax to types.
 
-use proc_macro2::Ident;
+use proc_macro2::{Ident, TokenStream, TokenTree};
+use quote::ToTokens;
 use syn::{GenericArgument, PathArguments, TypePath};
 
 use super::expr::is_unit_only;
@@ -58,6 +59,28 @@ impl World<'_> {
             Type::Error => Type::Error,
             to => Type::Ref(Box::new(to), reference.mutability.is_some()),
         }
+    }
+
+    /// The type of a local, which may be a reference, or an `Option` or a tuple with references in it.
+    pub fn type_of_local(&self, ty: &syn::Type, owner: Option<Named>) -> Type {
+        let (made, held): (_, Vec<&syn::Type>) = match ty {
+            syn::Type::Reference(reference) => return self.reference(reference, owner),
+            _ if !has_reference(ty.to_token_stream()) => return self.ty(ty, owner),
+            syn::Type::Tuple(tuple) => (Made::Tuple, tuple.elems.iter().collect()),
+            syn::Type::Path(path) if path.path.segments.len() == 1 && path.path.segments[0].ident == "Option" => {
+                match &path.path.segments[0].arguments {
+                    PathArguments::AngleBracketed(of)
+                        if let [GenericArgument::Type(held)] = of.args.iter().collect::<Vec<_>>()[..] =>
+                    {
+                        (Made::Option, vec![held])
+                    }
+                    _ => return self.ty(ty, owner),
+                }
+            }
+            _ => return self.ty(ty, owner),
+        };
+        let of: Vec<Type> = held.into_iter().map(|ty| self.type_of_local(ty, owner)).collect();
+        if of.contains(&Type::Error) { Type::Error } else { Type::Made(made, of) }
     }
 
     fn made<'t>(&self, made: Made, of: impl IntoIterator<Item = &'t syn::Type>, owner: Option<Named>) -> Type {
@@ -221,6 +244,13 @@ impl World<'_> {
             }
         }
     }
+}
+
+fn has_reference(ty: TokenStream) -> bool {
+    ty.into_iter().any(|token| match token {
+        TokenTree::Group(group) => has_reference(group.stream()),
+        token => matches!(token, TokenTree::Punct(sign) if sign.as_char() == '&'),
+    })
 }
 
 fn items(ty: &Type) -> u64 {

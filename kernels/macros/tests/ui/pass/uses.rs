@@ -51,6 +51,10 @@ pub mod till {
             self.coins
         }
 
+        fn all(&mut self) -> &mut [u64; 2] {
+            &mut self.coins
+        }
+
         fn coin(&mut self, is_small: bool) -> &mut u64 {
             &mut self.coins[is_small as u8]
         }
@@ -75,6 +79,7 @@ pub mod till {
                 let _ = state.by_currency.insert(currency, (*state.drawer.coin(currency != Jpy)).min(9));
             }
             Close => {
+                state.drawer.all().fill(state.drawer.coins[0]);
                 for coins in state.drawer.values() {
                     ctx.send(desk::id(Key::near(1, 2)), desk::Message::Book { cents: coins });
                 }
