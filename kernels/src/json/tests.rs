@@ -315,8 +315,8 @@ fn a_ring_is_an_array_from_its_oldest_item_and_a_map_an_object() {
     reads_as(map([true, false]), r#"{"true":-1,"false":2}"#);
     reads_as(map::<Text<4>>(["7".parse().unwrap(), "null".parse().unwrap()]), r#"{"7":-1,"null":2}"#);
     reads_as(
-        map([ActorId::default(), ActorId::new(TypeId(1), Key(2))]),
-        r#"[[null,-1],[{"type":"0x00000001","key":2},2]]"#,
+        map([ActorId::default(), ActorId::new(TypeId(0x1a2b_3c4d), Key(2))]),
+        r#"[[null,-1],[{"type":"0x1a2b3c4d","key":2},2]]"#,
     );
 
     assert_eq!(refusal::<Ring<u8, 2>>("[1,2,3]"), "expected an array of up to 2 items, found one of 3");
