@@ -325,9 +325,10 @@ impl Checker<'_, '_> {
             };
             let value = match ty {
                 Some(ty) => {
-                    let value = this.expect(&closure.body, &ty);
-                    // A mismatch was reported at the body.
-                    let fits = this.vars.unify(&value.ty, &ty);
+                    let value = this.expr(&closure.body, Hint::Is(&ty));
+                    this.coerce(&value.ty, &closure.body, &ty);
+                    // A mismatch was reported at the body, and so was a way out of it.
+                    let fits = value.ty != Type::Never && this.vars.unify(&value.ty, &ty);
                     if fits { value } else { value.retyped(Type::Error) }
                 }
                 None => this.expr(&closure.body, Hint::None),
