@@ -123,7 +123,7 @@ async fn outlives_its_node(kind: DeviceKind) {
     let node = kept.start(register::<before::Actor>).await.unwrap();
     let client = kept.client(&node, Options::with::<before::Actor>).await;
     client.tell(Key(1), before::Message::Set { at: LAST, value: 7, by: 1 }).await.unwrap();
-    client.flush().await.unwrap();
+    assert!(client.settle(Duration::from_secs(60)).await.unwrap().settled);
     drop(client);
     assert!(node.drain().await.complete);
 
