@@ -8,39 +8,24 @@
 //! Two features are on by default: `demo`, the command of that name, and `otlp`, the export of telemetry to an OpenTelemetry collector.
 //! A program builds sooner without them.
 
-// The code that `#[ringhold::actor]` generates refers to this crate by name, and the shipped actors are inside it.
+// The code that `#[ringhold::actor]` generates in tests names this crate.
+#[cfg(test)]
 extern crate self as ringhold;
 
-#[cfg(test)]
-mod layers;
-
-// `docs/architecture.md` lists which of these layers may use which, and `layers.rs` checks it.
-pub mod admin;
 pub mod backup;
 pub mod cli;
-pub mod client;
-pub mod config;
 #[cfg(feature = "demo")]
 pub mod demo;
-pub mod device;
-pub mod membership;
-pub mod messaging;
-pub mod migration;
-pub mod node;
-pub mod runtime;
-pub mod server;
-pub mod shipped;
-pub mod telemetry;
+mod progress;
 pub mod testing;
 
-pub use ringhold_kernels::collections::{Map, Ring};
-pub use ringhold_kernels::id::{ActorId, Key};
-pub use ringhold_kernels::registry::Registry;
 #[doc(hidden)]
-pub use ringhold_kernels::rt;
-pub use ringhold_kernels::text::Text;
-pub use ringhold_macros::{actor, shared};
-pub use runtime::logs;
+pub use ringhold_client::rt;
+pub use ringhold_client::{ActorId, Key, Map, Registry, Ring, Text, actor, client, shared};
+pub use ringhold_node::runtime::logs;
+pub use ringhold_node::{
+    admin, config, device, membership, messaging, migration, node, runtime, server, shipped, telemetry,
+};
 
 /// The chapters of the book that contain code, compiled with the tests.
 #[cfg(doctest)]

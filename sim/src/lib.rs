@@ -10,6 +10,9 @@
 //! Read [`scenario::run`] first, which runs a seed and reports the violations. Then read [`scenario::check`], which finds them,
 //! and [`network::Net`], [`devices::SimDevices`] and [`disk::SimDisk`], which make up the simulated world.
 
+// The code that `#[ringhold::actor]` generates names this crate.
+extern crate ringhold_client as ringhold;
+
 pub mod cluster;
 pub mod crypto;
 pub mod devices;

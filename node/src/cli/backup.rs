@@ -15,8 +15,8 @@ use super::{Globals, config};
 use crate::admin::audit::{Audit, By, Change};
 use crate::backup::{self, Contents, Error};
 use crate::config::{Config, Format, Log};
+use crate::progress::{Progress, Unit};
 use crate::runtime::logs;
-use crate::runtime::progress::{Progress, Unit};
 use crate::runtime::time::utc;
 
 /// Commands that finish sooner show no progress.

@@ -25,8 +25,8 @@ use super::{ActorArgs, Globals, StorageCommand, config, left_out};
 use crate::admin::audit::{Audit, By, Change};
 use crate::config::{Config, Format, Log};
 use crate::membership::{StoppedMember, stopped_member};
+use crate::progress::{Progress, Unit};
 use crate::runtime::logs;
-use crate::runtime::progress::{Progress, Unit};
 use crate::runtime::time::utc;
 
 /// Commands that finish sooner show no progress.

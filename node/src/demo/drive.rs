@@ -18,7 +18,7 @@ use super::flights::Flight;
 use super::report::thousands;
 use super::states::States;
 use crate::client::{self, Client};
-use crate::runtime::progress::{Progress, Unit};
+use crate::progress::{Progress, Unit};
 
 /// The result of a run over one node or several.
 pub struct Driven {

@@ -13,8 +13,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold::client::{Client, Options as ClientOptions};
-use ringhold::runtime::failpoint;
-use ringhold::runtime::failpoint::Failpoint;
 use ringhold_cluster::balancer;
 use ringhold_cluster::control::admin;
 use ringhold_cluster::control::failpoint as about_leases;
@@ -23,6 +21,8 @@ use ringhold_cluster::tls::{Authority, Role};
 use ringhold_cluster::wire::{IDLE_TIMEOUT, Request, Response};
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::outbox::SHARDS;
+use ringhold_node::runtime::failpoint;
+use ringhold_node::runtime::failpoint::Failpoint;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use ringhold::config;
-use ringhold::config::Config;
 use ringhold_cluster::control::lease::DRIFT_PER_MILLE;
 use ringhold_kernels::id::TypeId;
+use ringhold_node::config;
+use ringhold_node::config::Config;
 
 use crate::devices;
 use crate::network::Weather;

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringhold::ActorId;
-use ringhold::membership::APART_MAX;
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{Key, TypeId};
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::outbox::shard_of;
 use ringhold_kernels::plain::Plain;
+use ringhold_node::membership::APART_MAX;
 
 use super::actors::{journal, sketch};
 use super::clients::word_of;

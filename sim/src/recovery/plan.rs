@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use ringhold::ActorId;
-use ringhold::config;
-use ringhold::config::Config;
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::plain::Plain;
+use ringhold_node::config;
+use ringhold_node::config::Config;
 
 use super::actors::{journal, sketch, what};
 use crate::devices::{self, Mishap};

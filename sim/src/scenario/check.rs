@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use ringhold::ActorId;
 use ringhold::client::Stats;
-use ringhold::config::Overflow;
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::outbox::shard_of;
 use ringhold_kernels::plain::Plain;
+use ringhold_node::config::Overflow;
 use ringhold_storage::dead_letters::DeadLetter;
 
 use super::actors::sequencer;

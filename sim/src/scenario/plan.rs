@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use ringhold::ActorId;
-use ringhold::config;
-use ringhold::config::{Config, Overflow};
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::id::{Key, TypeId};
 use ringhold_kernels::plain::Plain;
+use ringhold_node::config;
+use ringhold_node::config::{Config, Overflow};
 
 use super::actors::{ledger, sequencer};
 use super::model::{Id, Message};

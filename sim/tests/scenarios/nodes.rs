@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use ringhold::runtime::failpoint::Failpoint;
 use ringhold_cluster::balancer::Failpoint as AboutBalance;
 use ringhold_cluster::control::failpoint::Failpoint as AboutLeases;
+use ringhold_node::runtime::failpoint::Failpoint;
 use ringhold_sim::nodes::plan::Bias;
 use ringhold_sim::nodes::{Figures, Options, Plant, run};
 use ringhold_sim::scenario::Report;

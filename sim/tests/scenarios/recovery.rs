@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-use ringhold::runtime::failpoint::Failpoint;
+use ringhold_node::runtime::failpoint::Failpoint;
 use ringhold_sim::recovery::{Figures, Options, Plant, run};
 use ringhold_sim::scenario::Report;
 

@@ -15,7 +15,7 @@ use super::super::connect::{self, Connection};
 use super::super::exit::{self, Failure};
 use super::super::output::{Output, Table, bytes, counted, fine_span, number};
 use super::{SHOWN_EVERY, another_answer, balance, status};
-use crate::runtime::progress::{Progress, Unit};
+use crate::progress::{Progress, Unit};
 
 pub(super) fn shards(globals: &Globals, output: Output) -> Result<u8, Failure> {
     connect::run(globals, async |node: &Connection| {

@@ -1,0 +1,346 @@
+//! How a client connects: it tries several addresses, sends its hello and opens its lane.
+
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use quinn::{ConnectError, Connection, ConnectionError, Endpoint, RecvStream, SendStream, TransportErrorCode};
+use ringhold_cluster::network::BoxFuture;
+use ringhold_cluster::tls::{self, NODE_NAME};
+use ringhold_cluster::transport::{self, Lost};
+use ringhold_cluster::wire::{
+    self, Close, ControlError, Greeting, Hello, Lane, Preamble, Refused, StreamKind, VERSION, VERSION_MIN, Welcome,
+};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+use super::{Error, Options};
+
+/// How long a node may take to answer a hello on an existing connection: longer than it waits to learn the shard
+/// owners. The limit keeps the client from waiting for a node that has died.
+const AGAIN_LIMIT: Duration = Duration::from_secs(2);
+
+/// A connection with its streams.
+pub(super) struct Connected {
+    pub connection: Connection,
+    pub endpoint: Endpoint,
+    pub address: String,
+    pub welcome: Welcome,
+    /// Kept open for as long as the session.
+    _control: (SendStream, RecvStream),
+    pub lane: (SendStream, RecvStream),
+}
+
+/// Why no address worked.
+pub(super) struct NoneWould {
+    /// The most informative error: what a node answered outranks no answer.
+    pub error: Error,
+    /// Whether retrying without a change is pointless.
+    pub hopeless: bool,
+    /// The addresses that did not answer, with the reasons.
+    silent: Vec<(String, String)>,
+}
+
+impl NoneWould {
+    /// Whether a node has ended the session because what the client's certificate allows has just changed.
+    pub fn has_changed(&self) -> bool {
+        matches!(&self.error, Error::Unreachable { detail, .. } if detail.ends_with(wire::RIGHTS_CHANGED))
+    }
+
+    fn add(&mut self, error: Error) {
+        self.hopeless &= error.is_final();
+        if let Error::Unreachable { address, detail } | Error::Resolve { address, detail } = &error {
+            // A name may resolve to several addresses.
+            self.silent.retain(|(other, _)| other != address);
+            self.silent.push((address.clone(), detail.clone()));
+        }
+        if telling(&error) >= telling(&self.error) {
+            self.error = error;
+        }
+    }
+
+    /// If several addresses were tried and none answered, reports all of them: no single one is more informative.
+    fn with_all_silent(mut self, addresses: &[String]) -> NoneWould {
+        match self.error {
+            Error::Unreachable { .. } | Error::Resolve { .. } if self.silent.len() > 1 => {
+                self.silent.sort_by_key(|(address, _)| addresses.iter().position(|tried| tried == address));
+                NoneWould { error: Error::NoneAnswers { tried: self.silent.clone() }, ..self }
+            }
+            _ => self,
+        }
+    }
+}
+
+/// Ranks how well an error explains why there is no connection.
+fn telling(error: &Error) -> u8 {
+    match error {
+        Error::NoAddress => 0,
+        // That an address belongs to another node says nothing about the node that is meant.
+        Error::Refused { refused: Refused::OtherNode { .. }, .. } => 1,
+        Error::Unreachable { .. } | Error::Resolve { .. } => 2,
+        error if !error.is_final() => 3,
+        _ => 4,
+    }
+}
+
+/// Starts a new session on an existing connection if possible; otherwise connects as [`connect_any`] does.
+pub(super) async fn connect_again(
+    options: &Options,
+    before: Option<Connected>,
+    addresses: &[String],
+    lane: &Lane,
+) -> Result<Connected, NoneWould> {
+    // Keep the old streams until the node has started the new session: closing them earlier would end the connection.
+    if let Some(Connected { connection, endpoint, address, _control, lane: _lane, .. }) = before {
+        let deadline = Instant::now() + options.connect_deadline.min(AGAIN_LIMIT);
+        match enter(options, deadline, lane, &address, endpoint, connection).await {
+            Ok(connected) => return Ok(connected),
+            Err(error) => tracing::debug!("the connection cannot be reused: {error}"),
+        }
+    }
+    connect_any(options, addresses, lane).await
+}
+
+/// How long to wait for one address, or one greeting, before starting the next in parallel (RFC 8305 §5).
+const NEXT_AFTER: Duration = Duration::from_millis(250);
+
+/// The outcome of an attempt.
+enum Step<'a> {
+    /// The address resolved to these sockets.
+    Found(&'a str, Vec<SocketAddr>),
+    Reached(Reached<'a>),
+}
+
+/// A connection without a handshake yet.
+struct Reached<'a> {
+    address: &'a str,
+    endpoint: Endpoint,
+    connection: Connection,
+}
+
+/// Tries each address once, all within the deadline. Each attempt starts a moment after the previous one, or as soon as
+/// that has failed. The first node that accepts the client wins.
+///
+/// All sockets of a name are tried at once, so that `localhost` need not wait for a node that listens on the other of
+/// its two addresses. Several may reach the same node, which takes the last hello as the client's and forgets what came
+/// with the others. Each node is therefore greeted once at a time.
+pub(super) async fn connect_any(options: &Options, addresses: &[String], lane: &Lane) -> Result<Connected, NoneWould> {
+    let mut none = NoneWould { error: Error::NoAddress, hopeless: true, silent: Vec::new() };
+    let deadline = Instant::now() + options.connect_deadline;
+    let pause = pause(options, addresses.len() as u32, lane);
+    let mut left = addresses.iter().map(String::as_str).peekable();
+    let (mut attempts, mut reached) = (Vec::new(), Vec::<Reached<'_>>::new());
+    // The certificates of the nodes that are being greeted, and the greetings.
+    let (mut greeted, mut greetings) = (Vec::new(), Vec::new());
+    let (mut next_at, mut greet_at) = (Instant::now(), Instant::now());
+    loop {
+        let another = reached.iter().position(|reached| !greeted.contains(&tls::shown(&reached.connection)));
+        if let Some(another) = another.filter(|_| greetings.is_empty() || Instant::now() >= greet_at) {
+            let Reached { address, endpoint, connection } = reached.remove(another);
+            greeted.push(tls::shown(&connection));
+            greetings.push(Box::pin(enter(options, deadline, lane, address, endpoint, connection)));
+            greet_at = Instant::now() + NEXT_AFTER;
+            continue;
+        }
+        if attempts.is_empty() && greetings.is_empty() && left.peek().is_none() {
+            return Err(none.with_all_silent(addresses));
+        }
+        tokio::select! {
+            biased;
+            (nth, entered) = first_of(&mut greetings), if !greetings.is_empty() => {
+                greeted.remove(nth);
+                match entered {
+                    Ok(connected) => return Ok(connected),
+                    Err(error) => {
+                        none.add(error);
+                        next_at = Instant::now();
+                    }
+                }
+            }
+            (_, step) = first_of(&mut attempts), if !attempts.is_empty() => match step {
+                Ok(Step::Found(address, sockets)) => {
+                    attempts.extend(sockets.into_iter().map(|to| reach(options, deadline, address, to)));
+                }
+                Ok(Step::Reached(connection)) => reached.push(connection),
+                Err(error) => {
+                    none.add(error);
+                    next_at = Instant::now();
+                }
+            },
+            () = sleep_until(next_at), if left.peek().is_some() => {
+                attempts.extend(left.next().map(|address| find(options, deadline, address)));
+                next_at = Instant::now() + pause;
+            }
+            () = sleep_until(greet_at), if another.is_some() => {}
+        }
+    }
+}
+
+/// Returns the delay between two addresses. A standalone node that the client has already talked to gets its full share
+/// of the time, because no other node has its state.
+fn pause(options: &Options, addresses: u32, lane: &Lane) -> Duration {
+    let part = options.connect_deadline / addresses.max(1);
+    if lane.node == 0 && lane.before.is_some() { part } else { NEXT_AFTER.min(part / 2) }
+}
+
+/// Waits for the first of these futures to finish, and removes it.
+async fn first_of<F: Future + Unpin>(all: &mut Vec<F>) -> (usize, F::Output) {
+    let (nth, done) = poll_fn(|cx| {
+        let ready = all.iter_mut().enumerate().find_map(|(nth, one)| match Pin::new(one).poll(cx) {
+            Poll::Ready(done) => Some((nth, done)),
+            Poll::Pending => None,
+        });
+        ready.map_or(Poll::Pending, Poll::Ready)
+    })
+    .await;
+    drop(all.remove(nth));
+    (nth, done)
+}
+
+/// The pause before a retry of a node that refused because too many others connect.
+const BUSY_REST: Duration = Duration::from_millis(100);
+
+type Attempt<'a> = BoxFuture<'a, Result<Step<'a>, Error>>;
+
+/// Resolves an address.
+fn find<'a>(options: &'a Options, deadline: Instant, address: &'a str) -> Attempt<'a> {
+    Box::pin(async move {
+        let began = Instant::now();
+        match timeout_at(deadline, options.network.resolve(address)).await {
+            Ok(Ok(sockets)) => Ok(Step::Found(address, sockets)),
+            Ok(Err(e)) => Err(Error::resolve(address, &e)),
+            Err(_) => {
+                let detail = format!("its name was not resolved within {} ms", began.elapsed().as_millis());
+                Err(Error::Resolve { address: address.into(), detail })
+            }
+        }
+    })
+}
+
+/// Connects to one of the sockets that an address resolved to. Retries if the node refuses because too many others connect.
+fn reach<'a>(options: &'a Options, deadline: Instant, address: &'a str, to: SocketAddr) -> Attempt<'a> {
+    Box::pin(async move {
+        let began = Instant::now();
+        options.identity.refresh(&*options.network);
+        let config = transport::client_config(&options.network, &options.identity)?;
+        let endpoint = transport::client_endpoint(&options.network, to)?;
+        let mut refused = None;
+        let connection = loop {
+            let connecting = endpoint.connect_with(config.clone(), to, NODE_NAME).map_err(|e| match e {
+                ConnectError::InvalidRemoteAddress(_) => {
+                    Error::Resolve { address: address.into(), detail: e.to_string() }
+                }
+                e => Error::Setup(e.to_string()),
+            })?;
+            let Ok(reached) = timeout_at(deadline, connecting).await else {
+                return Err(refused.unwrap_or_else(|| too_late(began, address)));
+            };
+            let lost = match reached {
+                Ok(connection) => break connection,
+                Err(lost) => lost,
+            };
+            let is_busy = matches!(&lost, ConnectionError::ConnectionClosed(close)
+                if close.error_code == TransportErrorCode::CONNECTION_REFUSED);
+            let error = connect_error(options, address, &Lost::of(&lost));
+            if !is_busy || Instant::now() + BUSY_REST >= deadline {
+                return Err(error);
+            }
+            refused = Some(error);
+            sleep(BUSY_REST).await;
+        };
+        Ok(Step::Reached(Reached { address, endpoint, connection }))
+    })
+}
+
+/// Sends the hello and opens the lane.
+async fn enter(
+    options: &Options,
+    deadline: Instant,
+    lane: &Lane,
+    address: &str,
+    endpoint: Endpoint,
+    connection: Connection,
+) -> Result<Connected, Error> {
+    let began = Instant::now();
+    let greeted = timeout_at(deadline, greet(options, lane, &connection)).await;
+    let (control, welcome) = match greeted.map_err(|_| too_late(began, address))? {
+        Ok((control, Greeting::Welcome(welcome))) => (control, welcome),
+        Ok((_, Greeting::Refused(refused))) => {
+            connection.close(Close::Done.code(), b"");
+            return Err(Error::Refused { address: address.into(), refused });
+        }
+        Err(e) => return Err(not_open(options, address, &connection, &e)),
+    };
+    // The node may have stopped since its answer.
+    let preamble = Preamble { version: welcome.version, kind: StreamKind::Lane };
+    let lane = open(&connection, preamble).await.map_err(|e| not_open(options, address, &connection, &e))?;
+    Ok(Connected { connection, endpoint, address: address.into(), welcome, _control: control, lane })
+}
+
+fn too_late(began: Instant, address: &str) -> Error {
+    let detail = format!("nothing answered within {} ms", began.elapsed().as_millis().max(1));
+    Error::Unreachable { address: address.into(), detail }
+}
+
+async fn greet(
+    options: &Options,
+    lane: &Lane,
+    connection: &Connection,
+) -> Result<((SendStream, RecvStream), Greeting), ControlError> {
+    let (mut send, mut recv) = open(connection, Preamble::new(StreamKind::Control)).await?;
+    let hello = Hello {
+        version_min: VERSION_MIN,
+        version_max: VERSION,
+        client: options.name.clone(),
+        cluster: options.cluster.clone(),
+        types: options.types.clone(),
+        admin: options.admin,
+        lane: lane.clone(),
+    };
+    wire::send(&mut send, &hello).await?;
+    let greeting = wire::receive(&mut recv, wire::RESPONSE_BYTES_MAX).await?;
+    Ok(((send, recv), greeting))
+}
+
+/// Opens a stream. After the greeting, streams use the version that the node chose in it.
+pub(super) async fn open(connection: &Connection, first: Preamble) -> Result<(SendStream, RecvStream), ControlError> {
+    let (mut send, recv) = connection.open_bi().await?;
+    send.write_all(&first.to_bytes()).await.map_err(|e| match e {
+        quinn::WriteError::ConnectionLost(e) => ControlError::Connection(e),
+        _ => ControlError::Reset,
+    })?;
+    Ok((send, recv))
+}
+
+/// Explains to the user why a stream could not be used. The connection may have ended first.
+fn not_open(options: &Options, address: &str, connection: &Connection, error: &ControlError) -> Error {
+    match (error, connection.close_reason()) {
+        (ControlError::Connection(lost), _) => connect_error(options, address, &Lost::of(lost)),
+        (_, Some(lost)) => connect_error(options, address, &Lost::of(&lost)),
+        (error, None) => Error::Protocol { address: address.into(), detail: error.to_string() },
+    }
+}
+
+/// Explains to the user why there is no connection.
+fn connect_error(options: &Options, address: &str, lost: &Lost) -> Error {
+    let address = address.to_owned();
+    let files = &options.identity.files;
+    match lost {
+        Lost::CertificateRequired => Error::CertificateRequired { address },
+        Lost::CertificateRefused(why) => {
+            let certificate = files.own.as_ref().map_or_else(Default::default, |(certificate, _)| certificate.clone());
+            Error::CertificateRefused { address, certificate, why }
+        }
+        Lost::PeerCertificate(why) => {
+            let why = if why.contains("UnknownIssuer") { "another authority signed it".into() } else { why.clone() };
+            Error::ForeignNode { address, ca: files.ca.clone(), why }
+        }
+        Lost::Protocol => Error::NotRinghold { address },
+        Lost::Closed { close: Some(Close::Stopping), .. } => {
+            Error::Refused { address, refused: wire::Refused::Stopping }
+        }
+        lost if lost.is_final() => Error::Protocol { address, detail: lost.to_string() },
+        lost => Error::Unreachable { address, detail: lost.to_string() },
+    }
+}

@@ -1,0 +1,512 @@
+//! The client: tells and asks actors on a node, from any async program.
+//!
+//! ```no_run
+//! # use ringhold_client::client::{Client, Options};
+//! # async fn f() -> Result<(), Box<dyn std::error::Error>> {
+//! let client = Client::connect(Options::from_data_dir("localhost:7420", "ringhold-data")?).await?;
+//! println!("{} knows {:?}", client.welcome().node.name, client.welcome().types);
+//! client.flush().await?;
+//! client.close().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! For many actors at once there are [`Client::tell_all`], [`Client::ask_all`], [`Client::step`] and [`Client::wait_until`].
+//!
+//! A [`Client`] has one connection with a lane to each node whose actors it sends to; clones share them. It first
+//! connects to one of the given addresses. That node returns the table of shard owners, and the client connects to the
+//! other nodes when it has something to send there. Messages go into one buffer for each node and leave in batches that
+//! form by themselves: a lone ask leaves at once, and under load everything gathered meanwhile goes together. Messages
+//! from one client to one actor arrive in the order in which they were sent, even if the actor's shard moves to another
+//! node meanwhile: the old owner reports the move, and the client sends the unhandled messages again to the new owner.
+//!
+//! When a connection is lost, or the node dies and restarts, the client reconnects by itself. It retains each message
+//! until its effects are durable on the node, and sends the others again; the node deduplicates them. Asks keep waiting
+//! until their deadline. Sometimes the outcome of a message can no longer be known: the client has given up
+//! reconnecting, has reached another cluster, or was away for longer than the node remembers it. Only then do asks fail
+//! with [`AskError::ConnectionLost`], and tells are counted: [`Client::flush`] reports how many.
+
+mod asked;
+mod asks;
+mod connect;
+mod error;
+mod link;
+mod many;
+mod outbox;
+mod retained;
+mod routes;
+mod settle;
+mod shared;
+mod streams;
+mod stuck;
+mod traces;
+
+use std::marker::PhantomData;
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use ringhold_cluster::backoff::Backoff;
+use ringhold_cluster::network::{BoxFuture, Network, RealNetwork};
+use ringhold_cluster::tls::{self, Files, Identity, Role};
+use ringhold_cluster::wire::{Request, Response, TypeLayout, Welcome};
+use ringhold_kernels::actor::{Actor, MessageOf};
+use ringhold_kernels::id::{ActorId, Key};
+use ringhold_kernels::plain::Plain;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use asked::Asked;
+#[doc(hidden)]
+pub use error::each;
+pub use error::{AskError, Error};
+pub use many::{ManyError, WINDOW};
+pub use ringhold_cluster::wire::Settled;
+pub use ringhold_kernels::message::Reason;
+use shared::{Pushed, Shared};
+pub use streams::{Asks, Tells};
+pub use traces::in_trace;
+
+/// The reply type of a message's actor.
+pub type Reply<M> = <<M as MessageOf>::Actor as Actor>::Reply;
+
+/// The most bytes that may wait to be written to one node; a tell beyond that waits. The limit is small enough that the
+/// data is still in the processor's cache when it is encrypted.
+pub const OUTBOX_BYTES_MAX: usize = 256 << 10;
+/// Bytes of messages that a client retains in case its node dies, unless its options say otherwise.
+pub const RETAINED_BYTES: usize = 128 << 20;
+/// How long [`Client::ask`] waits for a reply.
+pub const ASK_DEADLINE: Duration = Duration::from_secs(10);
+/// How long a node may accept nothing before waiting callers get an error: longer than most nodes take to restart.
+pub const STUCK_AFTER: Duration = Duration::from_secs(120);
+/// How long one attempt to connect may take.
+pub const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
+/// The back-off between attempts to reconnect grows from the first to the second.
+pub const BACKOFF_MIN: Duration = Duration::from_millis(50);
+pub const BACKOFF_MAX: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff { first: BACKOFF_MIN, longest: BACKOFF_MAX };
+/// How long closing waits for messages in flight.
+pub const CLOSE_DEADLINE: Duration = Duration::from_secs(10);
+
+/// How to connect.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Nodes of one cluster, as `HOST:PORT`; an entry may have several, with commas between them. Each is tried a moment
+    /// after the previous one, and the first that answers names the others.
+    pub addresses: Vec<String>,
+    /// This client's certificate, and the authority that it trusts.
+    pub identity: Identity,
+    pub network: Arc<dyn Network>,
+    /// The actor types this program was built with; a node built with another layout refuses the client.
+    pub types: Vec<TypeLayout>,
+    /// The cluster that the node must belong to; `None` accepts any.
+    pub cluster: Option<String>,
+    /// The name under which nodes list this client.
+    pub name: String,
+    /// For asks without a deadline of their own.
+    pub ask_deadline: Duration,
+    /// How long one attempt to connect may take over all addresses.
+    pub connect_deadline: Duration,
+    /// How long [`Client::flush`], or a tell for which there is no room, waits while the node accepts nothing, for
+    /// example because it is unreachable. Then it fails with [`Error::Stuck`]; the client keeps its messages and goes
+    /// on trying.
+    pub stuck_after: Duration,
+    /// How long to try to reconnect to a node whose actors this client has sent to; `None` for ever. After that,
+    /// everything fails.
+    pub reconnect_limit: Option<Duration>,
+    /// This client administers the node, which accepts it even when full or shedding load.
+    pub admin: bool,
+    /// The most bytes of messages to one node that are retained until their effects are durable; at the limit, senders
+    /// wait. From half of it on, the node is asked to hurry.
+    pub retained_bytes: usize,
+}
+
+impl Options {
+    /// Connects over the machine's network, with no actor types yet. `address` is one node, or several: `a:7420,b:7420`.
+    pub fn new(address: impl Into<String>, identity: Identity) -> Options {
+        Options {
+            addresses: vec![address.into()],
+            identity,
+            network: Arc::new(RealNetwork),
+            types: Vec::new(),
+            cluster: None,
+            name: format!("ringhold {}", env!("CARGO_PKG_VERSION")),
+            ask_deadline: ASK_DEADLINE,
+            connect_deadline: CONNECT_DEADLINE,
+            stuck_after: STUCK_AFTER,
+            reconnect_limit: None,
+            admin: false,
+            retained_bytes: RETAINED_BYTES,
+        }
+    }
+
+    /// As [`Options::new`], with the client certificate that a node on this machine has written to its data folder.
+    pub fn from_data_dir(address: impl Into<String>, data_dir: impl AsRef<Path>) -> Result<Options, tls::Error> {
+        let files = Files::client(&data_dir.as_ref().join("tls"));
+        Ok(Options::new(address, Identity::load(files, Role::Client, &RealNetwork)?))
+    }
+
+    /// As [`Options::from_data_dir`], with the node's certificate for operators, which also allows changing the
+    /// cluster.
+    pub fn for_operator(address: impl Into<String>, data_dir: impl AsRef<Path>) -> Result<Options, tls::Error> {
+        let files = Files::operator(&data_dir.as_ref().join("tls"));
+        Ok(Options::new(address, Identity::load(files, Role::Operator, &RealNetwork)?))
+    }
+
+    /// Registers an actor type that this program was built with, so that its messages can be sent.
+    #[must_use]
+    pub fn with<A: Actor>(mut self) -> Options {
+        self.types.push(TypeLayout::of(&A::schema()));
+        self
+    }
+}
+
+/// Connections to the nodes of a cluster. Clones share them. When the last clone is dropped, the connections close in
+/// the background after all tells are written; [`Client::close`] waits for that.
+#[derive(Clone)]
+pub struct Client(Arc<Handle>);
+
+struct Handle(Arc<Shared>);
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.0.begin_close();
+    }
+}
+
+/// A tell on its way into the outbox, from [`Client::tell`]. It is small, because there are millions.
+#[must_use = "where the outbox is full, only awaiting the tell sends it"]
+pub struct Tell<'a, M> {
+    /// `None` if it was sent at once.
+    later: Option<BoxFuture<'a, Result<(), Error>>>,
+    messages: PhantomData<fn(M)>,
+}
+
+impl<M> Future for Tell<'_, M> {
+    type Output = Result<(), Error>;
+
+    #[inline(always)]
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        match &mut self.get_mut().later {
+            None => Poll::Ready(Ok(())),
+            Some(later) => later.as_mut().poll(cx),
+        }
+    }
+}
+
+/// Statistics of a client since it connected.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stats {
+    /// Tells and asks given to the client.
+    pub messages: u64,
+    pub answers: u64,
+    /// Answers that arrived after their ask was given up.
+    pub late_answers: u64,
+    pub reconnects: u64,
+    /// Tells whose delivery can no longer be determined.
+    pub unconfirmed: u64,
+}
+
+impl Client {
+    /// Connects to the first address that answers.
+    ///
+    /// # Errors
+    /// Why no address worked: a node's answer, if any node answered.
+    pub fn connect(mut options: Options) -> BoxFuture<'static, Result<Client, Error>> {
+        let each = options.addresses.iter().flat_map(|list| list.split(',')).map(str::trim);
+        options.addresses = each.filter(|address| !address.is_empty()).map(String::from).collect();
+        Box::pin(async move {
+            let (shared, session) = link::connect_first(options).await?;
+            let first = shared.outbox.lock().links[0].link.clone();
+            tokio::spawn(link::drive(shared.clone(), first, Some(session)));
+            Ok(Client(Arc::new(Handle(shared))))
+        })
+    }
+
+    /// Returns the node's latest welcome: that of the first connected node, or of the first node if none is connected.
+    pub fn welcome(&self) -> Welcome {
+        self.first_link().welcome().expect("the first link was connected once")
+    }
+
+    /// Returns the address of that node.
+    pub fn address(&self) -> String {
+        self.first_link().address()
+    }
+
+    fn first_link(&self) -> Arc<link::Link> {
+        let outbox = self.shared().outbox.lock();
+        let connected = outbox.connected().next();
+        connected.unwrap_or(&outbox.links[0].link).clone()
+    }
+
+    pub fn stats(&self) -> Stats {
+        let shared = self.shared();
+        let messages = {
+            let outbox = shared.outbox.lock();
+            outbox.pushed - outbox.traces
+        };
+        let (answers, late_answers) = {
+            let asks = shared.asks.lock();
+            (asks.answered, asks.late)
+        };
+        Stats {
+            messages,
+            answers,
+            late_answers,
+            reconnects: shared.reconnects.load(Relaxed),
+            unconfirmed: shared.unconfirmed_lost.load(Relaxed),
+        }
+    }
+
+    /// Has messages wait for others from now on, for at most `delay`, and leave once there are `messages` of them: fewer and
+    /// larger batches, which cost the client and the node less and arrive later. Without it, or with a delay of zero, a batch is what was
+    /// sent while the one before it was written.
+    pub fn gather(&self, messages: u32, delay: Duration) {
+        let shared = self.shared();
+        shared.gather_us.store(delay.as_micros() as u64, Relaxed);
+        shared.outbox.lock().gathered = if delay.is_zero() { u64::MAX } else { messages.into() };
+    }
+
+    /// Sends a message without waiting for a reply.
+    ///
+    /// The call itself sends it if the outbox has room. If not, the node or the network is slower than this program,
+    /// and awaiting the future waits for room. Dropping the future before that sends nothing; nor is anything sent if
+    /// it fails, as it does when the node accepts nothing for [`Options::stuck_after`].
+    ///
+    /// `Ok` means that the message will be written as soon as possible; [`Client::flush`] waits until the node has it.
+    #[inline]
+    pub fn tell<M: MessageOf, K: Into<Key>>(&self, key: K, message: M) -> Tell<'_, M> {
+        let key = key.into();
+        let pushed = match self.is_registered::<M>() {
+            true => self.shared().push_tell(ActorId::new(M::Actor::TYPE, key), M::SIZE, |to| write_plain(&message, to)),
+            false => Pushed::Not,
+        };
+        match pushed {
+            Pushed::Done => Tell { later: None, messages: PhantomData },
+            Pushed::Not => self.tell_later(key, message),
+        }
+    }
+
+    #[cold]
+    fn tell_later<M: MessageOf>(&self, key: Key, message: M) -> Tell<'_, M> {
+        let payload = message.to_bytes();
+        let later = async move { self.tell_raw(self.typed::<M>(key)?, &payload).await };
+        Tell { later: Some(Box::pin(later)), messages: PhantomData }
+    }
+
+    /// Does the same for an actor type known only by its schema: `payload` is a message in its layout.
+    pub fn tell_raw<'a>(&'a self, to: ActorId, payload: &'a [u8]) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let shared = self.shared();
+            let told = shared.when_room(|| shared.try_tell(to, payload.len(), |room| room.copy_from_slice(payload)));
+            shared.unless_stuck(|outbox| vec![outbox.routes.of(to.key)], told).await
+        })
+    }
+
+    /// Sends a message if there is room now. Returns `Ok(false)` if there is none.
+    pub fn try_tell<M: MessageOf>(&self, key: impl Into<Key>, message: M) -> Result<bool, Error> {
+        let to = self.typed::<M>(key.into())?;
+        let told = self.shared().try_tell(to, M::SIZE, |payload| write_plain(&message, payload))?;
+        Ok(told.is_some())
+    }
+
+    /// Sends a message and waits for the reply, for at most [`Options::ask_deadline`].
+    ///
+    /// The ask is sent when the future is first polled. Dropping the future gives up the ask: the message is still
+    /// handled, and a late answer is counted and dropped.
+    pub fn ask<M: MessageOf, K: Into<Key>>(
+        &self,
+        key: K,
+        message: M,
+    ) -> impl Future<Output = Result<Reply<M>, AskError>> + use<M, K> {
+        let deadline = self.shared().options.ask_deadline;
+        self.ask_with(key, message, deadline)
+    }
+
+    /// Does the same with its own deadline, counted from the first poll.
+    pub fn ask_with<M: MessageOf, K: Into<Key>>(
+        &self,
+        key: K,
+        message: M,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Reply<M>, AskError>> + use<M, K> {
+        let client = self.clone();
+        let key = key.into();
+        async move { client.send_ask(key, message, deadline).await?.typed_reply::<M>(key).await }
+    }
+
+    /// Sends an ask if there is room now.
+    fn try_send_ask<M: MessageOf>(&self, key: Key, message: M, limit: Duration) -> Result<Option<Asked>, AskError> {
+        let to = self.typed::<M>(key)?;
+        let ticket = self.shared().try_ask(to, M::SIZE, |payload| write_plain(&message, payload))?;
+        let deadline = Instant::now() + limit;
+        Ok(ticket.map(|ticket| Asked { client: self.clone(), ticket: Some(ticket), deadline, limit }))
+    }
+
+    async fn send_ask<M: MessageOf>(&self, key: Key, message: M, deadline: Duration) -> Result<Asked, AskError> {
+        let to = self.typed::<M>(key)?;
+        self.push_ask(to, M::SIZE, deadline, |payload| write_plain(&message, payload), &typed_name::<M>(key)).await
+    }
+
+    /// Does the same for an actor type known only by its schema: message and reply are in its layout.
+    pub fn ask_raw<'a>(
+        &'a self,
+        to: ActorId,
+        payload: &'a [u8],
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<Vec<u8>, AskError>> {
+        Box::pin(async move {
+            let name = || format!("{to:?}");
+            let mut asked =
+                self.push_ask(to, payload.len(), deadline, |room| room.copy_from_slice(payload), &name).await?;
+            asked.reply(&name, |payload| Ok(payload.to_vec())).await
+        })
+    }
+
+    /// Sends many tells of one type.
+    pub fn tells<M: MessageOf>(&self) -> Tells<M> {
+        Tells::new(self.clone())
+    }
+
+    /// Sends many asks of one type, with up to `window` in flight. Their replies come in the order of `messages`.
+    pub fn asks<M, K, I>(&self, messages: I, window: usize) -> Asks<M, I::IntoIter>
+    where
+        M: MessageOf,
+        K: Into<Key>,
+        I: IntoIterator<Item = (K, M)>,
+    {
+        Asks::new(self.clone(), messages.into_iter(), window)
+    }
+
+    /// Waits until the nodes have admitted everything told so far; if a node dies, until it is available again. For as
+    /// long as this client lives, what it still retains survives the failure of a node.
+    ///
+    /// # Errors
+    /// [`Error::ConnectionLost`] if tells were lost since the last flush whose delivery can no longer be determined.
+    /// [`Error::Stuck`] if a node accepts nothing for [`Options::stuck_after`]; another flush goes on waiting.
+    pub fn flush(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let shared = self.shared();
+            let target = shared.outbox.lock().pushed;
+            shared.unless_stuck(|outbox| outbox.unconfirmed(target).collect(), self.confirmed(target)).await
+        })
+    }
+
+    /// Waits until everything up to this message is admitted.
+    async fn confirmed(&self, target: u64) -> Result<(), Error> {
+        let shared = self.shared();
+        loop {
+            let changed = shared.changed.notified();
+            tokio::pin!(changed);
+            changed.as_mut().enable();
+            // Check this first: a loss is recorded before it counts as confirmed.
+            let (confirmed, failed) = {
+                let outbox = shared.outbox.lock();
+                (outbox.unconfirmed(target).next().is_none(), outbox.failed.clone())
+            };
+            shared.report_loss("a flush")?;
+            if confirmed {
+                return Ok(());
+            }
+            if let Some(error) = failed {
+                return Err(error);
+            }
+            changed.await;
+        }
+    }
+
+    /// Sends a request to the first connected node itself. A [`Response::Failed`] is returned as [`Error::Failed`].
+    /// With a `limit` of [`Duration::MAX`] it waits for as long as the connection lasts.
+    pub fn request(&self, request: Request, limit: Duration) -> BoxFuture<'_, Result<Response, Error>> {
+        Box::pin(async move { self.within(&request, limit, link::request(self.shared(), &request)).await })
+    }
+
+    async fn within(
+        &self,
+        request: &Request,
+        limit: Duration,
+        answer: impl Future<Output = Result<Response, Error>>,
+    ) -> Result<Response, Error> {
+        match timeout(limit, answer).await {
+            Ok(Ok(Response::Failed(failed))) => Err(Error::Failed(failed)),
+            Ok(answered) => answered,
+            Err(_) => Err(Error::Timeout { doing: link::request_name(request), waited: limit }),
+        }
+    }
+
+    fn strange(&self, response: &Response) -> Error {
+        let kind = format!("{response:?}");
+        let kind: String = kind.chars().take_while(|c| c.is_alphanumeric()).collect();
+        Error::Protocol { address: self.address(), detail: format!("unexpected response `{kind}`") }
+    }
+
+    /// Writes all tells, waits until the node has them and every ask is answered, and closes.
+    ///
+    /// # Errors
+    /// Those of [`Client::flush`].
+    pub fn close(self) -> BoxFuture<'static, Result<(), Error>> {
+        Box::pin(async move {
+            let shared = self.shared();
+            shared.begin_close();
+            loop {
+                let changed = shared.changed.notified();
+                tokio::pin!(changed);
+                changed.as_mut().enable();
+                if shared.known.lock().ended {
+                    break;
+                }
+                changed.await;
+            }
+            shared.report_loss("the close")
+        })
+    }
+
+    fn shared(&self) -> &Arc<Shared> {
+        &self.0.0
+    }
+
+    #[inline(always)]
+    fn is_registered<M: MessageOf>(&self) -> bool {
+        self.shared().type_ids.contains(&M::Actor::TYPE)
+    }
+
+    /// Returns the id of an actor whose type this client has registered.
+    fn typed<M: MessageOf>(&self, key: Key) -> Result<ActorId, Error> {
+        if !self.is_registered::<M>() {
+            return Err(Error::NotRegistered { name: M::Actor::NAME });
+        }
+        Ok(ActorId::new(M::Actor::TYPE, key))
+    }
+
+    async fn push_ask(
+        &self,
+        to: ActorId,
+        size: usize,
+        limit: Duration,
+        write: impl Fn(&mut [u8]),
+        name: &impl Fn() -> String,
+    ) -> Result<Asked, AskError> {
+        let deadline = Instant::now() + limit;
+        let shared = self.shared();
+        let ticket = match shared.try_ask(to, size, &write)? {
+            Some(ticket) => ticket,
+            None => timeout_at(deadline, shared.when_room(|| shared.try_ask(to, size, &write)))
+                .await
+                .map_err(|_| AskError::Deadline { actor: name(), waited: limit })??,
+        };
+        Ok(Asked { client: self.clone(), ticket: Some(ticket), deadline, limit })
+    }
+}
+
+#[inline(always)]
+fn write_plain<M: Plain>(message: &M, payload: &mut [u8]) {
+    assert_eq!(payload.len(), M::SIZE);
+    // SAFETY: the slice has SIZE bytes, as was just checked.
+    unsafe { message.write(payload.as_mut_ptr()) }
+}
+
+fn typed_name<M: MessageOf>(key: Key) -> impl Fn() -> String {
+    move || format!("`{}` {key}", M::Actor::NAME)
+}

@@ -1,0 +1,20 @@
+//! The client of a Ringhold cluster, for programs that talk to actors and run none.
+//!
+//! It has the same paths as the crate `ringhold`, which adds the node and the command line. Depend on it under that name,
+//! because the code that [`actor`] generates uses it:
+//!
+//! ```toml
+//! ringhold = { package = "ringhold-client", version = "0.1" }
+//! ```
+//!
+//! Read [`client::Client`] first.
+
+pub mod client;
+
+pub use ringhold_kernels::collections::{Map, Ring};
+pub use ringhold_kernels::id::{ActorId, Key};
+pub use ringhold_kernels::registry::Registry;
+#[doc(hidden)]
+pub use ringhold_kernels::rt;
+pub use ringhold_kernels::text::Text;
+pub use ringhold_macros::{actor, shared};

@@ -1,0 +1,413 @@
+//! The configuration of a node: one TOML file, every field with a default.
+//!
+//! Each field is declared once, in `Config::visit`, with its rule and its documentation. Reading, checking and printing
+//! (`ringhold config default`) are passes over that declaration, so they cannot disagree. A file is checked as a whole:
+//! [`Config::load`] returns every problem, each with field, value, rule and fix.
+
+mod check;
+mod cores;
+mod defaults;
+mod fields;
+mod print;
+mod read;
+#[doc(hidden)]
+pub mod rule;
+#[doc(hidden)]
+pub mod secret;
+mod source;
+mod typed;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+pub use crate::runtime::logs::{Format, Level, Log};
+pub use cores::{CoreList, Cores};
+#[doc(hidden)]
+pub use source::Source;
+
+use rule::Rule;
+
+/// All settings of a node. `Config::default()` runs a node.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Config {
+    pub node: Node,
+    pub tls: Tls,
+    pub devices: Devices,
+    pub queues: Queues,
+    pub actors: Actors,
+    pub limits: Limits,
+    pub checkpoints: Checkpoints,
+    pub dead_letters: DeadLetters,
+    pub health: Health,
+    pub telemetry: Telemetry,
+    pub supervision: Supervision,
+    pub log: Log,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Node {
+    /// For people; `None` for the host's name.
+    pub name: Option<String>,
+    pub cluster: String,
+    pub data_dir: PathBuf,
+    pub listen: SocketAddr,
+    /// `HOST:PORT` at which other nodes reach it; `None` for the address on which it listens.
+    pub advertise: Option<String>,
+    /// The failure domain that it is in.
+    pub zone: Option<String>,
+    /// Nodes of the cluster to join, `HOST:PORT`; with none, a node without a cluster founds one.
+    pub join: Vec<String>,
+    /// How long the node may run its devices without hearing from the cluster's leader: the same on all nodes of a cluster.
+    pub lease: Duration,
+    pub drain_timeout: Duration,
+}
+
+/// All three or none. With none, the node creates a certificate authority of its own in the data folder.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Tls {
+    pub ca_file: Option<PathBuf>,
+    pub certificate_file: Option<PathBuf>,
+    pub key_file: Option<PathBuf>,
+}
+
+/// At least one device.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Devices(pub Vec<Device>);
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Device {
+    pub kind: DeviceKind,
+    /// `None` for the kind and its number: see [`Config::device_name`].
+    pub name: Option<String>,
+    /// `None` lets the node choose.
+    pub workers: Option<u32>,
+    /// The number of a CUDA device's GPU.
+    pub gpu: u32,
+    /// For a device that has memory of its own; `None` lets the node choose.
+    pub memory_bytes: Option<u64>,
+    pub cores: Cores,
+    pub host: Host,
+    pub fallback: Fallback,
+}
+
+/// What a device fails over to if its GPU fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fallback {
+    /// A GPU of this machine that no device uses, then the CPU.
+    Auto,
+    Cpu,
+    None,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeviceKind {
+    /// A CUDA device on each usable GPU, or a CPU device if there is none. This is decided when a node starts: see
+    /// `device::cuda::plan`.
+    Auto,
+    Cpu,
+    /// A GPU's ring kernel.
+    Cuda,
+    /// A GPU's ring kernel, compiled by the host's compiler and run by threads: for trying and testing.
+    Emulated,
+}
+
+impl DeviceKind {
+    /// Each kind as it is written in a configuration.
+    pub const ALL: [(&str, DeviceKind); 4] = [
+        ("auto", DeviceKind::Auto),
+        ("cpu", DeviceKind::Cpu),
+        ("cuda", DeviceKind::Cuda),
+        ("emulated", DeviceKind::Emulated),
+    ];
+
+    pub fn word(self) -> &'static str {
+        DeviceKind::ALL.iter().find(|(_, kind)| *kind == self).expect("every kind is listed").0
+    }
+}
+
+/// Where a device runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Host {
+    /// In a process of its own: its crash costs its own state and nothing else.
+    Process,
+    /// In the node's process.
+    InProcess,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Queues {
+    pub ingress_slots: u32,
+    pub egress_slots: u32,
+    pub inbox_slots: u32,
+    pub slot_bytes: u32,
+    pub overflow: Overflow,
+    pub high_water_percent: u32,
+    pub low_water_percent: u32,
+    pub target_delay: Duration,
+    pub refuse_after: Duration,
+    pub batch_messages: u32,
+    pub batch_delay: Duration,
+}
+
+/// What happens to a message from outside when its device is full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Overflow {
+    Block,
+    DropOldest,
+    DropNewest,
+    Reject,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Actors {
+    pub threads_per_actor: u32,
+    /// The names of the actor types whose output is sent only once it is durable; the others are `fast`.
+    pub committed: Vec<String>,
+    /// The names of the actor types of which all tenants have the same actors.
+    pub shared: Vec<String>,
+    /// How long a worker may hold one message, by the name of the actor type. The others have `supervision.stalled_after`.
+    pub deadlines: BTreeMap<String, Duration>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Checkpoints {
+    pub enabled: bool,
+    pub interval: Duration,
+    /// The interval if a committed actor type is registered.
+    pub committed_interval: Duration,
+    pub retained_bytes: u64,
+    pub kept: u32,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Limits {
+    pub sessions: u32,
+    /// For the node and its device hosts together; `None` for no limit.
+    pub memory_bytes: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Health {
+    /// Where health is served over HTTP; `None` for nowhere.
+    pub listen: Option<SocketAddr>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Telemetry {
+    /// The collector that metrics and traces are sent to; `None` for none.
+    pub otlp: Option<String>,
+    /// One in so many messages is traced; zero for none.
+    pub traced_one_in: u32,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct DeadLetters {
+    pub kept: u64,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Supervision {
+    pub stalled_after: Duration,
+    pub restart_backoff_min: Duration,
+    pub restart_backoff_max: Duration,
+    pub breaker_failures: u32,
+    pub breaker_window: Duration,
+    pub breaker_retry_min: Duration,
+    pub breaker_retry_max: Duration,
+}
+
+/// The most devices that a node runs, including those that it has received since it started and those that it no longer runs.
+pub const DEVICES_MAX: usize = 256;
+
+/// Where a node listens, and where a client looks for one, unless configured otherwise.
+pub const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 7420);
+
+impl Devices {
+    /// Returns the name of a device: its own, or its kind and its number among devices of that kind. Kind `auto` counts as a CPU
+    /// device, which it becomes if there is no GPU.
+    pub fn name(&self, index: usize) -> String {
+        let kind = |device: &Device| if device.kind == DeviceKind::Auto { DeviceKind::Cpu } else { device.kind };
+        let device = &self.0[index];
+        let number = self.0[..index].iter().filter(|other| kind(other) == kind(device)).count();
+        device.name.clone().unwrap_or_else(|| format!("{}{number}", kind(device).word()))
+    }
+}
+
+/// What is checked. Each includes the one before it.
+#[derive(Clone, Copy)]
+#[doc(hidden)]
+pub enum Checks<'a> {
+    /// The rules of the fields: enough to find a node and its data.
+    Values,
+    /// Whether they fit this machine.
+    Machine,
+    /// Whatever else this function finds.
+    Also(&'a dyn Fn(&Config) -> Vec<Problem>),
+}
+
+/// A pass over all fields, in the order of the file.
+trait Visitor: Sized {
+    /// Starts the table `[name]`, which the following fields are in.
+    fn section(&mut self, name: &'static str, about: &'static str);
+
+    /// Visits the tables `[[name]]`; `each` visits the fields of one.
+    fn sections<T: Default>(
+        &mut self,
+        name: &'static str,
+        about: &'static str,
+        items: &mut Vec<T>,
+        each: fn(&mut T, &mut Self),
+    );
+
+    fn field<T, R: Rule<T>>(&mut self, name: &'static str, value: &mut T, rule: R, about: &'static str);
+}
+
+impl Config {
+    /// Returns the configured name, or the kind and the number among the devices of that kind: `cpu0`, `cpu1`.
+    pub fn device_name(&self, index: usize) -> String {
+        self.devices.name(index)
+    }
+
+    /// Returns this configuration as a file that documents every field.
+    pub fn to_toml(&self) -> String {
+        print::print(self)
+    }
+
+    /// Reads the file, if there is one, applies `overrides`, and checks the result.
+    pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Config, Error> {
+        Config::check_all(file.map(Source::open).transpose()?, overrides, Checks::Machine)
+    }
+
+    #[doc(hidden)]
+    pub fn check_all(source: Option<Source>, overrides: &Overrides, checks: Checks<'_>) -> Result<Config, Error> {
+        let mut config = Config::default();
+        let mut problems = Vec::new();
+        let mut lines = read::Lines::default();
+        if let Some(source) = &source {
+            lines = read::read(source.text()?, &mut config, &mut problems);
+        }
+        overrides.apply(&mut config, &mut lines);
+        let mut found = match checks {
+            Checks::Values => check::values(&config),
+            Checks::Machine | Checks::Also(_) => config.check(),
+        };
+        if let Checks::Also(check) = checks {
+            // If a field is wrong already, one problem with it is enough.
+            let more = check(&config).into_iter();
+            let more: Vec<Problem> = more.filter(|more| found.iter().all(|known| known.field != more.field)).collect();
+            found.extend(more);
+        }
+        for problem in found {
+            // A field that could not be read has its default now, so another problem with it is no news.
+            if !problems.iter().any(|known| known.field == problem.field) {
+                problems.push(lines.place(problem));
+            }
+        }
+        read::leave_out_consequences(&mut problems);
+        problems.sort_by_key(|problem| problem.line.unwrap_or(usize::MAX));
+        if problems.is_empty() {
+            Ok(config)
+        } else {
+            Err(Error::Invalid(Invalid { file: source.and_then(|source| source.file), problems }))
+        }
+    }
+
+    /// Returns every problem with these values on this machine.
+    pub fn check(&self) -> Vec<Problem> {
+        check::check(self)
+    }
+}
+
+/// The flags that replace values of the file.
+#[derive(Clone, Debug, Default)]
+pub struct Overrides {
+    /// `--data-dir`
+    pub data_dir: Option<PathBuf>,
+    /// `--listen`; port 0 takes any free port.
+    pub listen: Option<SocketAddr>,
+    /// `--join`; if empty, the file's value stays.
+    pub join: Vec<String>,
+}
+
+impl Overrides {
+    fn apply(&self, config: &mut Config, lines: &mut read::Lines) {
+        if let Some(data_dir) = &self.data_dir {
+            config.node.data_dir = data_dir.clone();
+            lines.forget("node.data_dir");
+        }
+        if let Some(listen) = self.listen {
+            config.node.listen = listen;
+            lines.forget("node.listen");
+        }
+        if !self.join.is_empty() {
+            config.node.join = self.join.clone();
+            lines.forget("node.join");
+        }
+    }
+}
+
+/// One thing that is wrong, and how to fix it.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct Problem {
+    /// `queues.slot_bytes`, `devices[1].workers`.
+    pub field: String,
+    /// The line in the file, from 1; `None` for a default or a flag.
+    pub line: Option<usize>,
+    /// The value as written, in TOML.
+    pub value: String,
+    /// What it must be.
+    pub rule: String,
+    /// What to write instead.
+    pub fix: String,
+}
+
+/// Why a configuration could not be loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(
+        "the configuration {} cannot be read: {source}{}", path.display(),
+        if source.kind() == std::io::ErrorKind::NotFound { "; write one with `ringhold config default`" } else { "" }
+    )]
+    Unreadable { path: PathBuf, source: std::io::Error },
+    #[error("the configuration {} is not text: line {line} holds bytes that are not UTF-8. Save it as UTF-8", path.display())]
+    NotText { path: PathBuf, line: usize },
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
+}
+
+/// Everything that is wrong with a configuration.
+#[derive(Debug, thiserror::Error)]
+pub struct Invalid {
+    pub file: Option<PathBuf>,
+    pub problems: Vec<Problem>,
+}
+
+impl fmt::Display for Invalid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let count = self.problems.len();
+        write!(f, "the configuration has {count} error{}", if count == 1 { "" } else { "s" })?;
+        for problem in &self.problems {
+            write!(f, "\n\n")?;
+            match (&self.file, problem.line) {
+                (Some(file), Some(line)) => write!(f, "{}:{line}: ", file.display())?,
+                (None, Some(line)) => write!(f, "line {line}: ")?,
+                (_, None) => {}
+            }
+            write!(f, "{problem}")?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let equals = if self.value.is_empty() { "" } else { " = " };
+        write!(f, "{}{equals}{}\n  rule: {}\n  fix:  {}", self.field, self.value, self.rule, self.fix)
+    }
+}
+
+#[cfg(test)]
+mod tests;

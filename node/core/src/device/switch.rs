@@ -1,0 +1,221 @@
+//! A cut of a device at which it switches to other shards: what is sent to its workers for that, and what of the cut leaves.
+
+use std::collections::VecDeque;
+
+use ringhold_kernels::checkpoint::{self, Cut, Kind as RecordKind, Record};
+use ringhold_kernels::link::Link;
+use ringhold_kernels::message::Kind;
+use ringhold_kernels::outbox::Owners;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::checkpointer;
+use super::former::Conversion;
+use super::gateway::Left;
+use super::stamps::{corrected, corrected_record};
+use crate::membership::shards::{SHARD_SET_BYTES, ShardSet};
+
+/// What a cut must do besides a checkpoint.
+pub(crate) struct Switch {
+    /// The new owners of shards, for the workers.
+    pub owners: Owners,
+    /// Records of what arrives, in order; empty if nothing does.
+    pub arriving: Vec<u8>,
+    /// The gateway admits messages for what arrives once the workers have it.
+    pub opens: bool,
+    /// What arrives is coming back: the cut, which was made before that, lacks it, and so is no checkpoint.
+    pub returns: bool,
+    pub leaving: Option<Leaving>,
+    /// What the workers had of the shards that leave.
+    pub left: Vec<LeftLane>,
+    /// The workers use the new table, whatever became of the checkpoint.
+    pub done: bool,
+    /// When the gateway was opened.
+    pub opened: Option<Instant>,
+}
+
+/// Shards that leave by a cut.
+pub(crate) struct Leaving {
+    pub shards: ShardSet,
+    /// The number of the adoption by which the target takes them over.
+    pub adoption: u64,
+    /// Receives all that is to be transferred as soon as the device is cut: the transfer need not wait for the checkpoint.
+    pub carried: oneshot::Sender<Carried>,
+}
+
+impl Switch {
+    /// Creates a switch at which shards leave, and returns it with the receiver of what is to be transferred.
+    pub fn leaving(owners: Owners, shards: ShardSet, adoption: u64) -> (Switch, oneshot::Receiver<Carried>) {
+        let (carried, there) = oneshot::channel();
+        (Switch { leaving: Some(Leaving { shards, adoption, carried }), ..Switch::new(owners) }, there)
+    }
+
+    pub fn new(owners: Owners) -> Switch {
+        Switch {
+            owners,
+            arriving: Vec::new(),
+            opens: false,
+            returns: false,
+            leaving: None,
+            left: Vec::new(),
+            done: false,
+            opened: None,
+        }
+    }
+
+    /// Returns what to send down each lane.
+    pub fn down(&self, link: &Link, epoch: u64) -> VecDeque<Vec<u8>> {
+        let mut lanes: VecDeque<Vec<u8>> = (0..link.lanes()).map(|_| Vec::new()).collect();
+        let (router, mut hlc, mut at) = (link.router(), 0, 0);
+        let payload_bytes_max = link.segment().shape().payload_bytes_max();
+        for record in checkpoint::records(&self.arriving) {
+            let record = record.expect("what arrives was written as records");
+            let end = at + bytes_of(&self.arriving[at..]);
+            if let Record::Cut(cut) = record {
+                hlc = hlc.max(cut.hlc);
+            }
+            if let Some(lane) = router.lane_of_record(&record) {
+                match record.too_large(payload_bytes_max) {
+                    Some((header, payload)) => {
+                        let lane = router.lane_of_record(&Record::Out { header, payload }).unwrap_or(lane);
+                        checkpoint::push_message(&mut lanes[lane], RecordKind::Out, 0, &header, payload);
+                    }
+                    None => lanes[lane].extend_from_slice(&self.arriving[at..end]),
+                }
+            }
+            at = end;
+        }
+        for (lane, bytes) in lanes.iter_mut().enumerate() {
+            checkpoint::push_cut(bytes, &Cut { epoch, lane: lane as u32, ingress: 0, egress: 0, hlc });
+        }
+        lanes
+    }
+}
+
+/// Returns the size in bytes of the record that starts here.
+fn bytes_of(records: &[u8]) -> usize {
+    let len = u32::from_le_bytes(records[4..8].try_into().expect("four bytes"));
+    checkpoint::HEAD_BYTES + (len as usize).next_multiple_of(8)
+}
+
+/// What one lane's part of a cut had of shards that leave, by the order in which it is transferred.
+#[derive(Default)]
+pub(crate) struct LeftLane {
+    actors: Vec<u8>,
+    /// Timers, and messages that actors had sent out of the device.
+    sent: Vec<u8>,
+    queued: [Vec<u8>; 2],
+    hlc: u64,
+}
+
+impl LeftLane {
+    /// Adds a record, if it leaves.
+    pub fn look(&mut self, leaving: &ShardSet, record: &Record<'_>, bytes: &[u8]) {
+        match record {
+            Record::Actor { id, .. } if leaving.has(id.key) => self.actors.extend_from_slice(bytes),
+            Record::Queued { phase, header, .. } if leaving.has(header.to().key) => {
+                self.queued[usize::from(*phase)].extend_from_slice(bytes);
+            }
+            Record::Timer { header, .. } if leaving.has(header.from().key) => self.sent.extend_from_slice(bytes),
+            Record::Out { header, .. } if header.is(Kind::Tell) && leaving.has(header.from().key) => {
+                self.sent.extend_from_slice(bytes);
+            }
+            Record::Cut(cut) => self.hlc = self.hlc.max(cut.hlc),
+            _ => {}
+        }
+    }
+}
+
+/// What is transferred from one device to another: a stream of records, in the order in which they are loaded.
+pub struct Carried(pub Vec<u8>);
+
+/// The kind of the record that an adoption begins with: its number u64, wall time of the cut u64 (µs since the Unix epoch), the
+/// shards, a bit for each.
+const ADOPTION: u8 = 15;
+
+impl Carried {
+    /// Combines what the workers and the gateway had. `cut_us` is when the device was cut.
+    pub(crate) fn new(number: u64, cut_us: u64, shards: &ShardSet, lanes: &[LeftLane], left: &Left) -> Carried {
+        let mut bytes = Vec::new();
+        let mut head = Vec::with_capacity(16 + SHARD_SET_BYTES);
+        [number, cut_us].iter().for_each(|word| head.extend(word.to_le_bytes()));
+        head.extend(shards.to_bytes());
+        checkpoint::push_node(&mut bytes, ADOPTION, &head);
+        bytes.extend_from_slice(&left.clients);
+        lanes.iter().for_each(|lane| bytes.extend_from_slice(&lane.actors));
+        // What had come out of the device was sent before what had not.
+        bytes.extend_from_slice(&left.outs);
+        lanes.iter().for_each(|lane| bytes.extend_from_slice(&lane.sent));
+        for phase in 0..2 {
+            lanes.iter().for_each(|lane| bytes.extend_from_slice(&lane.queued[phase]));
+        }
+        bytes.extend_from_slice(&left.blocked);
+        let hlc = lanes.iter().map(|lane| lane.hlc).max().unwrap_or(0);
+        checkpoint::push_cut(&mut bytes, &Cut { hlc, ..Cut::default() });
+        Carried(bytes)
+    }
+
+    /// Returns when the device was cut, and which shards left; `None` if these are not the records of an adoption.
+    pub fn head(&self) -> Option<(u64, ShardSet)> {
+        let Record::Node { kind: ADOPTION, body } = checkpoint::records(&self.0).next()?.ok()? else { return None };
+        let cut_us = u64::from_le_bytes(*body.get(8..)?.first_chunk()?);
+        Some((cut_us, ShardSet::from_bytes(body.get(16..)?.first_chunk()?)))
+    }
+
+    /// Returns the same for another node, whose steady clock says `now_us` and has nothing in common with the source's: timers
+    /// wait for as long as they had left at the cut. `None` if these are not the records of an adoption.
+    pub fn rebased(&self, now_us: u64) -> Option<Carried> {
+        let (cut_us, _) = self.head()?;
+        let mut bytes = Vec::with_capacity(self.0.len());
+        self.each(|record, own| {
+            match *record {
+                Record::Timer { due_us, header, payload } => {
+                    let (due_us, header) = (now_us + due_us.saturating_sub(cut_us), corrected(header, now_us));
+                    checkpoint::push_timer(&mut bytes, due_us, &header, payload);
+                }
+                Record::Node { kind: ADOPTION, body } => {
+                    let mut head = body.to_vec();
+                    head[8..16].copy_from_slice(&now_us.to_le_bytes());
+                    checkpoint::push_node(&mut bytes, ADOPTION, &head);
+                }
+                _ => bytes.extend_from_slice(corrected_record(record, own, now_us).as_deref().unwrap_or(own)),
+            }
+            Ok::<(), checkpoint::Error>(())
+        })
+        .ok()?;
+        Some(Carried(bytes))
+    }
+
+    /// Returns the same as the present versions of its actor types have it.
+    ///
+    /// # Errors
+    /// If something of it cannot be converted.
+    pub(crate) fn converted(self, former: &Conversion) -> Result<Carried, checkpointer::Error> {
+        if !former.is_needed() {
+            return Ok(self);
+        }
+        let mut bytes = Vec::with_capacity(self.0.len());
+        self.each(|record, own| {
+            former.each::<checkpointer::Error>(record, own, |_, now| {
+                bytes.extend_from_slice(now);
+                Ok(())
+            })
+        })?;
+        Ok(Carried(bytes))
+    }
+
+    /// Calls `each` with every record and its bytes.
+    pub fn each<E: From<checkpoint::Error>>(
+        &self,
+        mut each: impl FnMut(&Record<'_>, &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut at = 0;
+        for record in checkpoint::records(&self.0) {
+            let record = record?;
+            let end = at + bytes_of(&self.0[at..]);
+            each(&record, &self.0[at..end])?;
+            at = end;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,516 @@
+//! Founds a cluster, joins one, or rejoins the one that the node belongs to.
+
+mod ask;
+mod left_out;
+mod record;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use ringhold_cluster::control::state::{
+    self, Admission, Command, Device, DeviceNumber, Member, NodeNumber, Outcome, Refused, State, id_text,
+};
+use ringhold_cluster::control::{self, Control, failover};
+use ringhold_cluster::peers::{CallError, PeerRefused};
+use ringhold_storage::raft_log;
+use tokio::time::{Instant, sleep};
+
+use super::calls::PeerCalls;
+use super::protocol::{Message, NotJoined, Reply};
+use super::replicas::{ReplicaRequest, ReplicaResponse};
+use super::{Cluster, MembershipRecord, Options};
+use crate::runtime::signal::WaitsFor;
+pub use left_out::{LeftOut, has_run};
+pub(super) use record::devices_lost;
+pub use record::keep_devices;
+pub use record::{StoppedMember, found, restore, stopped_member};
+use record::{begins_with, found_as, record};
+
+/// How long a node tries to join before it gives up: the nodes that it is to join may only be starting.
+const JOIN_LIMIT: Duration = Duration::from_secs(60);
+/// How long one attempt at one node may take.
+const ATTEMPT_LIMIT: Duration = Duration::from_secs(5);
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(250);
+/// How long another process may take to say that it has this node's id.
+const PRESENT_LIMIT: Duration = Duration::from_secs(1);
+/// How long a node waits for the log before it asks whether it is still a member.
+const LOG_LIMIT: Duration = Duration::from_secs(2);
+/// How long a node waits before it logs for what, and how often it does so from then on.
+const SAY_AFTER: Duration = Duration::from_secs(1);
+const SAY_EVERY: Duration = Duration::from_secs(5);
+/// What to do if a node does not find the other members.
+const MOVED: &str = ". If they have other addresses now, name one of them in `node.join`, and start this node again";
+
+/// Why a node cannot found, join or rejoin its cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Log(#[from] raft_log::Error),
+    #[error(transparent)]
+    Control(#[from] control::Error),
+    #[error(
+        "the data folder's record of its cluster cannot be read ({0}): restore the folder from a backup, or join with an empty one"
+    )]
+    Record(String),
+    #[error("the replicas of other nodes' devices cannot be read: {0}")]
+    Replicator(#[from] ringhold_storage::checkpoints::Error),
+    #[error("the cluster does not admit this node: {0}")]
+    Refused(#[from] Refused),
+    #[error("node {address} does not admit this one: {why}")]
+    NotJoined { address: String, why: NotJoined },
+    #[error(transparent)]
+    Stranger(CallError),
+    #[error("node {address} refuses this one: {why}")]
+    Unwanted { address: String, why: PeerRefused },
+    #[error("no cluster could be joined in {} s: {}", JOIN_LIMIT.as_secs(), each(.0))]
+    Unreachable(Vec<(String, String)>),
+    #[error(
+        "the data folder already belongs to cluster `{name}`, which this node founded and which has no other member: to keep using it, \
+         leave `node.join` out until another node has joined it; to join another cluster, start with an empty data folder (`--data-dir`)"
+    )]
+    FoundedOwn { name: String },
+    #[error("the data folder already belongs to cluster `{name}` ({id}): use an empty one for another cluster")]
+    MembershipRecord { name: String, id: String },
+    #[error("node {number} was removed from cluster `{name}`: to join again, start it with an empty data folder")]
+    Removed { number: u32, name: String },
+    #[error(
+        "the configuration lacks device `{name}`, which is still needed, though it owns no shards: {why}. Start the node with the devices as \
+         they were, let it run for a moment, and leave the device out then"
+    )]
+    StillNeeded { name: String, why: String },
+    #[error(
+        "another process is already running as this node (id {id}), at {address}: stop it. If the data folder was copied, only one of the two may be \
+         used: start the other with an empty one"
+    )]
+    Duplicate { id: String, address: String },
+}
+
+fn each(attempts: &[(String, String)]) -> String {
+    attempts.iter().map(|(address, why)| format!("{address}: {why}")).collect::<Vec<_>>().join("; ")
+}
+
+/// Implements [`Cluster::start`]. Returns the numbers of the node's devices, in their order.
+pub(super) async fn start(cluster: &Cluster, port: u16, waits_for: &WaitsFor) -> Result<Vec<DeviceNumber>, Error> {
+    let options = &cluster.options;
+    let (said, asked) = (Mutex::default(), Mutex::default());
+    let joining = Joining { cluster, options, port, waits_for, said, asked };
+    let belongs = match record(&options.log)? {
+        Some(belongs) => belongs,
+        None if options.join.is_empty() => found_as(&options.log, &options.node.cluster, &*options.network)?,
+        None => {
+            waits_for.set("it waits for one of the nodes that it is to join");
+            joining.join().await?
+        }
+    };
+    if belongs.cluster_name != options.node.cluster {
+        let (name, configured) = (&belongs.cluster_name, &options.node.cluster);
+        tracing::warn!(
+            "the node belongs to cluster `{name}`, and its configuration says `{configured}` (node.cluster): the cluster keeps its name. Other nodes \
+             join only with that one"
+        );
+    }
+    waits_for.set("it waits for a majority of the cluster's nodes");
+    cluster.known.lock().belongs = Some(belongs.clone());
+    let control = Control::start(control::Options {
+        number: belongs.number.into(),
+        log: options.log.clone(),
+        disk: options.jobs.clone(),
+        calls: Arc::new(PeerCalls(cluster.peers.clone())),
+        network: options.network.clone(),
+        timing: control::Timing::of_lease(options.lease),
+    })
+    .await?;
+    control.advertise(&cluster.address());
+    control.look_at(options.join.clone());
+    // It is set only here.
+    let _ = cluster.control.set(control);
+    let coming = async {
+        if belongs.founder {
+            joining.begin(&belongs).await?;
+        }
+        let devices = joining.come_back(&belongs).await?;
+        joining.give_up_lost_copies().await?;
+        Ok::<_, Error>(devices)
+    };
+    let devices = tokio::select! {
+        biased;
+        why = cluster.control().stopped() => return Err(control::Error::Stopped(why).into()),
+        devices = coming => devices?,
+    };
+    if !options.join.is_empty()
+        && belongs.founder
+        && cluster.state().nodes.len() == 1
+        && !cluster.state().was_removed(2)
+    {
+        return Err(Error::FoundedOwn { name: belongs.cluster_name });
+    }
+    waits_for.set("");
+    Ok(devices)
+}
+
+/// A node that is founding, joining or rejoining a cluster.
+struct Joining<'a> {
+    cluster: &'a Cluster,
+    options: &'a Options,
+    port: u16,
+    waits_for: &'a WaitsFor,
+    /// When the node logs next what it waits for.
+    said: Mutex<Option<Instant>>,
+    /// When a member last agreed to send it the log.
+    asked: Mutex<Option<Instant>>,
+}
+
+impl Joining<'_> {
+    /// Initializes the founder's log, unless that was done before.
+    async fn begin(&self, belongs: &MembershipRecord) -> Result<(), Error> {
+        let control = self.cluster.control();
+        if control.state().cluster.is_some() {
+            return Ok(());
+        }
+        // An interrupted start may have got this far.
+        if control.members().voters.is_empty() {
+            control.initialize(&self.cluster.address()).await?;
+        }
+        let cluster = state::Cluster { id: belongs.cluster, name: belongs.cluster_name.clone() };
+        let found = match begins_with(&self.options.log)? {
+            Some(state) => Command::from(state),
+            None => Command::Found { cluster, shards: self.options.shards },
+        };
+        self.propose(found, "for its own log").await.map(|_| ())
+    }
+
+    /// Updates the cluster's record of the node, and returns the numbers of the node's devices.
+    async fn come_back(&self, belongs: &MembershipRecord) -> Result<Vec<DeviceNumber>, Error> {
+        self.refuse_to_be_two().await?;
+        let known = |state: &State| {
+            let (number, member) = state.by_id(&self.options.id)?;
+            let devices: Vec<_> = self
+                .options
+                .devices
+                .iter()
+                .map(|about| {
+                    state.devices_of(number).find(|(_, device)| device.about == *about).map(|(device, _)| device)
+                })
+                .collect::<Option<_>>()?;
+            (member.incarnation == self.cluster.incarnation).then_some(devices)
+        };
+        let since = Instant::now();
+        let control = self.cluster.control();
+        loop {
+            let seen = control.changes();
+            let state = control.state();
+            if let Some(devices) = known(&state) {
+                let given_up = state.times_given_up(belongs.number);
+                self.cluster.known.lock().given_up = given_up;
+                if let Some(differ) = state.other_grades(&state.nodes[&belongs.number]) {
+                    tracing::warn!("until it is the same on all nodes, {differ}");
+                }
+                return Ok(devices);
+            }
+            let is_known = state.by_id(&self.options.id).is_some();
+            let mut waits = "for the cluster's log".to_owned();
+            // A node that has just joined is in the cluster's log, and will learn so from it.
+            if is_known || belongs.founder {
+                self.hand_on_what_is_lost().await?;
+                self.let_devices_go().await?;
+                self.admit(belongs).await?;
+            } else if since.elapsed() > LOG_LIMIT {
+                self.refuse_where_refused(&state).await?;
+                if control.members().addresses.is_empty() {
+                    waits = self.ask_for_log(belongs).await?;
+                }
+            }
+            self.say(&waits);
+            let _ = tokio::time::timeout(PAUSE, control.changed(seen)).await;
+        }
+    }
+
+    /// Hands over the devices that this node ran at its last start and has no checkpoint of any more, because its disk was
+    /// emptied or the data was moved away. Nodes with a complete copy take them over. This must happen before the node is
+    /// admitted again: from then on its devices start from what is stored here, and the copies no longer count.
+    async fn hand_on_what_is_lost(&self) -> Result<(), Error> {
+        loop {
+            let state = self.read().await?;
+            let Some((own, before)) = state.by_id(&self.options.id) else { return Ok(()) };
+            if before.incarnation == self.cluster.incarnation {
+                return Ok(());
+            }
+            let devices = match self.find_lost_checkpoints(&state, own).await {
+                Ok(devices) if devices.is_empty() => return Ok(()),
+                Ok(devices) => devices,
+                Err(why) => {
+                    self.say(&why);
+                    sleep(PAUSE).await;
+                    continue;
+                }
+            };
+            for (number, to) in &devices {
+                let (device, to) = (&state.devices[number].about.name, &state.nodes[to].name);
+                tracing::warn!(
+                    device,
+                    "this node has no checkpoint of a device that it ran, but node `{to}` has a complete copy: the device fails over to it"
+                );
+            }
+            // That run of the node has ended, because this one uses the same data folder.
+            let (run, times) = (before.incarnation, state.times_given_up(own));
+            match self
+                .propose(Command::Ended { node: own, run, times, devices }, "for other nodes to take over its devices")
+                .await
+            {
+                Ok(_) => return Ok(()),
+                // Another change to the node or its devices was agreed on first.
+                Err(Error::Refused(_)) => sleep(PAUSE).await,
+                Err(why) => return Err(why),
+            }
+        }
+    }
+
+    /// Returns, for each device of this node that has no checkpoint here but one on another node, that other node. Returns an
+    /// error with what to wait for if that is not known yet.
+    async fn find_lost_checkpoints(
+        &self,
+        state: &State,
+        own: NodeNumber,
+    ) -> Result<BTreeMap<DeviceNumber, NodeNumber>, String> {
+        let mut found = BTreeMap::new();
+        for (number, device) in
+            state.devices_of(own).filter(|(number, device)| !self.cluster.has_checkpoint(*number, device))
+        {
+            let mut others: BTreeSet<NodeNumber> = state.nodes.keys().copied().collect();
+            let mut silent = None;
+            while let Some(to) = failover::choose(state, own, &others, false).remove(&number) {
+                match self.has_copy(state, to, number, device.term).await {
+                    Ok(true) => {
+                        found.insert(number, to);
+                        break;
+                    }
+                    Ok(false) => {}
+                    Err(why) => silent = Some(why),
+                }
+                others.remove(&to);
+            }
+            // A device without shards has no actors that could be lost.
+            if let Some(why) =
+                silent.filter(|_| !found.contains_key(&number) && state.shards_of(number).next().is_some())
+            {
+                return Err(format!(
+                    "for a node with a complete copy of its device `{}`, which has no checkpoint here any more: {why}",
+                    device.about.name
+                ));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns whether a node has a checkpoint of a device that this one ran in this term.
+    async fn has_copy(&self, state: &State, node: NodeNumber, device: DeviceNumber, term: u64) -> Result<bool, String> {
+        let newest = Message::Replica { device, term, asked: ReplicaRequest::Newest };
+        match self.cluster.call_member(state, node, &newest, ATTEMPT_LIMIT).await {
+            Ok(Reply::Replica(ReplicaResponse::Has(newest))) => Ok(newest.is_some()),
+            Ok(_) => Err(format!("unexpected response from node `{}`", state.nodes[&node].name)),
+            Err(why) => Err(why.to_string()),
+        }
+    }
+
+    /// Reads the current agreed state of the cluster.
+    async fn read(&self) -> Result<Arc<State>, Error> {
+        loop {
+            match self.cluster.control().read(ATTEMPT_LIMIT).await {
+                Ok(state) => return Ok(state),
+                Err(why @ control::Error::Stopped(_)) => return Err(why.into()),
+                Err(why) => {
+                    self.refuse_where_refused(&self.cluster.state()).await?;
+                    self.say(&format!("for the agreed state of its cluster: {why}{MOVED}"));
+                }
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Tells the cluster which replicas this node has lost, although it counted as in sync with their devices: their disk was
+    /// emptied. This must happen before the node asks for its lease: from then on, those devices may fail over to it.
+    async fn give_up_lost_copies(&self) -> Result<(), Error> {
+        let own = self.cluster.number();
+        for number in self.cluster.copies_lost().await? {
+            loop {
+                let state = self.cluster.state();
+                let is_in = |device: &&Device| device.node != own && device.in_sync.contains(&own);
+                let Some(device) = state.devices.get(&number).filter(is_in) else { break };
+                let Device { term, changes, .. } = *device;
+                let command = Command::InSync { device: number, term, changes, node: own, in_sync: false };
+                match self.propose(command, "for the cluster to record which replicas it has lost").await {
+                    Ok(_) => {
+                        tracing::warn!(
+                            device = device.about.name,
+                            "the replica of the device's checkpoints is gone: it is copied again"
+                        );
+                        break;
+                    }
+                    // Another change to the device was agreed on first.
+                    Err(Error::Refused(_)) => sleep(PAUSE).await,
+                    Err(why) => return Err(why),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns an error if the node was removed, or replaced by another process. Such a node is not sent the log, but members
+    /// that are called say so. The answer of a node outside the cluster that now has a member's address does not matter.
+    async fn refuse_where_refused(&self, state: &State) -> Result<(), Error> {
+        let others = state.nodes.values().filter(|member| member.id != self.options.id).map(|member| &member.address);
+        // A node that has just started knows the others by Raft's log only: the agreed state comes once there is a leader.
+        let members = self.cluster.control().members().addresses;
+        let own = self.cluster.number();
+        let voters = members.iter().filter(|(number, _)| **number != u64::from(own)).map(|(_, address)| address);
+        let others: BTreeSet<&String> = others.chain(voters).collect();
+        let (mut answered, mut unwanted) = (false, None);
+        for address in others.into_iter().chain(&self.options.join) {
+            let (address, refused) = match self.cluster.call(address, &Message::Present, PRESENT_LIMIT).await {
+                Err(CallError::Refused { address, refused }) => (address, refused),
+                asked => {
+                    answered |= asked.is_ok();
+                    continue;
+                }
+            };
+            let belongs = self.cluster.known.lock().belongs.clone();
+            match (refused, belongs) {
+                (PeerRefused::Removed { number, .. }, Some(belongs)) if number == belongs.number => {
+                    return Err(Error::Removed { number, name: belongs.cluster_name });
+                }
+                (why @ (PeerRefused::SameIdentity { .. } | PeerRefused::Service(_)), _) => {
+                    return Err(Error::Unwanted { address, why });
+                }
+                (why @ (PeerRefused::Version { .. } | PeerRefused::Certificate | PeerRefused::Hello(_)), _) => {
+                    unwanted.get_or_insert(Error::Unwanted { address, why });
+                }
+                _ => {}
+            }
+        }
+        // A node that does not understand this one may be of any cluster.
+        unwanted.filter(|_| !answered).map_or(Ok(()), Err)
+    }
+
+    async fn admit(&self, belongs: &MembershipRecord) -> Result<(), Error> {
+        if let Some(taken) = self.cluster.address_taken(&self.cluster.state(), &self.member()).await {
+            return Err(taken.into());
+        }
+        loop {
+            let admission = Admission {
+                cluster: belongs.cluster,
+                number: Some(belongs.number),
+                member: self.member(),
+                devices: self.options.devices.clone(),
+                fresh: self.options.fresh,
+            };
+            match self.propose(Command::Admit(admission), "for the cluster to admit it again").await {
+                Ok(Outcome::Admitted { .. } | Outcome::Done) => return Ok(()),
+                Err(Error::Refused(Refused::NameTaken { .. })) if self.takes_another_name() => {}
+                Err(Error::Refused(Refused::Removed(number))) => {
+                    return Err(Error::Removed { number, name: belongs.cluster_name.clone() });
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Proposes a change until it is decided: without a majority of the voters, the node waits.
+    async fn propose(&self, command: Command, what_for: &str) -> Result<Outcome, Error> {
+        loop {
+            match self.cluster.control().propose(command.clone(), ATTEMPT_LIMIT).await {
+                Ok(applied) => return Ok(applied?),
+                Err(why @ (control::Error::Stopped(_) | control::Error::TooLarge { .. })) => return Err(why.into()),
+                Err(why) => {
+                    // A removed node gets no answer, except that it was removed.
+                    self.refuse_where_refused(&self.cluster.state()).await?;
+                    self.say(&format!("{what_for}: {why}{MOVED}"));
+                }
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Returns an error if another process runs as this node, as happens with a copied data folder.
+    async fn refuse_to_be_two(&self) -> Result<(), Error> {
+        let state = self.cluster.state();
+        // No other process can listen at this node's own address.
+        let own = self.cluster.address();
+        let Some((_, member)) = state.by_id(&self.options.id).filter(|(_, m)| m.address != own) else { return Ok(()) };
+        let there = self.cluster.call(&member.address, &Message::Present, PRESENT_LIMIT).await;
+        match there {
+            Err(CallError::Refused { refused: PeerRefused::SameIdentity { .. }, .. }) => {
+                Err(Error::Duplicate { id: id_text(&self.options.id), address: member.address.clone() })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn member(&self) -> Member {
+        let (name, address) = {
+            let known = self.cluster.known.lock();
+            (known.name.clone(), known.address.clone())
+        };
+        Member {
+            id: self.options.id,
+            incarnation: self.cluster.incarnation,
+            name,
+            address,
+            zone: self.options.zone.clone(),
+            release: self.options.node.version.clone(),
+            versions: (state::VERSION_MIN, state::VERSION),
+            types: self.options.types.clone(),
+            draining: false,
+            lease_ms: self.options.lease.as_millis() as u32,
+            committed: self.options.committed.clone(),
+        }
+    }
+
+    /// Takes another name if the configuration has none. Such a node is named after its host, and also after its port if other
+    /// nodes run on that host.
+    fn takes_another_name(&self) -> bool {
+        let port = self.port;
+        let other = format!("{}-{port}", self.options.node.name);
+        let mut known = self.cluster.known.lock();
+        let takes = !self.options.named && known.name != other;
+        if takes {
+            known.name = other;
+        }
+        takes
+    }
+
+    /// Tells clients at once, and the log now and then, what the node waits for.
+    fn say(&self, what: &str) {
+        self.waits_for.set(format!("it waits {what}"));
+        let mut said = self.said.lock();
+        let next = *said.get_or_insert_with(|| Instant::now() + SAY_AFTER);
+        if Instant::now() >= next {
+            *said = Some(Instant::now() + SAY_EVERY);
+            tracing::warn!("the node waits {what}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use ringhold_storage::blocks::InMemory;
+    use ringhold_storage::raft_log::RaftLog;
+
+    use super::*;
+
+    #[test]
+    fn what_a_node_has_of_a_device_is_lost_once_another_has_its_number() {
+        let log = RaftLog::open(Arc::new(InMemory::default()), Path::new("a disk")).unwrap();
+        let device = |name: &str, number| (name.to_string(), number);
+        assert!(devices_lost(&log, &[device("a", 0)]).unwrap().is_empty(), "it is new");
+        keep_devices(&log, &[device("a", 0), device("b", 1)]).unwrap();
+        assert!(devices_lost(&log, &[device("a", 0), device("b", 1), device("c", 2)]).unwrap().is_empty());
+        assert_eq!(devices_lost(&log, &[device("a", 3), device("b", 1)]).unwrap(), ["a"]);
+        keep_devices(&log, &[device("a", 3), device("b", 1)]).unwrap();
+        assert!(devices_lost(&log, &[device("a", 3), device("b", 1)]).unwrap().is_empty());
+    }
+}

@@ -1,0 +1,609 @@
+//! A client's session as the node sees it.
+
+mod table;
+
+pub use table::Sessions;
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{
+    AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Acquire, Ordering::Relaxed, Ordering::Release,
+    Ordering::SeqCst,
+};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use ringhold_cluster::counters::{Counters, bump};
+use ringhold_cluster::fault::Fault;
+use ringhold_cluster::frame::{FrameBuffer, session_and_number, whole_number};
+use ringhold_cluster::tls::Principal;
+use ringhold_cluster::trace::TraceContext;
+use ringhold_cluster::wire::{ANSWER_BYTES_MAX, Close, Hello, SessionStatus, Welcome};
+use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
+use ringhold_kernels::hlc::Hlc;
+use ringhold_kernels::message::{Header, Kind, Reason};
+use ringhold_kernels::tenant::Tenant;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::clients::{Arrival, Client};
+use super::former::FormerTypes;
+use super::observed::Observed;
+use super::tenants::Tenants;
+use crate::device::gateway::NewMessages;
+use crate::runtime::signal::Signal;
+use crate::runtime::tracer::{Caller, Origin, Tracer};
+
+/// Why the node no longer serves a client whose certificate was revoked.
+pub(crate) const REVOKED: &str = "the client's certificate was revoked: have an operator issue another";
+
+/// How long the answer to a timed ask is waited for. It may never come here: the ask's shard may have moved to another node.
+const TIMED_MAX: Duration = Duration::from_secs(60);
+
+/// The first version whose clients know [`Reason::OverQuota`].
+const OVER_QUOTA_SINCE: u16 = 7;
+
+/// How many traced asks of a client may wait for their answers. The traces of older ones lack the span of the ask.
+const TRACED_ASKS_MAX: usize = 64;
+
+/// One session of a client, from a hello to the next one on its connection, or to the connection's end.
+pub struct Session {
+    pub(crate) arrival: Arrival,
+    /// The last of the client's messages that an earlier connection may have carried.
+    again: u64,
+    /// The number of messages received.
+    messages_in: AtomicU64,
+    /// The number before the first message of the current frame.
+    near: AtomicU64,
+    /// The latest timestamp that the client reports to have seen.
+    heard: AtomicU64,
+    /// Whether an implausible timestamp was logged.
+    doubted: AtomicBool,
+    /// The next message is for an actor of another node.
+    pub(crate) moved: AtomicBool,
+    address: SocketAddr,
+    client: String,
+    /// The holder of the certificate that the connection presents.
+    principal: Principal,
+    admin: bool,
+    tenant: Tenant,
+    tenants: Arc<Tenants>,
+    opened: Instant,
+    asks_max: i64,
+    payload_bytes_max: usize,
+    /// Of what the client and the node say to each other.
+    version: u16,
+    counters: Arc<Counters>,
+    /// What the client knows of former versions.
+    former: FormerTypes,
+    outgoing: Mutex<Outgoing>,
+    /// Wakes the lane's writer: there are answers, a mark or a flag to send.
+    pub(crate) writer: Notify,
+    /// Wakes the lane's reader where it waits for asks to be answered or answers to be read.
+    pub(crate) reader: Notify,
+    /// Asks admitted and not yet answered. Below zero for a moment when an answer overtakes the count.
+    asks_waiting: AtomicI64,
+    /// The ask whose answer is timed, one at a time.
+    timed: TimedAsk,
+    traces: Traces,
+    observed: Arc<Observed>,
+    /// The last message of the client that the node has taken.
+    pub(crate) taken: AtomicU64,
+    /// The last message up to which all effects are durable.
+    covered: AtomicU64,
+    /// Why its connection is to end.
+    dismissal: Mutex<Option<Fault>>,
+    /// Signals `dismissal`.
+    dismissed: Notify,
+    /// Set once its lane must stop.
+    pub(crate) over: Signal,
+    pub(crate) held_back: AtomicBool,
+    /// Since when the current frame waits for room, in nanoseconds since the session's start; zero if it does not.
+    waits_since: AtomicU64,
+    answers_out: AtomicU64,
+    has_lane: AtomicBool,
+    /// The lane has ended in good order and the client has every answer.
+    pub(crate) lane_finished: AtomicBool,
+    requests_open: AtomicU32,
+}
+
+/// What is traced of the client's messages.
+#[derive(Default)]
+struct Traces {
+    decides: AtomicBool,
+    /// It has sent such a span before.
+    any_noted: AtomicBool,
+    /// The low half of a message's number, and the span that the client sends it in.
+    noted: Mutex<Option<(u32, TraceContext)>>,
+    /// Traced asks without an answer: the low half of the number, and the span. The newest first.
+    waiting: Mutex<VecDeque<(u32, u64)>>,
+    any_waits: AtomicBool,
+}
+
+#[derive(Default)]
+struct TimedAsk {
+    /// The low half of its number plus one; zero while there is none.
+    number: AtomicU64,
+    /// When it came, in nanoseconds since the session's start.
+    at_ns: AtomicU64,
+    /// The latest timestamp that the client had seen when it asked, as far as this node believes it.
+    heard: AtomicU64,
+}
+
+#[derive(Default)]
+struct Outgoing {
+    frames: FrameBuffer,
+    closed: bool,
+}
+
+impl Session {
+    pub(crate) fn new(
+        welcome: &Welcome,
+        arrival: Arrival,
+        hello: &Hello,
+        (address, principal, tenant): (SocketAddr, Principal, Tenant),
+        former: FormerTypes,
+        sessions: &Sessions,
+    ) -> Session {
+        let before = hello.lane.first.saturating_sub(1);
+        Session {
+            arrival,
+            again: hello.lane.again,
+            messages_in: AtomicU64::new(0),
+            near: AtomicU64::new(before),
+            heard: AtomicU64::new(0),
+            doubted: AtomicBool::new(false),
+            moved: AtomicBool::new(false),
+            address,
+            client: hello.client.clone(),
+            principal,
+            admin: hello.admin,
+            tenant,
+            tenants: sessions.tenants().clone(),
+            opened: Instant::now(),
+            asks_max: i64::from(welcome.asks_max),
+            payload_bytes_max: welcome.payload_bytes_max as usize,
+            version: welcome.version,
+            counters: sessions.counters().clone(),
+            former,
+            outgoing: Mutex::default(),
+            writer: Notify::new(),
+            reader: Notify::new(),
+            asks_waiting: AtomicI64::new(0),
+            timed: TimedAsk::default(),
+            traces: Traces::default(),
+            observed: sessions.observed().clone(),
+            taken: AtomicU64::new(before),
+            covered: AtomicU64::new(0),
+            dismissal: Mutex::default(),
+            dismissed: Notify::new(),
+            over: Signal::default(),
+            held_back: AtomicBool::new(false),
+            waits_since: AtomicU64::new(0),
+            answers_out: AtomicU64::new(0),
+            has_lane: AtomicBool::new(false),
+            lane_finished: AtomicBool::new(false),
+            requests_open: AtomicU32::new(0),
+        }
+    }
+
+    /// Returns the high half of the key by which its messages name their sender. It is the client's, on whichever connection.
+    pub fn number(&self) -> u32 {
+        self.arrival.client.number
+    }
+
+    /// Returns the client that the session belongs to.
+    pub fn client(&self) -> Client {
+        self.arrival.client
+    }
+
+    /// Returns the number of this connection, of all that the node has had.
+    pub fn connection(&self) -> u64 {
+        self.arrival.connection
+    }
+
+    /// Returns the full number of the client's message or ask of which a header holds the low half.
+    pub fn whole_number(&self, low: u32) -> u64 {
+        whole_number(self.near.load(Acquire), low)
+    }
+
+    /// Records a received frame. `mark` is the number before its first message.
+    pub(crate) fn receive(&self, mark: u64, messages: u32) {
+        self.near.store(mark, Release);
+        self.messages_in.fetch_add(u64::from(messages), Relaxed);
+    }
+
+    /// Records the latest timestamp that the client reports to have seen.
+    pub(crate) fn hear(&self, heard: Hlc) {
+        self.heard.fetch_max(heard.0, Relaxed);
+    }
+
+    /// Returns the time with which to stamp what the client sends, given this node's time `now`. As far as possible it is later
+    /// than every answer that the client has received, from whichever node.
+    pub fn time(&self, now: Hlc) -> Hlc {
+        let heard = Hlc(self.heard.load(Relaxed));
+        later_than(heard, now).unwrap_or_else(|| {
+            if !self.doubted.swap(true, Relaxed)
+                && let Some(left_out) = self.counters.lines.clocks.admit(self.address.ip())
+            {
+                tracing::warn!(
+                    client = self.client,
+                    address = %self.address,
+                    left_out,
+                    ahead_s = (heard.us() - now.us()) / 1_000_000,
+                    "a client reports an answer from this node's future: its messages are stamped with this node's time. \
+                     Check the clocks of the cluster's machines"
+                );
+            }
+            now
+        })
+    }
+
+    /// Returns of which types the client knows a former version.
+    pub(crate) fn former(&self) -> &FormerTypes {
+        &self.former
+    }
+
+    /// Returns whether a message of the client may be a resend: an earlier connection may have carried it, so it may have been
+    /// answered.
+    pub fn comes_again(&self, number: u64) -> bool {
+        number <= self.again
+    }
+
+    /// Returns by what to know the messages of the current frame that no earlier connection has carried.
+    pub(crate) fn sends_now(&self) -> NewMessages {
+        let near = self.near.load(Acquire);
+        NewMessages { client: self.number(), connection: self.connection(), near, after: self.again }
+    }
+
+    /// Returns the number of the last message that the node has taken.
+    pub fn taken(&self) -> u64 {
+        self.taken.load(Acquire)
+    }
+
+    /// Records that the current frame waits for room, or has all of it.
+    pub(crate) fn wait_for_room(&self, waits: bool) {
+        match waits {
+            true if self.waits_since.load(Relaxed) != 0 => {}
+            true => self.waits_since.store(self.opened.elapsed().as_nanos() as u64, Relaxed),
+            false => self.waits_since.store(0, Relaxed),
+        }
+    }
+
+    /// Records that all effects of messages up to this one are durable. Callable from any thread.
+    pub fn cover(&self, number: u64) {
+        if self.covered.fetch_max(number, SeqCst) < number {
+            self.writer.notify_one();
+        }
+    }
+
+    pub(crate) fn covered(&self) -> u64 {
+        self.covered.load(SeqCst)
+    }
+
+    /// Ends the session because its client has a new connection.
+    pub(crate) fn replace(&self) {
+        self.close();
+        self.dismiss(Fault::new(Close::TooMany, "the client has reconnected on another connection"));
+    }
+
+    /// Ends the session's connection, and tells the client why.
+    pub(crate) fn dismiss(&self, why: Fault) {
+        self.dismissal.lock().get_or_insert(why);
+        self.dismissed.notify_one();
+    }
+
+    /// Waits until the session's connection is to end, and returns why.
+    pub(crate) async fn dismissed(&self) -> Fault {
+        loop {
+            self.dismissed.notified().await;
+            if let Some(why) = self.dismissal.lock().take() {
+                return why;
+            }
+        }
+    }
+
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Returns the holder of the certificate that the connection presents.
+    pub(crate) fn principal(&self) -> &Principal {
+        &self.principal
+    }
+
+    /// Returns whose actors the client reaches.
+    pub fn tenant(&self) -> Tenant {
+        self.tenant
+    }
+
+    /// Waits, if the client's tenant sends more than it may. So many of its messages have just been taken.
+    pub(crate) async fn pace(&self, messages: u64) {
+        if self.tenant != Tenant::DEFAULT && messages > 0 {
+            self.tenants.pace(self.tenant, messages).await;
+        }
+    }
+
+    /// Returns the name that the client gives itself.
+    pub fn client_name(&self) -> &str {
+        &self.client
+    }
+
+    /// Returns the client's address.
+    pub fn client_address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Times the answer to an ask that has just come, unless another one is being timed.
+    pub(crate) fn time_ask(&self, header: &Header) {
+        let TimedAsk { number, at_ns, heard } = &self.timed;
+        let now = self.opened.elapsed().as_nanos() as u64;
+        let came = Duration::from_nanos(now.saturating_sub(at_ns.load(Relaxed)));
+        if number.load(Relaxed) == 0 || came >= TIMED_MAX {
+            at_ns.store(now, Relaxed);
+            heard.store(if self.doubted.load(Relaxed) { 0 } else { self.heard.load(Relaxed) }, Relaxed);
+            number.store(u64::from(session_and_number(header.from()).1) + 1, Release);
+        }
+    }
+
+    /// Records whether the client decides which of its messages are traced.
+    pub(crate) fn decides_on_traces(&self, decides: bool) {
+        self.traces.decides.store(decides, Relaxed);
+    }
+
+    /// Notes the span in which the client sends its next message.
+    pub(crate) fn note_trace(&self, header: &Header, context: &[u8]) {
+        let next = session_and_number(header.from()).1.wrapping_add(1);
+        self.traces.any_noted.store(true, Relaxed);
+        *self.traces.noted.lock() = TraceContext::from_bytes(context).map(|context| (next, context));
+    }
+
+    /// Returns to which trace a message belongs, if it is to be traced.
+    pub(crate) fn traces(&self, header: &Header, tracer: &Tracer) -> Option<Origin> {
+        let (_, number) = session_and_number(header.from());
+        if self.traces.any_noted.load(Relaxed)
+            && let Some((noted, context)) = *self.traces.noted.lock()
+            && noted == number
+        {
+            return tracer.samples(header.span(), Caller::Recorded(context));
+        }
+        let caller = if self.traces.decides.load(Relaxed) { Caller::NotRecorded } else { Caller::InNoTrace };
+        tracer.samples(header.span(), caller).filter(|_| !header.is(Kind::Inspect))
+    }
+
+    /// Follows a traced message that was admitted with this timestamp.
+    pub(crate) fn follow(&self, header: &Header, stamp: Hlc, origin: Origin) {
+        let mut stamped = *header;
+        stamped.hlc = stamp.0;
+        let (span, asked) = (stamped.span(), header.is(Kind::Ask));
+        let now_ns = MonotonicClock::of_this_process().now_ns();
+        let held_ns = match self.waits_since.load(Relaxed) {
+            0 => 0,
+            since => (self.opened.elapsed().as_nanos() as u64).saturating_sub(since),
+        };
+        self.observed.tracer.follow_client(span, origin, asked.then_some(now_ns), held_ns);
+        if asked {
+            let (_, number) = session_and_number(header.from());
+            let mut waiting = self.traces.waiting.lock();
+            waiting.truncate(TRACED_ASKS_MAX - 1);
+            waiting.push_front((number, span));
+            self.traces.any_waits.store(true, Release);
+        }
+    }
+
+    /// Ends the span of an ask if it is traced.
+    fn end_trace(&self, answer: &Header) {
+        let (_, number) = session_and_number(answer.to());
+        let mut waiting = self.traces.waiting.lock();
+        if let Some(at) = waiting.iter().position(|(waits, _)| *waits == number) {
+            let (_, span) = waiting.remove(at).expect("it was just found");
+            self.traces.any_waits.store(!waiting.is_empty(), Release);
+            let now_ns = MonotonicClock::of_this_process().now_ns();
+            self.observed.tracer.answered(span, answer.from(), answer.is(Kind::Error), now_ns);
+        }
+    }
+
+    /// Records the time of the answer to an ask if it is the one that is timed.
+    fn time_answer(&self, answer: &Header) {
+        let TimedAsk { number, at_ns, heard } = &self.timed;
+        if number.load(Acquire) == u64::from(session_and_number(answer.to()).1) + 1 {
+            let came = Duration::from_nanos(at_ns.load(Relaxed));
+            self.observed.asks.record(self.opened.elapsed().saturating_sub(came));
+            // The node's own refusals say nothing of what an actor has seen.
+            let is_acausal = answer.is(Kind::Reply) && answer.hlc <= heard.load(Relaxed);
+            self.observed.acausal.fetch_add(u64::from(is_acausal), Relaxed);
+            number.store(0, Relaxed);
+        }
+    }
+
+    /// Sends the answer to one of its asks. Callable from any thread; never blocks. If the client is gone, the answer is counted
+    /// and dropped.
+    pub fn answer(&self, header: Header, payload: &[u8]) {
+        self.answers([(header, payload)]);
+    }
+
+    /// Sends several answers at once.
+    pub fn answers<'a>(&self, answers: impl IntoIterator<Item = (Header, &'a [u8])>) {
+        let (sent, first) = {
+            let mut outgoing = self.outgoing.lock();
+            let (closed, first) = (outgoing.closed, outgoing.frames.is_empty());
+            let mut sent = 0;
+            for (mut header, payload) in answers {
+                debug_assert_eq!(session_and_number(header.to()).0, self.number());
+                sent += 1;
+                self.time_answer(&header);
+                if self.traces.any_waits.load(Acquire) {
+                    self.end_trace(&header);
+                }
+                if closed {
+                    bump(&self.counters.answers_dropped);
+                } else {
+                    // The lap word is the rings' own.
+                    header.lap = 0;
+                    match header.reason() {
+                        Some(Reason::OverQuota) => self.push_over_quota(&mut outgoing.frames, &header),
+                        _ if !self.former.is_empty() || header.version().is_some() => {
+                            match self.former.reply(&header, payload) {
+                                Some((header, payload)) => outgoing.frames.push(&header, &payload),
+                                None => outgoing.frames.push(&header, payload),
+                            }
+                        }
+                        _ => outgoing.frames.push(&header, payload),
+                    }
+                }
+            }
+            // Under the lock: a task that sees the count without these asks and then takes the buffer has their answers.
+            self.asks_waiting.fetch_sub(sent, SeqCst);
+            (sent, first && !closed)
+        };
+        self.answers_out.fetch_add(sent as u64, Relaxed);
+        self.counters.answers_out.fetch_add(sent as u64, Relaxed);
+        if first {
+            self.writer.notify_one();
+        }
+        // Pairs with `may_read`, which sets the flag before it checks the count again: one of the two sees the other.
+        if self.held_back.load(SeqCst) {
+            self.reader.notify_one();
+        }
+    }
+
+    /// Tells the client of a device's refusal, which says nothing but the reason.
+    #[cold]
+    fn push_over_quota(&self, frames: &mut FrameBuffer, header: &Header) {
+        let text = self.tenants.over_quota(self.tenant);
+        let text = &text.as_bytes()[..text.len().min(self.payload_bytes_max)];
+        let reason = if self.version >= OVER_QUOTA_SINCE { Reason::OverQuota } else { Reason::Overloaded };
+        let told = Header::new(Kind::Error, header.to(), header.from(), text.len(), Hlc(header.hlc));
+        frames.push(&told.with_reason(reason), text);
+    }
+
+    /// Counts asks before the gateways see them, so that no answer can come first.
+    pub(crate) fn expect_answers(&self, asks: u32) {
+        self.asks_waiting.fetch_add(i64::from(asks), SeqCst);
+    }
+
+    /// Reverts [`Session::expect_answers`] for asks that do not reach the gateways after all.
+    pub(crate) fn expect_fewer(&self, asks: u32) {
+        self.asks_waiting.fetch_sub(i64::from(asks), SeqCst);
+    }
+
+    /// Waits until the lane may be read: few enough asks are pending, and the client reads its answers.
+    pub(crate) async fn may_read(&self) {
+        if self.has_room() {
+            return;
+        }
+        bump(&self.counters.held_back_asks);
+        self.held_back.store(true, SeqCst);
+        while !self.has_room() {
+            self.reader.notified().await;
+        }
+        self.held_back.store(false, SeqCst);
+    }
+
+    fn has_room(&self) -> bool {
+        self.asks_waiting.load(SeqCst) < self.asks_max && self.outgoing.lock().frames.len() < ANSWER_BYTES_MAX
+    }
+
+    /// Swaps the buffer of outgoing frames for an empty one.
+    pub(crate) fn swap_outgoing(&self, buffer: &mut FrameBuffer) {
+        std::mem::swap(&mut self.outgoing.lock().frames, buffer);
+    }
+
+    pub(crate) fn no_ask_waits(&self) -> bool {
+        self.asks_waiting.load(SeqCst) <= 0
+    }
+
+    /// Returns how many of its asks have no answer yet.
+    pub(crate) fn asks_waiting(&self) -> usize {
+        self.asks_waiting.load(SeqCst).max(0) as usize
+    }
+
+    /// Claims the session's only lane. Returns whether this is the first one.
+    pub(crate) fn take_lane(&self) -> bool {
+        !self.has_lane.swap(true, SeqCst)
+    }
+
+    /// Returns whether a drain has nothing to wait for here.
+    fn is_finished(&self) -> bool {
+        let lane = self.lane_finished.load(Acquire) || !self.has_lane.load(SeqCst);
+        lane && self.requests_open.load(Acquire) == 0
+    }
+
+    /// Counts a request as open for as long as the guard lives, and notifies `progress` when it ends.
+    pub(crate) fn open_request<'a>(&'a self, progress: &'a Notify) -> impl Drop + 'a {
+        struct Open<'a>(&'a Session, &'a Notify);
+        impl Drop for Open<'_> {
+            fn drop(&mut self) {
+                self.0.requests_open.fetch_sub(1, Release);
+                self.1.notify_one();
+            }
+        }
+        self.requests_open.fetch_add(1, Release);
+        Open(self, progress)
+    }
+
+    /// Ends its lane, and drops every answer from now on. Returns how many asks were still unanswered.
+    pub(crate) fn close(&self) -> u64 {
+        self.over.set();
+        let dropped = {
+            let mut outgoing = self.outgoing.lock();
+            outgoing.closed = true;
+            std::mem::take(&mut outgoing.frames).messages()
+        };
+        self.counters.answers_dropped.fetch_add(dropped, Relaxed);
+        self.asks_waiting.load(SeqCst).max(0) as u64
+    }
+
+    fn status(&self) -> SessionStatus {
+        SessionStatus {
+            number: self.number(),
+            address: self.address.to_string(),
+            client: self.client.clone(),
+            uptime_ms: self.opened.elapsed().as_millis() as u64,
+            messages_in: self.messages_in.load(Relaxed),
+            answers_out: self.answers_out.load(Relaxed),
+            asks_waiting: self.asks_waiting.load(Relaxed).max(0) as u32,
+            held_back: self.held_back.load(Relaxed),
+        }
+    }
+}
+
+impl std::fmt::Debug for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Session")
+            .field("number", &self.number())
+            .field("address", &self.address)
+            .finish_non_exhaustive()
+    }
+}
+
+/// How far ahead of its own clock a node accepts a timestamp that a client reports to have seen. Clocks that any time service
+/// sets are far closer. A client that lies, or that a node with a wrong clock has answered, can move others' timestamps no
+/// further.
+const AHEAD_MAX: Duration = Duration::from_secs(10);
+
+/// Returns `now`, or the time just after `heard` if that is ahead; `None` if it is implausibly far ahead.
+fn later_than(heard: Hlc, now: Hlc) -> Option<Hlc> {
+    // Compare with the node's own time, not with a clock that has followed others: that one could be moved ahead step by step.
+    (heard.us() <= now.us() + AHEAD_MAX.as_micros() as u64).then(|| Hlc(heard.0 + 1).max(now))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_takes_a_nodes_clock_along_as_far_as_clocks_may_differ() {
+        let (now, ahead_max) = (Hlc::at_us(1_000_000_000), AHEAD_MAX.as_micros() as u64);
+        assert_eq!(later_than(Hlc(0), now), Some(now));
+        assert_eq!(later_than(Hlc::at_us(now.us() - 5), now), Some(now));
+        for ahead in [0, 2_000_000, ahead_max] {
+            let heard = Hlc(Hlc::at_us(now.us() + ahead).0 + 7);
+            assert!(later_than(heard, now).is_some_and(|time| time > heard), "{ahead} µs ahead");
+        }
+        for wild in [Hlc::at_us(now.us() + ahead_max + 1), Hlc(u64::MAX)] {
+            assert_eq!(later_than(wild, now), None, "{wild:?}");
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! All sessions of a node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use parking_lot::{Mutex, RwLock};
+use ringhold_cluster::counters::{Counters, bump};
+use ringhold_cluster::fault::Fault;
+use ringhold_cluster::frame::session_and_number;
+use ringhold_cluster::wire::{Close, SessionStatus};
+use ringhold_kernels::message::{self, Header};
+
+use super::{REVOKED, Session};
+use crate::messaging::clients::{Client, Clients, Gone};
+use crate::messaging::observed::Observed;
+use crate::messaging::tenants::Tenants;
+
+/// All sessions of a node by number, through which answers find their clients.
+#[derive(Default)]
+pub struct Sessions {
+    by_number: RwLock<BTreeMap<u32, Arc<Session>>>,
+    pub(crate) clients: Mutex<Clients>,
+    counters: Arc<Counters>,
+    observed: Arc<Observed>,
+    tenants: Arc<Tenants>,
+}
+
+impl Sessions {
+    /// Returns what is measured of clients' messages.
+    pub fn observed(&self) -> &Arc<Observed> {
+        &self.observed
+    }
+
+    /// Returns what tenants may use.
+    pub fn tenants(&self) -> &Arc<Tenants> {
+        &self.tenants
+    }
+
+    pub fn counters(&self) -> &Arc<Counters> {
+        &self.counters
+    }
+
+    pub fn get(&self, number: u32) -> Option<Arc<Session>> {
+        self.by_number.read().get(&number).cloned()
+    }
+
+    pub fn len(&self) -> usize {
+        self.by_number.read().len()
+    }
+
+    /// Returns the number of sessions of operators.
+    pub fn admins(&self) -> usize {
+        self.by_number.read().values().filter(|session| session.admin).count()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.by_number.read().is_empty()
+    }
+
+    /// Sends an answer to the session that its receiver names.
+    pub fn answer(&self, header: Header, payload: &[u8]) {
+        match self.get(session_and_number(header.to()).0) {
+            Some(session) => session.answer(header, payload),
+            None => bump(&self.counters.answers_dropped),
+        }
+    }
+
+    /// Sends a batch of answers, each to the session that its receiver names. Each run of answers to the same session costs one
+    /// look-up and one lock.
+    pub fn deliver(&self, batch: &[u8]) {
+        let mut rest = batch;
+        while let Some((header, _, _)) = message::split_first(rest) {
+            let number = session_and_number(header.to()).0;
+            let run = std::iter::from_fn(|| {
+                let (header, payload, after) = message::split_first(rest)?;
+                (session_and_number(header.to()).0 == number).then(|| {
+                    rest = after;
+                    (header, payload)
+                })
+            });
+            match self.get(number) {
+                Some(session) => session.answers(run),
+                None => {
+                    self.counters.answers_dropped.fetch_add(run.count() as u64, Relaxed);
+                }
+            }
+        }
+    }
+
+    pub fn status(&self) -> Vec<SessionStatus> {
+        self.by_number.read().values().map(|s| s.status()).collect()
+    }
+
+    /// Returns every session.
+    pub fn all(&self) -> Vec<Arc<Session>> {
+        self.by_number.read().values().cloned().collect()
+    }
+
+    /// Adds a session, and returns the previous one of the same client.
+    pub(crate) fn insert(&self, session: Arc<Session>) -> Option<Arc<Session>> {
+        self.by_number.write().insert(session.number(), session)
+    }
+
+    /// Removes a session, unless a newer one has replaced it.
+    pub(crate) fn remove(&self, session: &Arc<Session>) {
+        let mut sessions = self.by_number.write();
+        if sessions.get(&session.number()).is_some_and(|present| Arc::ptr_eq(present, session)) {
+            sessions.remove(&session.number());
+        }
+    }
+
+    /// Adds the clients known to a device that starts here.
+    pub fn remember(&self, clients: impl Iterator<Item = Client>, forgotten: u64, now_us: u64) {
+        self.clients.lock().remember(clients, forgotten, now_us);
+    }
+
+    /// Forgets clients that have been away for too long.
+    pub fn forget_old(&self, now_us: u64) -> Vec<Gone> {
+        self.clients.lock().forget_old(now_us)
+    }
+
+    /// Ends the sessions of clients whose certificates were revoked, or mean another tenant than before. A client may have a new
+    /// certificate by now, which its next hello will show.
+    pub fn end_changed(&self, is_revoked: impl Fn(&[u8]) -> bool, tenant_number: impl Fn(&str) -> Result<u8, String>) {
+        for session in &self.all() {
+            if is_revoked(&session.principal.serial) {
+                session.dismiss(Fault::new(Close::Again, REVOKED));
+            } else if tenant_number(&session.principal.grant.tenant) != Ok(session.tenant.0) {
+                session.dismiss(Fault::new(Close::Again, ringhold_cluster::wire::RIGHTS_CHANGED));
+            }
+        }
+    }
+
+    pub(crate) fn wake_writers(&self) {
+        for session in self.by_number.read().values() {
+            session.writer.notify_one();
+        }
+    }
+
+    pub(crate) fn all_finished(&self) -> bool {
+        self.by_number.read().values().all(|s| s.is_finished())
+    }
+}

@@ -1,0 +1,148 @@
+//! What a node needs from its surroundings, and what it stores there.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use ringhold_cluster::jobs::{Blocking, Jobs};
+use ringhold_cluster::network::{Network, RealNetwork};
+use ringhold_cluster::tls::{Authority, Files, Identity, Role};
+use ringhold_storage::blocks::{self, Reopening};
+use ringhold_storage::checkpoints::{self, Checkpoints};
+use ringhold_storage::dead_letters::{self, DeadLetters};
+use ringhold_storage::folder::DataFolder;
+use ringhold_storage::raft_log::RaftLog;
+
+use crate::config::Config;
+use crate::device::host::{Devices, RealDevices};
+use crate::membership as cluster;
+
+use super::Error;
+
+/// How many dead letters are kept in memory.
+const LETTERS_IN_MEMORY: u64 = 1_000;
+
+/// A node's surroundings: the real machine, or the simulator.
+pub struct Environment {
+    pub network: Arc<dyn Network>,
+    pub devices: Arc<dyn Devices>,
+    pub storage: Storage,
+}
+
+/// What a node stores, and its identity.
+pub struct Storage {
+    pub node_id: String,
+    pub identity: Identity,
+    pub dead_letters: Arc<dyn DeadLetters>,
+    /// `None` if the configuration turns checkpoints off.
+    pub checkpoints: Option<Checkpoints>,
+    /// Runs the writing of checkpoints.
+    pub jobs: Arc<dyn Jobs>,
+    /// The Raft log of the node's cluster.
+    pub control: Arc<RaftLog>,
+    /// Holds the data folder's lock for as long as the node runs.
+    pub folder: Option<DataFolder>,
+}
+
+impl Environment {
+    /// Uses the machine's network and devices, and the configured data folder.
+    pub fn real(config: &Config) -> Result<Environment, Error> {
+        let network: Arc<dyn Network> = Arc::new(RealNetwork);
+        let storage = Storage::open(config, &*network)?;
+        let kernels = storage.folder.as_ref().map(DataFolder::kernels_path).unwrap_or_default();
+        Ok(Environment { network, devices: Arc::new(RealDevices { kernels }), storage })
+    }
+
+    /// Uses the machine's network and devices, keeps everything in memory, and makes no checkpoints: for a node that ends with its
+    /// program, as in tests. The other value is what a client connects with.
+    ///
+    /// # Errors
+    /// If no certificates can be made.
+    pub fn in_memory() -> Result<(Environment, Identity), Error> {
+        let network: Arc<dyn Network> = Arc::new(RealNetwork);
+        let authority = Authority::in_memory(&*network)?;
+        let storage = Storage::in_memory("memory", authority.identity(Role::Node, &*network)?);
+        let client = authority.identity(Role::Client, &*network)?;
+        Ok((Environment { network, devices: Arc::new(RealDevices::default()), storage }, client))
+    }
+}
+
+impl Storage {
+    /// Keeps everything in memory, and makes no checkpoints: for a node that ends with its program, as in tests.
+    pub fn in_memory(node_id: &str, identity: Identity) -> Storage {
+        let log = RaftLog::open(Arc::new(blocks::InMemory::default()), Path::new("memory"));
+        Storage {
+            node_id: node_id.into(),
+            identity,
+            dead_letters: Arc::new(dead_letters::InMemory::new(LETTERS_IN_MEMORY)),
+            checkpoints: None,
+            jobs: Arc::new(Blocking),
+            control: Arc::new(log.expect("an empty log can be read")),
+            folder: None,
+        }
+    }
+
+    /// Opens the data folder and creates what is missing.
+    pub fn open(config: &Config, network: &dyn Network) -> Result<Storage, Error> {
+        let folder = DataFolder::open(&config.node.data_dir, || {
+            let mut bytes = [0; 16];
+            network.random(&mut bytes);
+            bytes
+        })?;
+        let identity = identity(config, &folder.tls_path(), network)?;
+        let letters = dead_letters::Store::open(&folder.dead_letters_path(), config.dead_letters.kept)?;
+        let checkpoints = match config.checkpoints.enabled {
+            true => {
+                let blocks = Arc::new(Reopening::open_from_disk(&folder.checkpoints_path())?);
+                Some(Checkpoints::open(blocks, checkpoints::Options { kept: config.checkpoints.kept as usize })?)
+            }
+            false => {
+                if folder.checkpoints_path().exists() {
+                    tracing::warn!(
+                        "checkpoints are off (checkpoints.enabled): actors start without a state, and what they do is lost when the \
+                         node stops. The checkpoints in the data folder are kept, and used once they are on again"
+                    );
+                }
+                None
+            }
+        };
+        let control = folder.control_path();
+        let control = RaftLog::open(Arc::new(Reopening::open_from_disk(&control)?), &control)?;
+        Ok(Storage {
+            checkpoints,
+            jobs: Arc::new(Blocking),
+            control: Arc::new(control),
+            node_id: folder.node_id().to_string(),
+            identity,
+            dead_letters: Arc::new(letters),
+            folder: Some(folder),
+        })
+    }
+}
+
+/// Loads the configured certificates, or those of the node's own authority.
+fn identity(config: &Config, own: &Path, network: &dyn Network) -> Result<Identity, Error> {
+    let tls = &config.tls;
+    let files = match (&tls.ca_file, &tls.certificate_file, &tls.key_file) {
+        (Some(ca), Some(certificate), Some(key)) => {
+            Files { ca: ca.clone(), own: Some((certificate.clone(), key.clone())) }
+        }
+        // The configuration check has already refused a partial set.
+        _ => {
+            // The cluster would not trust a certificate of the node's own authority.
+            if !config.node.join.is_empty() && !own.join("ca.pem").exists() {
+                return Err(Error::NoCertificates);
+            }
+            Authority::open_or_create(own, network)?;
+            Files::node(own)
+        }
+    };
+    Ok(Identity::load(files, Role::Node, network)?)
+}
+
+/// Makes a data folder that of the first node of a new cluster, and returns the cluster's id.
+///
+/// # Errors
+/// The folder already belongs to a cluster.
+pub fn found(config: &Config, storage: &Storage, network: &dyn Network) -> Result<String, Error> {
+    Ok(cluster::found(&storage.control, &config.node.cluster, network)?)
+}

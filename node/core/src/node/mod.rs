@@ -1,0 +1,224 @@
+//! A node: devices, the router between them, and the server in front.
+//!
+//! | idea | file |
+//! |---|---|
+//! | its surroundings, and what it stores there | `environment.rs` |
+//! | from a configuration to a running node | `start.rs` |
+//! | which devices it has, as GPUs come and go | `returning_devices.rs` |
+//! | making devices, and the tasks that run them | `factory.rs` |
+//! | devices that the cluster assigns to it while it runs | `adopt.rs` |
+//! | requests from other nodes | `inlet.rs` |
+//! | whether a configuration lets it start here | `preflight.rs` |
+//! | from `SIGTERM` to its end | `drain.rs` |
+//! | what a node does that cannot do its work | `unfit.rs` |
+
+pub mod adopt;
+mod drain;
+mod environment;
+pub mod export;
+mod factory;
+mod inlet;
+#[doc(hidden)]
+pub mod preflight;
+mod returning_devices;
+mod start;
+mod unfit;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringhold_cluster::control::Dismissed;
+use ringhold_cluster::tls;
+use ringhold_cluster::transport;
+use ringhold_kernels::registry;
+use ringhold_storage::blocks;
+use ringhold_storage::checkpoints;
+use ringhold_storage::dead_letters;
+use ringhold_storage::folder;
+use ringhold_storage::raft_log;
+
+use crate::admin::Admin;
+use crate::device::{self, table::TableFull};
+use crate::membership::shards::ShardSet;
+use crate::membership::{self, ClockDiffers, Cluster, Inlet};
+use crate::messaging::Router;
+use crate::migration::{self, Migrator, Moved};
+use crate::runtime::critical::CriticalTasks;
+use crate::server::Server;
+use crate::telemetry::health::report::Reporter;
+
+pub use environment::{Environment, Storage, found};
+#[doc(hidden)]
+pub use start::reporter;
+pub use unfit::Unfit;
+
+/// Why a node did not start. Nothing is left running.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Folder(#[from] folder::Error),
+    #[error(transparent)]
+    DeadLetters(#[from] dead_letters::Error),
+    #[error(transparent)]
+    Checkpoints(#[from] checkpoints::Error),
+    #[error(transparent)]
+    Blocks(#[from] blocks::Error),
+    #[error(transparent)]
+    Control(#[from] raft_log::Error),
+    #[error(transparent)]
+    Cluster(#[from] membership::Error),
+    #[error(
+        "the data folder has checkpoints of device `{0}`, but no device has that name, so its actors would be missing. \
+         Start with the same devices as before: \
+         a [[devices]] table takes the `name` of its checkpoints. Or run `ringhold storage export`, and use another folder"
+    )]
+    LeftOut(String),
+    #[error("{}, and this binary has no such actor type: it has {known}", unknown.join(", "))]
+    NoSuchType { unknown: Vec<String>, known: String },
+    #[error(
+        "the node has to join a cluster, but has no certificate of its authority: give it a token \
+         (`ringhold cluster token` at one of the cluster's nodes, then `--token`), \
+         or certificates of that authority (`tls` in its configuration). If it was a member, its data folder is not there: check \
+         `node.data_dir` and whether the disk is mounted. If the data is lost, the node comes back as a new one: remove the old one \
+         first (`ringhold node remove NAME` at another node)"
+    )]
+    NoCertificates,
+    #[error(transparent)]
+    Tls(#[from] tls::Error),
+    #[error(transparent)]
+    Transport(#[from] transport::Error),
+    #[error(transparent)]
+    Device(#[from] device::Error),
+    #[error("no actor type is registered: register at least one before the node starts")]
+    NoActorTypes,
+    #[error(transparent)]
+    TooLarge(#[from] registry::TooLarge),
+    #[error(
+        "actor type `{0}` is run by {1} threads an actor, and actors.threads_per_actor allows {2}: raise it, or write \
+         fewer in the type's attribute"
+    )]
+    TooManyThreads(String, u32, u32),
+    #[error("the devices were not all up after {0} s; the log says what each waited for")]
+    NotUp(u64),
+    /// The node was dismissed while it started.
+    #[error(transparent)]
+    Dismissed(#[from] Dismissed),
+    #[error(transparent)]
+    TableFull(#[from] TableFull),
+    #[error("device `{0}` is given up: {1}")]
+    GivenUp(String, String),
+    #[error("cannot serve health at {listen} ({source}): choose another address for health.listen, or leave it out")]
+    Health { listen: std::net::SocketAddr, source: std::io::Error },
+    #[error(
+        "when the node started, {0}. The clocks agree by now: start it again, so that its timestamps begin from the right time"
+    )]
+    Clock(#[from] ClockDiffers),
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl Error {
+    /// Returns whether the cluster has no place for the node any more, so that no later start can succeed either.
+    #[doc(hidden)]
+    pub fn is_final(&self) -> bool {
+        use membership::Error::{Duplicate, Removed, Unwanted};
+        matches!(
+            self,
+            Error::Dismissed(Dismissed::Removed | Dismissed::Replaced)
+                | Error::Cluster(Removed { .. } | Unwanted { .. } | Duplicate { .. })
+        )
+    }
+}
+
+/// A running node. Dropping it ends its tasks and kills its device hosts: call [`Node::drain`] first.
+pub struct Node {
+    server: Server,
+    router: Arc<Router>,
+    migrator: Arc<Migrator>,
+    admin: Arc<Admin>,
+    /// Keeps the inlet alive for other nodes: their connections do not.
+    _inlet: Arc<dyn Inlet>,
+    tasks: Arc<CriticalTasks>,
+    /// Reports the node's health, over HTTP if configured.
+    reporter: Reporter,
+    /// The cluster that the node belongs to.
+    cluster: Arc<Cluster>,
+    /// Exports telemetry for as long as the node lives.
+    _telemetry: Option<export::Exporter>,
+    storage: Storage,
+    drain_timeout: Duration,
+}
+
+/// How a node ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Drained {
+    /// All asks were answered, and everything else that was admitted was handled or is in the last checkpoint.
+    pub complete: bool,
+    pub unanswered: u64,
+    pub took: Duration,
+}
+
+impl Node {
+    /// Returns the address for clients.
+    pub fn address(&self) -> std::net::SocketAddr {
+        self.server.address()
+    }
+
+    /// Returns the address of the HTTP health endpoint.
+    pub fn health_address(&self) -> Option<std::net::SocketAddr> {
+        self.reporter.address()
+    }
+
+    /// Returns whether the node serves clients, or the reasons why it does not: what `/serving` says.
+    ///
+    /// # Errors
+    /// The reasons.
+    pub fn serves(&self) -> Result<(), String> {
+        let serving = self.reporter.reports().report().serving;
+        if serving.ok { Ok(()) } else { Err(serving.reasons.join("; ")) }
+    }
+
+    pub fn id(&self) -> &str {
+        &self.storage.node_id
+    }
+
+    pub fn router(&self) -> &Arc<Router> {
+        &self.router
+    }
+
+    pub fn migrator(&self) -> &Arc<Migrator> {
+        &self.migrator
+    }
+
+    /// Returns the node's cluster, which every node has.
+    pub fn cluster(&self) -> Option<&Arc<Cluster>> {
+        Some(&self.cluster)
+    }
+
+    /// Moves shards, all of which belong to one device, to the device of this name: see [`Migrator::migrate`].
+    ///
+    /// # Errors
+    /// The shards stay where they were.
+    pub async fn migrate(&self, shards: ShardSet, to: &str) -> Result<Moved, migration::Error> {
+        self.migrator.migrate(shards, to).await
+    }
+
+    /// Resolves when a client asks the node to stop.
+    pub async fn drain_asked(&self) {
+        self.admin.drain_asked.notified().await;
+    }
+
+    /// Resolves, with the reason, once the node cannot continue: a task that it needs has panicked, or a handler does
+    /// not return on a device with `host = "in-process"`, whose threads cannot be killed. Drop the node then, and start
+    /// another, which continues from its last checkpoints. A stuck thread ends only with the process.
+    pub async fn failed(&self) -> String {
+        self.tasks.failed().await
+    }
+
+    /// Resolves once the cluster has given up the node, because it was silent for longer than its lease, or has removed
+    /// it: its devices may now run on other nodes. Drop the node then, since nothing that it does counts any more. If
+    /// it was given up, start another; that one gets new devices.
+    pub async fn dismissed(&self) -> Dismissed {
+        self.cluster.dismissed().await
+    }
+}

@@ -1,0 +1,468 @@
+//! From a configuration to a running node.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringhold_cluster::control::state::{AboutDevice, former_type};
+use ringhold_cluster::network::{BoxFuture, Network};
+use ringhold_cluster::wire::NodeName;
+use ringhold_kernels::id::TypeId;
+use ringhold_kernels::message::payload_bytes_max;
+use ringhold_kernels::outbox::SHARDS;
+use ringhold_kernels::registry::{ActorType, Registry};
+use ringhold_kernels::tenant::Tenant;
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::admin::Admin;
+use crate::admin::audit::{Audit, By, Change};
+use crate::admin::backup::Backups;
+use crate::config::{self, Config};
+use crate::device::host::{Planned, workers};
+use crate::device::{Outlet, emptied};
+use crate::membership::shards::Shards;
+use crate::membership::{self, Cluster, Inlet, LeftOut, ReplicaStore, Requests};
+use crate::messaging::ingress::Ingress;
+use crate::messaging::session::Sessions;
+use crate::messaging::{Parts, Router};
+use crate::migration::Migrator;
+use crate::runtime::critical::CriticalTasks;
+use crate::runtime::memory::{Limit, SetBy};
+use crate::server::{self, Server};
+use crate::telemetry::health::Pulse;
+use crate::telemetry::health::report::Reporter;
+use crate::telemetry::{health, metrics};
+
+use super::adopt::DeviceAdopter;
+use super::factory::{self, ByType, DeviceFactory, start_timeout};
+use super::inlet::PeerInlet;
+use super::returning_devices::as_they_were;
+use super::{Environment, Error, Node, Storage, export};
+
+impl Node {
+    /// Starts a node, and waits until its devices are up and it listens.
+    pub fn start(config: &Config, registry: Registry, environment: Environment) -> BoxFuture<'_, Result<Node, Error>> {
+        Box::pin(async move {
+            let mut reporter = reporter(config)?;
+            if reporter.address().is_some() {
+                reporter.beat();
+            }
+            Node::start_reporting(config, Arc::new(registry), environment, reporter).await
+        })
+    }
+
+    /// Does the same for a node whose health is already being reported.
+    #[doc(hidden)]
+    pub fn start_reporting(
+        config: &Config,
+        registry: Arc<Registry>,
+        environment: Environment,
+        mut reporter: Reporter,
+    ) -> BoxFuture<'_, Result<Node, Error>> {
+        Box::pin(async move {
+            if registry.types().is_empty() {
+                return Err(Error::NoActorTypes);
+            }
+            let most = config.actors.threads_per_actor;
+            if let Some(wide) = registry.types().iter().find(|t| t.schema.threads_per_actor > most) {
+                let threads = wide.schema.threads_per_actor;
+                return Err(Error::TooManyThreads(wide.schema.name.clone(), threads, most));
+            }
+            registry.check_slots(config.queues.slot_bytes)?;
+            warn_of_large_replies(&registry, config.queues.slot_bytes);
+            let Environment { network, devices: makers, storage } = environment;
+            let mut planned = makers.plan(&config.devices)?;
+            if let Some(devices) =
+                storage.checkpoints.as_ref().and_then(|s| as_they_were(&config.devices, &planned, &s.devices()))
+            {
+                planned = makers.plan(&devices)?;
+            }
+            let decided = config::Devices(planned.iter().map(|planned| planned.device.clone()).collect());
+            let config = &Config { devices: decided, ..config.clone() };
+            let by_type = by_type(config, &registry)?;
+            if storage.checkpoints.is_none() && !by_type.committed.is_empty() {
+                tracing::warn!(
+                    "actors.committed has no effect while checkpoints are off (checkpoints.enabled): an answer does not mean that \
+                     anything is on the disk"
+                );
+            }
+            let (mut left_out, mut sends_to) = (Vec::new(), BTreeSet::new());
+            if let Some(store) = &storage.checkpoints {
+                let keeps = |name: &String| (0..config.devices.0.len()).any(|index| config.device_name(index) == *name);
+                let (kept, gone): (Vec<_>, Vec<_>) = store.devices().into_iter().partition(keeps);
+                for name in gone {
+                    if !membership::has_run(&storage.control, &name)? {
+                        return Err(Error::LeftOut(name));
+                    }
+                    left_out.push(LeftOut { sends_to: emptied::sends_to(store, &name)?, name });
+                }
+                for name in kept.iter().filter(|_| !left_out.is_empty()) {
+                    sends_to.extend(emptied::sends_to(store, name)?);
+                }
+                // Before the cluster hears of this start: it must not think that others may go on with what this node has.
+                for device in store.devices() {
+                    let newest = store.manifests().into_iter().filter(|manifest| manifest.device == device);
+                    if let Some(manifest) = newest.max_by_key(|manifest| manifest.epoch)
+                        && let Err(why @ ringhold_storage::checkpoints::Error::Types { .. }) =
+                            store.check_types(&device, manifest.epoch, &registry)
+                    {
+                        return Err(why.into());
+                    }
+                }
+            }
+            // Bind the port first: if it is taken, nothing has happened yet.
+            let gone: Vec<String> = left_out.iter().map(|device| device.name.clone()).collect();
+            let cluster = member(config, &planned, &registry, &storage, &network, (left_out, sends_to));
+            let sessions = Arc::new(Sessions::default());
+            let options = server::Options {
+                listen: config.node.listen,
+                identity: storage.identity.clone(),
+                network: network.clone(),
+                sessions_max: config.limits.sessions as usize,
+                peers: Some(cluster.peers().clone()),
+                waits_for: reporter.reports().waits_for.clone(),
+            };
+            until_free(&*network, config.node.listen).await;
+            let server = Server::listen(options, sessions.clone())?;
+            if let Some(folder) = &storage.folder {
+                let audit = Arc::new(Audit::open(folder.path()));
+                server.audit_to(audit.clone());
+                let (audit, network) = (Arc::downgrade(&audit), network.clone());
+                cluster.record_issued(move |issued| {
+                    let by =
+                        By::Node { subject: &issued.subject, serial: issued.serial.as_deref(), from: &issued.from };
+                    let what = json!({"Issue": issued.what});
+                    let mut change = Change::begin(audit.upgrade(), network.wall_us(), &by, what);
+                    change.add("issued", issued.issued);
+                    change.end(Ok(()));
+                });
+            }
+            let tasks = Arc::new(CriticalTasks::default());
+            let (listens, waits_for) = (server.address(), &reporter.reports().waits_for);
+            let numbers = cluster.start(address(config, listens), listens.port(), waits_for).await?;
+            // Before its devices stamp anything.
+            cluster.agree_on_time(waits_for).await?;
+            for device in cluster.devices_lost()? {
+                tracing::warn!(device, "the actors that this device had are another device's by now: it starts empty");
+                if let Some(store) = &storage.checkpoints {
+                    store.forget_device(&device)?;
+                }
+            }
+            for device in gone {
+                tracing::info!(
+                    device,
+                    "the configuration has this device no longer: it had nothing left, and is forgotten"
+                );
+                if let Some(store) = &storage.checkpoints {
+                    store.forget_device(&device)?;
+                }
+            }
+            // A node that does not use its checkpoints still has them, and must know which devices they belong to when it uses
+            // them again.
+            if storage.checkpoints.is_some() {
+                cluster.keep_devices()?;
+            }
+            // From here on the other nodes know that this one is available, however long its devices take.
+            tasks.spawn("maintains the cluster membership", cluster.clone().run());
+            tasks.spawn("compares the clocks of the nodes", cluster.clone().follow_clocks());
+            if config.tls.certificate_file.is_none() && storage.identity.is_followed() {
+                tasks.spawn("renews the node's certificate", cluster.clone().renew_certificate());
+            }
+            tasks.spawn("closes the sessions of clients that may no longer have them", {
+                let sessions = sessions.clone();
+                cluster.clone().end_changed(move |state| {
+                    sessions.end_changed(|serial| state.has_revoked(serial), |name| state.tenant_number(name))
+                })
+            });
+            let mut made = Vec::new();
+            let shards = Arc::new(Shards::new(&cluster.state().shards, numbers.clone()));
+            let maker = Arc::new(DeviceFactory {
+                config: config.clone(),
+                makers,
+                registry: registry.clone(),
+                network: network.clone(),
+                by_type,
+                checkpoints: storage.checkpoints.clone(),
+                jobs: storage.jobs.clone(),
+                shards: shards.clone(),
+                cluster: cluster.clone(),
+            });
+            for (index, planned) in planned.iter().enumerate() {
+                let name = config.device_name(index);
+                let about = factory::About { kept_as: name.clone(), name, index: index as u16, number: numbers[index] };
+                made.push(maker.make(about, planned)?);
+            }
+            let router = Router::new(Parts {
+                name: name(config, &storage.node_id),
+                registry,
+                slot_bytes: config.queues.slot_bytes,
+                shared_types: maker.by_type.shared.clone(),
+                devices: made.iter().map(|made| made.device.clone()).collect(),
+                shards,
+                sessions: sessions.clone(),
+                letters: storage.dead_letters.clone(),
+                network: network.clone(),
+                cluster: cluster.clone(),
+            });
+            let pulse = reporter.reports().pulse.clone();
+            // A full disk does not keep the node from serving. Only the words of an error depend on them.
+            if let Some(store) = &storage.checkpoints
+                && let Err(why) = store.keep_schemas(&router.registry)
+            {
+                tracing::warn!("a later release cannot say how actor types have changed since this one: {why}");
+            }
+            let (migrator, moving) = Migrator::new(router.clone(), storage.checkpoints.is_some());
+            let backups = Backups::new(router.clone(), migrator.clone());
+            let admin =
+                Admin::new(router.clone(), migrator.clone(), backups.clone(), pulse.clone(), storage.jobs.clone());
+            let admin = Arc::new(admin);
+            let inlet: Arc<dyn Inlet> = Arc::new(PeerInlet {
+                router: router.clone(),
+                migrator: migrator.clone(),
+                backups,
+                pulse: pulse.clone(),
+            });
+            router.follow();
+            let outlet: Arc<dyn Outlet> = router.clone();
+            made.iter().for_each(|made| drop(made.copy(&tasks)));
+            let adopter = DeviceAdopter {
+                router: Arc::downgrade(&router),
+                cluster: cluster.clone(),
+                maker: maker.clone(),
+                tasks: Arc::downgrade(&tasks),
+            };
+            let begun = async {
+                // A device's first state may not be committed yet, and nothing may see any of it before it is.
+                for device in router.devices().iter() {
+                    let say = |why: String| {
+                        let what = "the first state of a device to be replicated";
+                        tracing::warn!(device = device.name, "the node waits for {what}: {why}");
+                        server.waits_for(format!("it waits for {what} (`{}`): {why}", device.name));
+                    };
+                    if let Err(e) = device.begins_committed(say).await {
+                        tracing::error!(device = device.name, "the first state of the device is not replicated: {e}");
+                    }
+                    device.release_taken_over(&*router);
+                }
+                // Start what was assigned to the node before its last start.
+                adopter.start_assigned().await;
+            };
+            tokio::select! {
+                biased;
+                why = cluster.dismissed() => return Err(why.into()),
+                () = begun => {}
+            }
+            let ingress: Arc<dyn Ingress> = router.clone();
+            let requests: Arc<dyn Requests> = admin.clone();
+            cluster.open(&requests, &inlet);
+            server.open(ingress, requests);
+            let start_timeout =
+                config.devices.0.iter().map(|device| start_timeout(device.kind)).max().unwrap_or_default();
+            // Before the devices start, so that health reports their progress.
+            let (looked_at, beats) = (router.clone(), pulse.clone());
+            let read = reader(&router, &admin, &pulse);
+            reporter.opened(Box::new(move || health::node::report(&looked_at, &beats)), read.clone());
+            let telemetry = export::start(config, &router, read);
+            if telemetry.is_some() || router.registry.types().iter().any(|actor| !actor.log_lines.is_empty()) {
+                tasks.spawn("follows traced messages", router.clone().follow_traces());
+            }
+            let memory_max = match config.limits.memory_bytes {
+                Some(bytes) => Some(Limit { bytes, set_by: SetBy::Configuration }),
+                None => maker.makers.memory_limit(),
+            };
+            if let Some(Limit { bytes, set_by: SetBy::Cgroup }) = memory_max {
+                tracing::info!(
+                    bytes,
+                    "the node's container or systemd unit limits its memory: the node sheds load from 80 % of that on. \
+                     `limits.memory_bytes` sets another limit"
+                );
+            }
+            tasks.spawn("sheds load of the node", router.clone().shed_load(memory_max));
+            tasks.spawn("tells whether the node lives", pulse.beat(storage.jobs.clone()));
+            tasks.spawn("carries messages to other nodes", router.clone().carry_between_nodes());
+            tasks.spawn("moves shards", moving);
+            tasks.spawn("balances the cluster while the node leads it", admin.clone().balance());
+            tasks.spawn("retires stand-in devices that are no longer needed", migrator.clone().retire_stand_ins());
+            tasks.spawn("starts the devices that the cluster assigns to the node", adopter.run());
+            for made in made {
+                maker.run(made, &outlet, &tasks);
+            }
+            let node = Node {
+                server,
+                router,
+                migrator,
+                admin,
+                _inlet: inlet,
+                tasks,
+                reporter,
+                cluster,
+                storage,
+                _telemetry: telemetry,
+                drain_timeout: config.node.drain_timeout,
+            };
+            // A host that does not come up is restarted once; if that one fails too, the start fails.
+            node.wait_until_up(start_timeout * 2 + Duration::from_secs(1)).await?;
+            Ok(node)
+        })
+    }
+
+    fn wait_until_up(&self, limit: Duration) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let restored = || self.router.devices().iter().map(|d| d.restored()).sum::<u64>();
+            let (mut deadline, mut before) = (Instant::now() + limit, 0);
+            while !self.router.devices().iter().all(|d| d.is_running()) {
+                if let Some((name, why)) = self.router.devices().iter().find_map(|d| Some((&d.name, d.given_up()?))) {
+                    return Err(Error::GivenUp(name.clone(), why));
+                }
+                // Restoring a large state takes time.
+                if restored() != before {
+                    (deadline, before) = (Instant::now() + limit, restored());
+                }
+                if Instant::now() >= deadline {
+                    return Err(Error::NotUp(limit.as_secs()));
+                }
+                tokio::select! {
+                    biased;
+                    why = self.failed() => return Err(Error::Failed(why)),
+                    why = self.dismissed() => return Err(why.into()),
+                    () = tokio::time::sleep(Duration::from_millis(1)) => {}
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Returns what reads the node's metrics.
+fn reader(router: &Arc<Router>, admin: &Arc<Admin>, pulse: &Arc<Pulse>) -> metrics::Read {
+    let (router, admin, pulse) = (router.clone(), admin.clone(), pulse.clone());
+    Arc::new(move || metrics::read(&router, admin.status(), health::node::report(&router, &pulse)))
+}
+
+/// Warns about types whose replies fit no slot: such actors accept tells, but every ask that they answer ends with an
+/// error.
+fn warn_of_large_replies(registry: &Registry, slot_bytes: u32) {
+    let room = payload_bytes_max(slot_bytes as usize);
+    for actor in registry.types().iter().filter(|actor| actor.reply_bytes > room) {
+        tracing::warn!(
+            "the replies of actor type `{}` take {} bytes, and a slot of {slot_bytes} bytes holds {room}: every ask fails \
+             until queues.slot_bytes is raised",
+            actor.schema.name,
+            actor.reply_bytes,
+        );
+    }
+}
+
+/// Starts to report the health of a node that is about to start.
+pub fn reporter(config: &Config) -> Result<Reporter, Error> {
+    let listen = config.health.listen;
+    Reporter::start(listen).map_err(|source| Error::Health { listen: listen.expect("only listening can fail"), source })
+}
+
+/// Returns the ids that the actors of a type have, of whichever tenant.
+pub(super) fn ids_of(type_id: TypeId) -> impl Iterator<Item = TypeId> {
+    Tenant::all().map(move |tenant| type_id.of_tenant(tenant))
+}
+
+/// Resolves the actor types that the configuration names.
+fn by_type(config: &Config, registry: &Registry) -> Result<ByType, Error> {
+    let mut unknown = Vec::new();
+    let mut id = |field: &str, name: &String| {
+        let found = registry.by_name(name).map(|actor| actor.type_id);
+        if found.is_none() {
+            unknown.push(format!("actors.{field} names `{name}`"));
+        }
+        found
+    };
+    let actors = &config.actors;
+    let committed = actors.committed.iter().filter_map(|name| id("committed", name)).flat_map(ids_of).collect();
+    let deadlines = actors.deadlines.iter().filter_map(|(name, span)| Some((id("deadlines", name)?, *span)));
+    let deadlines = deadlines.flat_map(|(id, span)| ids_of(id).map(move |id| (id, span))).collect();
+    let shared = actors.shared.iter().filter_map(|name| id("shared", name)).collect();
+    if unknown.is_empty() {
+        return Ok(ByType { committed, deadlines, shared });
+    }
+    let known: Vec<&str> = registry.types().iter().map(|t| t.schema.name.as_str()).collect();
+    Err(Error::NoSuchType { unknown, known: known.join(", ") })
+}
+
+/// Returns the layouts that a type has and had.
+fn layouts(of: &ActorType) -> impl Iterator<Item = (String, u64)> {
+    let former = of.formers.iter().map(|former| former_type(&of.schema.name, former.layout_hash));
+    former.chain([(of.schema.name.clone(), of.layout_hash)])
+}
+
+/// Returns the node as a member of a cluster that it has yet to found or join.
+fn member(
+    config: &Config,
+    planned: &[Planned],
+    registry: &Registry,
+    storage: &Storage,
+    network: &Arc<dyn Network>,
+    (left_out, sends_to): (Vec<LeftOut>, BTreeSet<u16>),
+) -> Arc<Cluster> {
+    let devices = planned.iter().enumerate().map(|(index, Planned { device, place, .. })| AboutDevice {
+        name: config.device_name(index),
+        kind: device.kind.word().into(),
+        workers: workers(device.workers) as u32,
+        memory_bytes: factory::actors_bytes(config, registry, device),
+        place: place.clone(),
+    });
+    Cluster::new(membership::Options {
+        id: storage.node_id.parse::<uuid::Uuid>().map(uuid::Uuid::into_bytes).unwrap_or_default(),
+        node: name(config, &storage.node_id),
+        named: config.node.name.is_some(),
+        zone: config.node.zone.clone().unwrap_or_default(),
+        join: config.node.join.clone(),
+        identity: storage.identity.clone(),
+        network: network.clone(),
+        log: storage.control.clone(),
+        jobs: storage.jobs.clone(),
+        types: registry.types().iter().flat_map(layouts).collect(),
+        committed: config.actors.committed.iter().cloned().collect(),
+        devices: devices.collect(),
+        left_out,
+        sends_to,
+        fresh: storage.checkpoints.as_ref().is_none_or(|store| store.devices().is_empty()),
+        lease: config.node.lease,
+        shards: SHARDS as u32,
+        held: storage.checkpoints.clone().map(|store| ReplicaStore::new(store, storage.jobs.clone())),
+    })
+}
+
+/// Waits a moment for a port that is in use. A node that stopped just before, in this program or another, frees its port once
+/// its last connections have ended.
+async fn until_free(network: &dyn Network, listen: SocketAddr) {
+    const PATIENCE: Duration = Duration::from_secs(1);
+    const PAUSE: Duration = Duration::from_millis(20);
+    let deadline = Instant::now() + PATIENCE;
+    let in_use = || network.bind(listen).is_err_and(|error| error.kind() == ErrorKind::AddrInUse);
+    while listen.port() != 0 && Instant::now() < deadline && in_use() {
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Returns the address at which other nodes reach this one.
+fn address(config: &Config, listens: SocketAddr) -> String {
+    match (&config.node.advertise, listens.ip().is_unspecified()) {
+        (Some(advertised), _) => advertised.clone(),
+        (None, true) => format!("{}:{}", host_name(), listens.port()),
+        (None, false) => listens.to_string(),
+    }
+}
+
+fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+fn name(config: &Config, node_id: &str) -> NodeName {
+    NodeName {
+        id: node_id.into(),
+        name: config.node.name.clone().unwrap_or_else(host_name),
+        cluster: config.node.cluster.clone(),
+        version: env!("CARGO_PKG_VERSION").into(),
+    }
+}

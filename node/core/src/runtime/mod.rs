@@ -1,0 +1,10 @@
+//! What every task of a node needs, whatever the node does.
+
+pub mod critical;
+pub mod failpoint;
+pub mod logs;
+pub mod memory;
+pub mod program;
+pub mod signal;
+pub mod time;
+pub mod tracer;
