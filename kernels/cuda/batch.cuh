@@ -29,7 +29,7 @@ RH_OUTLINE void sort(WorkerShared& shared, u32 count) {
         for (u32 apart = run / 2; apart > 0; apart /= 2) {
             Place other;
             if (apart < warp_threads) {
-                other = Place{shuffle(mine.key, lane_index() ^ apart), shuffle(mine.meta, lane_index() ^ apart)};
+                other = Place{shuffle(mine.key, warp_lane_index() ^ apart), shuffle(mine.meta, warp_lane_index() ^ apart)};
             } else {
                 Group::sync();
                 shared.key[me] = mine.key;

@@ -9,7 +9,7 @@
 namespace rh {
 
 // Blocks that take part: all but the control block.
-static constexpr u32 cut_blocks = shape::workers + 2 * shape::lanes;
+static constexpr u32 cut_blocks = shape::workers + 2 * shape::ring_pairs;
 
 // Returns the number of the cut that the caller must take part in, or 0 if there is none. `done` is the caller's last cut.
 RH_FN u32 cut_due(const Memory& memory, u32 wishes, u32 done) {
@@ -110,15 +110,15 @@ RH_OUTLINE void copy_words(u64* to, const u64* from, u32 first, u32 count, u32 s
 }
 
 // Copies the states of a warp's actors with a few threads per actor. This coalesces the accesses of neighbouring threads, and
-// keeps several states in flight. All lanes of the warp call it; those with nothing to copy pass 0 for `words`.
+// keeps several states in flight. All threads of the warp call it; those with nothing to copy pass 0 for `words`.
 RH_FN void copy_states(const Table& table, u64* staging, u32 reference, u64 to, u32 words) {
     constexpr u32 copiers = warp_threads < 8 ? warp_threads : 8;
-    const u32 lane = lane_index(), first = lane / copiers * copiers;
+    const u32 warp_lane = warp_lane_index(), first = warp_lane / copiers * copiers;
     for (u32 turn = 0; turn < copiers; turn++) {
         const u32 whose = first + turn;
         const u32 count = shuffle(words, whose), from = shuffle(reference, whose);
         const u64 at = shuffle(to, whose);
-        copy_words(staging + at, reinterpret_cast<const u64*>(table.slot(from)->state()), lane - first, count, copiers);
+        copy_words(staging + at, reinterpret_cast<const u64*>(table.slot(from)->state()), warp_lane - first, count, copiers);
     }
 }
 

@@ -1,5 +1,5 @@
 // Emulates the machine of `machine.cuh` on a host. A block is a thread, and the block's threads are fibers on it. They take turns
-// at barriers and votes, so that a warp's lanes advance in lock step from one to the next.
+// at barriers and votes, so that a warp's threads advance in lock step from one to the next.
 //
 // Under ThreadSanitizer every fiber counts as a thread of its own, and only barriers, votes and atomics order them: what a GPU's
 // threads could race on is reported here. One thing is stronger than on a GPU: a flit is stored as three words and then, with
@@ -134,7 +134,7 @@ RH_SCHEDULER static const u32* say(u32 word) {
     return b.said[turn] + first;
 }
 
-RH_SCHEDULER static u32 heard(const u32* words, u32 lane) { return words[lane]; }
+RH_SCHEDULER static u32 heard(const u32* words, u32 warp_lane) { return words[warp_lane]; }
 
 RH_SCHEDULER static void fiber_main() {
     Block& b = *block;
@@ -239,14 +239,16 @@ RH_FN void sync_warp() {
 RH_FN u32 ballot(bool vote) {
     const u32* words = emulated::say(vote);
     u32 bits = 0;
-    for (u32 lane = 0; lane < warp_threads; lane++) bits |= emulated::heard(words, lane) << lane;
+    for (u32 warp_lane = 0; warp_lane < warp_threads; warp_lane++) bits |= emulated::heard(words, warp_lane) << warp_lane;
     return bits;
 }
-RH_FN u32 shuffle(u32 value, u32 lane) { return emulated::heard(emulated::say(value), lane); }
+RH_FN u32 shuffle(u32 value, u32 warp_lane) { return emulated::heard(emulated::say(value), warp_lane); }
 RH_FN u32 match(u32 value) {
     const u32* words = emulated::say(value);
     u32 bits = 0;
-    for (u32 lane = 0; lane < warp_threads; lane++) bits |= (u32)(emulated::heard(words, lane) == value) << lane;
+    for (u32 warp_lane = 0; warp_lane < warp_threads; warp_lane++) {
+        bits |= (u32)(emulated::heard(words, warp_lane) == value) << warp_lane;
+    }
     return bits;
 }
 RH_FN u32 ones(u32 bits) { return (u32)__builtin_popcount(bits); }

@@ -15,7 +15,7 @@ struct WarpGroup {
     RH_FN_MEMBER void sync() { sync_warp(); }
 };
 
-RH_FN u32 lane_index() { return thread_index() % warp_threads; }
+RH_FN u32 warp_lane_index() { return thread_index() % warp_threads; }
 RH_FN u32 warp_index() { return thread_index() / warp_threads; }
 
 // Returns how many consecutive threads, from the first, vote yes. `words` is in shared memory, with one word per warp.
@@ -28,7 +28,7 @@ RH_FN u32 leading(bool yes, u32* words) {
         Group::sync();
         return run;
     }
-    if (lane_index() == 0) words[warp_index()] = run;
+    if (warp_lane_index() == 0) words[warp_index()] = run;
     Group::sync();
     u32 count = 0;
     for (u32 i = 0; i < warps; i++) {
@@ -49,7 +49,7 @@ RH_FN bool any(bool yes, u32* word) {
     }
     if (thread_index() == 0) *word = 0;
     Group::sync();
-    if (mine && lane_index() == 0) exchange_shared(word, 1u);
+    if (mine && warp_lane_index() == 0) exchange_shared(word, 1u);
     Group::sync();
     const bool result = *word != 0;
     Group::sync();

@@ -1,5 +1,5 @@
-// The blocks that communicate with the host: an ingress and an egress block for each lane of the segment, and one control block.
-// They access host memory at sys scope. Workers touch it only in `say_hand` and `write_trace`.
+// The blocks that communicate with the host: an ingress and an egress block for each ring pair of the segment, and one control
+// block. They access host memory at sys scope. Workers touch it only in `say_hand` and `write_trace`.
 #ifndef RH_IO
 #define RH_IO
 
@@ -31,17 +31,17 @@ RH_FN bool is_over(const Memory& memory) {
     return (load_relaxed_gpu(&memory.control().wishes.word) & (wish::end | wish::leave)) != 0;
 }
 
-// Puts a warp's waiting messages into their inboxes. Returns whether this lane's message no longer waits: a cut, or the end, may
-// come before there is a credit for it. All lanes of the warp call it.
+// Puts a warp's waiting messages into their inboxes. Returns whether this thread's message no longer waits: a cut, or the end,
+// may come before there is a credit for it. All threads of the warp call it.
 RH_FN bool pass_on(const Memory& memory, const Message& message, u32 destination, bool waits, u32 cuts) {
     // Set if the node itself is asking an actor something. An inbox that its own worker keeps full has no other room for that.
     bool asks = false;
     while (ballot(waits) != 0) {
         const u32 peers = match(waits ? destination : ~0u), leader = lowest(peers);
-        const u32 rank = ones(peers & ((1u << lane_index()) - 1u));
+        const u32 rank = ones(peers & ((1u << warp_lane_index()) - 1u));
         u32 granted = 0;
         u64 ticket = 0;
-        if (waits && lane_index() == leader) {
+        if (waits && warp_lane_index() == leader) {
             Inbox& inbox = memory.inbox(destination);
             // The last part of an inbox is reserved for messages between actors, which have priority over new ones. A worker that
             // has spilled half as many messages as it can gets nothing new. Relaxed, at gpu scope: an approximate count is
@@ -75,17 +75,17 @@ RH_FN bool pass_on(const Memory& memory, const Message& message, u32 destination
 }
 
 // Moves messages from the host's ring into the workers' inboxes, in order.
-RH_OUTLINE void run_ingress(const Memory& memory, IoShared& shared, u32 lane) {
-    u64* const consumed = memory.host_worker(lane, segment::worker::ingress + segment::ingress::consumed);
-    u64* const begun = memory.host_worker(lane, segment::worker::ingress + segment::ingress::begun);
-    u64* const polls = &memory.ingress_polls(lane);
+RH_OUTLINE void run_ingress(const Memory& memory, IoShared& shared, u32 ring_pair) {
+    u64* const consumed = memory.host_worker(ring_pair, segment::worker::ingress + segment::ingress::consumed);
+    u64* const begun = memory.host_worker(ring_pair, segment::worker::ingress + segment::ingress::begun);
+    u64* const polls = &memory.ingress_polls(ring_pair);
     // The messages that a previous host had begun were lost with it. Only the device's side writes this word.
     u64 head = load_relaxed_sys(begun), empty = 0;
     if (thread_index() == 0) store_relaxed_sys(consumed, head);
-    if (memory.control().keeps != 0 && !feed_workers(memory, shared.stream.part, lane)) return;
+    if (memory.control().keeps != 0 && !feed_workers(memory, shared.stream.part, ring_pair)) return;
     u32 cuts = 0;
     for (u32 rounds = 0;;) {
-        const Flit* slot = memory.ingress_slot(lane, head + thread_index());
+        const Flit* slot = memory.ingress_slot(ring_pair, head + thread_index());
         const u32 lap = lap_of(head + thread_index(), shape::ingress_slots);
         // Relaxed, at sys scope: pairs with the stores of `flit.rs`. A flit proves its own arrival.
         const Flit first = load_flit_sys(slot);
@@ -93,7 +93,7 @@ RH_OUTLINE void run_ingress(const Memory& memory, IoShared& shared, u32 lane) {
         if (thread_index() == 0) look_for_wishes(memory, shared, cuts);
         const u32 count = leading<BlockGroup>(first.word[3] == lap, shared.words);
         if (const u32 cut = shared.cut) {
-            if (!leave_in_hand(memory, shared.stream.part, lane, cut, head, nullptr)) return;
+            if (!leave_in_hand(memory, shared.stream.part, ring_pair, cut, head, nullptr)) return;
             cuts = cut;
             rounds = 0;
             continue;
@@ -130,7 +130,7 @@ RH_OUTLINE void run_ingress(const Memory& memory, IoShared& shared, u32 lane) {
             for (u32 turn = 0; turn * warp_threads < count; turn++) {
                 if (warp_index() == turn && shared.held == 0) {
                     waits = !pass_on(memory, message, destination, waits, cuts);
-                    if (ballot(waits) != 0 && lane_index() == 0) shared.held = 1;
+                    if (ballot(waits) != 0 && warp_lane_index() == 0) shared.held = 1;
                 }
                 sync_block();
             }
@@ -138,7 +138,7 @@ RH_OUTLINE void run_ingress(const Memory& memory, IoShared& shared, u32 lane) {
             if (thread_index() == 0) look_for_wishes(memory, shared, cuts);
             if (any<BlockGroup>(thread_index() == 0 && is_over(memory), &shared.word)) return;
             if (const u32 cut = shared.cut) {
-                if (!leave_in_hand(memory, shared.stream.part, lane, cut, head + count, waits ? slot : nullptr)) return;
+                if (!leave_in_hand(memory, shared.stream.part, ring_pair, cut, head + count, waits ? slot : nullptr)) return;
                 cuts = cut;
             }
         }
@@ -160,19 +160,19 @@ RH_FN bool holds_whole(const Flit* slot, u32 lap) {
 }
 
 // Moves the workers' replies and outbound messages into the host's ring.
-RH_OUTLINE void run_egress(const Memory& memory, IoShared& shared, u32 lane) {
-    const u32 reader = shape::workers + lane;
-    u64* const consumed = memory.host_worker(lane, segment::worker::egress_consumed);
+RH_OUTLINE void run_egress(const Memory& memory, IoShared& shared, u32 ring_pair) {
+    const u32 reader = shape::workers + ring_pair;
+    u64* const consumed = memory.host_worker(ring_pair, segment::worker::egress_consumed);
     Inbox& inbox = memory.inbox(reader);
     u64 head = 0;
     // The host's ring continues where the previous device left it, after the last published message, as in `Producer::attach`.
     u64 tail = load_relaxed_sys(consumed);
     const u64 free_from = tail + shape::host_egress_slots;
-    while (tail < free_from && holds_whole(memory.egress_slot(lane, tail), lap_of(tail, shape::host_egress_slots))) tail++;
+    while (tail < free_from && holds_whole(memory.egress_slot(ring_pair, tail), lap_of(tail, shape::host_egress_slots))) tail++;
     // A device that died may have published messages after one that it did not publish. They are lost with it.
     const u64 mine = tail + thread_index();
     if (mine < free_from) {
-        Flit* slot = memory.egress_slot(lane, mine);
+        Flit* slot = memory.egress_slot(ring_pair, mine);
         const u32 lap = lap_of(mine, shape::host_egress_slots);
         if (load_flit_sys(slot).word[3] == lap) store_flit_sys(slot, Flit{{0, 0, 0, lap - 1}});
     }
@@ -186,10 +186,10 @@ RH_OUTLINE void run_egress(const Memory& memory, IoShared& shared, u32 lane) {
         if (thread_index() == 0) look_for_wishes(memory, shared, stream.cut);
         u32 count = leading<BlockGroup>(is_ready, shared.words);
         if (const u32 cut = shared.cut) {
-            if (!begin_stream(memory, stream, lane, cut, head, tail)) return;
+            if (!begin_stream(memory, stream, ring_pair, cut, head, tail)) return;
             continue;
         }
-        if (stream.open != 0 && stream_up(memory, stream, lane)) rounds = 0;
+        if (stream.open != 0 && stream_up(memory, stream, ring_pair)) rounds = 0;
         if (count > 0) {
             if (thread_index() == 0) {
                 // Acquire, at sys scope: pairs with the release in `Consumer::publish` of `ring.rs`; the node is done with the
@@ -212,7 +212,7 @@ RH_OUTLINE void run_egress(const Memory& memory, IoShared& shared, u32 lane) {
         if (thread_index() < count) {
             Message message;
             read(memory, reader, head + thread_index(), message);
-            Flit* slot = memory.egress_slot(lane, tail + thread_index());
+            Flit* slot = memory.egress_slot(ring_pair, tail + thread_index());
             const u32 lap = lap_of(tail + thread_index(), shape::host_egress_slots);
             // Relaxed, at sys scope: each flit proves its own arrival to `flit.rs`. The first flit is stored last, because the
             // node polls it, and then finds that the others have arrived or are about to.
@@ -240,7 +240,7 @@ struct Sums {
 RH_OUTLINE void carry_hands(Memory memory) {
     for (u32 worker = warp_index(); worker < shape::workers; worker += warps) {
         u64 type = 0, key = 0, hlc = 0, hash = 0;
-        for (u32 thread = lane_index(); thread < shape::threads && type == 0; thread += warp_threads) {
+        for (u32 thread = warp_lane_index(); thread < shape::threads && type == 0; thread += warp_threads) {
             const Hand& hand = memory.hand(worker, thread);
             type = load_relaxed_gpu(&hand.type);
             key = load_relaxed_gpu(&hand.key);
@@ -248,7 +248,7 @@ RH_OUTLINE void carry_hands(Memory memory) {
             hash = load_relaxed_gpu(&hand.hash);
         }
         const u32 found = ballot(type != 0);
-        if (lane_index() != (found == 0 ? 0 : lowest(found))) continue;
+        if (warp_lane_index() != (found == 0 ? 0 : lowest(found))) continue;
         // There is none between two batches.
         store_relaxed_sys(memory.told<u64>(worker, segment::telemetry::hand_hlc), found == 0 ? 0 : hlc);
         if (found == 0) continue;
@@ -358,9 +358,9 @@ RH_FN Sums sum(const Memory& memory) {
 // block's empty polls. Each block must have had two since `since`.
 RH_FN bool nothing_under_way(const Memory& memory, const u64* since) {
     const Sums first = sum(memory);
-    for (u32 lane = 0; lane < shape::lanes; lane++) {
-        const u64 polls = load_relaxed_gpu(&memory.ingress_polls(lane));
-        if ((polls & 1) == 0 || (polls >> 1) < since[lane] + 2) return false;
+    for (u32 ring_pair = 0; ring_pair < shape::ring_pairs; ring_pair++) {
+        const u64 polls = load_relaxed_gpu(&memory.ingress_polls(ring_pair));
+        if ((polls & 1) == 0 || (polls >> 1) < since[ring_pair] + 2) return false;
     }
     const Sums second = sum(memory);
     return first.idle == shape::workers && second.idle == shape::workers && first.begun == first.finished &&
@@ -370,9 +370,9 @@ RH_FN bool nothing_under_way(const Memory& memory, const u64* since) {
 // Returns how many messages have left their workers and are not in the host's rings yet.
 RH_FN u64 leaving(const Memory& memory) {
     u64 count = 0;
-    for (u32 lane = 0; lane < shape::lanes; lane++) {
+    for (u32 ring_pair = 0; ring_pair < shape::ring_pairs; ring_pair++) {
         // Acquire, at gpu scope: pairs with the release in `give_credits`; what was copied before it is in the host's ring.
-        count += shape::egress_slots - load_acquire_gpu(&memory.inbox(shape::workers + lane).credits.word);
+        count += shape::egress_slots - load_acquire_gpu(&memory.inbox(shape::workers + ring_pair).credits.word);
     }
     return count;
 }
@@ -431,7 +431,7 @@ RH_FN bool keep_time(const Memory& memory, Mapping& mapping, u64& answered, bool
 // Returns whether parts of a cut are still being sent. Acquire, at gpu scope: pairs with the release in `end_stream`; the copies
 // are no longer in use.
 RH_FN bool is_cutting(Control& control, u32 cuts) {
-    return load_acquire_gpu(&control.parted.word) != cuts * shape::lanes;
+    return load_acquire_gpu(&control.parted.word) != cuts * shape::ring_pairs;
 }
 
 // Starts a cut on all blocks if the node requests one and the last one is over. Withdraws the request once all blocks have noted
@@ -464,7 +464,7 @@ RH_OUTLINE void run_control(const Memory& memory, IoShared& shared) {
     u64* const still_leaving = memory.host<u64>(shape::segment_kernel + segment::kernel::leaving);
     const bool keeps = control.keeps != 0;
     u32 cuts = 0;
-    u64 since[shape::lanes], pass = 0, answered = 0, stopping_since = 0;
+    u64 since[shape::ring_pairs], pass = 0, answered = 0, stopping_since = 0;
     Mapping mapping{0, 0, 0, 0, 0};
     bool may_tell = false, stopping = false, ending = false, loaded = false;
     u32 wishes = control.wishes.word;
@@ -501,8 +501,8 @@ RH_OUTLINE void run_control(const Memory& memory, IoShared& shared) {
             if (!stopping && asked != 0) {
                 stopping = true;
                 stopping_since = nanoseconds();
-                for (u32 lane = 0; lane < shape::lanes; lane++) {
-                    since[lane] = load_relaxed_gpu(&memory.ingress_polls(lane)) >> 1;
+                for (u32 ring_pair = 0; ring_pair < shape::ring_pairs; ring_pair++) {
+                    since[ring_pair] = load_relaxed_gpu(&memory.ingress_polls(ring_pair)) >> 1;
                 }
             }
             // If the host requests a stop and does not correct the clock, the device stops anyway.

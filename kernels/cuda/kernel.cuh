@@ -1,13 +1,13 @@
 // The ring kernel: one launch, which returns when the node has asked it to stop, or when it has failed.
 //
-// Blocks: the workers, then one for control, then an ingress block for each lane of the segment, then the egress blocks.
+// Blocks: the workers, then one for control, then an ingress block for each ring pair of the segment, then the egress blocks.
 // All are resident at once (the launch is cooperative), because they wait for each other.
 #ifndef RH_KERNEL
 #define RH_KERNEL
 
 namespace rh {
 
-static constexpr u32 blocks = shape::workers + 1 + 2 * shape::lanes;
+static constexpr u32 blocks = shape::workers + 1 + 2 * shape::ring_pairs;
 
 RH_SHARED IoShared io_shared;
 static_assert(sizeof(WorkerShared) + sizeof(IoShared) <= 48 * 1024, "a block may have 48 KiB of shared memory without asking");
@@ -45,8 +45,8 @@ RH_FN void ring_kernel(const Memory& memory, u64 epoch_offset_ns) {
             // Workers pause until this block's first pass has seen whether the host synchronizes the clock.
             memory.control().wishes.word = wish::stand_still;
         }
-        for (u32 lane = thread_index(); lane < shape::lanes; lane += shape::threads) {
-            memory.inbox(shape::workers + lane).credits.word = shape::egress_slots;
+        for (u32 ring_pair = thread_index(); ring_pair < shape::ring_pairs; ring_pair += shape::threads) {
+            memory.inbox(shape::workers + ring_pair).credits.word = shape::egress_slots;
         }
     }
     sync_block();
@@ -59,8 +59,8 @@ RH_FN void ring_kernel(const Memory& memory, u64 epoch_offset_ns) {
     sync_block();
     if (block < shape::workers) run_worker();
     else if (block == shape::workers) run_control(memory, io_shared);
-    else if (block < shape::workers + 1 + shape::lanes) run_ingress(memory, io_shared, block - shape::workers - 1);
-    else run_egress(memory, io_shared, block - shape::workers - 1 - shape::lanes);
+    else if (block < shape::workers + 1 + shape::ring_pairs) run_ingress(memory, io_shared, block - shape::workers - 1);
+    else run_egress(memory, io_shared, block - shape::workers - 1 - shape::ring_pairs);
 }
 
 }  // namespace rh

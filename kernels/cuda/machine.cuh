@@ -33,8 +33,8 @@ RH_FN void sync_block() { __syncthreads(); }
 RH_FN void sync_apart() { asm volatile("barrier.sync 1;" ::: "memory"); }
 RH_FN void sync_warp() { __syncwarp(warp_mask); }
 RH_FN u32 ballot(bool vote) { return __ballot_sync(warp_mask, vote); }
-RH_FN u32 shuffle(u32 value, u32 lane) { return __shfl_sync(warp_mask, value, (int)lane); }
-// Returns the lanes that have the same value as this lane.
+RH_FN u32 shuffle(u32 value, u32 warp_lane) { return __shfl_sync(warp_mask, value, (int)warp_lane); }
+// Returns the threads that have the same value as this thread.
 RH_FN u32 match(u32 value) { return __match_any_sync(warp_mask, value); }
 RH_FN u32 ones(u32 bits) { return (u32)__popc((int)bits); }
 // Returns the position of the lowest set bit. At least one must be set.

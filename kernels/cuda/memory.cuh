@@ -144,7 +144,7 @@ struct Control {
     // part. The counts wrap, so they are compared by their difference.
     Line<u32> stood;
     Line<u32> noted;
-    // Lanes that have sent their part, counted over all cuts.
+    // Ring pairs that have sent their part, counted over all cuts.
     Line<u32> parted;
     // Workers that get nothing new from outside. Private to the control block.
     Line<u64> throttled;
@@ -165,12 +165,12 @@ struct alignas(128) Staged {
     u64 last;
     u64 hlc;
     u64 pause_ns;
-    // Fillings made by the worker, and taken by the lane's egress block.
+    // Fillings made by the worker, and taken by the ring pair's egress block.
     Line<u64> filled;
     Line<u64> taken;
 };
 
-// What a lane's ingress block was holding at a cut. It is written before the block pauses.
+// What a ring pair's ingress block was holding at a cut. It is written before the block pauses.
 struct alignas(128) InHand {
     // Messages taken from the host's ring.
     u64 taken;
@@ -268,9 +268,9 @@ static constexpr u64 aligned(u64 offset) { return (offset + 255) / 256 * 256; }
 // The small regions, whose offsets are compile-time constants.
 static constexpr u64 control = 0;
 static constexpr u64 inboxes = aligned(control + sizeof(Control));
-static constexpr u64 counters = aligned(inboxes + (shape::workers + shape::lanes) * sizeof(Inbox));
+static constexpr u64 counters = aligned(inboxes + (shape::workers + shape::ring_pairs) * sizeof(Inbox));
 static constexpr u64 ingress_polls = aligned(counters + shape::workers * sizeof(Counters));
-static constexpr u64 noted = aligned(ingress_polls + shape::lanes * sizeof(Line<u64>));
+static constexpr u64 noted = aligned(ingress_polls + shape::ring_pairs * sizeof(Line<u64>));
 static constexpr u64 hands = aligned(noted + shape::workers * sizeof(Noted));
 static constexpr u64 type_counts = aligned(hands + (u64)shape::workers * shape::threads * sizeof(Hand));
 static constexpr u64 timings = aligned(type_counts + (u64)shape::workers * shape::types * sizeof(TypeCounts));
@@ -282,9 +282,9 @@ static constexpr u64 tenants = aligned(suspects + suspects_max * sizeof(Suspect)
 static constexpr u64 shared_types = aligned(tenants + segment::tenants_max * sizeof(OfTenant));
 static constexpr u64 staged = aligned(shared_types + segment::shared_types_max * sizeof(u32));
 static constexpr u64 in_hand = aligned(staged + shape::workers * sizeof(Staged));
-static constexpr u64 in_hand_messages = aligned(in_hand + shape::lanes * sizeof(InHand));
-static constexpr u64 fed = aligned(in_hand_messages + (u64)shape::lanes * shape::threads * sizeof(Message));
-static constexpr u64 eaten = aligned(fed + shape::lanes * sizeof(Line<u64>));
+static constexpr u64 in_hand_messages = aligned(in_hand + shape::ring_pairs * sizeof(InHand));
+static constexpr u64 fed = aligned(in_hand_messages + (u64)shape::ring_pairs * shape::threads * sizeof(Message));
+static constexpr u64 eaten = aligned(fed + shape::ring_pairs * sizeof(Line<u64>));
 static constexpr u64 known_bytes = aligned(eaten + shape::workers * sizeof(Line<u64>));
 static_assert(known_bytes < 1ull << 31, "what lies at a known place is small");
 
@@ -293,14 +293,14 @@ static_assert(known_bytes < 1ull << 31, "what lies at a known place is small");
 enum Far : u32 { worker_slots, egress_slots, entries, free_entries, timers, index, scratch, changes, feeds, staging, page_notes, pages, far_count };
 static constexpr u64 far_bytes[far_count] = {
     (u64)shape::workers * shape::inbox_slots * shape::slot_bytes,
-    (u64)shape::lanes * shape::egress_slots * shape::slot_bytes,
+    (u64)shape::ring_pairs * shape::egress_slots * shape::slot_bytes,
     (u64)shape::workers * shape::entries * sizeof(Entry),
     (u64)shape::workers * shape::entries * sizeof(u32),
     (u64)shape::workers * shape::timers * sizeof(Timer),
     (u64)shape::workers * shape::index_slots * sizeof(u64),
     (u64)shape::workers * (sizeof(Slot) + shape::state_bytes_max),
     (u64)shape::workers * shape::changes * sizeof(u32),
-    (u64)shape::lanes * shape::feed_words * sizeof(u64),
+    (u64)shape::ring_pairs * shape::feed_words * sizeof(u64),
     (u64)shape::workers * shape::staging_words * sizeof(u64),
     (u64)shape::pages * sizeof(Page),
     (u64)shape::pages * shape::page_bytes,
@@ -349,7 +349,7 @@ struct Memory {
         return *at<Hand>(arena::hands, (u64)worker * shape::threads + thread);
     }
     // How often an ingress block has polled and found nothing, shifted by one bit. It is odd while the block finds nothing.
-    RH_MEMBER u64& ingress_polls(u32 lane) const { return at<Line<u64>>(arena::ingress_polls, lane)->word; }
+    RH_MEMBER u64& ingress_polls(u32 ring_pair) const { return at<Line<u64>>(arena::ingress_polls, ring_pair)->word; }
     RH_MEMBER Noted& noted(u32 worker) const { return *at<Noted>(arena::noted, worker); }
     RH_MEMBER TypeCounts& type_counts(u32 worker, u32 type) const {
         return *at<TypeCounts>(arena::type_counts, (u64)worker * shape::types + type);
@@ -368,16 +368,16 @@ struct Memory {
     RH_MEMBER u32* changes(u32 worker) const { return at<u32>(arena::changes, (u64)worker * shape::changes); }
     RH_MEMBER Staged& staged(u32 worker) const { return *at<Staged>(arena::staged, worker); }
     RH_MEMBER u64* staging(u32 worker) const { return at<u64>(arena::staging, (u64)worker * shape::staging_words); }
-    RH_MEMBER InHand& in_hand(u32 lane) const { return *at<InHand>(arena::in_hand, lane); }
+    RH_MEMBER InHand& in_hand(u32 ring_pair) const { return *at<InHand>(arena::in_hand, ring_pair); }
     RH_MEMBER Page& page(u32 number) const { return *at<Page>(arena::page_notes, number); }
     // The message that a thread of the ingress block was holding. Its kind is 0 if there was none.
-    RH_MEMBER Message& in_hand_message(u32 lane, u32 thread) const {
-        return *at<Message>(arena::in_hand_messages, (u64)lane * shape::threads + thread);
+    RH_MEMBER Message& in_hand_message(u32 ring_pair, u32 thread) const {
+        return *at<Message>(arena::in_hand_messages, (u64)ring_pair * shape::threads + thread);
     }
-    // The initial state that a lane delivers to its workers: a ring of words, and how many were ever written to it.
-    RH_MEMBER u64& fed(u32 lane) const { return at<Line<u64>>(arena::fed, lane)->word; }
-    RH_MEMBER u64& feed(u32 lane, u64 word) const {
-        return *at<u64>(arena::feeds, (u64)lane * shape::feed_words + word % shape::feed_words);
+    // The initial state that a ring pair delivers to its workers: a ring of words, and how many were ever written to it.
+    RH_MEMBER u64& fed(u32 ring_pair) const { return at<Line<u64>>(arena::fed, ring_pair)->word; }
+    RH_MEMBER u64& feed(u32 ring_pair, u64 word) const {
+        return *at<u64>(arena::feeds, (u64)ring_pair * shape::feed_words + word % shape::feed_words);
     }
     // How many of those words a worker has consumed.
     RH_MEMBER u64& eaten(u32 worker) const { return at<Line<u64>>(arena::eaten, worker)->word; }
@@ -393,24 +393,26 @@ struct Memory {
     RH_MEMBER T* host(u64 offset) const {
         return reinterpret_cast<T*>(segment + offset);
     }
-    RH_MEMBER Flit* ingress_slot(u32 lane, u64 index) const {
-        return host<Flit>(shape::segment_ingress + lane * shape::segment_ingress_bytes +
+    RH_MEMBER Flit* ingress_slot(u32 ring_pair, u64 index) const {
+        return host<Flit>(shape::segment_ingress + ring_pair * shape::segment_ingress_bytes +
                           index % shape::ingress_slots * shape::slot_bytes);
     }
-    RH_MEMBER Flit* egress_slot(u32 lane, u64 index) const {
-        return host<Flit>(shape::segment_egress + lane * shape::segment_egress_bytes +
+    RH_MEMBER Flit* egress_slot(u32 ring_pair, u64 index) const {
+        return host<Flit>(shape::segment_egress + ring_pair * shape::segment_egress_bytes +
                           index % shape::host_egress_slots * shape::slot_bytes);
     }
-    // A lane's staging words in the segment: `StagingWords` of `kernels/src/staging.rs`, the host's line and then the node's.
-    RH_MEMBER u64* host_staging(u32 lane, u64 offset) const {
-        return host<u64>(shape::segment_staging + lane * 256ull + offset);
+    // A ring pair's staging words in the segment: `StagingWords` of `kernels/src/staging.rs`, the host's line and then the
+    // node's.
+    RH_MEMBER u64* host_staging(u32 ring_pair, u64 offset) const {
+        return host<u64>(shape::segment_staging + ring_pair * 256ull + offset);
     }
-    // The words of a lane's staging rings, up to the node and down from it.
-    RH_MEMBER u64* staging_up(u32 lane, u64 word) const {
-        return host<u64>(shape::segment_staging_rings + 2ull * lane * shape::staging_bytes + word * 8 % shape::staging_bytes);
+    // The words of a ring pair's staging rings, up to the node and down from it.
+    RH_MEMBER u64* staging_up(u32 ring_pair, u64 word) const {
+        return host<u64>(shape::segment_staging_rings + 2ull * ring_pair * shape::staging_bytes +
+                         word * 8 % shape::staging_bytes);
     }
-    RH_MEMBER u64* staging_down(u32 lane, u64 word) const {
-        return host<u64>(shape::segment_staging_rings + (2ull * lane + 1) * shape::staging_bytes +
+    RH_MEMBER u64* staging_down(u32 ring_pair, u64 word) const {
+        return host<u64>(shape::segment_staging_rings + (2ull * ring_pair + 1) * shape::staging_bytes +
                          word * 8 % shape::staging_bytes);
     }
     // A word of a worker's telemetry in the segment.
@@ -424,9 +426,9 @@ struct Memory {
     }
 };
 
-// Returns the inbox for a destination's messages. Replies and messages for other devices leave by the worker's egress lane.
+// Returns the inbox for a destination's messages. Replies and messages for other devices leave by the worker's ring pair.
 RH_FN u32 reader_of(u32 destination, u32 worker) {
-    return destination < shape::workers ? destination : shape::workers + worker % shape::lanes;
+    return destination < shape::workers ? destination : shape::workers + worker % shape::ring_pairs;
 }
 RH_FN u32 slots_of(u32 reader) { return reader < shape::workers ? shape::inbox_slots : shape::egress_slots; }
 // Returns the credits that must be left to others: half of an egress inbox is reserved for replies.

@@ -33,13 +33,13 @@ struct Part {
 
 // Returns the sum of this thread's value and those of all earlier threads. Sets `total` to the sum over the block.
 RH_FN u64 prefix(u64* sums, u64 value, u64& total) {
-    const u32 lane = lane_index();
+    const u32 warp_lane = warp_lane_index();
     u64 sum = value;
     for (u32 apart = 1; apart < warp_threads; apart *= 2) {
-        const u64 other = shuffle(sum, lane >= apart ? lane - apart : lane);
-        if (lane >= apart) sum += other;
+        const u64 other = shuffle(sum, warp_lane >= apart ? warp_lane - apart : warp_lane);
+        if (warp_lane >= apart) sum += other;
     }
-    if (lane == warp_threads - 1) sums[warp_index()] = sum;
+    if (warp_lane == warp_threads - 1) sums[warp_index()] = sum;
     sync_block();
     total = 0;
     for (u32 i = 0; i < warps; i++) {

@@ -1,8 +1,8 @@
-// Restores a device from the records of a checkpoint, which the node sends down the lanes before anything else.
+// Restores a device from the records of a checkpoint, which the node sends down the ring pairs before anything else.
 //
-// A lane's ingress block copies the records into a ring of words in device memory. Each worker of the lane reads all of them and
-// takes its own: actors into its table, timers into its heap, unsent messages into its lists. Messages that an actor has yet to
-// handle go to a separate list. Their sender may belong to another worker by now, so no other writer gets a credit for the
+// A ring pair's ingress block copies the records into a ring of words in device memory. Each worker of the ring pair reads all of
+// them and takes its own: actors into its table, timers into its heap, unsent messages into its lists. Messages that an actor has
+// yet to handle go to a separate list. Their sender may belong to another worker by now, so no other writer gets a credit for the
 // worker's inbox until the last of them is in it.
 #ifndef RH_RESTORE
 #define RH_RESTORE
@@ -30,15 +30,15 @@ RH_OUTLINE void refill() {
     shared.withheld = 0;
 }
 
-// A worker that reads the records from its lane.
+// A worker that reads the records from its ring pair.
 struct Restore {
     Worker worker;
-    u32 lane;
+    u32 ring_pair;
     // How many words had arrived at the last check, and how many are consumed.
     u64 come;
     u64 at;
 
-    RH_MEMBER u64 word(u64 number) const { return worker.memory.feed(lane, at + number); }
+    RH_MEMBER u64 word(u64 number) const { return worker.memory.feed(ring_pair, at + number); }
 
     // Waits until `words` words of the next record have arrived. Returns false if the device must end at once.
     RH_MEMBER bool wait_for(u64 words) {
@@ -46,18 +46,18 @@ struct Restore {
             // Release, at gpu scope: pairs with the acquire in `feed_workers`; our loads are done.
             store_release_gpu(&worker.memory.eaten(worker.number), at);
             // Acquire, at gpu scope: pairs with the release in `feed_workers`.
-            come = load_acquire_gpu(&worker.memory.fed(lane));
+            come = load_acquire_gpu(&worker.memory.fed(ring_pair));
             if ((load_relaxed_gpu(&worker.memory.control().wishes.word) & wish::leave) != 0) return false;
             if (come - at < words) pause(1000);
         }
         return true;
     }
 
-    // Returns whether this worker takes a record of this lane that belongs to the actor with this key.
+    // Returns whether this worker takes a record of this ring pair that belongs to the actor with this key.
     RH_MEMBER bool is_mine(u64 key) const {
         const u16 owner = worker.memory.owner(key);
-        // The lane's first worker takes the messages whose sender is now elsewhere.
-        return (owner < shape::workers && owner % shape::lanes == lane ? owner : lane) == worker.number;
+        // The ring pair's first worker takes the messages whose sender is now elsewhere.
+        return (owner < shape::workers && owner % shape::ring_pairs == ring_pair ? owner : ring_pair) == worker.number;
     }
 
     // Reads the message that begins at word `from` of the record into an entry. Returns the entry, or 0 if there is no room.
@@ -166,7 +166,7 @@ RH_OUTLINE bool restore() {
     Worker worker;
     const u32 me = thread_index();
     Part& part = worker.shared.part;
-    Restore restore{worker, worker.number % shape::lanes, 0, 0};
+    Restore restore{worker, worker.number % shape::ring_pairs, 0, 0};
     for (;;) {
         if (me == 0) restore.next(part);
         sync_block();
@@ -174,7 +174,7 @@ RH_OUTLINE bool restore() {
         const u32 count = part.count;
         const u64 from = part.at, last = part.moved;
         u64* state = count == 0 ? nullptr : reinterpret_cast<u64*>(worker.table().slot(part.next)->state());
-        for (u32 i = me; i < count; i += shape::threads) state[i] = worker.memory.feed(restore.lane, from + i);
+        for (u32 i = me; i < count; i += shape::threads) state[i] = worker.memory.feed(restore.ring_pair, from + i);
         sync_block();
         if (last != 0) break;
     }
@@ -187,16 +187,16 @@ RH_OUTLINE bool restore() {
     return true;
 }
 
-// Feeds the records to the lane's workers until they have all of them. All threads of the ingress block call it. Returns false if
-// the device must end at once.
-RH_OUTLINE bool feed_workers(Memory memory, Part& part, u32 lane) {
+// Feeds the records to the ring pair's workers until they have all of them. All threads of the ingress block call it. Returns
+// false if the device must end at once.
+RH_OUTLINE bool feed_workers(Memory memory, Part& part, u32 ring_pair) {
     // The node's count of bytes written, and the host's count of bytes taken: see `staging.rs`.
-    const u64* const written = memory.host_staging(lane, 128);
-    u64* const taken = memory.host_staging(lane, 8);
+    const u64* const written = memory.host_staging(ring_pair, 128);
+    u64* const taken = memory.host_staging(ring_pair, 8);
     for (u64 fed = 0;;) {
         if (thread_index() == 0) {
             u64 slowest = ~(u64)0;
-            for (u32 worker = lane; worker < shape::workers; worker += shape::lanes) {
+            for (u32 worker = ring_pair; worker < shape::workers; worker += shape::ring_pairs) {
                 // Acquire, at gpu scope: pairs with the releases in `Restore`; the worker has read what is overwritten next.
                 const u64 eaten = load_acquire_gpu(&memory.eaten(worker));
                 if (eaten < slowest) slowest = eaten;
@@ -213,13 +213,13 @@ RH_OUTLINE bool feed_workers(Memory memory, Part& part, u32 lane) {
         const u64 count = part.room;
         for (u64 i = thread_index(); i < count; i += shape::threads) {
             // Relaxed, at sys scope: the count of bytes written provides the ordering.
-            memory.feed(lane, fed + i) = load_relaxed_sys(memory.staging_down(lane, fed + i));
+            memory.feed(ring_pair, fed + i) = load_relaxed_sys(memory.staging_down(ring_pair, fed + i));
         }
         sync_block();
         fed += count;
         if (thread_index() == 0 && count > 0) {
             // Release, at gpu scope: pairs with the acquire in `Restore::wait_for`.
-            store_release_gpu(&memory.fed(lane), fed);
+            store_release_gpu(&memory.fed(ring_pair), fed);
             // Release, at sys scope: pairs with the acquire in `Writer::write`; our loads are done.
             store_release_sys(taken, fed * 8);
         }

@@ -84,13 +84,14 @@ struct Entries {
     }
 };
 
-RH_FN u64 shuffle(u64 value, u32 lane) {
-    return (u64)shuffle((u32)(value >> 32), lane) << 32 | shuffle((u32)value, lane);
+RH_FN u64 shuffle(u64 value, u32 warp_lane) {
+    return (u64)shuffle((u32)(value >> 32), warp_lane) << 32 | shuffle((u32)value, warp_lane);
 }
 
-// Sends the entries of each lane's list, starting at `first`. All lanes of the warp call it. Each may keep one entry in `spare`.
+// Sends the entries of each thread's list, starting at `first`. All threads of the warp call it. Each may keep one entry in
+// `spare`.
 RH_OUTLINE void flush(Entries entries, Pool& pool, u32 first, u32& spare) {
-    const u32 lane = lane_index();
+    const u32 warp_lane = warp_lane_index();
     for (u32 at = first; ballot(at != 0) != 0;) {
         u32 destination = ~0u, next = 0, len = 0;
         Begin begin;
@@ -101,17 +102,17 @@ RH_OUTLINE void flush(Entries entries, Pool& pool, u32 first, u32& spare) {
             len = entry.message.header.len;
             begin.load(entry.message);
         }
-        // Lanes with the same destination take credits and tickets together.
-        const u32 peers = match(destination), leader = lowest(peers), rank = ones(peers & ((1u << lane) - 1u));
+        // Threads with the same destination take credits and tickets together.
+        const u32 peers = match(destination), leader = lowest(peers), rank = ones(peers & ((1u << warp_lane) - 1u));
         u32 granted = 0;
         u64 ticket = 0;
-        if (at != 0 && lane == leader) {
+        if (at != 0 && warp_lane == leader) {
             // Counted before the message can run, so that no worker finishes more than was begun. Relaxed, at gpu scope: a count.
             if (destination < shape::workers) {
                 add_relaxed_gpu(&entries.memory.counters(entries.worker).sent, ones(peers));
             }
             Inbox& inbox = entries.memory.inbox(reader_of(destination, entries.worker));
-            // Relaxed, at gpu scope, past any cache: a lane of this warp may have spilled to the list in the last round. The
+            // Relaxed, at gpu scope, past any cache: a thread of this warp may have spilled to the list in the last round. The
             // barrier at the end of that round orders it before this load. Usually nothing has spilled at all.
             const bool waits = add_shared(&pool.spilling, 0u) != 0 && load_relaxed_gpu(&entries.list(destination).tail) != 0;
             if (!waits) granted = take_credits(inbox, ones(peers), floor_of(destination));

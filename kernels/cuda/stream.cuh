@@ -1,5 +1,6 @@
-// Streams a lane's part of a cut to the node: first the messages that the lane's own blocks held, then the copy of each of its
-// workers in turn, then the lane's position. The lane's egress block does this. It is the only writer of the upward staging ring.
+// Streams a ring pair's part of a cut to the node: first the messages that the ring pair's own blocks held, then the copy of each
+// of its workers in turn, then the ring pair's position. The ring pair's egress block does this. It is the only writer of the
+// upward staging ring.
 #ifndef RH_STREAM
 #define RH_STREAM
 
@@ -26,24 +27,24 @@ struct Stream {
     u64 pause_ns;
 };
 
-// A lane's upward staging ring.
+// A ring pair's upward staging ring.
 struct Upward {
     Memory memory;
-    u32 lane;
+    u32 ring_pair;
 
     RH_MEMBER void put(u64 at, u64 word) const {
         // Relaxed, at sys scope: the count of bytes written provides the ordering.
-        store_relaxed_sys(memory.staging_up(lane, at), word);
+        store_relaxed_sys(memory.staging_up(ring_pair, at), word);
     }
     RH_MEMBER u64 room(Part& part, bool) const {
         if ((load_relaxed_gpu(&memory.control().wishes.word) & wish::leave) != 0) part.over = 1;
         // Acquire, at sys scope: pairs with the release in `Reader::read`; the node has read what is overwritten next.
-        const u64 used = part.at * 8 - load_acquire_sys(memory.host_staging(lane, 136));
+        const u64 used = part.at * 8 - load_acquire_sys(memory.host_staging(ring_pair, 136));
         return (shape::staging_bytes - used) / 8;
     }
     RH_MEMBER void written(const Part& part) const {
         // Release, at sys scope: pairs with the acquire in `Reader::read`. The barrier orders the block's stores before it.
-        store_release_sys(memory.host_staging(lane, 0), part.at * 8);
+        store_release_sys(memory.host_staging(ring_pair, 0), part.at * 8);
     }
 };
 
@@ -61,9 +62,9 @@ RH_OUTLINE void take_over(Message& to, const Flit* slot) {
 // Does the ingress block's part in a cut: passes the messages that it holds to the egress block. All threads call it. `waiting`
 // is the slot of a message that has no credit yet; the slot stays occupied until it has one. Returns false if the device must end
 // at once.
-RH_OUTLINE bool leave_in_hand(Memory memory, Part& part, u32 lane, u32 cut, u64 taken, const Flit* waiting) {
-    take_over(memory.in_hand_message(lane, thread_index()), waiting);
-    if (thread_index() == 0) memory.in_hand(lane).taken = taken;
+RH_OUTLINE bool leave_in_hand(Memory memory, Part& part, u32 ring_pair, u32 cut, u64 taken, const Flit* waiting) {
+    take_over(memory.in_hand_message(ring_pair, thread_index()), waiting);
+    if (thread_index() == 0) memory.in_hand(ring_pair).taken = taken;
     sync_block();
     if (thread_index() == 0) {
         const auto waits_on = [] {};
@@ -79,8 +80,8 @@ RH_OUTLINE bool leave_in_hand(Memory memory, Part& part, u32 lane, u32 cut, u64 
 
 // Does the egress block's part in a cut: stops, and sends the messages that it and the ingress block hold. All threads call it.
 // The block has taken `head` messages, and has filled the host's ring up to `tail`. Returns false if the device must end at once.
-RH_OUTLINE bool begin_stream(Memory memory, Stream& stream, u32 lane, u32 cut, u64 head, u64 tail) {
-    const u32 reader = shape::workers + lane, me = thread_index();
+RH_OUTLINE bool begin_stream(Memory memory, Stream& stream, u32 ring_pair, u32 cut, u64 head, u64 tail) {
+    const u32 reader = shape::workers + ring_pair, me = thread_index();
     Part& part = stream.part;
     sync_block();
     if (me == 0) {
@@ -89,14 +90,14 @@ RH_OUTLINE bool begin_stream(Memory memory, Stream& stream, u32 lane, u32 cut, u
         stream.count = load_relaxed_gpu(&memory.inbox(reader).tail.word);
         add_release_gpu(&memory.control().noted.word, 1);
         stream.cut = cut;
-        stream.worker = lane;
+        stream.worker = ring_pair;
         stream.from = stream.hlc = stream.pause_ns = 0;
         stream.open = 1;
         stream.egress = tail;
     }
     sync_block();
     if (part.over != 0) return false;
-    const Upward sink{memory, lane};
+    const Upward sink{memory, ring_pair};
     const u64 end = stream.count;
     for (u64 from = head; from < end; from += shape::threads) {
         Message message;
@@ -105,25 +106,27 @@ RH_OUTLINE bool begin_stream(Memory memory, Stream& stream, u32 lane, u32 cut, u
         if (!emit_message(sink, part, record::out, 0, 0, there ? &message : nullptr)) return false;
     }
     // These come after the messages in the inboxes.
-    const Message& waiting = memory.in_hand_message(lane, me);
+    const Message& waiting = memory.in_hand_message(ring_pair, me);
     return emit_message(sink, part, record::queued, 1, 0, waiting.header.kind == 0 ? nullptr : &waiting);
 }
 
-// Writes the last record of a lane's part, and announces the end. Runs on the first thread. Returns false if there is no room.
-RH_OUTLINE bool end_stream(Memory memory, Stream& stream, u32 lane) {
-    const Upward sink{memory, lane};
+// Writes the last record of a ring pair's part, and announces the end. Runs on the first thread. Returns false if there is no
+// room.
+RH_OUTLINE bool end_stream(Memory memory, Stream& stream, u32 ring_pair) {
+    const Upward sink{memory, ring_pair};
     Part& part = stream.part;
     if (sink.room(part, true) < record::cut_words) return false;
     const Control& control = memory.control();
-    const u64 words[] = {record::head(record::cut, 0, 40), control.epoch, lane, memory.in_hand(lane).taken, stream.egress, stream.hlc};
+    const u64 words[] = {record::head(record::cut, 0, 40), control.epoch, ring_pair, memory.in_hand(ring_pair).taken,
+                         stream.egress, stream.hlc};
     for (u32 i = 0; i < record::cut_words; i++) sink.put(part.at + i, words[i]);
     part.at += record::cut_words;
     sink.written(part);
     // `HostWords` of `staging.rs`. The epoch is stored last, with release at sys scope, so a reader that sees it also sees where
     // the part ends. It pairs with the acquire in `Link::collect_cut`.
-    store_relaxed_sys(memory.host_staging(lane, 32), stream.pause_ns);
-    store_relaxed_sys(memory.host_staging(lane, 24), part.at * 8);
-    store_release_sys(memory.host_staging(lane, 16), control.epoch);
+    store_relaxed_sys(memory.host_staging(ring_pair, 32), stream.pause_ns);
+    store_relaxed_sys(memory.host_staging(ring_pair, 24), part.at * 8);
+    store_release_sys(memory.host_staging(ring_pair, 16), control.epoch);
     stream.open = 0;
     // Release, at gpu scope: pairs with the acquire in `run_control`, which may then begin another cut.
     add_release_gpu(&memory.control().parted.word, 1);
@@ -136,8 +139,8 @@ RH_OUTLINE void copy_up(const Upward& sink, u64 at, const u64* from, u64 count) 
 
 // Sends a little more of what the workers have copied. All threads call it while the stream is open. Returns whether it made
 // progress.
-RH_OUTLINE bool stream_up(Memory memory, Stream& stream, u32 lane) {
-    const Upward sink{memory, lane};
+RH_OUTLINE bool stream_up(Memory memory, Stream& stream, u32 ring_pair) {
+    const Upward sink{memory, ring_pair};
     Part& part = stream.part;
     // After this barrier, all threads have seen that the stream is open.
     sync_block();
@@ -145,7 +148,7 @@ RH_OUTLINE bool stream_up(Memory memory, Stream& stream, u32 lane) {
         stream.there = 0;
         stream.count = 0;
         if (stream.worker >= shape::workers) {
-            stream.there = end_stream(memory, stream, lane);
+            stream.there = end_stream(memory, stream, ring_pair);
         } else {
             Staged& staged = memory.staged(stream.worker);
             // Acquire, at gpu scope: pairs with the release in `Staging::fill`.
@@ -176,7 +179,7 @@ RH_OUTLINE bool stream_up(Memory memory, Stream& stream, u32 lane) {
             if (last && staged.pause_ns > stream.pause_ns) stream.pause_ns = staged.pause_ns;
             // Release, at gpu scope: pairs with the acquire in `Staging::fill`; our loads are done.
             store_release_gpu(&staged.taken.word, load_relaxed_gpu(&staged.filled.word));
-            if (last) stream.worker += shape::lanes;
+            if (last) stream.worker += shape::ring_pairs;
         }
     }
     sync_block();

@@ -24,7 +24,7 @@ struct alignas(16) Assist {
 template <class Loop>
 RH_OUTLINE void run_iterations(Assist& assist) {
     typedef typename Loop::Partial Partial;
-    const u32 thread = thread_index(), warp = warp_index(), lane = lane_index();
+    const u32 thread = thread_index(), warp = warp_index(), warp_lane = warp_lane_index();
     if (warp * warp_threads >= assist.threads) return;
     const Loop& loop = *reinterpret_cast<const Loop*>(assist.loop);
     Partial partial = Partial::neutral();
@@ -40,17 +40,17 @@ RH_OUTLINE void run_iterations(Assist& assist) {
     if constexpr (!__is_empty(Partial)) {
         Partial& all = *reinterpret_cast<Partial*>(assist.partial[warp]);
         for (u32 turn = 0; turn < warp_threads; turn++) {
-            if (lane == turn) {
+            if (warp_lane == turn) {
                 if (turn == 0) all = partial;
                 else all.combine(partial);
             }
             sync_warp();
         }
     }
-    if (lane == 0) assist.fault[warp] = 0;
+    if (warp_lane == 0) assist.fault[warp] = 0;
     if (ballot(fault != 0) == 0) return;
     for (u32 turn = 0; turn < warp_threads; turn++) {
-        if (lane == turn && fault != 0 && (assist.fault[warp] == 0 || faulted < assist.faulted[warp])) {
+        if (warp_lane == turn && fault != 0 && (assist.fault[warp] == 0 || faulted < assist.faulted[warp])) {
             assist.fault[warp] = fault;
             assist.faulted[warp] = faulted;
         }

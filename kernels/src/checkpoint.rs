@@ -19,7 +19,7 @@
 //! | 3 | `Queued` | a message that an actor of this device has yet to handle; the order within a phase matters |
 //! | 4 | `Timer` | due u64 (wall time, µs since the Unix epoch); a message to be sent then |
 //! | 5 | `Out` | a message that was not in the egress ring yet; the order matters |
-//! | 6 | `Cut` | epoch u64, lane u32, zero u32, ingress u64, egress u64, hlc u64: the last record of a lane's part |
+//! | 6 | `Cut` | epoch u64, ring pair u32, zero u32, ingress u64, egress u64, hlc u64: the last record of a ring pair's part |
 //! | 7 to 16 | | defined by the node |
 //!
 //! A message is its header, with `lap` zero, and `header.len` bytes of payload. `Actor` and `Removed` may be incremental: they
@@ -74,7 +74,7 @@ pub enum Record<'a> {
     Timer { due_us: u64, header: Header, payload: &'a [u8] },
     /// A message on its way out of the device.
     Out { header: Header, payload: &'a [u8] },
-    /// The end of a lane's part.
+    /// The end of a ring pair's part.
     Cut(Cut),
     /// A record that the node defines: see [`NODE_KINDS`].
     Node { kind: u8, body: &'a [u8] },
@@ -110,14 +110,14 @@ impl<'a> Record<'a> {
     }
 }
 
-/// A lane's position at the cut.
+/// A ring pair's position at the cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cut {
     pub epoch: u64,
-    pub lane: u32,
-    /// Messages taken from the lane's ingress ring since the ring's beginning.
+    pub ring_pair: u32,
+    /// Messages taken from the ring pair's ingress ring since the ring's beginning.
     pub ingress: u64,
-    /// Messages put into the lane's egress ring since the ring's beginning.
+    /// Messages put into the ring pair's egress ring since the ring's beginning.
     pub egress: u64,
     /// The largest stamp issued or seen.
     pub hlc: u64,
@@ -191,10 +191,10 @@ pub fn push_timer(out: &mut Vec<u8>, due_us: u64, header: &Header, payload: &[u8
     message(out, header, payload);
 }
 
-/// Appends the end of a lane's part.
+/// Appends the end of a ring pair's part.
 pub fn push_cut(out: &mut Vec<u8>, cut: &Cut) {
     push_head(out, Kind::Cut as u8, 0, CUT_BYTES - HEAD_BYTES);
-    for word in [cut.epoch, cut.lane as u64, cut.ingress, cut.egress, cut.hlc] {
+    for word in [cut.epoch, cut.ring_pair as u64, cut.ingress, cut.egress, cut.hlc] {
         out.extend(word.to_le_bytes());
     }
 }
@@ -360,7 +360,7 @@ fn read(kind: u8, phase: u8, body: &[u8]) -> Result<Record<'_>, Problem> {
         6 => match body.len() == CUT_BYTES - HEAD_BYTES {
             true if u32_at(body, 12) == 0 => Ok(Record::Cut(Cut {
                 epoch: u64_at(body, 0),
-                lane: u32_at(body, 8),
+                ring_pair: u32_at(body, 8),
                 ingress: u64_at(body, 16),
                 egress: u64_at(body, 24),
                 hlc: u64_at(body, 32),
@@ -455,7 +455,7 @@ mod tests {
             }
             5 => {
                 let [epoch, ingress, egress, hlc] = [(); 4].map(|()| random.next_u64());
-                let cut = Cut { epoch, lane: random.next_u32(), ingress, egress, hlc };
+                let cut = Cut { epoch, ring_pair: random.next_u32(), ingress, egress, hlc };
                 push_cut(out, &cut);
                 format!("{:?}", Record::Cut(cut))
             }
@@ -556,7 +556,7 @@ mod tests {
         push_removed(&mut good[1], id);
         push_message(&mut good[2], Kind::Queued, 1, &header, &[1, 2, 3]);
         push_timer(&mut good[3], 6, &header, &[1, 2, 3]);
-        push_cut(&mut good[4], &Cut { lane: 1, ..Cut::default() });
+        push_cut(&mut good[4], &Cut { ring_pair: 1, ..Cut::default() });
         assert_eq!(good.iter().map(Vec::len).collect::<Vec<_>>(), [40, REMOVED_BYTES, 56, 64, CUT_BYTES]);
         let broken = |record: usize, at: usize, byte: u8| {
             let mut bytes = good[record].clone();
@@ -598,7 +598,7 @@ mod tests {
         ];
         assert_eq!(bytes, expected);
         bytes.clear();
-        push_cut(&mut bytes, &Cut { epoch: 1, lane: 2, ingress: 3, egress: 4, hlc: 5 });
+        push_cut(&mut bytes, &Cut { epoch: 1, ring_pair: 2, ingress: 3, egress: 4, hlc: 5 });
         let words: Vec<u64> = bytes.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)).collect();
         assert_eq!(words, [6 | 40 << 32, 1, 2, 3, 4, 5]);
     }

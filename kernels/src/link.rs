@@ -23,9 +23,9 @@ pub struct Link {
     workers: Arc<Vec<Arc<dyn Bell>>>,
     ingress: Vec<Producer<SegmentRing>>,
     egress: Vec<Consumer<SegmentRing>>,
-    /// Lanes that were pushed to since the last [`Link::ring`].
+    /// Ring pairs that were pushed to since the last [`Link::ring`].
     pushed: Vec<bool>,
-    /// Each lane's staging rings, which carry checkpoints: one down to the device and one up from it.
+    /// Each ring pair's staging rings, which carry checkpoints: one down to the device and one up from it.
     staging: Vec<(Writer, Reader)>,
     /// How far each upward ring had been written when [`Link::park`] last checked.
     staged: Vec<u64>,
@@ -35,32 +35,32 @@ pub struct Link {
     payload_bytes_max: usize,
 }
 
-/// Maps actors to the lanes of a device.
+/// Maps actors to the ring pairs of a device.
 pub struct Router {
     owners: Owners,
-    lanes: usize,
+    ring_pairs: usize,
 }
 
 #[inline]
-fn lane_of(owners: &Owners, lanes: usize, key: Key) -> Option<usize> {
+fn ring_pair_of(owners: &Owners, ring_pairs: usize, key: Key) -> Option<usize> {
     let worker = owners.of(key);
-    (worker < PARKED).then(|| worker as usize % lanes)
+    (worker < PARKED).then(|| worker as usize % ring_pairs)
 }
 
 impl Router {
-    /// Returns the lane on which to send a checkpoint record down. Returns `None` for records that are not sent down, and for
-    /// those of other devices' actors.
-    pub fn lane_of_record(&self, record: &Record<'_>) -> Option<usize> {
-        let lane = |key| lane_of(&self.owners, self.lanes, key);
+    /// Returns the ring pair on which to send a checkpoint record down. Returns `None` for records that are not sent down, and
+    /// for those of other devices' actors.
+    pub fn ring_pair_of_record(&self, record: &Record<'_>) -> Option<usize> {
+        let ring_pair = |key| ring_pair_of(&self.owners, self.ring_pairs, key);
         match record {
-            Record::Actor { id, .. } => lane(id.key),
+            Record::Actor { id, .. } => ring_pair(id.key),
             Record::Queued { header, .. } if header.is_for_gateway() => None,
-            Record::Queued { header, .. } => lane(header.to().key),
+            Record::Queued { header, .. } => ring_pair(header.to().key),
             // A timer is kept by its sender's worker, so it follows its sender.
-            Record::Timer { header, .. } => lane(header.from().key),
-            Record::Out { header, .. } if header.is(Kind::Tell) => lane(header.from().key),
+            Record::Timer { header, .. } => ring_pair(header.from().key),
+            Record::Out { header, .. } if header.is(Kind::Tell) => ring_pair(header.from().key),
             // This device still has to deliver the answer, even if its actor has moved.
-            Record::Out { header, .. } => Some(lane(header.from().key).unwrap_or(0)),
+            Record::Out { header, .. } => Some(ring_pair(header.from().key).unwrap_or(0)),
             Record::Removed { .. } | Record::Cut(_) | Record::Node { .. } => None,
         }
     }
@@ -77,18 +77,18 @@ pub enum Refused {
     NotHere,
 }
 
-/// A snapshot of a lane's queue.
+/// A snapshot of a ring pair's queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LaneQueue {
+pub struct RingPairQueue {
     /// Messages that were pushed but not begun, including those in a ring kernel's inboxes; and the capacity for them.
     pub waiting: u64,
     pub room: u64,
     /// Messages pushed into the ring, and messages that the device has taken from it, since the ring's beginning.
     pub pushed: u64,
     pub taken: u64,
-    /// How many messages the lane's workers may run at the same time.
+    /// How many messages the ring pair's workers may run at the same time.
     pub at_once: u64,
-    /// A worker of the lane accepts nothing new, because its own queue is past the high-water mark.
+    /// A worker of the ring pair accepts nothing new, because its own queue is past the high-water mark.
     pub is_throttled: bool,
 }
 
@@ -166,14 +166,14 @@ impl Link {
     pub fn new(segment: Arc<Segment>, workers: Arc<Vec<Arc<dyn Bell>>>) -> Link {
         let count = segment.shape().workers as usize;
         assert_eq!(count, workers.len(), "each worker has one bell");
-        let lanes = segment.shape().lanes();
+        let ring_pairs = segment.shape().ring_pairs();
         Link {
             owners: segment.owners(),
-            ingress: (0..lanes).map(|lane| Producer::attach(segment.ingress(lane))).collect(),
-            egress: (0..lanes).map(|lane| Consumer::attach(segment.egress(lane))).collect(),
+            ingress: (0..ring_pairs).map(|ring_pair| Producer::attach(segment.ingress(ring_pair))).collect(),
+            egress: (0..ring_pairs).map(|ring_pair| Consumer::attach(segment.egress(ring_pair))).collect(),
             pushed: vec![false; count],
-            staging: (0..lanes).map(|lane| staging::node(&segment, lane)).collect(),
-            staged: vec![0; lanes],
+            staging: (0..ring_pairs).map(|ring_pair| staging::node(&segment, ring_pair)).collect(),
+            staged: vec![0; ring_pairs],
             quiet: None,
             payload_bytes_max: segment.shape().payload_bytes_max(),
             workers,
@@ -194,32 +194,32 @@ impl Link {
     /// Puts a message into the ingress ring of its actor's worker. Call [`Link::ring`] after the last of several.
     #[inline]
     pub fn push(&mut self, header: &Header, payload: &[u8]) -> Result<(), Refused> {
-        let lane = self.lane_of(header.to().key).ok_or(Refused::NotHere)?;
-        self.push_to(lane, header, payload)
+        let ring_pair = self.ring_pair_of(header.to().key).ok_or(Refused::NotHere)?;
+        self.push_to(ring_pair, header, payload)
     }
 
-    /// Works like [`Link::push`], for a caller that knows the [lane](Link::lane_of).
+    /// Works like [`Link::push`], for a caller that knows the [ring_pair](Link::ring_pair_of).
     #[inline]
-    pub fn push_to(&mut self, lane: usize, header: &Header, payload: &[u8]) -> Result<(), Refused> {
+    pub fn push_to(&mut self, ring_pair: usize, header: &Header, payload: &[u8]) -> Result<(), Refused> {
         if !self.holds(payload) {
             return Err(Refused::TooLarge);
         }
-        let ring = &mut self.ingress[lane];
+        let ring = &mut self.ingress[ring_pair];
         if !ring.push(header, payload) {
             return Err(Refused::Full);
         }
-        self.pushed[lane] = true;
+        self.pushed[ring_pair] = true;
         self.quiet = None;
         Ok(())
     }
 
-    /// Returns the lane that leads to an actor, if its shard is on this device.
+    /// Returns the ring pair that leads to an actor, if its shard is on this device.
     #[inline]
-    pub fn lane_of(&self, key: Key) -> Option<usize> {
-        lane_of(&self.owners, self.ingress.len(), key)
+    pub fn ring_pair_of(&self, key: Key) -> Option<usize> {
+        ring_pair_of(&self.owners, self.ingress.len(), key)
     }
 
-    pub fn lanes(&self) -> usize {
+    pub fn ring_pairs(&self) -> usize {
         self.ingress.len()
     }
 
@@ -234,19 +234,19 @@ impl Link {
         self.owners = owners;
     }
 
-    /// Returns how many messages of a lane's ingress ring the device has consumed since the ring's beginning.
-    pub fn done(&self, lane: usize) -> u64 {
-        self.ingress[lane].consumed()
+    /// Returns how many messages of a ring pair's ingress ring the device has consumed since the ring's beginning.
+    pub fn done(&self, ring_pair: usize) -> u64 {
+        self.ingress[ring_pair].consumed()
     }
 
-    /// Returns how many messages were ever pushed into a lane's ingress ring.
-    pub fn pushed(&self, lane: usize) -> u64 {
-        self.ingress[lane].pushed()
+    /// Returns how many messages were ever pushed into a ring pair's ingress ring.
+    pub fn pushed(&self, ring_pair: usize) -> u64 {
+        self.ingress[ring_pair].pushed()
     }
 
-    /// Returns how many messages were ever taken from a lane's egress ring.
-    pub fn taken(&self, lane: usize) -> u64 {
-        self.egress[lane].taken()
+    /// Returns how many messages were ever taken from a ring pair's egress ring.
+    pub fn taken(&self, ring_pair: usize) -> u64 {
+        self.egress[ring_pair].taken()
     }
 
     /// Wakes the workers that were pushed to, if they are parked.
@@ -271,12 +271,12 @@ impl Link {
         self.segment.device().throttled.load(Relaxed) != 0
     }
 
-    /// Returns a snapshot of a lane's queue.
-    pub fn queue(&self, lane: usize) -> LaneQueue {
-        let (shape, ring) = (self.segment.shape(), &self.ingress[lane]);
+    /// Returns a snapshot of a ring pair's queue.
+    pub fn queue(&self, ring_pair: usize) -> RingPairQueue {
+        let (shape, ring) = (self.segment.shape(), &self.ingress[ring_pair]);
         let (pushed, taken, room) = (ring.pushed(), ring.consumed(), ring.capacity());
-        let mut queue = LaneQueue { waiting: pushed - taken, room, pushed, taken, at_once: 0, is_throttled: false };
-        for worker in (lane..self.workers.len()).step_by(self.ingress.len()) {
+        let mut queue = RingPairQueue { waiting: pushed - taken, room, pushed, taken, at_once: 0, is_throttled: false };
+        for worker in (ring_pair..self.workers.len()).step_by(self.ingress.len()) {
             let telemetry = &self.segment.worker(worker).telemetry;
             queue.is_throttled |= telemetry.throttled.load(Relaxed) != 0;
             queue.at_once += 1;
@@ -289,9 +289,9 @@ impl Link {
         queue
     }
 
-    /// Calls `f` on an evenly spread sample of at most `most` of the `last` messages that were pushed into a lane.
-    pub fn recall(&self, lane: usize, last: u64, most: u64, mut f: impl FnMut(&Header)) {
-        let ring = &self.ingress[lane];
+    /// Calls `f` on an evenly spread sample of at most `most` of the `last` messages that were pushed into a ring pair.
+    pub fn recall(&self, ring_pair: usize, last: u64, most: u64, mut f: impl FnMut(&Header)) {
+        let ring = &self.ingress[ring_pair];
         let last = last.min(ring.pushed()).min(ring.capacity());
         for back in (1..=last).step_by(last.div_ceil(most).max(1) as usize) {
             // SAFETY: the slot holds a complete message. Its writer is the caller, which does not write meanwhile.
@@ -339,13 +339,14 @@ impl Link {
 
     /// Collects what the device has sent, at most `most` messages per worker, and returns how many there were.
     pub fn drain(&mut self, most: usize, mut f: impl FnMut(&Header, &[u8])) -> usize {
-        self.drain_lanes(most, |_, _, header, payload| f(header, payload))
+        self.drain_ring_pairs(most, |_, _, header, payload| f(header, payload))
     }
 
-    /// Works like [`Link::drain`], and also passes each message's lane and its number there, counted from the ring's beginning.
-    pub fn drain_lanes(&mut self, most: usize, mut f: impl FnMut(usize, u64, &Header, &[u8])) -> usize {
+    /// Works like [`Link::drain`], and also passes each message's ring_pair and its number there, counted from the ring's
+    /// beginning.
+    pub fn drain_ring_pairs(&mut self, most: usize, mut f: impl FnMut(usize, u64, &Header, &[u8])) -> usize {
         let mut drained = 0;
-        for (lane, ring) in self.egress.iter_mut().enumerate() {
+        for (ring_pair, ring) in self.egress.iter_mut().enumerate() {
             let mut taken = 0;
             while taken < most
                 && let number = ring.taken()
@@ -353,7 +354,7 @@ impl Link {
                     .next(|at| {
                         // SAFETY: the slot is ours until `publish`.
                         let (header, payload) = unsafe { parts(at) };
-                        f(lane, number, header, payload)
+                        f(ring_pair, number, header, payload)
                     })
                     .is_some()
             {
@@ -385,8 +386,8 @@ impl Link {
     /// Returns whether more of a cut has come up since the last call.
     fn has_staged(&mut self) -> bool {
         let mut more = false;
-        for (lane, seen) in self.staged.iter_mut().enumerate() {
-            let words = &self.segment.staging(lane).host.0;
+        for (ring_pair, seen) in self.staged.iter_mut().enumerate() {
+            let words = &self.segment.staging(ring_pair).host.0;
             // Include the epoch, which may be stored after the last byte.
             let written = words.written.load(Relaxed) + words.epoch.load(Relaxed);
             more |= written != *seen;
@@ -426,15 +427,15 @@ impl Link {
         self.begin()
     }
 
-    /// Begins the term of a host that restores the actors of a checkpoint. The caller sends each lane its part with
+    /// Begins the term of a host that restores the actors of a checkpoint. The caller sends each ring pair its part with
     /// [`Link::send_down`], and ends it with a cut record. Messages in the ingress rings are discarded: the caller has to push
     /// them again, from the position in the checkpoint.
     pub fn begin_restored_term(&mut self, epoch: u64) -> u64 {
         let node = self.segment.node();
         node.restores.store(1, Relaxed);
         node.epoch.store(epoch, Relaxed);
-        for (lane, ring) in self.ingress.iter().enumerate() {
-            let words = &self.segment.worker(lane).ingress.0;
+        for (ring_pair, ring) in self.ingress.iter().enumerate() {
+            let words = &self.segment.worker(ring_pair).ingress.0;
             words.consumed.store(ring.pushed(), Relaxed);
             words.begun.store(ring.pushed(), Relaxed);
         }
@@ -463,8 +464,9 @@ impl Link {
     }
 
     /// Asks for a cut at which the workers also switch to another shard table. The cut contains all actors of the shards that the
-    /// table gives to another device, and afterwards they are gone from this one. The caller then sends each lane the records of
-    /// the arriving shards with [`Link::send_down`], and ends them with a cut record. A worker keeps running until it has them.
+    /// table gives to another device, and afterwards they are gone from this one. The caller then sends each ring pair the
+    /// records of the arriving shards with [`Link::send_down`], and ends them with a cut record. A worker keeps running until it
+    /// has them.
     ///
     /// A shard never moves between two workers of the device.
     pub fn ask_switch(&mut self, epoch: u64, whole: bool, owners: &Owners) {
@@ -473,31 +475,31 @@ impl Link {
         self.ask_cut(epoch, whole);
     }
 
-    /// Appends to `into` what has come up of a lane's part of a cut, at most `most` bytes. Returns true once the part is
+    /// Appends to `into` what has come up of a ring pair's part of a cut, at most `most` bytes. Returns true once the part is
     /// complete.
-    pub fn collect_cut(&mut self, lane: usize, epoch: u64, into: &mut Vec<u8>, most: usize) -> bool {
-        let words = &self.segment.staging(lane).host.0;
+    pub fn collect_cut(&mut self, ring_pair: usize, epoch: u64, into: &mut Vec<u8>, most: usize) -> bool {
+        let words = &self.segment.staging(ring_pair).host.0;
         // Acquire: `end` belongs to this epoch, and all bytes before it are visible.
         let whole = words.epoch.load(Acquire) == epoch;
-        let reader = &mut self.staging[lane].1;
+        let reader = &mut self.staging[ring_pair].1;
         reader.read(into, most);
         whole && reader.position() == words.end.load(Relaxed)
     }
 
-    /// Returns the current mapping from actors to lanes.
+    /// Returns the current mapping from actors to ring pairs.
     pub fn router(&self) -> Router {
-        Router { owners: self.owners.clone(), lanes: self.lanes() }
+        Router { owners: self.owners.clone(), ring_pairs: self.ring_pairs() }
     }
 
     /// Returns how long the device paused for its last cut, in nanoseconds.
     pub fn pause_ns(&self) -> u64 {
-        let pause = |lane| self.segment.staging(lane).host.0.pause_ns.load(Relaxed);
-        (0..self.lanes()).map(pause).max().unwrap_or(0)
+        let pause = |ring_pair| self.segment.staging(ring_pair).host.0.pause_ns.load(Relaxed);
+        (0..self.ring_pairs()).map(pause).max().unwrap_or(0)
     }
 
-    /// Sends records down to a lane's workers, as far as there is room, and returns how many bytes it sent.
-    pub fn send_down(&mut self, lane: usize, bytes: &[u8]) -> usize {
-        self.staging[lane].0.write(bytes)
+    /// Sends records down to a ring pair's workers, as far as there is room, and returns how many bytes it sent.
+    pub fn send_down(&mut self, ring_pair: usize, bytes: &[u8]) -> usize {
+        self.staging[ring_pair].0.write(bytes)
     }
 
     /// Asks the workers to finish what is queued and end.
@@ -519,7 +521,7 @@ impl Link {
 
     fn read_worker(&self, worker: usize) -> Reading {
         let t: &Telemetry = &self.segment.worker(worker).telemetry;
-        // If a lane has several workers, its messages are attributed to the first.
+        // If a ring pair has several workers, its messages are attributed to the first.
         let ring = self.ingress.get(worker);
         // Load the pulse first: with acquire, an idle pulse makes the counters stored before it visible.
         let pulse = Pulse::from_u32(t.pulse.load(Acquire));

@@ -43,21 +43,23 @@ impl Pump {
             self.segment.device().running_term.store(term as u32, Release);
             self.node.ring();
         }
-        let lanes = 0..self.segment.shape().lanes();
-        let words = |lane| &self.segment.staging(lane).host.0;
+        let ring_pairs = 0..self.segment.shape().ring_pairs();
+        let words = |ring_pair| &self.segment.staging(ring_pair).host.0;
         // Include the epoch, which may be stored after the last byte.
-        let staged =
-            lanes.clone().map(|lane| words(lane).written.load(Relaxed) + words(lane).epoch.load(Relaxed)).sum();
+        let staged = ring_pairs
+            .clone()
+            .map(|ring_pair| words(ring_pair).written.load(Relaxed) + words(ring_pair).epoch.load(Relaxed))
+            .sum();
         if staged != self.staged {
             (self.staged, self.idle) = (staged, 0);
             wake(&self.segment.node().parked, &*self.node);
         }
         let behind = u64::from(self.segment.node().parked.load(Relaxed)).saturating_sub(1);
-        if lanes.clone().any(|lane| Consumer::attach(self.segment.egress(lane)).has(behind)) {
+        if ring_pairs.clone().any(|ring_pair| Consumer::attach(self.segment.egress(ring_pair)).has(behind)) {
             self.idle = 0;
             wake(&self.segment.node().parked, &*self.node);
         }
-        let freed = lanes.map(|lane| self.segment.worker(lane).ingress.0.consumed.load(Relaxed)).sum();
+        let freed = ring_pairs.map(|ring_pair| self.segment.worker(ring_pair).ingress.0.consumed.load(Relaxed)).sum();
         if freed != self.freed {
             (self.freed, self.idle) = (freed, 0);
             wake(&self.segment.node().wants_room, &*self.node);

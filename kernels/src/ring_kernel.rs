@@ -58,7 +58,7 @@ pub fn threads(registry: &Registry, least: u32) -> u32 {
     registry.types().iter().map(|actor| actor.schema.threads_per_actor).fold(least, u32::max)
 }
 
-/// What a device's memory and threads are divided into. Workers, lanes and slots are those of its segment.
+/// What a device's memory and threads are divided into. Workers, ring pairs and slots are those of its segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// Threads of each block: a power of two, at most [`THREADS_MAX`]. See [`threads`].
@@ -157,7 +157,7 @@ pub fn source(registry: &Registry, shape: &Shape, plan: &Plan) -> Result<String,
 fn sizes(text: &mut String, registry: &Registry, shape: &Shape, plan: &Plan) {
     let state_bytes = registry.types().iter().map(|t| t.state_bytes.next_multiple_of(8)).max().unwrap_or(8);
     let offsets = shape.offsets();
-    // The device's own queue in front of an egress lane. It holds what workers have sent while the node has no room.
+    // The device's own queue in front of an egress ring. It holds what workers have sent while the node has no room.
     let egress_slots = shape.inbox_slots;
     // The largest record: of an actor, or of a timer with the longest message.
     let record_words = ((32 + state_bytes).max(56 + shape.payload_bytes_max().next_multiple_of(8)) / 8) as u64;
@@ -166,7 +166,7 @@ fn sizes(text: &mut String, registry: &Registry, shape: &Shape, plan: &Plan) {
     let mark = |percent: u32| u64::from(shape.inbox_slots) * u64::from(percent) / 100;
     let small = [
         ("workers", shape.workers as u64),
-        ("lanes", shape.lanes() as u64),
+        ("ring_pairs", shape.ring_pairs() as u64),
         ("threads", plan.threads as u64),
         ("types", registry.types().len() as u64),
         ("slot_bytes", shape.slot_bytes as u64),

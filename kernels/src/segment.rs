@@ -17,11 +17,11 @@
 //! | 20480 | a [`WorkerBlock`] for each worker |
 //! | then | for each worker, a [`TypeCounts`] for each actor type |
 //! | then, 4096-aligned | [`Traces`]: the events of traced messages |
-//! | then, 4096-aligned | ingress rings, one per lane, then egress rings, one per lane |
-//! | then, 4096-aligned | for each lane [`StagingWords`], then for each lane a staging ring up and one down |
+//! | then, 4096-aligned | ingress rings, one per ring pair, then egress rings, one per ring pair |
+//! | then, 4096-aligned | for each ring pair [`StagingWords`], then for each ring_pair a staging ring up and one down |
 //!
-//! A *lane* here is a pair of rings. On a CPU, each worker has its own lane. A GPU's many workers share a few: a worker's lane is
-//! its number modulo the number of lanes.
+//! A *ring pair* is an ingress ring and an egress ring. On a CPU, each worker has its own ring pair. A GPU's many workers share a
+//! few: a worker's ring pair is its number modulo the number of ring pairs.
 
 mod rings;
 mod words;
@@ -77,7 +77,7 @@ pub const RING_SLOTS_MAX: usize = 1 << 20;
 pub struct Shape {
     pub workers: u32,
     /// Pairs of rings, at most as many as there are workers. 0 means one for each worker.
-    pub lanes: u32,
+    pub ring_pairs: u32,
     /// [`Framing`] as a number.
     pub framing: u32,
     /// Actor types in the registry.
@@ -98,8 +98,8 @@ pub struct Shape {
     /// The most messages that may wait in a worker of a CPU device, whether queued or delayed. Beyond that the worker handles
     /// none, and they become dead letters.
     pub waiting_max: u32,
-    /// The size of each of a lane's two staging rings, which carry checkpoints out of the device and back. It is a power of two
-    /// of at least 4096. Memory is allocated only when it is used.
+    /// The size of each of a ring pair's two staging rings, which carry checkpoints out of the device and back. It is a power of
+    /// two of at least 4096. Memory is allocated only when it is used.
     pub staging_bytes: u32,
 }
 
@@ -107,7 +107,7 @@ impl Default for Shape {
     fn default() -> Shape {
         Shape {
             workers: 1,
-            lanes: 0,
+            ring_pairs: 0,
             framing: Framing::Slots as u32,
             types: 1,
             slot_bytes: 128,
@@ -173,8 +173,8 @@ impl Shape {
         if !(1..=WORKERS_MAX as u32).contains(&self.workers) {
             return Err(Error::Shape("workers", "1 to 1024", self.workers));
         }
-        if self.lanes > self.workers {
-            return Err(Error::Shape("lanes", "at most the workers", self.lanes));
+        if self.ring_pairs > self.workers {
+            return Err(Error::Shape("lanes", "at most the workers", self.ring_pairs));
         }
         if self.framing > Framing::Flits as u32 {
             return Err(Error::Shape("framing", "0 or 1", self.framing));
@@ -195,8 +195,8 @@ impl Shape {
     }
 
     /// Returns the number of ring pairs.
-    pub fn lanes(&self) -> usize {
-        if self.lanes == 0 { self.workers as usize } else { self.lanes as usize }
+    pub fn ring_pairs(&self) -> usize {
+        if self.ring_pairs == 0 { self.workers as usize } else { self.ring_pairs as usize }
     }
 
     fn ring_bytes(&self, slots: u32) -> usize {
@@ -220,12 +220,12 @@ impl Shape {
         (self.traces_offset() + size_of::<Traces>()).next_multiple_of(PAGE)
     }
 
-    fn ingress_offset(&self, lane: usize) -> usize {
-        self.rings_offset() + lane * self.ring_bytes(self.ingress_slots)
+    fn ingress_offset(&self, ring_pair: usize) -> usize {
+        self.rings_offset() + ring_pair * self.ring_bytes(self.ingress_slots)
     }
 
-    fn egress_offset(&self, lane: usize) -> usize {
-        self.ingress_offset(self.lanes()) + lane * self.ring_bytes(self.egress_slots)
+    fn egress_offset(&self, ring_pair: usize) -> usize {
+        self.ingress_offset(self.ring_pairs()) + ring_pair * self.ring_bytes(self.egress_slots)
     }
 
     /// Returns the offsets that a ring kernel needs.
@@ -252,20 +252,20 @@ impl Shape {
     }
 
     fn staging_offset(&self) -> usize {
-        self.egress_offset(self.lanes())
+        self.egress_offset(self.ring_pairs())
     }
 
     fn staging_rings_offset(&self) -> usize {
-        (self.staging_offset() + self.lanes() * size_of::<StagingWords>()).next_multiple_of(PAGE)
+        (self.staging_offset() + self.ring_pairs() * size_of::<StagingWords>()).next_multiple_of(PAGE)
     }
 
     /// Returns the size of the whole segment.
     pub fn bytes(&self) -> usize {
-        self.staging_rings_offset() + 2 * self.lanes() * self.staging_bytes as usize
+        self.staging_rings_offset() + 2 * self.ring_pairs() * self.staging_bytes as usize
     }
 }
 
-/// Offsets in a segment, and the strides from one worker or lane to the next.
+/// Offsets in a segment, and the strides from one worker or ring pair to the next.
 pub(crate) struct Offsets {
     pub node: usize,
     pub device: usize,
@@ -479,16 +479,16 @@ impl Segment {
         self.base
     }
 
-    /// Returns a lane's ring from node to device.
-    pub fn ingress(self: &Arc<Segment>, lane: usize) -> SegmentRing {
-        let consumed = NonNull::from(&self.worker(lane).ingress.0.consumed);
-        self.ring(self.shape.ingress_offset(lane), self.shape.ingress_slots, consumed)
+    /// Returns a ring pair's ring from node to device.
+    pub fn ingress(self: &Arc<Segment>, ring_pair: usize) -> SegmentRing {
+        let consumed = NonNull::from(&self.worker(ring_pair).ingress.0.consumed);
+        self.ring(self.shape.ingress_offset(ring_pair), self.shape.ingress_slots, consumed)
     }
 
-    /// Returns a lane's ring from device to node.
-    pub fn egress(self: &Arc<Segment>, lane: usize) -> SegmentRing {
-        let consumed = NonNull::from(&self.worker(lane).egress_consumed.0);
-        self.ring(self.shape.egress_offset(lane), self.shape.egress_slots, consumed)
+    /// Returns a ring pair's ring from device to node.
+    pub fn egress(self: &Arc<Segment>, ring_pair: usize) -> SegmentRing {
+        let consumed = NonNull::from(&self.worker(ring_pair).egress_consumed.0);
+        self.ring(self.shape.egress_offset(ring_pair), self.shape.egress_slots, consumed)
     }
 
     fn ring(self: &Arc<Segment>, offset: usize, slots: u32, consumed: NonNull<AtomicU64>) -> SegmentRing {
@@ -499,35 +499,35 @@ impl Segment {
         SegmentRing { slots, consumed, flits, _segment: self.clone() }
     }
 
-    /// Returns the counters of a lane's staging rings.
+    /// Returns the counters of a ring pair's staging rings.
     ///
     /// # Panics
-    /// If there is no such lane.
-    pub fn staging(&self, lane: usize) -> &StagingWords {
-        assert!(lane < self.shape.lanes());
-        let offset = self.shape.staging_offset() + lane * size_of::<StagingWords>();
+    /// If there is no such ring pair.
+    pub fn staging(&self, ring_pair: usize) -> &StagingWords {
+        assert!(ring_pair < self.shape.ring_pairs());
+        let offset = self.shape.staging_offset() + ring_pair * size_of::<StagingWords>();
         // SAFETY: mapped (the shape was checked against the length), aligned, and made of atomics alone.
         unsafe { self.base.add(offset).cast().as_ref() }
     }
 
-    /// Returns the start of a lane's staging ring from device to node.
-    pub(crate) fn staging_up(&self, lane: usize) -> NonNull<u8> {
-        assert!(lane < self.shape.lanes());
+    /// Returns the start of a ring pair's staging ring from device to node.
+    pub(crate) fn staging_up(&self, ring_pair: usize) -> NonNull<u8> {
+        assert!(ring_pair < self.shape.ring_pairs());
         // SAFETY: mapped: the shape was checked against the length.
-        unsafe { self.base.add(self.shape.staging_rings_offset() + 2 * lane * self.shape.staging_bytes as usize) }
+        unsafe { self.base.add(self.shape.staging_rings_offset() + 2 * ring_pair * self.shape.staging_bytes as usize) }
     }
 
-    /// Returns the start of a lane's staging ring from node to device.
-    pub(crate) fn staging_down(&self, lane: usize) -> NonNull<u8> {
+    /// Returns the start of a ring pair's staging ring from node to device.
+    pub(crate) fn staging_down(&self, ring_pair: usize) -> NonNull<u8> {
         // SAFETY: as for `staging_up`, which this ring follows.
-        unsafe { self.staging_up(lane).add(self.shape.staging_bytes as usize) }
+        unsafe { self.staging_up(ring_pair).add(self.shape.staging_bytes as usize) }
     }
 
     /// Empties the staging rings. No host may be serving the segment.
     pub(crate) fn reset_staging(&self) {
-        for lane in 0..self.shape.lanes() {
+        for ring_pair in 0..self.shape.ring_pairs() {
             // SAFETY: integers, all of which may be stored to as atomics.
-            unsafe { clear(self.staging(lane)) };
+            unsafe { clear(self.staging(ring_pair)) };
         }
     }
 

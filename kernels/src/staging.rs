@@ -1,9 +1,9 @@
-//! Carries checkpoints between a device and its node. Each lane has two rings of bytes, one for each direction.
+//! Carries checkpoints between a device and its node. Each ring pair has two rings of bytes, one for each direction.
 //!
-//! The ring *up* carries a lane's part of a cut, as [records](crate::checkpoint). The ring *down* carries a new host's initial
-//! state. Each ring has one writer and one reader, and each of them has a counter that only it writes. A byte's position is its
-//! count modulo the ring's length. There is no framing, because records frame themselves. What a dead host leaves behind is never
-//! read, because the node clears all counters before it starts another.
+//! The ring *up* carries a ring pair's part of a cut, as [records](crate::checkpoint). The ring *down* carries a new host's
+//! initial state. Each ring has one writer and one reader, and each of them has a counter that only it writes. A byte's position
+//! is its count modulo the ring's length. There is no framing, because records frame themselves. What a dead host leaves behind
+//! is never read, because the node clears all counters before it starts another.
 
 use std::ptr::NonNull;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use crate::ring::Line;
 use crate::segment::Segment;
 
-/// A lane's counters, all zero at the beginning of a term.
+/// A ring pair's counters, all zero at the beginning of a term.
 #[repr(C)]
 pub struct StagingWords {
     pub host: Line<HostWords>,
@@ -28,10 +28,11 @@ pub struct HostWords {
     pub written: AtomicU64,
     /// Bytes read from the downward ring.
     pub taken: AtomicU64,
-    /// The newest epoch for which this lane's part is completely written, and the value of `written` at the end of that part.
+    /// The newest epoch for which this ring pair's part is completely written, and the value of `written` at the end of that
+    /// part.
     pub epoch: AtomicU64,
     pub end: AtomicU64,
-    /// The longest time that a worker of the lane paused for that cut, in nanoseconds.
+    /// The longest time that a worker of the ring pair paused for that cut, in nanoseconds.
     pub pause_ns: AtomicU64,
 }
 
@@ -90,19 +91,19 @@ unsafe impl Send for Writer {}
 // SAFETY: as above.
 unsafe impl Send for Reader {}
 
-/// Returns the host's ends of a lane.
-pub fn host(segment: &Arc<Segment>, lane: usize) -> (Writer, Reader) {
-    let words = segment.staging(lane);
-    (writer(segment, segment.staging_up(lane), &words.host.0.written, &words.node.0.taken), {
-        reader(segment, segment.staging_down(lane), &words.node.0.written, &words.host.0.taken)
+/// Returns the host's ends of a ring pair.
+pub fn host(segment: &Arc<Segment>, ring_pair: usize) -> (Writer, Reader) {
+    let words = segment.staging(ring_pair);
+    (writer(segment, segment.staging_up(ring_pair), &words.host.0.written, &words.node.0.taken), {
+        reader(segment, segment.staging_down(ring_pair), &words.node.0.written, &words.host.0.taken)
     })
 }
 
-/// Returns the node's ends of a lane.
-pub fn node(segment: &Arc<Segment>, lane: usize) -> (Writer, Reader) {
-    let words = segment.staging(lane);
-    (writer(segment, segment.staging_down(lane), &words.node.0.written, &words.host.0.taken), {
-        reader(segment, segment.staging_up(lane), &words.host.0.written, &words.node.0.taken)
+/// Returns the node's ends of a ring pair.
+pub fn node(segment: &Arc<Segment>, ring_pair: usize) -> (Writer, Reader) {
+    let words = segment.staging(ring_pair);
+    (writer(segment, segment.staging_down(ring_pair), &words.node.0.written, &words.host.0.taken), {
+        reader(segment, segment.staging_up(ring_pair), &words.host.0.written, &words.node.0.taken)
     })
 }
 

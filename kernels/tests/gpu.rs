@@ -84,7 +84,7 @@ impl Bench {
 
         let mut registry = Registry::new();
         registry.register::<adder::Actor>().unwrap();
-        let shape = Shape { workers: WORKERS, lanes: 1, framing: Framing::Flits as u32, ..Shape::default() };
+        let shape = Shape { workers: WORKERS, ring_pairs: 1, framing: Framing::Flits as u32, ..Shape::default() };
         let segment = Segment::create(shape, registry.layout_hash(), &Owners::all_here(WORKERS as usize)).unwrap();
         let bell: Arc<dyn Bell> = Arc::new(NoBell);
         let mut link = Link::new(segment.clone(), Arc::new(vec![bell; WORKERS as usize]));

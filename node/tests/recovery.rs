@@ -371,7 +371,7 @@ impl DeviceHost for LateHost {
                 }
                 epoch = wanted;
                 bytes.clear();
-                checkpoint::push_cut(&mut bytes, &Cut { epoch, lane: 0, ingress: 0, egress: 0, hlc: 0 });
+                checkpoint::push_cut(&mut bytes, &Cut { epoch, ring_pair: 0, ingress: 0, egress: 0, hlc: 0 });
                 assert_eq!(up.write(&bytes), bytes.len(), "it is empty");
                 node.ring();
                 let words = segment.staging(0);

@@ -20,8 +20,8 @@
 //!
 //! | holds | content |
 //! |---|---|
-//! | `0xffffffff` | a checkpoint begins: epoch u64, time u64 (µs since the Unix epoch), lanes u32; the device's name |
-//! | 0, 1, 2 + lane | its metadata, the node's part, a lane's part: see `docs/storage.md` |
+//! | `0xffffffff` | a checkpoint begins: epoch u64, time u64 (µs since the Unix epoch), ring pairs u32; the device's name |
+//! | 0, 1, 2 + n | its metadata, the node's part, the part of ring pair n: see `docs/storage.md` |
 //! | `0xfffffffe` | the checkpoint ends |
 //! | `0xfffffffd` | the file ends |
 //!
@@ -67,7 +67,7 @@ pub struct Exported {
     pub device: String,
     pub epoch: u64,
     pub at_us: u64,
-    pub lanes: u32,
+    pub ring_pairs: u32,
     /// Bytes of its records.
     pub bytes: u64,
 }
@@ -100,7 +100,7 @@ pub fn write(
     for (device, epoch) in checkpoints {
         let manifest = store.chain(device, *epoch)?.remove(0);
         let mut begins = [epoch.to_le_bytes(), manifest.at_us.to_le_bytes()].concat();
-        begins.extend(manifest.lanes.to_le_bytes());
+        begins.extend(manifest.ring_pairs.to_le_bytes());
         begins.extend(device.as_bytes());
         frames.write(BEGINS, &begins)?;
         for content in store.about(&manifest)?.to_bytes().chunks(CONTENT_BYTES_MAX) {
@@ -212,7 +212,7 @@ fn read(from: &mut impl Read, each: &mut dyn FnMut(Event<'_>) -> Result<(), Erro
                 each(Event::Begins(begun))?;
             }
             (ENDS, Some((begun, about))) => {
-                let about = About::from_bytes(begun.at_us, begun.lanes, about);
+                let about = About::from_bytes(begun.at_us, begun.ring_pairs, about);
                 each(Event::Ends(about.ok_or_else(|| damaged("what is known about a checkpoint cannot be read"))?))?;
                 (open, ended) = (None, ended + 1);
             }
@@ -232,9 +232,9 @@ fn read(from: &mut impl Read, each: &mut dyn FnMut(Event<'_>) -> Result<(), Erro
 
 fn begins(content: &[u8]) -> Option<Exported> {
     let mut from = Reader(content);
-    let (epoch, at_us, lanes) = (from.u64()?, from.u64()?, from.u32()?);
+    let (epoch, at_us, ring_pairs) = (from.u64()?, from.u64()?, from.u32()?);
     let device = String::from_utf8(from.0.to_vec()).ok()?;
-    Some(Exported { device, epoch, at_us, lanes, bytes: 0 })
+    Some(Exported { device, epoch, at_us, ring_pairs, bytes: 0 })
 }
 
 fn read_frame(from: &mut impl Read, number: u64, content: &mut Vec<u8>) -> Result<u32, Error> {

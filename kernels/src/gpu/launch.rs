@@ -199,9 +199,10 @@ impl Device {
     }
 }
 
-/// Returns the ring kernel's number of blocks, as `kernel.cuh` counts them: the workers, one for control, and two for each lane.
+/// Returns the ring kernel's number of blocks, as `kernel.cuh` counts them: the workers, one for control, and two for each ring
+/// pair.
 pub fn blocks(shape: &Shape) -> u32 {
-    shape.workers + 1 + 2 * shape.lanes() as u32
+    shape.workers + 1 + 2 * shape.ring_pairs() as u32
 }
 
 /// Classifies a call that failed before the kernel runs. Its error is either harmless, or sticky: every later call returns it

@@ -2,7 +2,7 @@
 //!
 //! The node asks for a cut by a number, its *epoch*. Each worker that sees the request stops between two messages. When all have
 //! stopped, each notes where its inbox ends. When all have done that, each copies what has changed since the last cut and resumes
-//! at once. It streams the copy through its lane's staging ring while it runs. What a worker sends after it has resumed lies
+//! at once. It streams the copy through its ring pair's staging ring while it runs. What a worker sends after it has resumed lies
 //! beyond the ends that the others noted, so the copies describe a single moment.
 
 use std::ptr::NonNull;
@@ -103,8 +103,8 @@ struct Loading {
 }
 
 impl Cuts {
-    pub(super) fn new(meeting: Arc<Meeting>, segment: &Arc<Segment>, lane: usize) -> Cuts {
-        let (up, down) = staging::host(segment, lane);
+    pub(super) fn new(meeting: Arc<Meeting>, segment: &Arc<Segment>, ring_pair: usize) -> Cuts {
+        let (up, down) = staging::host(segment, ring_pair);
         let node = segment.node();
         Cuts {
             meeting,
@@ -300,7 +300,7 @@ impl Worker {
             queue.for_each(|header, payload| checkpoint::push_message(out, RecordKind::Out, 0, header, payload));
         }
         let (ingress, egress, hlc) = (self.ingress.taken(), self.egress.pushed(), self.outbox.hlc.0);
-        checkpoint::push_cut(out, &Cut { epoch, lane: self.index as u32, ingress, egress, hlc });
+        checkpoint::push_cut(out, &Cut { epoch, ring_pair: self.index as u32, ingress, egress, hlc });
     }
 
     /// Streams what was captured, as far as the node has made room.

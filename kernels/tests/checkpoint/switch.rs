@@ -65,10 +65,10 @@ impl Pair {
             let mut device = Device::with_owners(&registry, Engine::Cpu { workers }, &owners);
             device.link.begin_restored_term(0);
             device.start(&registry);
-            for lane in 0..device.link.lanes() {
+            for ring_pair in 0..device.link.ring_pairs() {
                 let mut down = Vec::new();
-                checkpoint::push_cut(&mut down, &Cut { lane: lane as u32, ..Cut::default() });
-                assert_eq!(device.link.send_down(lane, &down), down.len());
+                checkpoint::push_cut(&mut down, &Cut { ring_pair: ring_pair as u32, ..Cut::default() });
+                assert_eq!(device.link.send_down(ring_pair, &down), down.len());
             }
             Side { device, transit: VecDeque::new(), epoch: 0, actors: HashMap::new() }
         };
@@ -166,20 +166,20 @@ impl Pair {
         let closed = self.closed.clone();
         self.until("it takes what there is", |pair| {
             let Side { device, transit, .. } = &pair.sides[index];
-            let lanes = 0..device.link.lanes();
+            let ring_pairs = 0..device.link.ring_pairs();
             transit.iter().all(|(header, _)| closed[shard_of(header.to().key)])
-                && lanes.into_iter().all(|lane| device.link.done(lane) == device.link.pushed(lane))
+                && ring_pairs.into_iter().all(|ring_pair| device.link.done(ring_pair) == device.link.pushed(ring_pair))
         });
     }
 
-    /// Cuts a device, which continues with another shard table and the arriving records. Returns the records of each lane.
+    /// Cuts a device, which continues with another shard table and the arriving records. Returns the records of each ring pair.
     fn switch(&mut self, index: usize, owners: Option<&Owners>, arriving: &[Vec<u8>]) -> Vec<Vec<u8>> {
-        let lanes = self.sides[index].device.link.lanes();
+        let ring_pairs = self.sides[index].device.link.ring_pairs();
         let whole = self.random.below(5) == 0;
         let side = &mut self.sides[index];
         side.epoch += 1;
         let epoch = side.epoch;
-        let mut down: Vec<Vec<u8>> = vec![Vec::new(); lanes];
+        let mut down: Vec<Vec<u8>> = vec![Vec::new(); ring_pairs];
         match owners {
             None => side.device.link.ask_cut(epoch, whole),
             Some(owners) => {
@@ -187,22 +187,22 @@ impl Pair {
                 let router = side.device.link.router();
                 for bytes in arriving {
                     let record = checkpoint::records(bytes).next().unwrap().unwrap();
-                    down[router.lane_of_record(&record).unwrap()].extend(bytes);
+                    down[router.ring_pair_of_record(&record).unwrap()].extend(bytes);
                 }
-                for (lane, down) in down.iter_mut().enumerate() {
-                    checkpoint::push_cut(down, &Cut { epoch, lane: lane as u32, ..Cut::default() });
+                for (ring_pair, down) in down.iter_mut().enumerate() {
+                    checkpoint::push_cut(down, &Cut { epoch, ring_pair: ring_pair as u32, ..Cut::default() });
                 }
             }
         }
-        let mut parts = vec![Vec::new(); lanes];
+        let mut parts = vec![Vec::new(); ring_pairs];
         self.until("a cut comes up", |pair| {
             let most = 1 + pair.random.below(9_000) as usize;
             let link = &mut pair.sides[index].device.link;
             let mut whole = true;
-            for lane in 0..lanes {
-                let sent = link.send_down(lane, &down[lane][..down[lane].len().min(most)]);
-                down[lane].drain(..sent);
-                whole &= link.collect_cut(lane, epoch, &mut parts[lane], most);
+            for ring_pair in 0..ring_pairs {
+                let sent = link.send_down(ring_pair, &down[ring_pair][..down[ring_pair].len().min(most)]);
+                down[ring_pair].drain(..sent);
+                whole &= link.collect_cut(ring_pair, epoch, &mut parts[ring_pair], most);
             }
             whole
         });
@@ -215,7 +215,7 @@ impl Pair {
                     Record::Actor { id, .. } => drop(self.sides[index].actors.insert(id, bytes.to_vec())),
                     Record::Removed { id } => drop(self.sides[index].actors.remove(&id)),
                     Record::Cut(cut) => {
-                        while self.sides[index].device.link.taken(cut.lane as usize) < cut.egress {
+                        while self.sides[index].device.link.taken(cut.ring_pair as usize) < cut.egress {
                             self.carry(index);
                         }
                     }
@@ -377,10 +377,10 @@ fn what_is_on_its_way_between_two_workers_is_run_before_what_comes_from_outside_
     device.link.begin_restored_term(0);
     device.start(&registry);
     let down = |device: &mut Device, epoch| {
-        for lane in 0..2 {
+        for ring_pair in 0..2 {
             let mut down = Vec::new();
-            checkpoint::push_cut(&mut down, &Cut { epoch, lane, ..Cut::default() });
-            assert_eq!(device.link.send_down(lane as usize, &down), down.len());
+            checkpoint::push_cut(&mut down, &Cut { epoch, ring_pair, ..Cut::default() });
+            assert_eq!(device.link.send_down(ring_pair as usize, &down), down.len());
         }
     };
     down(&mut device, 0);
@@ -406,7 +406,7 @@ fn what_is_on_its_way_between_two_workers_is_run_before_what_comes_from_outside_
     down(&mut device, 1);
     let mut parts = [Vec::new(), Vec::new()];
     let mut whole = |device: &mut Device| {
-        (0..2).filter(|lane| device.link.collect_cut(*lane, 1, &mut parts[*lane], 9_000)).count() == 2
+        (0..2).filter(|ring_pair| device.link.collect_cut(*ring_pair, 1, &mut parts[*ring_pair], 9_000)).count() == 2
     };
     let note = listener::Message::Note { from: leaves as u32, number: NOTES };
     let header = Header::new(Kind::Tell, listener::id(stays), walker::id(leaves), listener::Message::SIZE, Hlc(99));
@@ -422,7 +422,7 @@ fn what_is_on_its_way_between_two_workers_is_run_before_what_comes_from_outside_
     assert!(device.link.is_quiet());
     device.link.ask_cut(2, true);
     let (mut parts, mut listened) = ([Vec::new(), Vec::new()], None);
-    while !(0..2).all(|lane| device.link.collect_cut(lane, 2, &mut parts[lane], 9_000)) {
+    while !(0..2).all(|ring_pair| device.link.collect_cut(ring_pair, 2, &mut parts[ring_pair], 9_000)) {
         (0..2).for_each(|worker| step(&mut device, worker));
     }
     for (record, _) in parts.iter().flat_map(|part| split(part)) {

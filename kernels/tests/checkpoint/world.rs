@@ -44,8 +44,8 @@ impl Random {
 pub enum Engine {
     /// Workers that are stepped by hand, in an order that a seed decides.
     Cpu { workers: u32 },
-    /// The ring kernel, with its numbers of workers, lanes, and threads per block.
-    Kernel { workers: u32, lanes: u32, threads: u32 },
+    /// The ring kernel, with its numbers of workers, ring pairs, and threads per block.
+    Kernel { workers: u32, ring_pairs: u32, threads: u32 },
 }
 
 impl Engine {
@@ -121,7 +121,7 @@ impl Device {
         };
         let shape = match engine {
             Engine::Cpu { .. } => shape,
-            Engine::Kernel { lanes, .. } => Shape { lanes, framing: Framing::Flits as u32, ..shape },
+            Engine::Kernel { ring_pairs, .. } => Shape { ring_pairs, framing: Framing::Flits as u32, ..shape },
         };
         let segment = Segment::create(shape, registry.layout_hash(), owners).unwrap();
         let link = Link::new(segment.clone(), bells(count as usize).workers);
@@ -201,14 +201,15 @@ pub struct World {
     pub device: Device,
     /// Everything ever pushed.
     log: Vec<(Header, Vec<u8>)>,
-    /// For each lane, the log's numbers of the messages that the present device was given, in order.
+    /// For each ring pair, the log's numbers of the messages that the present device was given, in order.
     given: Vec<Vec<u64>>,
-    /// The log numbers, from any lane, that the committed checkpoint lacks, and how many of them the current device was given.
+    /// The log numbers, from any ring pair, that the committed checkpoint lacks, and how many of them the current device was
+    /// given.
     pub missing: Vec<u64>,
     next: u64,
     pub committed: Committed,
     cutting: Option<(u64, Vec<Vec<u8>>, Vec<bool>)>,
-    /// For each lane, the records to restore that the current device has not been sent yet.
+    /// For each ring pair, the records to restore that the current device has not been sent yet.
     down: Vec<Vec<u8>>,
     ring_base: Vec<u64>,
     /// The epoch in progress, if it is to be a full checkpoint.
@@ -254,24 +255,24 @@ impl World {
     /// Starts the device from the committed checkpoint, on the current number of workers.
     fn begin(&mut self) {
         let link = &mut self.device.link;
-        let lanes = link.lanes();
+        let ring_pairs = link.ring_pairs();
         link.begin_restored_term(self.committed.epoch);
-        self.down = vec![Vec::new(); lanes];
+        self.down = vec![Vec::new(); ring_pairs];
         let phased = |phase| self.committed.others.iter().filter(move |(p, _)| *p == phase).map(|(_, bytes)| bytes);
         // Sorted, so that the order is deterministic.
         let mut actors: Vec<_> = self.committed.actors.iter().collect();
         actors.sort_by_key(|(id, _)| (id.type_id.0, id.key.0));
         for bytes in actors.into_iter().map(|(_, bytes)| bytes).chain(phased(0)).chain(phased(1)) {
             let record = checkpoint::records(bytes).next().unwrap().unwrap();
-            let lane = link.router().lane_of_record(&record).unwrap();
-            self.down[lane].extend_from_slice(bytes);
+            let ring_pair = link.router().ring_pair_of_record(&record).unwrap();
+            self.down[ring_pair].extend_from_slice(bytes);
         }
-        for (lane, down) in self.down.iter_mut().enumerate() {
-            let cut = Cut { epoch: self.committed.epoch, lane: lane as u32, ingress: 0, egress: 0, hlc: 0 };
+        for (ring_pair, down) in self.down.iter_mut().enumerate() {
+            let cut = Cut { epoch: self.committed.epoch, ring_pair: ring_pair as u32, ingress: 0, egress: 0, hlc: 0 };
             checkpoint::push_cut(down, &cut);
         }
-        self.ring_base = (0..lanes).map(|lane| link.pushed(lane)).collect();
-        self.given = vec![Vec::new(); lanes];
+        self.ring_base = (0..ring_pairs).map(|ring_pair| link.pushed(ring_pair)).collect();
+        self.given = vec![Vec::new(); ring_pairs];
         self.device.start(&self.registry);
         // What the checkpoint lacks is pushed again, in order.
         self.cutting = None;
@@ -292,8 +293,8 @@ impl World {
             let (header, payload) = &self.log[number as usize];
             match self.device.link.push(header, payload) {
                 Ok(()) => {
-                    let lane = self.device.link.lane_of(header.to().key).unwrap();
-                    self.given[lane].push(number);
+                    let ring_pair = self.device.link.ring_pair_of(header.to().key).unwrap();
+                    self.given[ring_pair].push(number);
                     self.next += 1;
                 }
                 Err(Refused::Full) => return,
@@ -314,10 +315,10 @@ impl World {
     }
 
     pub fn step(&mut self) {
-        for lane in 0..self.down.len() {
-            let most = self.down[lane].len().min(1 + self.random.below(20_000) as usize);
-            let sent = self.device.link.send_down(lane, &self.down[lane][..most]);
-            self.down[lane].drain(..sent);
+        for ring_pair in 0..self.down.len() {
+            let most = self.down[ring_pair].len().min(1 + self.random.below(20_000) as usize);
+            let sent = self.device.link.send_down(ring_pair, &self.down[ring_pair][..most]);
+            self.down[ring_pair].drain(..sent);
         }
         self.push();
         self.now_us += 1 + self.random.below(3);
@@ -351,8 +352,9 @@ impl World {
 
     fn collect(&mut self) {
         let Some((epoch, parts, whole)) = &mut self.cutting else { return };
-        for (lane, part) in parts.iter_mut().enumerate() {
-            whole[lane] = self.device.link.collect_cut(lane, *epoch, part, 1 + self.random.below(9_000) as usize);
+        for (ring_pair, part) in parts.iter_mut().enumerate() {
+            whole[ring_pair] =
+                self.device.link.collect_cut(ring_pair, *epoch, part, 1 + self.random.below(9_000) as usize);
         }
         if whole.iter().all(|whole| *whole) {
             let (epoch, parts, _) = self.cutting.take().unwrap();
@@ -368,7 +370,7 @@ impl World {
         self.committed.epoch = epoch;
         self.committed.others.clear();
         let mut covered = Vec::new();
-        for (lane, part) in parts.iter().enumerate() {
+        for (ring_pair, part) in parts.iter().enumerate() {
             let mut at = 0;
             for record in checkpoint::records(part) {
                 let record = record.unwrap();
@@ -381,9 +383,9 @@ impl World {
                     Record::Queued { phase, .. } => self.committed.others.push((phase, bytes)),
                     Record::Timer { .. } | Record::Out { .. } => self.committed.others.push((0, bytes)),
                     Record::Cut(cut) => {
-                        assert_eq!((cut.epoch, cut.lane as usize), (epoch, lane));
-                        let taken = (cut.ingress - self.ring_base[lane]) as usize;
-                        covered.extend_from_slice(&self.given[lane][..taken]);
+                        assert_eq!((cut.epoch, cut.ring_pair as usize), (epoch, ring_pair));
+                        let taken = (cut.ingress - self.ring_base[ring_pair]) as usize;
+                        covered.extend_from_slice(&self.given[ring_pair][..taken]);
                     }
                     Record::Node { .. } => panic!("a device has no record of the node's"),
                 }
@@ -395,21 +397,21 @@ impl World {
         self.next = (before - self.missing[..before].iter().filter(|n| gone(n)).count()) as u64;
         self.missing.retain(|number| !gone(number));
         // Removes from the front of `given` what the device has taken since.
-        for (lane, given) in self.given.iter_mut().enumerate() {
+        for (ring_pair, given) in self.given.iter_mut().enumerate() {
             let taken = given.iter().filter(|n| gone(n)).count();
             given.drain(..taken);
-            self.ring_base[lane] += taken as u64;
+            self.ring_base[ring_pair] += taken as u64;
         }
     }
 
     pub fn ask_cut(&mut self) {
         if self.cutting.is_none() && self.device.link.is_running() {
-            let lanes = self.device.link.lanes();
+            let ring_pairs = self.device.link.ring_pairs();
             let epoch = self.committed.epoch + 1;
             let whole = self.committed.epoch == 0 || self.random.below(10) == 0;
             self.whole = if whole { epoch } else { 0 };
             self.device.link.ask_cut(epoch, whole);
-            self.cutting = Some((epoch, vec![Vec::new(); lanes], vec![false; lanes]));
+            self.cutting = Some((epoch, vec![Vec::new(); ring_pairs], vec![false; ring_pairs]));
         }
     }
 }

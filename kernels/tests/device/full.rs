@@ -16,7 +16,7 @@ fn a_worker_whose_queue_is_full_says_so_until_it_has_drained() {
         let throttles: u64 = bench.link.read().iter().map(|reading| reading.throttles).sum();
         assert!(throttles > 0, "{engine:?}: {:#?}", bench.link.read());
         wait_until(&mut bench, "it has drained", |bench| !bench.link.is_throttled());
-        assert!((0..bench.link.lanes()).all(|lane| !bench.link.queue(lane).is_throttled), "{engine:?}");
+        assert!((0..bench.link.ring_pairs()).all(|ring_pair| !bench.link.queue(ring_pair).is_throttled), "{engine:?}");
     }
 }
 

@@ -301,7 +301,7 @@ impl Bench {
         let count = shape.workers as usize;
         let mut shape = Shape { types: registry.types().len() as u32, slot_bytes: 256, ..shape };
         if engine != Engine::Cpu {
-            shape = Shape { framing: Framing::Flits as u32, lanes: shape.workers.div_ceil(2), ..shape };
+            shape = Shape { framing: Framing::Flits as u32, ring_pairs: shape.workers.div_ceil(2), ..shape };
         }
         let segment = Segment::create(shape, registry.layout_hash(), owners).unwrap();
         let bell: Arc<dyn Bell> = Arc::new(NoBell);

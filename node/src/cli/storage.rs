@@ -206,7 +206,7 @@ fn row(found: &Looked) -> [String; 7] {
     if let Some(manifest) = &found.manifest {
         row[2] = utc(manifest.at_us);
         row[3] = manifest.base.map_or("everything".into(), |base| format!("changes since {base}"));
-        (row[4], row[5]) = (manifest.lanes.to_string(), number(manifest.bytes()));
+        (row[4], row[5]) = (manifest.ring_pairs.to_string(), number(manifest.bytes()));
     }
     row
 }
@@ -239,7 +239,7 @@ fn manifest_json(manifest: &Manifest) -> Value {
         "epoch": manifest.epoch,
         "base": manifest.base,
         "at_us": manifest.at_us,
-        "lanes": manifest.lanes,
+        "lanes": manifest.ring_pairs,
         "bytes": manifest.bytes(),
     })
 }
@@ -300,7 +300,7 @@ fn show(store: &Store, device: &str, epoch: u64, registry: &Registry, output: Ou
         let mut text = format!(
             "checkpoint {epoch} of {device}, cut at {} UTC, on {}",
             utc(chain[0].at_us),
-            counted(chain[0].lanes.into(), "lane")
+            counted(chain[0].ring_pairs.into(), "lane")
         );
         if chain.len() > 1 {
             text.push_str(&format!(", in a chain of {}", chain.len()));

@@ -103,8 +103,8 @@ fn commit(store: &Checkpoints, device: &str, epoch: u64, base: Option<u64>, acco
     ringhold::shipped::register(&mut registry).unwrap();
     let types = registry.types().iter().map(Type::from).collect();
     let mut draft = store.begin(device, epoch, base).unwrap();
-    draft.append(Part::Lane(0), &lane).unwrap();
-    draft.commit(About { at_us: AT_US + epoch * 1_500, lanes: 1, types, node: vec![] }).unwrap();
+    draft.append(Part::RingPair(0), &lane).unwrap();
+    draft.commit(About { at_us: AT_US + epoch * 1_500, ring_pairs: 1, types, node: vec![] }).unwrap();
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn an_actor_of_a_type_that_has_changed_is_shown_as_bytes() {
         let id = ActorId::new(account::Actor::TYPE, Key(4));
         checkpoint::push_actor(&mut lane, id, 1, 0, 3).copy_from_slice(&[1, 2, 255]);
         let mut draft = store.begin("cpu0", 1, None).unwrap();
-        draft.append(Part::Lane(0), &lane).unwrap();
+        draft.append(Part::RingPair(0), &lane).unwrap();
         let mut registry = Registry::new();
         registry.register::<account::Actor>().unwrap();
         let changed = Type { layout_hash: 1, state_bytes: 3, ..Type::from(&registry.types()[0]) };

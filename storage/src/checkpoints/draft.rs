@@ -138,7 +138,7 @@ impl Draft {
             }
             part.keys = part.chunks;
         }
-        let manifest = Arc::new(self.manifest(about.at_us, about.lanes));
+        let manifest = Arc::new(self.manifest(about.at_us, about.ring_pairs));
         if let Place::Newest = self.place {
             hold(&self.store.state).coming.insert(self.device.clone(), manifest.clone());
         }
@@ -172,7 +172,7 @@ impl Draft {
         Ok(())
     }
 
-    fn manifest(&self, at_us: u64, lanes: u32) -> Manifest {
+    fn manifest(&self, at_us: u64, ring_pairs: u32) -> Manifest {
         let info = |(number, part): (&u32, &Writing)| PartInfo {
             number: *number,
             chunks: part.chunks.max(part.keys),
@@ -183,7 +183,7 @@ impl Draft {
             epoch: self.epoch,
             base: self.base,
             at_us,
-            lanes,
+            ring_pairs,
             set: self.set,
             parts: self.parts.iter().map(info).collect(),
         }

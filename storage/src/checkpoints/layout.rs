@@ -27,8 +27,8 @@ pub const DEVICE_NAME_BYTES_MAX: usize = 255;
 /// A part of a checkpoint: its records are kept in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Part {
-    /// The records from one of the device's lanes.
-    Lane(u32),
+    /// The records from one of the device's ring pairs.
+    RingPair(u32),
     /// What the node added.
     Node,
 }
@@ -41,7 +41,7 @@ impl Part {
     pub(crate) fn number(self) -> u32 {
         match self {
             Part::Node => 1,
-            Part::Lane(lane) => lane.checked_add(2).expect("a device has no such number of lanes"),
+            Part::RingPair(ring_pair) => ring_pair.checked_add(2).expect("a device has no such number of ring pairs"),
         }
     }
 
@@ -49,7 +49,7 @@ impl Part {
         match number {
             ABOUT => None,
             1 => Some(Part::Node),
-            number => Some(Part::Lane(number - 2)),
+            number => Some(Part::RingPair(number - 2)),
         }
     }
 }
@@ -57,7 +57,7 @@ impl Part {
 impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Part::Lane(lane) => write!(f, "lane {lane}"),
+            Part::RingPair(ring_pair) => write!(f, "lane {ring_pair}"),
             Part::Node => f.write_str("the node's part"),
         }
     }
@@ -72,8 +72,8 @@ pub struct Manifest {
     pub base: Option<u64>,
     /// Wall time of the cut, microseconds since the Unix epoch.
     pub at_us: u64,
-    /// Lanes that the device had.
-    pub lanes: u32,
+    /// Ring pairs that the device had.
+    pub ring_pairs: u32,
     /// The number under which its chunks are stored.
     pub(super) set: u64,
     pub(super) parts: Vec<PartInfo>,
@@ -91,8 +91,8 @@ pub(super) struct PartInfo {
 pub struct About {
     /// Wall time of the cut, microseconds since the Unix epoch.
     pub at_us: u64,
-    /// Lanes that the device has.
-    pub lanes: u32,
+    /// Ring pairs that the device has.
+    pub ring_pairs: u32,
     /// The actor types that the device was built with.
     pub types: Vec<Type>,
     /// The node's own data, which is opaque here.
@@ -149,7 +149,7 @@ impl Manifest {
         value.extend(FORMAT.to_le_bytes());
         let base = self.base.unwrap_or(u64::MAX);
         [self.set, base, self.at_us].iter().for_each(|word| value.extend(word.to_le_bytes()));
-        [self.lanes, self.parts.len() as u32].iter().for_each(|word| value.extend(word.to_le_bytes()));
+        [self.ring_pairs, self.parts.len() as u32].iter().for_each(|word| value.extend(word.to_le_bytes()));
         for part in &self.parts {
             [part.number, part.chunks].iter().for_each(|word| value.extend(word.to_le_bytes()));
             value.extend(part.bytes.to_le_bytes());
@@ -167,12 +167,12 @@ impl Manifest {
         }
         let mut read = || {
             let (set, base, at_us) = (from.u64()?, from.u64()?, from.u64()?);
-            let (lanes, count) = (from.u32()?, from.u32()?);
+            let (ring_pairs, count) = (from.u32()?, from.u32()?);
             let part =
                 |from: &mut Reader<'_>| Some(PartInfo { number: from.u32()?, chunks: from.u32()?, bytes: from.u64()? });
             let parts = (0..count).map(|_| part(&mut from)).collect::<Option<_>>()?;
             let base = (base != u64::MAX).then_some(base);
-            from.0.is_empty().then_some(Manifest { device: device.into(), epoch, base, at_us, lanes, set, parts })
+            from.0.is_empty().then_some(Manifest { device: device.into(), epoch, base, at_us, ring_pairs, set, parts })
         };
         read().ok_or_else(short)
     }
@@ -194,7 +194,7 @@ impl About {
         bytes
     }
 
-    pub(crate) fn from_bytes(at_us: u64, lanes: u32, bytes: &[u8]) -> Option<About> {
+    pub(crate) fn from_bytes(at_us: u64, ring_pairs: u32, bytes: &[u8]) -> Option<About> {
         let mut from = Reader(bytes);
         let count = from.u32()?;
         let read = |from: &mut Reader<'_>| {
@@ -205,7 +205,7 @@ impl About {
             Some(Type { name, type_id, layout_hash, state_bytes, actors, messages })
         };
         let types = (0..count).map(|_| read(&mut from)).collect::<Option<_>>()?;
-        Some(About { at_us, lanes, types, node: from.0.to_vec() })
+        Some(About { at_us, ring_pairs, types, node: from.0.to_vec() })
     }
 }
 

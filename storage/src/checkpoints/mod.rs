@@ -767,7 +767,7 @@ impl Store {
                 Ok::<_, Error>(())
             })?;
         }
-        About::from_bytes(manifest.at_us, manifest.lanes, &bytes).ok_or_else(|| {
+        About::from_bytes(manifest.at_us, manifest.ring_pairs, &bytes).ok_or_else(|| {
             let what = "what is known about it cannot be read".into();
             Damage { device: manifest.device.clone(), epoch: manifest.epoch, what }.into()
         })

@@ -195,7 +195,7 @@ impl Following {
         if bytes != piece.bytes {
             return Err(other());
         }
-        let about = About::from_bytes(mark.at_us, piece.lanes, &std::mem::take(&mut self.about));
+        let about = About::from_bytes(mark.at_us, piece.ring_pairs, &std::mem::take(&mut self.about));
         self.types.extend(about.ok_or_else(|| Error::Piece("say nothing about a checkpoint".into()))?.types);
         self.newest = Some(mark);
         Ok(())

@@ -50,7 +50,7 @@ pub struct Piece {
     pub base: Option<Mark>,
     /// The copy's newest checkpoint when this was sent.
     pub after: Option<Mark>,
-    pub(super) lanes: u32,
+    pub(super) ring_pairs: u32,
     /// The size of the whole checkpoint.
     pub(super) bytes: u64,
     /// Counted from 0.
@@ -73,7 +73,7 @@ impl Piece {
         };
         [Some(self.mark), self.base, self.after].into_iter().for_each(|found| mark(&mut out, found));
         out.extend(self.bytes.to_le_bytes());
-        [self.lanes, self.number, u32::from(self.last)].iter().for_each(|word| out.extend(word.to_le_bytes()));
+        [self.ring_pairs, self.number, u32::from(self.last)].iter().for_each(|word| out.extend(word.to_le_bytes()));
         for (part, bytes) in &self.parts {
             [*part, bytes.len() as u32].iter().for_each(|word| out.extend(word.to_le_bytes()));
             out.extend(bytes);
@@ -90,7 +90,7 @@ impl Piece {
         let mut read = || {
             let mut mark = || Some(Mark { epoch: from.u64()?, at_us: from.u64()? });
             let (own, base, after) = (mark()?, mark()?, mark()?);
-            let (bytes, lanes, number, last) = (from.u64()?, from.u32()?, from.u32()?, from.u32()?);
+            let (bytes, ring_pairs, number, last) = (from.u64()?, from.u32()?, from.u32()?, from.u32()?);
             let some = |mark: Mark| (mark != NO_MARK).then_some(mark);
             let mut parts = Vec::new();
             while !from.0.is_empty() {
@@ -98,7 +98,7 @@ impl Piece {
                 parts.push((part, from.take(length)?.to_vec()));
             }
             let (base, after) = (some(base), some(after));
-            Some(Piece { mark: own, base, after, lanes, bytes, number, last: last == 1, parts })
+            Some(Piece { mark: own, base, after, ring_pairs, bytes, number, last: last == 1, parts })
         };
         read().ok_or_else(|| bad("is cut short"))
     }
@@ -155,7 +155,7 @@ impl Sending {
             mark: self.mark(),
             base: self.base,
             after: self.after,
-            lanes: self.manifest.lanes,
+            ring_pairs: self.manifest.ring_pairs,
             bytes: self.manifest.bytes(),
             number: self.number - 1,
             last: self.ended,
@@ -387,7 +387,7 @@ impl Replica {
         if arriving.bytes != piece.bytes {
             return Err(Error::Piece(format!("are {} bytes together and not {}", arriving.bytes, piece.bytes)));
         }
-        let about = About::from_bytes(piece.mark.at_us, piece.lanes, &arriving.about);
+        let about = About::from_bytes(piece.mark.at_us, piece.ring_pairs, &arriving.about);
         arriving.draft.commit(about.ok_or_else(|| Error::Piece("say nothing about the checkpoint".into()))?)?;
         self.newest = Some(piece.mark);
         Ok(Taken::Whole)

@@ -243,7 +243,7 @@ fn what_a_commit_costs() {
         for compacting in [false, true] {
             let path = scratch.path().join(format!("store-{bytes}-{compacting}"));
             let store = open(&path).unwrap();
-            let mut lane = Vec::new();
+            let mut ring_pair = Vec::new();
             let mut epoch = 0;
             let over = Arc::new(AtomicBool::new(false));
             // Meanwhile another device of 64 MiB is compacted repeatedly, at half the possible speed.
@@ -269,10 +269,10 @@ fn what_a_commit_costs() {
             });
             let step = || {
                 epoch += 1;
-                lane.clear();
-                actors(&mut lane, epoch, bytes);
+                ring_pair.clear();
+                actors(&mut ring_pair, epoch, bytes);
                 let mut draft = store.begin("cpu0", epoch, None).unwrap();
-                draft.append(ringhold_storage::checkpoints::Part::Lane(0), &lane).unwrap();
+                draft.append(ringhold_storage::checkpoints::Part::RingPair(0), &ring_pair).unwrap();
                 draft.commit(about(epoch)).unwrap();
             };
             let before = written();
@@ -304,9 +304,9 @@ fn actors(out: &mut Vec<u8>, epoch: u64, bytes: usize) {
 }
 
 fn fill(store: &Checkpoints, device: &str, epoch: u64, bytes: usize, base: Option<u64>) {
-    let mut lane = Vec::new();
-    actors(&mut lane, epoch, bytes);
+    let mut ring_pair = Vec::new();
+    actors(&mut ring_pair, epoch, bytes);
     let mut draft = store.begin(device, epoch, base).unwrap();
-    draft.append(ringhold_storage::checkpoints::Part::Lane(0), &lane).unwrap();
+    draft.append(ringhold_storage::checkpoints::Part::RingPair(0), &ring_pair).unwrap();
     draft.commit(about(epoch)).unwrap();
 }

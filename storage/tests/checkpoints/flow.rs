@@ -8,7 +8,7 @@ use ringhold_kernels::registry::Registry;
 use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::{Checkpoints, Compacted, Error, Options, PARTS_MAX, Part, Type};
 
-use crate::model::{Content, Device, LANES, NAME, Random, about, read};
+use crate::model::{Content, Device, NAME, RING_PAIRS, Random, about, read};
 
 fn store() -> (Arc<InMemory>, Checkpoints) {
     let disk = Arc::new(InMemory::default());
@@ -88,7 +88,7 @@ fn a_full_checkpoint_is_next_where_most_actors_have_changed() {
             checkpoint::push_actor(&mut states, ActorId::new(TypeId(1), Key(key)), 1, 0, 100_000).fill(epoch as u8);
         }
         let mut draft = store.begin("cpu0", epoch, base).unwrap();
-        draft.append(Part::Lane(0), &states).unwrap();
+        draft.append(Part::RingPair(0), &states).unwrap();
         draft.commit(about(epoch)).unwrap();
         store.changes_most("cpu0")
     };
@@ -107,8 +107,8 @@ fn a_large_part_leaves_no_key_that_is_not_its_own() {
         checkpoint::push_actor(&mut states, ActorId::new(TypeId(1), Key(key)), 1, 0, 100_000).fill(key as u8);
     }
     let mut draft = store.begin("cpu0", 1, None).unwrap();
-    draft.append(Part::Lane(0), &states).unwrap();
-    draft.append(Part::Lane(1), &states[..100_032 * 20]).unwrap();
+    draft.append(Part::RingPair(0), &states).unwrap();
+    draft.append(Part::RingPair(1), &states[..100_032 * 20]).unwrap();
     let manifest = draft.commit(about(1)).unwrap();
     let keys = |disk: &InMemory| {
         let (mut count, mut from) = (0, Vec::new());
@@ -127,11 +127,11 @@ fn a_large_part_leaves_no_key_that_is_not_its_own() {
         Ok::<_, Error>(())
     };
     store.visit("cpu0", 1, collect).unwrap();
-    // Those of the second lane were there already.
+    // Those of the second ring pair were there already.
     assert!(bytes == states && actors == 40);
     // An abandoned draft leaves no keys at all.
     let mut draft = store.begin("cpu0", 2, None).unwrap();
-    draft.append(Part::Lane(0), &states).unwrap();
+    draft.append(Part::RingPair(0), &states).unwrap();
     assert!(keys(&disk) > manifest.chunks() + 100);
     drop(draft);
     store.compact("cpu0", &mut |_| ()).unwrap();
@@ -227,11 +227,14 @@ fn what_is_known_of_a_checkpoint_comes_back_with_counts() {
     let mut device = Device::default();
     commit(&store, &mut device, None);
     let manifest = store.latest("cpu0").unwrap().checkpoint.unwrap();
-    assert_eq!((manifest.at_us, manifest.lanes, manifest.base), (1_000, LANES, None));
-    assert_eq!(manifest.parts().map(|(part, _)| part).collect::<Vec<_>>(), [Part::Node, Part::Lane(0), Part::Lane(1)]);
+    assert_eq!((manifest.at_us, manifest.ring_pairs, manifest.base), (1_000, RING_PAIRS, None));
+    assert_eq!(
+        manifest.parts().map(|(part, _)| part).collect::<Vec<_>>(),
+        [Part::Node, Part::RingPair(0), Part::RingPair(1)]
+    );
     let mut expected = about(1);
     expected.types[0].actors = device.content.actors.len() as u64;
-    // Both lanes' timers, and what is queued.
+    // Both ring pairs' timers, and what is queued.
     let others = device.content.others.iter().flat_map(|(_, bytes)| checkpoint::records(bytes)).map(Result::unwrap);
     expected.types[0].messages =
         others.filter(|record| matches!(record, Record::Queued { .. } | Record::Timer { .. })).count() as u64;
@@ -268,7 +271,7 @@ fn types_that_this_binary_runs_otherwise_are_refused_by_name_once_there_are_acto
         if let Some(type_id) = actor {
             let mut bytes = Vec::new();
             checkpoint::push_actor(&mut bytes, ActorId::new(type_id, Key(1)), 1, 0, 8);
-            draft.append(Part::Lane(0), &bytes).unwrap();
+            draft.append(Part::RingPair(0), &bytes).unwrap();
         }
         let mut about = about(epoch);
         about.types.push(Type { layout_hash: hash, ..Type::from(&registry.types()[0]) });
@@ -307,16 +310,16 @@ fn what_cannot_be_a_checkpoint_is_refused_and_leaves_nothing() {
     let mut draft = store.begin("cpu0", 2, None).unwrap();
     let mut bytes = Vec::new();
     checkpoint::push_actor(&mut bytes, ActorId::new(TypeId(1), Key(1)), 1, 0, 200_000);
-    draft.append(Part::Lane(0), &bytes[..150_000]).unwrap();
+    draft.append(Part::RingPair(0), &bytes[..150_000]).unwrap();
     assert!(matches!(draft.commit(about(2)), Err(Error::Records { .. })));
     let mut draft = store.begin("cpu0", 2, None).unwrap();
     let mut removed = Vec::new();
     checkpoint::push_removed(&mut removed, ActorId::new(TypeId(1), Key(1)));
-    let many = (0..=PARTS_MAX as u32).find_map(|lane| draft.append(Part::Lane(lane), &removed).err());
+    let many = (0..=PARTS_MAX as u32).find_map(|ring_pair| draft.append(Part::RingPair(ring_pair), &removed).err());
     assert!(matches!(many, Some(Error::Parts { .. })));
     // Another draft commits first.
     let mut late = store.begin("cpu0", 2, None).unwrap();
-    late.append(Part::Lane(0), &bytes).unwrap();
+    late.append(Part::RingPair(0), &bytes).unwrap();
     commit(&store, &mut device, None);
     assert!(matches!(late.commit(about(2)), Err(Error::Stale { newest: 2, .. })));
     drop(draft);

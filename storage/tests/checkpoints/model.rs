@@ -10,7 +10,7 @@ use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{self, Header};
 use ringhold_storage::checkpoints::{About, Checkpoints, Draft, Error, Part, Type};
 
-pub const LANES: u32 = 2;
+pub const RING_PAIRS: u32 = 2;
 pub const NAME: &str = "storage.test";
 const TYPE: TypeId = TypeId::of(NAME);
 
@@ -66,7 +66,7 @@ impl Device {
             };
         }
         self.content.others.clear();
-        for lane in 0..LANES {
+        for ring_pair in 0..RING_PAIRS {
             let mut bytes = Vec::new();
             for n in 0..random.below(3) {
                 let (header, payload) = message(self.epoch, n as u64);
@@ -74,8 +74,8 @@ impl Device {
             }
             let (header, payload) = message(self.epoch, 9);
             checkpoint::push_timer(&mut bytes, self.epoch * 1_000, &header, &payload);
-            checkpoint::push_cut(&mut bytes, &Cut { epoch: self.epoch, lane, ..Cut::default() });
-            self.content.others.push((Part::Lane(lane), bytes));
+            checkpoint::push_cut(&mut bytes, &Cut { epoch: self.epoch, ring_pair, ..Cut::default() });
+            self.content.others.push((Part::RingPair(ring_pair), bytes));
         }
         let mut bytes = Vec::new();
         checkpoint::push_node(&mut bytes, 7, &self.epoch.to_le_bytes());
@@ -91,18 +91,19 @@ impl Device {
         } else {
             &self.changed
         };
-        let mut lanes = vec![Vec::new(); LANES as usize];
+        let mut ring_pairs = vec![Vec::new(); RING_PAIRS as usize];
         for (key, state) in actors {
-            let (lane, id) = (&mut lanes[*key as usize % LANES as usize], ActorId::new(TYPE, Key(*key)));
+            let (ring_pair, id) = (&mut ring_pairs[*key as usize % RING_PAIRS as usize], ActorId::new(TYPE, Key(*key)));
             match state {
                 Some(state) => {
-                    checkpoint::push_actor(lane, id, *key, 0, state.len()).copy_from_slice(state);
+                    checkpoint::push_actor(ring_pair, id, *key, 0, state.len()).copy_from_slice(state);
                 }
-                None => checkpoint::push_removed(lane, id),
+                None => checkpoint::push_removed(ring_pair, id),
             }
         }
-        let lanes = lanes.into_iter().enumerate().map(|(lane, bytes)| (Part::Lane(lane as u32), bytes));
-        for (part, mut bytes) in lanes.chain(self.content.others.iter().cloned()) {
+        let ring_pairs =
+            ring_pairs.into_iter().enumerate().map(|(ring_pair, bytes)| (Part::RingPair(ring_pair as u32), bytes));
+        for (part, mut bytes) in ring_pairs.chain(self.content.others.iter().cloned()) {
             while !bytes.is_empty() {
                 let rest = bytes.split_off((1 + random.below(5_000)).min(bytes.len()));
                 draft.append(part, &bytes)?;
@@ -121,7 +122,7 @@ fn message(epoch: u64, n: u64) -> (Header, Vec<u8>) {
 
 pub fn about(epoch: u64) -> About {
     let kept = Type { name: NAME.into(), type_id: TYPE, layout_hash: 17, state_bytes: 8, actors: 0, messages: 0 };
-    About { at_us: epoch * 1_000, lanes: LANES, types: vec![kept], node: epoch.to_le_bytes().to_vec() }
+    About { at_us: epoch * 1_000, ring_pairs: RING_PAIRS, types: vec![kept], node: epoch.to_le_bytes().to_vec() }
 }
 
 /// Reads the content of a checkpoint from the store.

@@ -11,7 +11,7 @@ use crate::counts::Counts;
 use crate::memory::{Late, Own, Range, Shared};
 use crate::model::{self, SCHEDULERS};
 use crate::parse::Module;
-use crate::warp::{Core, LANES, State, Warp};
+use crate::warp::{Core, State, WARP_THREADS, Warp};
 
 /// The most instructions that a warp runs in one turn.
 const TURN: u64 = 400;
@@ -137,8 +137,9 @@ impl Machine {
         let variable = |(at, bytes): &(u64, usize)| Range { from: *at, to: *at + *bytes as u64, is_host: false };
         ranges.extend(module.globals.values().map(variable));
         let block = |_| {
-            let firsts = (0..threads).step_by(LANES);
-            let warp = |first| Warp::new(first, (threads - first).min(LANES as u32), &module, function, arguments);
+            let firsts = (0..threads).step_by(WARP_THREADS);
+            let warp =
+                |first| Warp::new(first, (threads - first).min(WARP_THREADS as u32), &module, function, arguments);
             Block {
                 own: Own::new(module.shared_bytes),
                 late: Late::default(),

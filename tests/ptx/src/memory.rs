@@ -79,15 +79,15 @@ struct Store {
     bytes: u64,
     value: u128,
     is_host: bool,
-    /// The threads of its block that see it: `lanes` of this warp, or all.
+    /// The threads of its block that see it: `threads` of this warp, or all.
     warp: u32,
-    lanes: u32,
+    threads: u32,
     all: bool,
 }
 
 impl Store {
-    fn is_seen_by(&self, (warp, lane): (u32, u32)) -> bool {
-        self.all || self.warp == warp && self.lanes >> lane & 1 == 1
+    fn is_seen_by(&self, (warp, warp_lane): (u32, u32)) -> bool {
+        self.all || self.warp == warp && self.threads >> warp_lane & 1 == 1
     }
 
     fn meets(&self, at: u64, bytes: u64) -> bool {
@@ -121,8 +121,8 @@ impl Late {
 
     /// Records a barrier between these threads of a warp.
     pub fn met_in_warp(&mut self, warp: u32, members: u32) {
-        let seen = self.0.iter_mut().filter(|store| store.warp == warp && store.lanes & members != 0);
-        seen.for_each(|store| store.lanes |= members);
+        let seen = self.0.iter_mut().filter(|store| store.warp == warp && store.threads & members != 0);
+        seen.for_each(|store| store.threads |= members);
     }
 
     /// Removes and returns the stores that are due, after any earlier stores to the same place: all threads agree on their order.
@@ -182,7 +182,7 @@ impl Shared {
     pub unsafe fn store(
         &mut self,
         late: &mut Late,
-        (warp, lane): (u32, u32),
+        (warp, warp_lane): (u32, u32),
         at: u64,
         bytes: u64,
         value: u128,
@@ -192,7 +192,7 @@ impl Shared {
             // SAFETY: the caller guarantees it.
             return unsafe { write(at, bytes, value) };
         }
-        late.0.push(Store { at, bytes, value, is_host, warp, lanes: 1 << lane, all: false });
+        late.0.push(Store { at, bytes, value, is_host, warp, threads: 1 << warp_lane, all: false });
         if late.0.len() > LATE_MAX {
             let first = late.0[0];
             let gone = late.take(|store| store.at == first.at);

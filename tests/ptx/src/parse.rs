@@ -408,7 +408,7 @@ impl Parser {
             "%ctaid.x" => Some(Special::Block),
             "%ntid.x" => Some(Special::Threads),
             "%nctaid.x" => Some(Special::Blocks),
-            "%laneid" => Some(Special::Lane),
+            "%laneid" => Some(Special::WarpLane),
             "%globaltimer" => Some(Special::Nanoseconds),
             "%smid" => Some(Special::Multiprocessor),
             "%clock64" => Some(Special::Cycles),
@@ -607,8 +607,8 @@ impl Parser {
                 let into = self.into(scope)?;
                 let valid = if self.is('|') { Some(self.into(scope)?) } else { None };
                 self.expect(',')?;
-                operands!(of, lane, _clamp, members);
-                Op::Shuffle { into, valid, of, lane, members }
+                operands!(of, warp_lane, _clamp, members);
+                Op::Shuffle { into, valid, of, warp_lane, members }
             }
             "match" if has("any") => {
                 let into = into!();

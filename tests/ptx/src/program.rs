@@ -84,7 +84,7 @@ pub enum Special {
     Block,
     Threads,
     Blocks,
-    Lane,
+    WarpLane,
     Nanoseconds,
     Multiprocessor,
     Cycles,
@@ -171,7 +171,7 @@ pub enum Op {
         into: u32,
         valid: Option<u32>,
         of: Source,
-        lane: Source,
+        warp_lane: Source,
         members: Source,
     },
     Match {

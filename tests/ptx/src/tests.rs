@@ -33,7 +33,7 @@ fn threads_that_take_different_ways_meet_again() {
     for (pace, seed) in PACES.into_iter().flat_map(|pace| (0..50).map(move |seed| (pace, seed))) {
         let mut numbers = [0; 64];
         run(1, body, &mut numbers, options(pace, seed)).unwrap();
-        // The value of lane 1, plus the number of even lanes that have the same value as this one.
+        // The value of thread 1, plus the number of even threads that have the same value as this one.
         let expected: Vec<u32> = (0..64).map(|thread| 20 + if thread % 2 == 0 { 16 } else { 0 }).collect();
         assert_eq!(numbers[..], expected, "{pace:?}, {seed}");
     }

@@ -13,7 +13,7 @@ use crate::model;
 use crate::parse::{Address, FUNCTIONS, Instruction, Module, NOWHERE, Op, Order, Scope, Source, Span, Special};
 
 /// Threads of a warp.
-pub const LANES: usize = 32;
+pub const WARP_THREADS: usize = 32;
 /// Bytes that each thread has for its local variables.
 const LOCAL_BYTES: u64 = 32 << 10;
 /// The number of cache lines that a warp can find in its block's cache, if time is modelled.
@@ -23,14 +23,14 @@ const CACHED: usize = 1024;
 const UNKNOWN: &str = "it goes by a value from memory where nothing was stored";
 
 /// A value for each thread.
-type Lanes = [u64; LANES];
+type PerThread = [u64; WARP_THREADS];
 
 pub struct Warp {
     /// Its first thread's number in the block.
     first: u32,
     /// Threads that have not ended.
     pub live: u32,
-    registers: Vec<Lanes>,
+    registers: Vec<PerThread>,
     /// For each register, the threads whose value comes from uninitialized memory, directly or indirectly. That is not a fault as
     /// long as nothing depends on the value, because compilers load speculatively.
     unknown: Vec<u32>,
@@ -39,7 +39,7 @@ pub struct Warp {
     /// The threads whose last load read uninitialized memory.
     not_stored: u32,
     /// Words of eight bytes.
-    params: Vec<Lanes>,
+    params: Vec<PerThread>,
     local: Own,
     pub strands: Vec<Strand>,
     /// It stalls for this many of its turns.
@@ -112,31 +112,31 @@ enum After {
     Return,
 }
 
-/// Iterates over the lanes in a mask.
+/// Iterates over the threads in a mask.
 struct Those(u32);
 
 impl Iterator for Those {
     type Item = usize;
 
     fn next(&mut self) -> Option<usize> {
-        let lane = self.0.trailing_zeros() as usize;
+        let warp_lane = self.0.trailing_zeros() as usize;
         self.0 &= self.0.wrapping_sub(1);
-        (lane < LANES).then_some(lane)
+        (warp_lane < WARP_THREADS).then_some(warp_lane)
     }
 }
 
 /// Returns the threads for which something holds.
 fn those(mask: u32, holds: impl Fn(usize) -> bool) -> u32 {
-    Those(mask).fold(0, |all, lane| all | u32::from(holds(lane)) << lane)
+    Those(mask).fold(0, |all, warp_lane| all | u32::from(holds(warp_lane)) << warp_lane)
 }
 
 /// Computes a value for each thread.
-fn each(mask: u32, f: impl Fn(usize) -> u64) -> Lanes {
+fn each(mask: u32, f: impl Fn(usize) -> u64) -> PerThread {
     if mask == u32::MAX {
         return std::array::from_fn(f);
     }
-    let mut values = [0; LANES];
-    Those(mask).for_each(|lane| values[lane] = f(lane));
+    let mut values = [0; WARP_THREADS];
+    Those(mask).for_each(|warp_lane| values[warp_lane] = f(warp_lane));
     values
 }
 
@@ -155,7 +155,7 @@ impl Op {
 
 impl Warp {
     pub fn new(first: u32, threads: u32, module: &Module, function: usize, arguments: &[u64]) -> Warp {
-        let live = u32::MAX >> (LANES as u32 - threads);
+        let live = u32::MAX >> (WARP_THREADS as u32 - threads);
         let mut warp = Warp {
             first,
             live,
@@ -164,7 +164,7 @@ impl Warp {
             has_unknown: false,
             not_stored: 0,
             params: Vec::new(),
-            local: Own::new(LANES * LOCAL_BYTES as usize),
+            local: Own::new(WARP_THREADS * LOCAL_BYTES as usize),
             strands: Vec::new(),
             held: 0,
             clock: 0,
@@ -176,18 +176,18 @@ impl Warp {
         let kernel = &module.functions[function];
         warp.enter(&mut strand, module, function, None).expect("a kernel's variables fit");
         for ((at, _), argument) in kernel.params.iter().zip(arguments) {
-            warp.params[*at as usize / 8] = [*argument; LANES];
+            warp.params[*at as usize / 8] = [*argument; WARP_THREADS];
         }
         warp.strands.push(strand);
         warp
     }
 
-    pub fn fault(&self, module: &Module, strand: &Strand, block: u32, lane: u32, why: String) -> Fault {
+    pub fn fault(&self, module: &Module, strand: &Strand, block: u32, warp_lane: u32, why: String) -> Fault {
         let (function, line) = strand.frames.last().map_or_else(Default::default, |frame| {
             let function = &module.functions[frame.function];
             (function.name.clone(), function.code[frame.next.saturating_sub(1)].line)
         });
-        Fault { why, function, line, block, thread: self.first + lane }
+        Fault { why, function, line, block, thread: self.first + warp_lane }
     }
 
     /// Runs `turn` instructions, or fewer if all its threads wait. Returns how many it ran.
@@ -198,7 +198,7 @@ impl Warp {
             let mut strand = self.strands.swap_remove(index);
             match self.go(&mut strand, core, turn - ran) {
                 Ok(more) => ran += more,
-                Err((lane, why)) => return Err(self.fault(core.module, &strand, core.block, lane, why)),
+                Err((warp_lane, why)) => return Err(self.fault(core.module, &strand, core.block, warp_lane, why)),
             }
             if !strand.frames.is_empty() {
                 self.strands.push(strand);
@@ -352,10 +352,10 @@ impl Warp {
         }
         let of = &module.functions[to];
         // Other strands may be in deeper calls, so their data must stay.
-        self.registers.resize(self.registers.len().max(frame.registers + of.registers), [0; LANES]);
+        self.registers.resize(self.registers.len().max(frame.registers + of.registers), [0; WARP_THREADS]);
         self.unknown.resize(self.registers.len(), 0);
         self.ready.resize(self.registers.len(), 0);
-        self.params.resize(self.params.len().max(frame.params + of.param_bytes / 8), [0; LANES]);
+        self.params.resize(self.params.len().max(frame.params + of.param_bytes / 8), [0; WARP_THREADS]);
         strand.frames.push(frame);
         if frame.local + of.local_bytes as u64 > LOCAL_BYTES {
             return Err((strand.mask.trailing_zeros(), "its local variables do not fit".into()));
@@ -368,11 +368,11 @@ impl Warp {
         for word in 0..bytes.div_ceil(8) as usize {
             let value = self.params[from_base + from as usize / 8 + word];
             let own = &mut self.params[to_base + to as usize / 8 + word];
-            Those(mask).for_each(|lane| own[lane] = value[lane]);
+            Those(mask).for_each(|warp_lane| own[warp_lane] = value[warp_lane]);
         }
     }
 
-    fn set(&mut self, frame: &Frame, register: u32, mask: u32, value: &Lanes) {
+    fn set(&mut self, frame: &Frame, register: u32, mask: u32, value: &PerThread) {
         if register == NOWHERE {
             return;
         }
@@ -380,24 +380,24 @@ impl Warp {
         if mask == u32::MAX {
             *own = *value;
         } else {
-            Those(mask).for_each(|lane| own[lane] = value[lane]);
+            Those(mask).for_each(|warp_lane| own[warp_lane] = value[warp_lane]);
         }
     }
 
-    fn get(&self, source: Source, frame: &Frame, core: &Core<'_>) -> Lanes {
+    fn get(&self, source: Source, frame: &Frame, core: &Core<'_>) -> PerThread {
         let special = match source {
             Source::Register(register) => return self.registers[frame.registers + register as usize],
-            Source::Value(value) => return [value; LANES],
-            Source::Shared(at) => return [core.own.address() + u64::from(at); LANES],
+            Source::Value(value) => return [value; WARP_THREADS],
+            Source::Shared(at) => return [core.own.address() + u64::from(at); WARP_THREADS],
             Source::Local(at) => {
                 let first = self.local.address() + frame.local + u64::from(at);
-                return std::array::from_fn(|lane| first + lane as u64 * LOCAL_BYTES);
+                return std::array::from_fn(|warp_lane| first + warp_lane as u64 * LOCAL_BYTES);
             }
             Source::Special(special) => special,
         };
         let same = match special {
-            Special::Thread => return std::array::from_fn(|lane| u64::from(self.first) + lane as u64),
-            Special::Lane => return std::array::from_fn(|lane| lane as u64),
+            Special::Thread => return std::array::from_fn(|warp_lane| u64::from(self.first) + warp_lane as u64),
+            Special::WarpLane => return std::array::from_fn(|warp_lane| warp_lane as u64),
             Special::Block | Special::Multiprocessor => core.block.into(),
             Special::Threads => core.threads.into(),
             Special::Blocks => core.blocks.into(),
@@ -405,7 +405,7 @@ impl Warp {
             Special::Nanoseconds => core.start_ns + model::nanoseconds(self.now(core)),
             Special::Cycles => self.now(core),
         };
-        [same; LANES]
+        [same; WARP_THREADS]
     }
 
     /// Returns the time on the clock that is used for sleeping.
@@ -429,7 +429,7 @@ impl Warp {
     }
 
     /// Returns whether all threads that run this instruction together have arrived. If not, these threads wait.
-    fn are_here(&mut self, strand: &mut Strand, frame: &mut Frame, members: &Lanes, core: &mut Core<'_>) -> bool {
+    fn are_here(&mut self, strand: &mut Strand, frame: &mut Frame, members: &PerThread, core: &mut Core<'_>) -> bool {
         let members = members[strand.mask.trailing_zeros() as usize] as u32 & self.live;
         if members & !strand.mask != 0 {
             // The instruction is counted when it runs.
@@ -474,7 +474,7 @@ impl Warp {
                     return Err((unknown.trailing_zeros(), UNKNOWN.into()));
                 }
                 let holds = &self.registers[register];
-                mask = those(mask, |lane| (holds[lane] & 1 == 1) == when);
+                mask = those(mask, |warp_lane| (holds[warp_lane] & 1 == 1) == when);
             }
             core.counts.instructions += 1;
             core.counts.of_threads += u64::from(mask.count_ones());
@@ -518,7 +518,8 @@ impl Warp {
             Op::Atomic { .. } | Op::Ballot { .. } | Op::Match { .. } | Op::Shuffle { .. } => 0,
             Op::Select(_, _, a, b, Source::Register(which)) => {
                 let which = *which;
-                let first = those(mask, |lane| self.registers[frame.registers + which as usize][lane] & 1 == 1);
+                let first =
+                    those(mask, |warp_lane| self.registers[frame.registers + which as usize][warp_lane] & 1 == 1);
                 let of_source =
                     |source: &Source| if let Source::Register(register) = source { of(register) } else { 0 };
                 of(&which) | of_source(a) & first | of_source(b) & !first
@@ -552,7 +553,7 @@ impl Warp {
             }
             Op::Call { to, result, .. } => {
                 let to = self.get(*to, frame, core);
-                let same = those(strand.mask, |lane| to[lane] == to[first]);
+                let same = those(strand.mask, |warp_lane| to[warp_lane] == to[first]);
                 self.part(strand, frame, same, frame.next - 1);
                 let to = to[first].checked_sub(FUNCTIONS).filter(|to| (*to as usize) < core.module.functions.len());
                 let to = to.ok_or((first as u32, "a call of what is no function".to_owned()))? as usize;
@@ -566,7 +567,7 @@ impl Warp {
             Op::SyncWarp(members) => {
                 core.counts.warp_barriers += 1;
                 let members = self.get(*members, frame, core);
-                let same = those(strand.mask, |lane| members[lane] == members[first]);
+                let same = those(strand.mask, |warp_lane| members[warp_lane] == members[first]);
                 self.part(strand, frame, same, frame.next - 1);
                 let members = members[first] as u32;
                 if members & self.live == strand.mask {
@@ -596,27 +597,29 @@ impl Warp {
     fn exchange(&mut self, there: &[(Frame, u32)], op: &Op, core: &Core<'_>) {
         let mask = there.iter().fold(0, |all, (_, mask)| all | mask);
         let get = |source: &Source| {
-            let mut values = [0; LANES];
+            let mut values = [0; WARP_THREADS];
             for (frame, mask) in there {
                 let own = self.get(*source, frame, core);
-                Those(*mask).for_each(|lane| values[lane] = own[lane]);
+                Those(*mask).for_each(|warp_lane| values[warp_lane] = own[warp_lane]);
             }
             values
         };
         let (into, values, valid) = match op {
             Op::Ballot { into, vote, .. } => {
                 let vote = get(vote);
-                (*into, [those(mask, |lane| vote[lane] & 1 == 1).into(); LANES], None)
+                (*into, [those(mask, |warp_lane| vote[warp_lane] & 1 == 1).into(); WARP_THREADS], None)
             }
             Op::Match { into, of, .. } => {
                 let of = get(of);
-                (*into, each(mask, |lane| those(mask, |other| of[other] == of[lane]).into()), None)
+                (*into, each(mask, |warp_lane| those(mask, |other| of[other] == of[warp_lane]).into()), None)
             }
-            Op::Shuffle { into, valid, of, lane, .. } => {
-                let (of, from) = (get(of), get(lane));
-                let is_there = |lane: usize| mask >> (from[lane] % LANES as u64) & 1 == 1;
-                let got = each(mask, |lane| if is_there(lane) { of[from[lane] as usize % LANES] } else { of[lane] });
-                (*into, got, valid.map(|valid| (valid, each(mask, |lane| is_there(lane).into()))))
+            Op::Shuffle { into, valid, of, warp_lane, .. } => {
+                let (of, from) = (get(of), get(warp_lane));
+                let is_there = |warp_lane: usize| mask >> (from[warp_lane] % WARP_THREADS as u64) & 1 == 1;
+                let got = each(mask, |warp_lane| {
+                    if is_there(warp_lane) { of[from[warp_lane] as usize % WARP_THREADS] } else { of[warp_lane] }
+                });
+                (*into, got, valid.map(|valid| (valid, each(mask, |warp_lane| is_there(warp_lane).into()))))
             }
             _ => unreachable!("no other instruction waits for a warp's threads"),
         };
@@ -632,49 +635,58 @@ impl Warp {
         let (into, value) = match op {
             Op::Unary(unary, ty, into, a) => {
                 let a = get(a);
-                (into, each(mask, |lane| unary.of(*ty, a[lane])))
+                (into, each(mask, |warp_lane| unary.of(*ty, a[warp_lane])))
             }
             Op::Binary(binary, ty, into, a, b) => {
                 let (a, b, cut) = (get(a), get(b), ty.cut(u64::MAX));
                 let value = match binary {
-                    _ if ty.kind == Kind::Float => each(mask, |lane| binary.of(*ty, a[lane], b[lane])),
+                    _ if ty.kind == Kind::Float => each(mask, |warp_lane| binary.of(*ty, a[warp_lane], b[warp_lane])),
                     // The most frequent operations.
-                    Binary::Add => each(mask, |lane| a[lane].wrapping_add(b[lane]) & cut),
-                    Binary::Subtract => each(mask, |lane| a[lane].wrapping_sub(b[lane]) & cut),
-                    Binary::And => each(mask, |lane| a[lane] & b[lane] & cut),
-                    Binary::Or => each(mask, |lane| (a[lane] | b[lane]) & cut),
-                    Binary::Xor => each(mask, |lane| (a[lane] ^ b[lane]) & cut),
-                    _ => each(mask, |lane| binary.of(*ty, a[lane], b[lane])),
+                    Binary::Add => each(mask, |warp_lane| a[warp_lane].wrapping_add(b[warp_lane]) & cut),
+                    Binary::Subtract => each(mask, |warp_lane| a[warp_lane].wrapping_sub(b[warp_lane]) & cut),
+                    Binary::And => each(mask, |warp_lane| a[warp_lane] & b[warp_lane] & cut),
+                    Binary::Or => each(mask, |warp_lane| (a[warp_lane] | b[warp_lane]) & cut),
+                    Binary::Xor => each(mask, |warp_lane| (a[warp_lane] ^ b[warp_lane]) & cut),
+                    _ => each(mask, |warp_lane| binary.of(*ty, a[warp_lane], b[warp_lane])),
                 };
                 (into, value)
             }
             Op::MulAdd(ty, to_zero, into, [a, b, c]) => {
                 let (a, b, c) = (get(a), get(b), get(c));
-                (into, each(mask, |lane| alu::multiply_add(*ty, *to_zero, a[lane], b[lane], c[lane])))
+                (
+                    into,
+                    each(mask, |warp_lane| alu::multiply_add(*ty, *to_zero, a[warp_lane], b[warp_lane], c[warp_lane])),
+                )
             }
             Op::Insert(ty, into, of) => {
                 let of = [get(&of[0]), get(&of[1]), get(&of[2]), get(&of[3])];
-                (into, each(mask, |lane| alu::insert(*ty, of.map(|operand| operand[lane]))))
+                (into, each(mask, |warp_lane| alu::insert(*ty, of.map(|operand| operand[warp_lane]))))
             }
             Op::Select(ty, into, a, b, which) => {
                 let (a, b, which) = (get(a), get(b), get(which));
-                (into, each(mask, |lane| ty.cut(if which[lane] & 1 == 1 { a[lane] } else { b[lane] })))
+                (
+                    into,
+                    each(mask, |warp_lane| ty.cut(if which[warp_lane] & 1 == 1 { a[warp_lane] } else { b[warp_lane] })),
+                )
             }
             Op::Compare(compare, ty, into, a, b) => {
                 let (a, b) = (get(a), get(b));
-                (into, each(mask, |lane| compare.of(*ty, a[lane], b[lane]).into()))
+                (into, each(mask, |warp_lane| compare.of(*ty, a[warp_lane], b[warp_lane]).into()))
             }
             Op::Convert { to, from, round, into, of } => {
                 let of = get(of);
-                (into, each(mask, |lane| alu::convert(*to, *from, *round, of[lane])))
+                (into, each(mask, |warp_lane| alu::convert(*to, *from, *round, of[warp_lane])))
             }
             Op::Funnel { left, wraps, into, of: [low, high, by] } => {
                 let (low, high, by) = (get(low), get(high), get(by));
-                (into, each(mask, |lane| alu::funnel(*left, *wraps, low[lane], high[lane], by[lane])))
+                (
+                    into,
+                    each(mask, |warp_lane| alu::funnel(*left, *wraps, low[warp_lane], high[warp_lane], by[warp_lane])),
+                )
             }
             Op::Permute(into, a, b, which) => {
                 let (a, b, which) = (get(a), get(b), get(which));
-                (into, each(mask, |lane| alu::permute(a[lane], b[lane], which[lane])))
+                (into, each(mask, |warp_lane| alu::permute(a[warp_lane], b[warp_lane], which[warp_lane])))
             }
             Op::Pack(into, of, ty) => {
                 self.pack(frame, mask, into, of, *ty, core);
@@ -684,8 +696,8 @@ impl Warp {
             Op::Store { address, ty, order, of } => return self.store(frame, mask, *address, *ty, *order, of, core),
             Op::Atomic { .. } => return self.atomic(frame, mask, op, core).map(Some),
             Op::Fence(scope) => {
-                for lane in Those(mask) {
-                    core.memory.release(core.late, (self.first, lane as u32), *scope);
+                for warp_lane in Those(mask) {
+                    core.memory.release(core.late, (self.first, warp_lane as u32), *scope);
                 }
                 return Ok(None);
             }
@@ -712,17 +724,17 @@ impl Warp {
             ([into], parts) => {
                 let bits = ty.bits / parts.len() as u32;
                 let part = Type { bits, ..ty };
-                let parts: Vec<Lanes> = parts.iter().map(|part| self.get(*part, frame, core)).collect();
-                let all = |lane: usize| {
+                let parts: Vec<PerThread> = parts.iter().map(|part| self.get(*part, frame, core)).collect();
+                let all = |warp_lane: usize| {
                     let parts = parts.iter().enumerate();
-                    parts.fold(0, |all, (index, of)| all | part.cut(of[lane]) << (index as u32 * bits))
+                    parts.fold(0, |all, (index, of)| all | part.cut(of[warp_lane]) << (index as u32 * bits))
                 };
                 self.set(frame, *into, mask, &each(mask, all));
             }
             (parts, [of, ..]) => {
                 let (of, bits) = (self.get(*of, frame, core), ty.bits / parts.len() as u32);
                 for (index, into) in parts.iter().enumerate() {
-                    let part = each(mask, |lane| Type { bits, ..ty }.cut(of[lane] >> (index as u32 * bits)));
+                    let part = each(mask, |warp_lane| Type { bits, ..ty }.cut(of[warp_lane] >> (index as u32 * bits)));
                     self.set(frame, *into, mask, &part);
                 }
             }

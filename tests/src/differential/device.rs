@@ -94,7 +94,7 @@ impl Kernel {
         }
         let shape = Shape {
             workers: 1,
-            lanes: 1,
+            ring_pairs: 1,
             framing: Framing::Flits as u32,
             types: registry.types().len() as u32,
             slot_bytes: SLOT_BYTES,

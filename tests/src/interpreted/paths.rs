@@ -220,7 +220,7 @@ impl Bench {
     fn new(keeps: bool) -> Result<Bench, String> {
         let mut registry = Registry::new();
         registry.register::<player::Actor>().map_err(|e| e.to_string())?;
-        let shape = Shape { workers: WORKERS, lanes: 1, framing: Framing::Flits as u32, ..Shape::default() };
+        let shape = Shape { workers: WORKERS, ring_pairs: 1, framing: Framing::Flits as u32, ..Shape::default() };
         let plan = Plan::divide(MEMORY_BYTES, THREADS_MIN, &registry, &shape);
         let source = ring_kernel::source(&registry, &shape, &plan).map_err(|e| e.to_string())?;
         let segment =

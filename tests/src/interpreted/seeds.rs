@@ -20,9 +20,9 @@ pub struct Ran {
 /// Picks a kernel: blocks of one or two warps, and one or more workers.
 fn any_kernel(random: &mut Random) -> Engine {
     match random.below(3) {
-        0 => Engine::Kernel { workers: 1, lanes: 1, threads: 32 },
-        1 => Engine::Kernel { workers: 3, lanes: 2, threads: 32 },
-        _ => Engine::Kernel { workers: 2, lanes: 1, threads: 64 },
+        0 => Engine::Kernel { workers: 1, ring_pairs: 1, threads: 32 },
+        1 => Engine::Kernel { workers: 3, ring_pairs: 2, threads: 32 },
+        _ => Engine::Kernel { workers: 2, ring_pairs: 1, threads: 64 },
     }
 }
 

@@ -9,7 +9,7 @@ use super::errors::Errors;
 
 /// Longest registered name, in bytes.
 const NAME_MAX: usize = 64;
-/// A lane, a warp, and blocks whose threads are whole warps that halve evenly.
+/// A thread, a warp, and blocks whose threads are whole warps that halve evenly.
 const THREADS: [u32; 7] = [1, 32, 64, 128, 256, 512, 1024];
 
 /// What the attribute says; `None` where it says nothing.

@@ -381,10 +381,10 @@ impl Device {
                     *checkpointer.open.lock() = None;
                     return Ok(());
                 }
-                let lanes = 0..link.lanes();
+                let lanes = 0..link.ring_pairs();
                 // Each lane, whether another is complete or not.
                 let whole = lanes.filter(|lane| link.collect_cut(*lane, epoch, &mut thrown, COLLECT_BYTES)).count();
-                if whole == link.lanes() {
+                if whole == link.ring_pairs() {
                     *checkpointer.open.lock() = None;
                     return Ok(());
                 }
@@ -429,7 +429,7 @@ impl Device {
             *checkpointer.open.lock() = Some((gateway.link().term(), epoch));
             *checkpointer.whole_next.lock() = true;
             gateway.expect_checkpoint(began, checkpointer.figures.lock().took);
-            (epoch, (!whole).then_some(base), gateway.link().lanes(), down)
+            (epoch, (!whole).then_some(base), gateway.link().ring_pairs(), down)
         };
         let mut parts: Vec<Collecting> = (0..lanes).map(|_| Collecting::default()).collect();
         let (store, name) = (checkpointer.options.store.clone(), self.kept_as.clone());
@@ -476,7 +476,7 @@ impl Device {
                 Ok(mut draft) => {
                     let append = move || {
                         for (lane, bytes) in taken.drain(..).enumerate().filter(|(_, bytes)| !bytes.is_empty()) {
-                            draft.append(Part::Lane(lane as u32), &bytes)?;
+                            draft.append(Part::RingPair(lane as u32), &bytes)?;
                         }
                         Ok::<Draft, checkpoints::Error>(draft)
                     };
@@ -537,7 +537,7 @@ impl Device {
         let about = About {
             at_us: self.network.steady_us(),
             types: self.registry.types().iter().map(Type::from).collect(),
-            lanes: lanes as u32,
+            ring_pairs: lanes as u32,
             node: adopted.to_le_bytes().into(),
         };
         let finish = move || {

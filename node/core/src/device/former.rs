@@ -290,8 +290,8 @@ mod tests {
         checkpoint::push_cut(&mut records, &checkpoint::Cut { epoch: 1, ..Default::default() });
         let store = Checkpoints::open(Arc::new(InMemory::default()), checkpoints::Options::default()).unwrap();
         let mut draft = store.begin("cpu0", 1, None).unwrap();
-        draft.append(Part::Lane(0), &records).unwrap();
-        draft.commit(About { lanes: 1, types: vec![Type::from(&old)], ..About::default() }).unwrap();
+        draft.append(Part::RingPair(0), &records).unwrap();
+        draft.commit(About { ring_pairs: 1, types: vec![Type::from(&old)], ..About::default() }).unwrap();
 
         let former = Conversion::of(&store, "cpu0", 1, &Arc::new(registry), 0).unwrap();
         let message = meter::Message::Set { watts: 700 }.to_bytes();

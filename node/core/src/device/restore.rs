@@ -129,7 +129,7 @@ fn read(
     for (lane, ((mut rest, then), last)) in first.into_iter().zip(then).zip(last).enumerate() {
         rest.extend(then);
         rest.extend(last);
-        checkpoint::push_cut(&mut rest, &Cut { epoch, lane: lane as u32, ingress: 0, egress: 0, hlc });
+        checkpoint::push_cut(&mut rest, &Cut { epoch, ring_pair: lane as u32, ingress: 0, egress: 0, hlc });
         pass_on(lane, rest)?;
     }
     Ok((actors, stale))
@@ -216,7 +216,7 @@ impl Device {
         let (mut epoch, lanes, payload_bytes_max, router, mut lacks_after) = {
             let mut gateway = self.gateway.lock();
             let (epoch, lacks_after, link) = (gateway.epoch(), gateway.lacks_after(), gateway.link());
-            (epoch, link.lanes(), link.segment().shape().payload_bytes_max(), link.router(), lacks_after)
+            (epoch, link.ring_pairs(), link.segment().shape().payload_bytes_max(), link.router(), lacks_after)
         };
         let (store, name) = (checkpointer.options.store.clone(), self.kept_as.clone());
         failpoint!(Failpoint::BeginsOlder => epoch = older(&store, &name, epoch));
@@ -247,7 +247,7 @@ impl Device {
             let former = Conversion::of(&store, &name, epoch, &registry, now_us)?;
             // Before it can be cut: the next checkpoint must not be based on one with other layouts.
             stale.fetch_or(former.is_needed(), SeqCst);
-            let lane_of = |record: &Record<'_>| router.lane_of_record(record);
+            let lane_of = |record: &Record<'_>| router.ring_pair_of_record(record);
             let takes = Takes { lanes, payload_bytes_max };
             let (actors, is_stale) = read(&store, &name, epoch, &former, &adoptions, now_us, takes, lane_of, pass_on)?;
             stale.fetch_or(is_stale, SeqCst);
@@ -341,15 +341,15 @@ mod tests {
         let (out, queued) = (RecordKind::Out, RecordKind::Queued);
         for payload in [b"2", b"3"] {
             for to in [arrives, elsewhere] {
-                draft.append(Part::Lane(0), &pushed(out, MessageKind::Tell, to, payload)).unwrap();
+                draft.append(Part::RingPair(0), &pushed(out, MessageKind::Tell, to, payload)).unwrap();
             }
         }
         // An answer goes to its asker, whatever the number of that ask.
-        draft.append(Part::Lane(0), &pushed(out, MessageKind::Reply, arrives, b"answer")).unwrap();
+        draft.append(Part::RingPair(0), &pushed(out, MessageKind::Reply, arrives, b"answer")).unwrap();
         let mut cut = Vec::new();
         checkpoint::push_cut(&mut cut, &Cut { epoch: 1, ..Cut::default() });
-        draft.append(Part::Lane(0), &cut).unwrap();
-        draft.commit(About { lanes: 1, ..About::default() }).unwrap();
+        draft.append(Part::RingPair(0), &cut).unwrap();
+        draft.commit(About { ring_pairs: 1, ..About::default() }).unwrap();
         // The first message had reached the actor that has arrived.
         let mut left = LeftLane::default();
         let shards = [shard_of(arrives.key)].into_iter().collect();
@@ -399,8 +399,8 @@ mod tests {
             checkpoint::push_timer(&mut records, 9, &header(MessageKind::Tell, payload), payload);
         }
         checkpoint::push_cut(&mut records, &Cut { epoch: 1, ..Cut::default() });
-        draft.append(Part::Lane(0), &records).unwrap();
-        draft.commit(About { lanes: 1, ..About::default() }).unwrap();
+        draft.append(Part::RingPair(0), &records).unwrap();
+        draft.commit(About { ring_pairs: 1, ..About::default() }).unwrap();
 
         let lane = Mutex::new(Vec::new());
         let pass_on = |_, bytes: Vec<u8>| {

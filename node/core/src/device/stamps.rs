@@ -96,7 +96,7 @@ mod tests {
             checkpoint::push_message(&mut records, RecordKind::Out, 0, &message(hlc), b"abc");
             checkpoint::push_timer(&mut records, 7, &message(hlc), b"abc");
             checkpoint::push_node(&mut records, node_record::ADMITTED, &body);
-            checkpoint::push_cut(&mut records, &Cut { epoch: 3, lane: 1, ingress: 4, egress: 5, hlc: hlc.0 });
+            checkpoint::push_cut(&mut records, &Cut { epoch: 3, ring_pair: 1, ingress: 4, egress: 5, hlc: hlc.0 });
             records
         };
         let corrected = |all: &[u8]| {

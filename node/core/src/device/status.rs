@@ -113,7 +113,7 @@ impl Device {
             name: self.name.clone(),
             running,
             waiting,
-            room: u64::from(shape.ingress_slots) * u64::from(shape.lanes),
+            room: u64::from(shape.ingress_slots) * u64::from(shape.ring_pairs),
             failing: self
                 .checkpointer
                 .as_ref()

@@ -65,7 +65,7 @@ impl Switch {
 
     /// Returns what to send down each lane.
     pub fn down(&self, link: &Link, epoch: u64) -> VecDeque<Vec<u8>> {
-        let mut lanes: VecDeque<Vec<u8>> = (0..link.lanes()).map(|_| Vec::new()).collect();
+        let mut lanes: VecDeque<Vec<u8>> = (0..link.ring_pairs()).map(|_| Vec::new()).collect();
         let (router, mut hlc, mut at) = (link.router(), 0, 0);
         let payload_bytes_max = link.segment().shape().payload_bytes_max();
         for record in checkpoint::records(&self.arriving) {
@@ -74,10 +74,10 @@ impl Switch {
             if let Record::Cut(cut) = record {
                 hlc = hlc.max(cut.hlc);
             }
-            if let Some(lane) = router.lane_of_record(&record) {
+            if let Some(lane) = router.ring_pair_of_record(&record) {
                 match record.too_large(payload_bytes_max) {
                     Some((header, payload)) => {
-                        let lane = router.lane_of_record(&Record::Out { header, payload }).unwrap_or(lane);
+                        let lane = router.ring_pair_of_record(&Record::Out { header, payload }).unwrap_or(lane);
                         checkpoint::push_message(&mut lanes[lane], RecordKind::Out, 0, &header, payload);
                     }
                     None => lanes[lane].extend_from_slice(&self.arriving[at..end]),
@@ -86,7 +86,7 @@ impl Switch {
             at = end;
         }
         for (lane, bytes) in lanes.iter_mut().enumerate() {
-            checkpoint::push_cut(bytes, &Cut { epoch, lane: lane as u32, ingress: 0, egress: 0, hlc });
+            checkpoint::push_cut(bytes, &Cut { epoch, ring_pair: lane as u32, ingress: 0, egress: 0, hlc });
         }
         lanes
     }

@@ -205,13 +205,13 @@ impl NewDevice {
 pub fn shape(config: &Config, registry: &Registry, kind: DeviceKind, workers: usize) -> Shape {
     let queues = &config.queues;
     let workers = workers as u32;
-    let (lanes, framing) = match kind {
+    let (ring_pairs, framing) = match kind {
         DeviceKind::Auto | DeviceKind::Cpu => (workers, Framing::Slots),
-        DeviceKind::Cuda | DeviceKind::Emulated => (workers.min(KERNEL_LANES_MAX), Framing::Flits),
+        DeviceKind::Cuda | DeviceKind::Emulated => (workers.min(KERNEL_RING_PAIRS_MAX), Framing::Flits),
     };
     Shape {
         workers,
-        lanes,
+        ring_pairs,
         framing: framing as u32,
         types: registry.types().len() as u32,
         slot_bytes: queues.slot_bytes,
@@ -239,7 +239,7 @@ pub fn actors_bytes(config: &Config, registry: &Registry, device: &DeviceConfig)
 }
 
 /// Pairs of rings between a node and a ring kernel, which has many workers.
-const KERNEL_LANES_MAX: u32 = 4;
+const KERNEL_RING_PAIRS_MAX: u32 = 4;
 
-/// The size of each staging ring of a lane.
+/// The size of each staging ring of a ring pair.
 const STAGING_BYTES: u32 = 1 << 20;

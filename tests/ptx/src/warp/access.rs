@@ -1,6 +1,6 @@
 //! Loads, stores and atomic updates by a warp's threads.
 
-use super::{CACHED, Core, Frame, LANES, LOCAL_BYTES, Lanes, Those, Warp, Wrong, each};
+use super::{CACHED, Core, Frame, LOCAL_BYTES, PerThread, Those, WARP_THREADS, Warp, Wrong, each};
 use crate::alu::{Binary, Type};
 use crate::counts::Level;
 use crate::machine::Pace;
@@ -17,12 +17,12 @@ enum Place {
 
 impl Warp {
     /// Locates `bytes` bytes at an address, and checks that the thread may access them.
-    fn place(&mut self, lane: usize, at: u64, bytes: u64, loads: bool, core: &Core<'_>) -> Result<Place, Wrong> {
-        let wrong = |what: &str| Err((lane as u32, format!("{bytes} bytes at {at:#x}, {what}")));
+    fn place(&mut self, warp_lane: usize, at: u64, bytes: u64, loads: bool, core: &Core<'_>) -> Result<Place, Wrong> {
+        let wrong = |what: &str| Err((warp_lane as u32, format!("{bytes} bytes at {at:#x}, {what}")));
         if !at.is_multiple_of(bytes) {
             return wrong("which is misaligned");
         }
-        let own = self.local.address() + lane as u64 * LOCAL_BYTES;
+        let own = self.local.address() + warp_lane as u64 * LOCAL_BYTES;
         let (place, of) = if core.own.has(at, bytes) {
             (Place::Shared, &*core.own)
         } else if at >= own && at < own + LOCAL_BYTES && bytes <= own + LOCAL_BYTES - at {
@@ -34,7 +34,7 @@ impl Warp {
             };
         };
         if loads && !of.was_stored(at, bytes) {
-            self.not_stored |= 1 << lane;
+            self.not_stored |= 1 << warp_lane;
             self.has_unknown = true;
         }
         Ok(place)
@@ -77,15 +77,15 @@ impl Warp {
                 for (index, into) in into.iter().enumerate() {
                     let at = at as usize + index * bytes as usize;
                     let word = self.params[frame.params + at / 8];
-                    self.set(frame, *into, mask, &each(mask, |lane| ty.widen(word[lane] >> (at % 8 * 8))));
+                    self.set(frame, *into, mask, &each(mask, |warp_lane| ty.widen(word[warp_lane] >> (at % 8 * 8))));
                 }
                 return Ok(None);
             }
         };
-        let (mut places, mut count, mut level) = ([0; LANES], 0, Level::Shared);
-        for lane in Those(mask) {
-            let at = base[lane].wrapping_add_signed(offset);
-            let place = self.place(lane, at, bytes * into.len() as u64, true, core)?;
+        let (mut places, mut count, mut level) = ([0; WARP_THREADS], 0, Level::Shared);
+        for warp_lane in Those(mask) {
+            let at = base[warp_lane].wrapping_add_signed(offset);
+            let place = self.place(warp_lane, at, bytes * into.len() as u64, true, core)?;
             (places[count], count) = (at, count + 1);
             level = level.max(self.level(place, at, order, core));
             for (index, into) in into.iter().enumerate() {
@@ -94,7 +94,7 @@ impl Warp {
                 let value = unsafe {
                     match place {
                         Place::Given { is_host } if core.memory.is_late => {
-                            core.memory.load(core.late, (self.first, lane as u32), at, bytes, is_host)
+                            core.memory.load(core.late, (self.first, warp_lane as u32), at, bytes, is_host)
                         }
                         _ => memory::read(at, bytes),
                     }
@@ -104,10 +104,10 @@ impl Warp {
                 }
                 let register = frame.registers + *into as usize;
                 if ty.bits == 128 {
-                    self.registers[register][lane] = value as u64;
-                    self.registers[register + 1][lane] = (value >> 64) as u64;
+                    self.registers[register][warp_lane] = value as u64;
+                    self.registers[register + 1][warp_lane] = (value >> 64) as u64;
                 } else {
-                    self.registers[register][lane] = ty.widen(value as u64);
+                    self.registers[register][warp_lane] = ty.widen(value as u64);
                 }
             }
         }
@@ -137,43 +137,44 @@ impl Warp {
                     let (of, at) = (self.get(*of, frame, core), at as usize + index * bytes as usize);
                     let (shift, ones) = (at % 8 * 8, ty.cut(u64::MAX));
                     let word = &mut self.params[frame.params + at / 8];
-                    for lane in Those(mask) {
-                        word[lane] = word[lane] & !(ones << shift) | (of[lane] & ones) << shift;
+                    for warp_lane in Those(mask) {
+                        word[warp_lane] = word[warp_lane] & !(ones << shift) | (of[warp_lane] & ones) << shift;
                     }
                 }
                 return Ok(None);
             }
         };
-        let values: Vec<(Lanes, Lanes)> = of
+        let values: Vec<(PerThread, PerThread)> = of
             .iter()
             .map(|of| match of {
                 Source::Register(of) if ty.bits == 128 => {
                     (self.get(Source::Register(*of), frame, core), self.get(Source::Register(*of + 1), frame, core))
                 }
-                of => (self.get(*of, frame, core), [0; LANES]),
+                of => (self.get(*of, frame, core), [0; WARP_THREADS]),
             })
             .collect();
-        let (mut places, mut count, mut level) = ([0; LANES], 0, Level::Shared);
-        for lane in Those(mask) {
-            let at = base[lane].wrapping_add_signed(offset);
-            let place = self.place(lane, at, bytes * of.len() as u64, false, core)?;
+        let (mut places, mut count, mut level) = ([0; WARP_THREADS], 0, Level::Shared);
+        for warp_lane in Those(mask) {
+            let at = base[warp_lane].wrapping_add_signed(offset);
+            let place = self.place(warp_lane, at, bytes * of.len() as u64, false, core)?;
             (places[count], count) = (at, count + 1);
             level = level.max(self.level(place, at, Order { is_strong: true, ..order }, core));
             match place {
                 Place::Shared => core.own.note_store(at, bytes * of.len() as u64),
                 Place::Local => self.local.note_store(at, bytes * of.len() as u64),
                 Place::Given { .. } if order.releases => {
-                    core.memory.release(core.late, (self.first, lane as u32), order.scope);
+                    core.memory.release(core.late, (self.first, warp_lane as u32), order.scope);
                 }
                 Place::Given { .. } => {}
             }
             for (index, (low, high)) in values.iter().enumerate() {
-                let (at, value) = (at + index as u64 * bytes, u128::from(low[lane]) | u128::from(high[lane]) << 64);
+                let (at, value) =
+                    (at + index as u64 * bytes, u128::from(low[warp_lane]) | u128::from(high[warp_lane]) << 64);
                 // SAFETY: the kernel was given this memory, and the address is aligned.
                 unsafe {
                     match place {
                         Place::Given { is_host } => {
-                            core.memory.store(core.late, (self.first, lane as u32), at, bytes, value, is_host);
+                            core.memory.store(core.late, (self.first, warp_lane as u32), at, bytes, value, is_host);
                         }
                         _ => memory::write(at, bytes, value),
                     }
@@ -189,21 +190,21 @@ impl Warp {
             return Err((mask.trailing_zeros(), "a parameter has no address".into()));
         };
         let [base, by, with] = [base, by, with].map(|source| self.get(*source, frame, core));
-        let (mut old, mut level) = ([0; LANES], Level::Shared);
+        let (mut old, mut level) = ([0; WARP_THREADS], Level::Shared);
         let bytes = ty.bytes() as u64;
-        for lane in Those(mask) {
-            let at = base[lane].wrapping_add_signed(*offset);
-            let place = self.place(lane, at, bytes, true, core)?;
+        for warp_lane in Those(mask) {
+            let at = base[warp_lane].wrapping_add_signed(*offset);
+            let place = self.place(warp_lane, at, bytes, true, core)?;
             level = level.max(self.level(place, at, Order { is_strong: true, ..*order }, core));
-            let change = |old: u64| kind.of(*ty, old, by[lane], with[lane]);
+            let change = |old: u64| kind.of(*ty, old, by[warp_lane], with[warp_lane]);
             // SAFETY: the kernel was given this memory, and the address is aligned.
-            old[lane] = unsafe {
+            old[warp_lane] = unsafe {
                 match place {
                     Place::Given { .. } => {
                         if order.releases {
-                            core.memory.release(core.late, (self.first, lane as u32), order.scope);
+                            core.memory.release(core.late, (self.first, warp_lane as u32), order.scope);
                         }
-                        core.memory.change(core.late, (self.first, lane as u32), at, bytes, change)
+                        core.memory.change(core.late, (self.first, warp_lane as u32), at, bytes, change)
                     }
                     _ => {
                         if place == Place::Shared {

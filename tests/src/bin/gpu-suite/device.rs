@@ -94,7 +94,7 @@ enum Code {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
     pub workers: u32,
-    pub lanes: u32,
+    pub ring_pairs: u32,
     /// Threads per block.
     pub threads: u32,
     /// Slots per ring and per inbox.
@@ -110,13 +110,13 @@ impl Sizes {
     pub fn usual(machine: &Machine) -> Sizes {
         let (slots, slot_bytes) = (16_384, 128);
         match machine {
-            Machine::Emulated => Sizes { workers: 2, lanes: 1, threads: 32, slots, slot_bytes, memory: 1 << 30 },
-            // One of a GPU's blocks is for control, and each lane takes two.
+            Machine::Emulated => Sizes { workers: 2, ring_pairs: 1, threads: 32, slots, slot_bytes, memory: 1 << 30 },
+            // One of a GPU's blocks is for control, and each ring pair takes two.
             Machine::Cuda { gpu, .. } => {
-                let lanes = 4.min(gpu.multiprocessors / 4).max(1);
-                let workers = gpu.multiprocessors.saturating_sub(1 + 2 * lanes).max(lanes);
+                let ring_pairs = 4.min(gpu.multiprocessors / 4).max(1);
+                let workers = gpu.multiprocessors.saturating_sub(1 + 2 * ring_pairs).max(ring_pairs);
                 let threads = ring_kernel::threads(&actors::for_kernels(), THREADS_MIN);
-                Sizes { workers, lanes, threads, slots, slot_bytes, memory: gpu.memory_bytes / 2 }
+                Sizes { workers, ring_pairs, threads, slots, slot_bytes, memory: gpu.memory_bytes / 2 }
             }
         }
     }
@@ -125,7 +125,7 @@ impl Sizes {
     pub fn divide(&self, registry: &Registry) -> (Shape, Plan) {
         let shape = Shape {
             workers: self.workers,
-            lanes: self.lanes,
+            ring_pairs: self.ring_pairs,
             framing: Framing::Flits as u32,
             types: registry.types().len() as u32,
             slot_bytes: self.slot_bytes,
@@ -439,9 +439,9 @@ impl<'a> Device<'a> {
 
     /// Returns how many messages were taken from the ingress rings, which frees their slots.
     pub fn consumed(&self) -> u64 {
-        let lanes = 0..self.kernel.shape.lanes();
-        let of = |lane| self.segment.worker(lane).ingress.0.consumed.load(Acquire);
-        lanes.map(of).sum()
+        let ring_pairs = 0..self.kernel.shape.ring_pairs();
+        let of = |ring_pair| self.segment.worker(ring_pair).ingress.0.consumed.load(Acquire);
+        ring_pairs.map(of).sum()
     }
 }
 

@@ -92,10 +92,11 @@ fn last_words(segment: &Arc<Segment>) -> String {
         kernel.leaving.load(Relaxed),
     );
     let _ = writeln!(said, "its clock: {:?}", segment.clock().read());
-    for lane in 0..shape.lanes() {
-        let words = &segment.worker(lane).ingress.0;
+    for ring_pair in 0..shape.ring_pairs() {
+        let words = &segment.worker(ring_pair).ingress.0;
         let (begun, consumed) = (words.begun.load(Relaxed), words.consumed.load(Relaxed));
-        let _ = writeln!(said, "lane {lane}: {} pushed, {begun} taken, {consumed} passed on", link.pushed(lane));
+        let _ =
+            writeln!(said, "lane {ring_pair}: {} pushed, {begun} taken, {consumed} passed on", link.pushed(ring_pair));
     }
     for (worker, reading) in link.read().iter().enumerate() {
         let _ = writeln!(said, "worker {worker}: {reading:?}");

@@ -173,7 +173,7 @@ mod tests {
 
     /// As on an H200.
     const USUAL: Sizes =
-        Sizes { workers: 123, lanes: 4, threads: 256, slots: 16_384, slot_bytes: 128, memory: 70 << 30 };
+        Sizes { workers: 123, ring_pairs: 4, threads: 256, slots: 16_384, slot_bytes: 128, memory: 70 << 30 };
 
     #[test]
     fn nvrtc_takes_everything_that_the_suite_has_for_a_gpu() {

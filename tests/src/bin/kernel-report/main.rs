@@ -91,7 +91,7 @@ type Kernel = (&'static str, bool, (u32, String));
 fn kernel(registry: &Registry) -> (u32, String) {
     let shape = Shape {
         workers: 132,
-        lanes: 4,
+        ring_pairs: 4,
         framing: Framing::Flits as u32,
         types: registry.types().len() as u32,
         ..Shape::default()

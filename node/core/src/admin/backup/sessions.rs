@@ -164,10 +164,10 @@ mod tests {
     fn commit(store: &Checkpoints, epoch: u64) {
         let mut draft = store.begin("cpu0", epoch, None).unwrap();
         let mut records = Vec::new();
-        let cut = ringhold_kernels::checkpoint::Cut { epoch, lane: 0, ingress: 0, egress: 0, hlc: 0 };
+        let cut = ringhold_kernels::checkpoint::Cut { epoch, ring_pair: 0, ingress: 0, egress: 0, hlc: 0 };
         ringhold_kernels::checkpoint::push_cut(&mut records, &cut);
-        draft.append(Part::Lane(0), &records).unwrap();
-        draft.commit(About { at_us: epoch, lanes: 1, ..About::default() }).unwrap();
+        draft.append(Part::RingPair(0), &records).unwrap();
+        draft.commit(About { at_us: epoch, ring_pairs: 1, ..About::default() }).unwrap();
     }
 
     #[tokio::test(start_paused = true)]

@@ -28,7 +28,7 @@ impl DeviceGateway {
             Record::Queued { header, .. } => Some(header.to().key),
             _ => None,
         };
-        if let Some(key) = of.filter(|key| link.lane_of(*key).is_none()) {
+        if let Some(key) = of.filter(|key| link.ring_pair_of(*key).is_none()) {
             kept.passed_over = true;
             return if kept.keeping.shards.has_moved(key) { Ok(()) } else { Err(ELSEWHERE) };
         }
@@ -51,7 +51,7 @@ impl DeviceGateway {
             lanes::record::LATER => {
                 pending.take_up_later(body);
                 // Those that have moved since are known where they are now.
-                pending.later.retain(|_, shard| link.lane_of(Key::of_shard((*shard).into())).is_some());
+                pending.later.retain(|_, shard| link.ring_pair_of(Key::of_shard((*shard).into())).is_some());
                 return Ok(());
             }
             lanes::record::DEVICE | lanes::record::AWAY => {
@@ -67,7 +67,7 @@ impl DeviceGateway {
                 Ok(())
             }
             node_record::ADMITTED => {
-                let Some(lane) = link.lane_of(header.to().key) else {
+                let Some(lane) = link.ring_pair_of(header.to().key) else {
                     return if kept.keeping.shards.has_moved(header.to().key) { Ok(()) } else { Err(ELSEWHERE) };
                 };
                 // An earlier release admitted messages that fit into no slot, or the slots were larger.
@@ -89,13 +89,13 @@ impl DeviceGateway {
             }
             node_record::HELD if header.is(Kind::Tell) => {
                 // If its sender has moved since, the message has moved with it.
-                if link.lane_of(header.from().key).is_some() {
+                if link.ring_pair_of(header.from().key).is_some() {
                     kept.unnumbered.push_back((header, payload.to_vec()));
                 }
                 Ok(())
             }
             // What is known of the ask has moved, too.
-            node_record::HELD if header.is_handed_on() && link.lane_of(header.from().key).is_none() => Ok(()),
+            node_record::HELD if header.is_handed_on() && link.ring_pair_of(header.from().key).is_none() => Ok(()),
             node_record::HELD => {
                 // Only answers have an asker that waits for them.
                 if is_answer(&header) {
@@ -132,7 +132,7 @@ impl DeviceGateway {
     fn precedes(&self, cuts: &[Cut], noted: &Noted) -> bool {
         let Some(kept) = &self.kept else { return false };
         let came_before =
-            |cut: &Cut| kept.lanes[cut.lane as usize].number(cut.ingress) <= noted.ends[cut.lane as usize];
+            |cut: &Cut| kept.lanes[cut.ring_pair as usize].number(cut.ingress) <= noted.ends[cut.ring_pair as usize];
         noted.forwarded == kept.forwarded && cuts.iter().all(came_before)
     }
 
@@ -140,7 +140,7 @@ impl DeviceGateway {
     /// records to `part`, of the moment that was [noted](DeviceGateway::note_cut), if one was, or else of this one.
     pub fn close_cut(&mut self, cuts: &[Cut], noted: Option<Noted>, part: &mut Vec<u8>, out: &mut Outcome) {
         // All of it was in the rings when the lanes reported their positions.
-        while cuts.iter().any(|cut| self.link.taken(cut.lane as usize) < cut.egress) {
+        while cuts.iter().any(|cut| self.link.taken(cut.ring_pair as usize) < cut.egress) {
             assert!(self.collect(out) > 0, "a lane had put its messages into its ring before it was cut");
         }
         if self.kept.is_none() {
@@ -167,16 +167,17 @@ impl DeviceGateway {
         moving.iter().flat_map(|moving| &moving.outs).for_each(|(header, payload)| {
             record(node_record::HELD, header, payload);
         });
-        let (wait, decided): (VecDeque<_>, VecDeque<_>) = std::mem::take(&mut kept.unnumbered)
-            .into_iter()
-            .partition(|(header, _)| kept.undecided.has(header.to().key) && link.lane_of(header.from().key).is_some());
+        let (wait, decided): (VecDeque<_>, VecDeque<_>) =
+            std::mem::take(&mut kept.unnumbered).into_iter().partition(|(header, _)| {
+                kept.undecided.has(header.to().key) && link.ring_pair_of(header.from().key).is_some()
+            });
         wait.iter().for_each(|(header, payload)| record(node_record::HELD, header, payload));
         kept.unnumbered = wait;
         let number =
             |(header, payload): (Header, Vec<u8>)| lanes.number(shards.number_of(header.to().key), header, payload);
         let again: Vec<Away> = decided.into_iter().map(number).collect();
         for cut in cuts {
-            let number = cut.lane as usize;
+            let number = cut.ring_pair as usize;
             let lane = &mut kept.lanes[number];
             let mark = lane.number(cut.ingress);
             lane.log.for_each_of(mark..noted.ends[number], |header, payload| {

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringhold_kernels::id::TypeId;
-use ringhold_kernels::link::{LaneQueue, TypeFigures};
+use ringhold_kernels::link::{RingPairQueue, TypeFigures};
 use tokio::time::Instant;
 
 use super::backlog::Backlog;
@@ -154,7 +154,7 @@ impl FlowControl {
         lane: usize,
         (client, to): (u32, TypeId),
         now: Instant,
-        queue: LaneQueue,
+        queue: RingPairQueue,
         senders: impl FnOnce(u64) -> Vec<(u32, TypeId)>,
     ) -> Entry {
         let FlowControl { policy, lanes, costs, slowed } = self;
@@ -232,7 +232,7 @@ impl Lane {
     }
 
     /// Adapts the window if an interval is over. Returns what waits, by its cost.
-    fn adapt(&mut self, now: Instant, queue: &LaneQueue, policy: &Policy) -> u64 {
+    fn adapt(&mut self, now: Instant, queue: &RingPairQueue, policy: &Policy) -> u64 {
         let (taken, mut waiting) = self.backlog.look(queue.pushed, queue.taken);
         let in_ring = queue.pushed - queue.taken;
         let mean = waiting.checked_div(in_ring).unwrap_or(LEAST_NS).max(LEAST_NS);
@@ -289,8 +289,8 @@ mod tests {
         flow
     }
 
-    fn queue(waiting: u64, taken: u64) -> LaneQueue {
-        LaneQueue { waiting, room: 10_000, pushed: taken + waiting, taken, at_once: 1, is_throttled: false }
+    fn queue(waiting: u64, taken: u64) -> RingPairQueue {
+        RingPairQueue { waiting, room: 10_000, pushed: taken + waiting, taken, at_once: 1, is_throttled: false }
     }
 
     /// Messages of the first client, and of the second.
@@ -336,7 +336,7 @@ mod tests {
     #[test]
     fn a_worker_that_is_behind_closes_its_lane_however_little_waits_there() {
         let (mut flow, now) = (flow(), Instant::now());
-        let behind = LaneQueue { is_throttled: true, ..queue(3, 0) };
+        let behind = RingPairQueue { is_throttled: true, ..queue(3, 0) };
         assert_eq!(flow.look(0, (1, FAST), now, queue(3, 0), |_| sent(1, 0)), Entry::Open);
         flow.look_again();
         assert!(!flow.is_open(0));

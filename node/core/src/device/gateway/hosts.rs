@@ -132,19 +132,20 @@ impl DeviceGateway {
         assert!(!self.has_host, "a device runs in one segment at a time");
         let kept = self.kept.as_mut().expect("only a device with checkpoints changes its segment");
         let shape = *link.segment().shape();
-        let mut lanes: Vec<KeptLane> = (0..link.lanes()).map(|_| KeptLane::default()).collect();
+        let mut lanes: Vec<KeptLane> = (0..link.ring_pairs()).map(|_| KeptLane::default()).collect();
         for lane in &mut kept.lanes {
             lane.log.rewind();
             failpoint!(Failpoint::LeavesBehind => if lane.log.peek().is_some() { lane.log.sent() });
             while let Some((header, payload)) = lane.log.peek() {
-                let to =
-                    link.lane_of(header.to().key).expect("an actor of this device has a lane in each of its segments");
+                let to = link
+                    .ring_pair_of(header.to().key)
+                    .expect("an actor of this device has a lane in each of its segments");
                 lanes[to].log.push(&header, payload);
                 lane.log.sent();
             }
         }
         kept.lanes = lanes;
-        self.flow.reset(link.lanes());
+        self.flow.reset(link.ring_pairs());
         self.waiting_max = shape.ingress_slots as usize * shape.workers as usize;
         if link.term() < self.link.term() {
             link.set_term(self.link.term());

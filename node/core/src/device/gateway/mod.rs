@@ -120,7 +120,7 @@ impl DeviceGateway {
         types: impl Iterator<Item = TypeId>,
     ) -> DeviceGateway {
         let shape = *link.segment().shape();
-        let lanes = || (0..link.lanes()).map(|_| KeptLane::default()).collect();
+        let lanes = || (0..link.ring_pairs()).map(|_| KeptLane::default()).collect();
         DeviceGateway {
             kept: keeping.map(|keeping| Kept {
                 keeping,
@@ -140,7 +140,7 @@ impl DeviceGateway {
             holds_all: false,
             ends: false,
             is_last: false,
-            flow: FlowControl::new(policy, link.lanes(), types),
+            flow: FlowControl::new(policy, link.ring_pairs(), types),
             again_in: None,
             refuses_actors: false,
             waiting: Queue::default(),
@@ -192,7 +192,9 @@ impl DeviceGateway {
 
     /// Decides whether a client's new message may go in now.
     fn flow_to(&mut self, to: ActorId, sender: &Sender) -> Entry {
-        let Some(lane) = self.link.lane_of(to.key).filter(|lane| !self.flow.is_open(*lane)) else { return Entry::Open };
+        let Some(lane) = self.link.ring_pair_of(to.key).filter(|lane| !self.flow.is_open(*lane)) else {
+            return Entry::Open;
+        };
         let DeviceGateway { link, flow, .. } = self;
         flow.learn(sender.at, || link.type_counts());
         flow.look(lane, (sender.client, to.type_id), sender.at, link.queue(lane), |last| {
@@ -490,7 +492,7 @@ impl DeviceGateway {
         if transit.is_empty() {
             waiting.drain(|header, payload| {
                 // The rest can still be dropped.
-                let lane = link.lane_of(header.to().key);
+                let lane = link.ring_pair_of(header.to().key);
                 let is_handed_over = lane.is_some_and(|lane| link.queue(lane).waiting < handed_over);
                 is_handed_over && self::push(link, kept, flow, header, payload).is_ok()
             });
@@ -508,7 +510,7 @@ impl DeviceGateway {
         let first = out.letters.len();
         let DeviceGateway { link, kept, pending, holds_all, moving, .. } = self;
         let moving = moving.as_ref();
-        let collected = link.drain_lanes(COLLECT_MAX, |lane, number, header, payload| match kept {
+        let collected = link.drain_ring_pairs(COLLECT_MAX, |lane, number, header, payload| match kept {
             Some(kept)
                 if *holds_all || kept.holds(header) || moving.is_some_and(|moving| moving.leaves_with(header)) =>
             {
@@ -696,7 +698,7 @@ fn push(
     header: &Header,
     payload: &[u8],
 ) -> Result<(), Refused> {
-    let lane = link.lane_of(header.to().key).ok_or(Refused::NotHere)?;
+    let lane = link.ring_pair_of(header.to().key).ok_or(Refused::NotHere)?;
     if let Some(kept) = kept {
         let log = &mut kept.lanes[lane].log;
         if log.unsent() > 0 {

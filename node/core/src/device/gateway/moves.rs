@@ -108,7 +108,7 @@ impl DeviceGateway {
     /// moves, and only the sequence number of the next device would keep it from being lost.
     pub fn waits_for_decision(&self) -> bool {
         let Some(kept) = self.kept.as_ref().filter(|kept| !kept.undecided.0.is_empty()) else { return false };
-        let is_passed_on = |header: &Header| self.link.lane_of(header.from().key).is_none();
+        let is_passed_on = |header: &Header| self.link.ring_pair_of(header.from().key).is_none();
         kept.unnumbered.iter().any(|(header, _)| kept.undecided.has(header.to().key) && is_passed_on(header))
     }
 
@@ -143,7 +143,7 @@ impl DeviceGateway {
         if waits || self.unsent() > 0 {
             return false;
         }
-        let lanes = 0..self.link.lanes();
+        let lanes = 0..self.link.ring_pairs();
         let rings = taken.rings.get_or_insert_with(|| lanes.map(|lane| self.link.pushed(lane)).collect());
         rings.iter().enumerate().all(|(lane, until)| self.link.done(lane) >= *until)
     }
@@ -361,7 +361,7 @@ impl DeviceGateway {
     /// If the record is not valid.
     pub fn adopt(&mut self, record: &Record<'_>) -> Result<(), &'static str> {
         match record {
-            Record::Queued { header, .. } if is_ask(header) && self.link.lane_of(header.to().key).is_some() => {
+            Record::Queued { header, .. } if is_ask(header) && self.link.ring_pair_of(header.to().key).is_some() => {
                 self.pending.asks.insert(header.from().key.0);
             }
             Record::Node { kind: kind @ lanes::record::APART, body } => {

@@ -44,7 +44,7 @@ impl DeviceGateway {
             && header.is(Kind::Tell)
             && is_plain(&header)
         {
-            if link.lane_of(header.to().key).is_none_or(|lane| !flow.is_open(lane)) {
+            if link.ring_pair_of(header.to().key).is_none_or(|lane| !flow.is_open(lane)) {
                 break;
             }
             let number = whole_number(new.near, session_and_number(header.from()).1);
