@@ -5,6 +5,7 @@
 //! new ones in; `access` is about what certificates allow. `versions` has sides that are of other releases. `speed` compares with a bare quinn stream, and is run by name.
 
 mod access;
+mod bounds;
 mod enrol;
 mod harness;
 mod memory;

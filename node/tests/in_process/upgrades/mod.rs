@@ -1,16 +1,11 @@
 //! What the actors of one release left behind, and its clients, with the next release, in which a type has changed.
 
-#[path = "upgrades/largest.rs"]
 mod largest;
-#[path = "testkit/manual.rs"]
-mod manual;
-mod ring;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ring::RingDevices;
 use ringhold::client::{Client, Options};
 use ringhold::config;
 use ringhold::config::{Config, DeviceKind};
@@ -26,6 +21,9 @@ use ringhold_storage::blocks::InMemory;
 use ringhold_storage::checkpoints::{self, Checkpoints};
 use ringhold_storage::dead_letters::{self, DeadLetters};
 use ringhold_storage::raft_log::RaftLog;
+
+use crate::manual;
+use crate::ring::RingDevices;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

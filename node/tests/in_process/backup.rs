@@ -1,8 +1,5 @@
 //! Backups of a running cluster, and what is restored of them.
 
-#[path = "testkit/manual.rs"]
-mod manual;
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,6 +25,8 @@ use ringhold_kernels::outbox::{SHARDS, shard_of};
 use ringhold_storage::blocks::InMemory;
 use ringhold_storage::checkpoints::{self, Checkpoints};
 use serde_json::Value;
+
+use crate::manual;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -3,8 +3,6 @@
 
 mod net;
 mod stream;
-#[path = "../testkit/mod.rs"]
-mod testkit;
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -14,9 +12,9 @@ use ringhold_kernels::trial::skipped;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+use crate::testkit::{self, PATIENCE, until};
 use net::{Lan, Namespace};
 use stream::Stream;
-use testkit::{PATIENCE, until};
 
 const NODES: usize = 3;
 const CONFIG: &str = r#"

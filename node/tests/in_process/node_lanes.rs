@@ -1,13 +1,10 @@
 //! Actors that send to actors of another node: in this process, over the machine's loopback.
 
-mod ring;
-
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use ring::RingDevices;
 use ringhold::client::{Client, Options};
 use ringhold::config;
 use ringhold::config::{Config, DeviceKind};
@@ -27,6 +24,8 @@ use ringhold_storage::blocks::InMemory;
 use ringhold_storage::checkpoints::{self, Checkpoints};
 use ringhold_storage::dead_letters::{self, DeadLetters, Filter};
 use ringhold_storage::raft_log::RaftLog;
+
+use crate::ring::RingDevices;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

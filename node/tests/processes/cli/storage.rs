@@ -19,8 +19,8 @@ use ringhold_storage::checkpoints::{About, Checkpoints, Options, Part, Type};
 use ringhold_storage::folder::DataFolder;
 use serde_json::{Value, json};
 
+use super::{Ran, command, run};
 use crate::testkit::Node;
-use crate::{Ran, command, run};
 
 /// 2026-11-25, 12:00:05 UTC.
 const AT_US: u64 = 1_795_608_005_000_000;

@@ -4,8 +4,8 @@ use std::fs;
 
 use ringhold_kernels::trial::skipped;
 
-use super::testkit::SmallDisk;
 use super::*;
+use crate::testkit::SmallDisk;
 
 /// The node that runs the first device, which has all shards.
 fn has_all(status: &Value) -> u64 {

@@ -13,8 +13,8 @@ use ringhold_cluster::network::RealNetwork;
 use ringhold_cluster::tls::{Files, Identity, Role};
 use tokio::task::JoinSet;
 
-use crate::PATIENCE;
-use crate::net::Namespace;
+use super::net::Namespace;
+use crate::testkit::PATIENCE;
 
 const ASKERS: u64 = 6;
 /// Accounts that each asker has to get through until it is said that all go on.

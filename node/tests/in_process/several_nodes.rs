@@ -1,8 +1,5 @@
 //! A client and two real nodes, each with a part of the shards.
 
-#[path = "testkit/manual.rs"]
-mod manual;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -30,6 +27,8 @@ use ringhold_storage::checkpoints::{self, Checkpoints};
 use ringhold_storage::dead_letters::{self, DeadLetter, DeadLetters as _};
 use ringhold_storage::raft_log::RaftLog;
 use tokio::task::JoinSet;
+
+use crate::manual;
 
 /// Counts, and says where messages did not come in their order.
 #[ringhold::actor]

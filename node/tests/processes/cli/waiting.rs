@@ -12,8 +12,8 @@ use ringhold_cluster::tls::Authority;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
+use super::{command, run, scratch};
 use crate::testkit::PATIENCE;
-use crate::{command, run, scratch};
 
 /// The socket that systemd listens on for news of its services.
 struct Systemd(UnixDatagram);

@@ -1,7 +1,5 @@
 //! A real node with a real device host, which is killed and watched: what only processes can show.
 
-mod testkit;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
@@ -14,7 +12,7 @@ use ringhold_cluster::wire::{BreakerState, DeviceState, DeviceStatus, Request, R
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::outbox::SHARDS;
 
-use testkit::Node;
+use crate::testkit::Node;
 
 impl Node {
     async fn client(&self) -> Client {

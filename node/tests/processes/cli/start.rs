@@ -14,8 +14,8 @@ use ringhold_cluster::wire::{Refused, TypeLayout};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
+use super::{Ran, command, run};
 use crate::testkit::{self, until};
-use crate::{Ran, command, run};
 
 /// A node with a folder of its own.
 type Node = testkit::Node<tempfile::TempDir>;

@@ -216,7 +216,7 @@ fn shards_that_have_moved_are_in_the_copies_of_their_new_device() {
 /// and who leads: a node that drains gives that up some time.
 #[test]
 fn the_runbook_for_the_maintenance_of_a_gpu_goes_as_it_says() {
-    let page = include_str!("../../../docs/runbooks/gpu-maintenance.md");
+    let page = include_str!("../../../../docs/runbooks/gpu-maintenance.md");
     let form = |line: &str| -> Vec<String> {
         let number = |word: &str| word.starts_with(|first: char| first.is_ascii_digit());
         let general = |word| match word {

@@ -8,8 +8,8 @@ use std::thread;
 
 use serde_json::{Value, json};
 
+use super::{Ran, run, scratch};
 use crate::testkit::{self, Node};
-use crate::{Ran, run, scratch};
 
 const CONFIG: &str =
     "[node]\nname = \"a\"\n[[devices]]\nkind = \"cpu\"\nworkers = 2\n[actors]\ncommitted = [\"counter\"]\n";

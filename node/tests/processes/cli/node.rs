@@ -22,7 +22,8 @@ use ringhold_kernels::message::{self, Header, Kind, Reason};
 use ringhold_kernels::schema::{Enum, Field, Schema, Struct, Type, Variant};
 use serde_json::{Value, json};
 
-use crate::{command, run, testkit};
+use super::{command, run};
+use crate::testkit;
 
 const PAYLOAD_BYTES_MAX: u32 = 60;
 

@@ -5,8 +5,6 @@ mod node;
 mod released;
 mod start;
 mod storage;
-#[path = "../testkit/mod.rs"]
-mod testkit;
 mod waiting;
 
 use std::fs;
@@ -14,6 +12,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
+
+use crate::testkit;
 
 /// `ringhold` in the folder.
 fn command(folder: &Path, args: &[&str]) -> Command {

@@ -1,14 +1,9 @@
 //! Shards move between the devices of a node while clients stream to their actors.
 
-#[path = "testkit/manual.rs"]
-mod manual;
-mod ring;
-
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ring::RingDevices;
 use ringhold::client::{Client, Options};
 use ringhold::config;
 use ringhold::config::{Config, DeviceKind};
@@ -102,6 +97,9 @@ const ACTORS: u64 = 500;
 const CLIENTS: u32 = 3;
 
 use DeviceKind::{Cpu, Emulated};
+
+use crate::manual;
+use crate::ring::RingDevices;
 
 /// What a node stores, and finds when it starts again.
 struct Disk {

@@ -184,9 +184,9 @@ async fn one_string_may_have_several_addresses() {
 #[test]
 fn the_pages_of_the_examples_quote_their_code_as_it_is() {
     let pages = [
-        (include_str!("../../docs/traffic.md"), include_str!("../examples/traffic.rs")),
-        (include_str!("../../docs/rate-limiter.md"), include_str!("../examples/rate_limiter.rs")),
-        (include_str!("../../docs/payments.md"), include_str!("../examples/payments.rs")),
+        (include_str!("../../../docs/traffic.md"), include_str!("../../examples/traffic.rs")),
+        (include_str!("../../../docs/rate-limiter.md"), include_str!("../../examples/rate_limiter.rs")),
+        (include_str!("../../../docs/payments.md"), include_str!("../../examples/payments.rs")),
     ];
     let bare = |code: &str| code.lines().map(str::trim).collect::<Vec<_>>().join("\n");
     for (page, example) in pages {

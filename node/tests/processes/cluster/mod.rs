@@ -8,8 +8,6 @@ mod leaving;
 mod members;
 mod recover;
 mod shards;
-#[path = "../testkit/mod.rs"]
-mod testkit;
 mod unfit;
 mod upgrade;
 
@@ -29,7 +27,7 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use testkit::{Node, PATIENCE, ringhold};
+use crate::testkit::{self, Node, PATIENCE, ringhold};
 
 /// How a command ends to which no reply came in time.
 const DEADLINE: i32 = 6;

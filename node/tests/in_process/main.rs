@@ -1,0 +1,13 @@
+//! Nodes in the process of the test, with actor types that the tests define and a real client.
+
+mod backup;
+mod embedded;
+mod manual;
+mod many;
+mod migration;
+mod node_lanes;
+mod recovery;
+mod ring;
+mod several_nodes;
+mod shedding;
+mod upgrades;
