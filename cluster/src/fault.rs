@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use quinn::{Connection, RecvStream};
+use ringhold_wire::counters::{Counters, bump};
+use ringhold_wire::wire::{self, Close, ControlError, PREAMBLE_BYTES, Preamble};
 use tokio::time::{Instant, sleep};
-
-use crate::counters::{Counters, bump};
-use crate::wire::{self, Close, ControlError, PREAMBLE_BYTES, Preamble};
 
 /// An error of the peer, for which its connection is closed.
 #[derive(Debug)]

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-
-use crate::network::BoxFuture;
+use ringhold_wire::network::BoxFuture;
 
 /// Runs work that may wait for a disk.
 pub trait Jobs: Send + Sync + 'static {

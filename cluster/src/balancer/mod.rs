@@ -19,12 +19,12 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+pub use ringhold_wire::wire::admin::{Balancing, FailedMove, NodeShare};
 
 use crate::control::state::{DeviceNumber, NodeNumber, Rebalance, State, ranges};
 use crate::failpoint;
 use crate::placement::{Move, Plan, View};
-pub use share::{NodeShare, shares};
+pub use share::shares;
 pub use trouble::{Seen, Trouble};
 use worth::Worth;
 
@@ -79,32 +79,6 @@ struct Failed {
     why: String,
     times: u32,
     again: Duration,
-}
-
-/// What the balancer does, for people.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Balancing {
-    /// Whether shards move by themselves.
-    pub auto: bool,
-    /// What moves now, and what is to move next.
-    pub moving: Option<Move>,
-    pub planned: Vec<Move>,
-    /// Why nothing moves now, if something keeps shards from moving.
-    pub waits: Option<String>,
-    /// Moves that have failed and are tried again.
-    pub failed: Vec<FailedMove>,
-    /// Shards that were moved since this node leads.
-    pub moved: u64,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FailedMove {
-    pub from: DeviceNumber,
-    pub to: DeviceNumber,
-    pub why: String,
-    /// How often it has failed in a row, and when it is tried again.
-    pub times: u32,
-    pub again_ms: u64,
 }
 
 impl Balancer {

@@ -2,25 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
+use super::NodeShare;
 use crate::control::state::{NodeNumber, State};
 use crate::placement::settings::Strategy;
 use crate::placement::{self, View};
 
 /// A node has far more than its share from this many percent on.
 const FAR_PERCENT: u64 = 150;
-
-/// The shards of a node, and its share of all by the weights of its devices.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeShare {
-    pub node: NodeNumber,
-    pub shards: u32,
-    pub share: u32,
-    /// It has far more than its share. Where not the number of shards is to be even (`placement`), it also takes a node that has none
-    /// and could have some.
-    pub is_far_over: bool,
-}
 
 /// Returns the share of each node that has devices.
 pub fn shares(state: &State) -> Vec<NodeShare> {

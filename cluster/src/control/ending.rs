@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::lease::Event;
@@ -12,7 +13,6 @@ use super::lease_manager::Halves;
 use super::network::{Answer, Request, Start};
 use super::state::{Command, DeviceNumber, NodeNumber, Refused};
 use super::{Control, Error, Role, failover};
-use crate::network::BoxFuture;
 
 /// How long a node that is about to shut down waits until the leader knows.
 const TOLD_WITHIN: Duration = Duration::from_millis(200);

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use crate::tls::span;
+use ringhold_wire::tls::span;
 
 /// An error of the control plane. `Display` is meant to be shown to people as it is.
 #[derive(Debug, thiserror::Error)]

@@ -11,6 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use openraft::metrics::RaftMetrics;
 use openraft::{Instant as _, ServerState};
 use parking_lot::Mutex;
+use ringhold_wire::network::{BoxFuture, Network};
 use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
@@ -21,7 +22,6 @@ use super::state::{Command, NodeNumber, Refused};
 use super::types::{LogId, Types};
 use super::{Control, Role, Timing, failover};
 use crate::failpoint;
-use crate::network::{BoxFuture, Network};
 
 /// How often a node renews its lease while one lasts.
 const ASKS_PER_LEASE: u32 = 4;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _};
 use parking_lot::Mutex;
+use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::network::{Answer, Request};
@@ -14,7 +15,6 @@ use super::state::{Command, NodeNumber, State};
 use super::types::{Peer, Types};
 use super::voters::{self, Candidate, Presence};
 use super::{Control, Error, replicas};
-use crate::network::BoxFuture;
 
 /// The interval between two checks of the members.
 const LOOK: Duration = Duration::from_secs(1);

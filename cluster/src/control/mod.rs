@@ -27,7 +27,6 @@
 //! an empty disk is not mistaken for the one that made promises: no member answers it, it answers none, and it has to join under
 //! a new number.
 
-pub mod admin;
 mod asks;
 mod changes;
 mod disk;
@@ -64,10 +63,10 @@ use openraft::metrics::RaftMetrics;
 use openraft::{Config, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use ringhold_storage::raft_log::RaftLog;
+use ringhold_wire::network::{BoxFuture, Network};
 use tokio::time::timeout;
 
 use crate::jobs::Jobs;
-use crate::network::{BoxFuture, Network};
 use changes::Changes;
 pub use error::Error;
 use leading::Leading;
@@ -77,6 +76,7 @@ pub use members::Members;
 pub use network::Start;
 use network::{Arriving, Links};
 use reverted::Verification;
+pub use ringhold_wire::wire::admin;
 use running::{Maker, Standing};
 use state::State;
 use types::{Dialect, Peer, Types};

@@ -17,13 +17,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use openraft::ServerState;
 use parking_lot::Mutex;
+use ringhold_wire::log_limit::LogLimit;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::network::{Answer, Request, Sender};
 use super::types::LogId;
 use super::{Control, Inner};
-use crate::log_limit::LogLimit;
 
 /// How long a node waits for answers that it could do without: from a possible leader, or, if it is the only voter, from nodes
 /// that do not vote.

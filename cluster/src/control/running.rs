@@ -15,6 +15,8 @@ use openraft::errors::Fatal;
 use openraft::metrics::RaftMetrics;
 use parking_lot::Mutex;
 use ringhold_storage::raft_log::{self, RaftLog};
+use ringhold_wire::log_limit::LogLimit;
+use ringhold_wire::network::Network;
 use tokio::time::sleep;
 
 use super::changes::Changes;
@@ -28,8 +30,6 @@ use super::tasks::{Life, Watched};
 use super::types::{Dialect, Raft, Types};
 use super::{Control, Error, Inner};
 use crate::jobs::Jobs;
-use crate::log_limit::LogLimit;
-use crate::network::Network;
 
 /// The interval between two attempts to restart.
 const AGAIN: Duration = Duration::from_secs(1);

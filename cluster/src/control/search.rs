@@ -8,11 +8,11 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ringhold_wire::log_limit::LogLimit;
 use tokio::time::sleep;
 
 use super::network::{Answer, Request, Sender};
 use super::{Control, Inner};
-use crate::log_limit::LogLimit;
 
 /// The pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -6,12 +6,10 @@
 //! It holds what must be agreed on and changes rarely: members, devices, shard ownership, actor types, settings. Never messages.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::ops::Range;
 
+use ringhold_wire::wire::admin::Place;
 use serde::{Deserialize, Serialize};
-
-use crate::placement;
 
 mod rebalance;
 mod refused;
@@ -22,8 +20,10 @@ mod tenants;
 pub use rebalance::{REBALANCES_SINCE, Rebalance};
 pub use refused::{Layout, Refused};
 pub use restored::Unreadable;
+pub use ringhold_wire::numbers::{DeviceNumber, NodeNumber, Ranges, ranges};
+pub use ringhold_wire::wire::admin::Quota;
 pub use settings::{SETTINGS, Setting, Settings};
-pub use tenants::{Quota, TENANTS_SINCE, Tenant};
+pub use tenants::{TENANTS_SINCE, Tenant};
 
 /// The newest version that this build knows of [`State`], of [`Command`], and of the messages between control planes.
 ///
@@ -76,11 +76,6 @@ pub fn former_type(name: &str, layout_hash: u64) -> (String, u64) {
 const FORMER: char = '\0';
 /// From this version on, nodes may have different versions of an actor type, of which the one goes on from the other's.
 const TYPES_CHANGE: u16 = 2;
-
-/// A node's number: assigned once, from 1, and never reused.
-pub type NodeNumber = u32;
-/// A device's number: assigned once, from 0, and never reused.
-pub type DeviceNumber = u16;
 
 /// What the cluster has agreed on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -194,7 +189,7 @@ impl Device {
 
     /// Returns where it is in the machine of the node that runs it. That is unknown for a device that failed over: it described
     /// the machine that it came from.
-    pub fn place(&self) -> Option<&placement::Place> {
+    pub fn place(&self) -> Option<&Place> {
         (!self.adopted).then_some(&self.about.place)
     }
 
@@ -239,7 +234,7 @@ pub struct AboutDevice {
     /// The memory it has for actors, of which its status reports how much is used; `None` if it shares the machine's memory.
     pub memory_bytes: Option<u64>,
     /// Where in its machine it is.
-    pub place: placement::Place,
+    pub place: Place,
 }
 
 /// The owner of a shard.
@@ -326,34 +321,6 @@ pub enum Outcome {
 pub fn id_text(id: &[u8; 16]) -> String {
     let hex: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
-}
-
-/// Formats ranges of shards for people: `0-3,7`.
-pub struct Ranges<'a>(pub &'a [Range<u32>]);
-
-impl fmt::Display for Ranges<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (number, range) in self.0.iter().enumerate() {
-            let comma = if number == 0 { "" } else { "," };
-            match range.end.saturating_sub(range.start) {
-                1 => write!(f, "{comma}{}", range.start)?,
-                _ => write!(f, "{comma}{}-{}", range.start, i64::from(range.end) - 1)?,
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Returns the ranges of these numbers, which must be ascending.
-pub fn ranges(numbers: impl IntoIterator<Item = u32>) -> Vec<Range<u32>> {
-    let mut ranges: Vec<Range<u32>> = Vec::new();
-    for number in numbers {
-        match ranges.last_mut() {
-            Some(last) if last.end == number => last.end += 1,
-            _ => ranges.push(number..number + 1),
-        }
-    }
-    ranges
 }
 
 impl State {

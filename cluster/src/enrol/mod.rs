@@ -1,6 +1,6 @@
 //! Enrolment: how a new node obtains its certificates.
 //!
-//! The new node connects to any node of the cluster with a join token's certificate ([`crate::tls::Token`]), opens one stream
+//! The new node connects to any node of the cluster with a join token's certificate ([`ringhold_wire::tls::Token`]), opens one stream
 //! ([`StreamKind::Enrol`]) and sends the public keys that it has generated. The cluster marks the token as used, and the node
 //! answers with certificates for these keys. It signs them itself if it has the authority's key, and otherwise has another node
 //! sign them. No private key leaves the new node. It receives the authority's private key only if its token says so, and only
@@ -23,17 +23,16 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quinn::{Connection, Endpoint};
 use rcgen::{PublicKeyData, SigningKey};
-use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
-
-use crate::network::{BoxFuture, Network};
-use crate::tls::{
+use ringhold_wire::network::{BoxFuture, Network};
+use ringhold_wire::tls::{
     self, Authority, NODE_NAME, Role, SigningRequest, Token, identity_under, make_key, pem_certificates, span, utc,
 };
-use crate::transport::{self, Lost};
-use crate::wire::{
+use ringhold_wire::transport::{self, Lost};
+use ringhold_wire::wire::{
     self, ControlError, HANDSHAKE_DEADLINE, PEER_HELLO_BYTES_MAX, Preamble, StreamKind, VERSION, VERSION_MIN,
 };
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 pub use serve::refuse;
 pub(crate) use serve::serve;
@@ -444,11 +443,12 @@ fn store(network: &Arc<dyn Network>, token: &Token, address: &str, made: NewKeys
 mod tests {
     use std::sync::Weak;
 
+    use ringhold_wire::counters::Counters;
+    use ringhold_wire::network::{BoxFuture, RealNetwork};
+    use ringhold_wire::tls::{Files, Identity};
+
     use super::*;
-    use crate::counters::Counters;
-    use crate::network::{BoxFuture, RealNetwork};
     use crate::peers::{PeerHello, PeerName, PeerRefused, PeerService};
-    use crate::tls::{Files, Identity};
 
     /// A member of a cluster in which other nodes run the last release, or do not.
     struct Upgrading(bool);

@@ -4,19 +4,19 @@ use std::fs;
 use std::sync::{Arc, Weak};
 
 use quinn::{Connection, RecvStream, SendStream};
+use ringhold_wire::counters::{Counters, bump};
+use ringhold_wire::network::Network;
+use ringhold_wire::tls::{
+    self, AUTHORITY_NAME, Authority, Facts, Identity, JOIN_NAME, Role, SigningRequest, hex, serial_of_pem,
+};
+use ringhold_wire::wire::{
+    self, Close, ControlError, GREETING_DEADLINE, PEER_HELLO_BYTES_MAX, REFUSAL_DEADLINE, VERSION, VERSION_MIN,
+};
 use tokio::time::timeout;
 
 use super::{Certified, EnrolAnswer, EnrolRefused, EnrolRequest, Enrolled, Enrolment, KEYS_SINCE, MoreKeys, proof_of};
-use crate::counters::{Counters, bump};
 use crate::fault::{Fault, Served, control_fault};
-use crate::network::Network;
 use crate::peers::PeerService;
-use crate::tls::{
-    self, AUTHORITY_NAME, Authority, Facts, Identity, JOIN_NAME, Role, SigningRequest, hex, serial_of_pem,
-};
-use crate::wire::{
-    self, Close, ControlError, GREETING_DEADLINE, PEER_HELLO_BYTES_MAX, REFUSAL_DEADLINE, VERSION, VERSION_MIN,
-};
 
 /// Serves a connection whose first stream asks to enrol. The preamble has already been read.
 pub(crate) async fn serve(

@@ -1,10 +1,10 @@
 //! A connection between nodes after the handshake, the same on both sides: its control stream, and when it ends.
 
 use quinn::{Connection, RecvStream, SendStream};
+use ringhold_wire::wire::Close;
 
 use super::present::Presence;
 use crate::fault::{Fault, silence};
-use crate::wire::Close;
 
 /// Keep-alive byte on a control stream. It has no content, but a live peer acknowledges it.
 const PING: u8 = 0;

@@ -1,13 +1,12 @@
 //! How two nodes introduce themselves, and why one may refuse the other.
 
+use ringhold_wire::tls::NODE_NAME;
+use ringhold_wire::wire::{VERSION, VERSION_MIN};
 use serde::{Deserialize, Serialize};
-
-use crate::tls::NODE_NAME;
-use crate::wire::{VERSION, VERSION_MIN};
 
 /// The first value on a connection between nodes, sent by the one that connects. The other sends the same in its welcome.
 ///
-/// It begins with the versions in every version of the protocol: see [`crate::wire`].
+/// It begins with the versions in every version of the protocol: see [`ringhold_wire::wire`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerHello {
     pub version_min: u16,
@@ -154,8 +153,9 @@ pub(crate) fn compare(caller: &PeerHello, node: &PeerHello) -> Result<(), PeerRe
 
 #[cfg(test)]
 mod tests {
+    use ringhold_wire::wire;
+
     use super::*;
-    use crate::wire;
 
     fn hello(id: u8, incarnation: u64, cluster: Option<u8>) -> PeerHello {
         let node = PeerName { id: [id; 16], incarnation, name: format!("n{id}"), ..PeerName::default() };

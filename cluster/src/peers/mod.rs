@@ -29,19 +29,19 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream, WriteError};
+use ringhold_wire::counters::Counters;
+use ringhold_wire::network::{BoxFuture, Network};
+use ringhold_wire::tls::{self, Identity, SigningRequest};
+use ringhold_wire::transport::Lost;
+use ringhold_wire::wire::{Close, ControlError, PEER_REQUEST_BYTES_MAX, Preamble, StreamKind};
 use tokio::time::{Instant, timeout, timeout_at};
 
 pub use hello::{PeerHello, PeerName, PeerRefused, id};
-pub use pool::{PeerState, PeerStatus};
+pub use ringhold_wire::wire::{PeerState, PeerStatus};
 pub use serve::refuse;
 
-use crate::counters::Counters;
 use crate::enrol::{self, Enrolment};
 use crate::fault::{Fault, Served};
-use crate::network::{BoxFuture, Network};
-use crate::tls::{self, Identity, SigningRequest};
-use crate::transport::Lost;
-use crate::wire::{Close, ControlError, PEER_REQUEST_BYTES_MAX, Preamble, StreamKind};
 use lane::LaneStream;
 use pool::{Link, Pool};
 use present::Present;

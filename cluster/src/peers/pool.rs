@@ -7,7 +7,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::{Connection, Endpoint, RecvStream, SendStream};
-use serde::{Deserialize, Serialize};
+use ringhold_wire::backoff::Backoff;
+use ringhold_wire::log_limit::LogLimit;
+use ringhold_wire::network::{self, Network};
+use ringhold_wire::tls::{self, NODE_NAME};
+use ringhold_wire::transport::{self, EXPIRED_THERE, Lost};
+use ringhold_wire::wire::{
+    self, Close, ControlError, PEER_HELLO_BYTES_MAX, PeerState, PeerStatus, Preamble, StreamKind, VERSION, VERSION_MIN,
+};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -15,12 +22,6 @@ use tokio::time::{Instant, timeout};
 use super::hello::{self, PeerGreeting, PeerHello, PeerRefused};
 use super::present::Presence;
 use super::{CallError, Inner, PeerService, control};
-use crate::backoff::Backoff;
-use crate::log_limit::LogLimit;
-use crate::network::{self, Network};
-use crate::tls::{self, NODE_NAME};
-use crate::transport::{self, EXPIRED_THERE, Lost};
-use crate::wire::{self, Close, ControlError, PEER_HELLO_BYTES_MAX, Preamble, StreamKind, VERSION, VERSION_MIN};
 
 /// The timeout from the first packet to the greeting. A live node answers sooner; after a failure, the node retries.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
@@ -110,31 +111,6 @@ enum State {
     },
     /// The address was forgotten, or the pool has stopped.
     Ended(CallError),
-}
-
-/// The status of an address that this node has called.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerStatus {
-    pub address: String,
-    pub state: PeerState,
-    /// How long it has been in this state.
-    pub for_ms: u64,
-    /// The name and the release of the node there; empty if not known.
-    pub node: String,
-    pub release: String,
-    /// Why there is no connection, or was none before this one.
-    pub error: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum PeerState {
-    /// Not needed so far, or since it was lost.
-    Idle,
-    Connecting,
-    Connected,
-    /// The last attempt failed; the next one waits for the back-off.
-    Waiting,
 }
 
 impl Pool {

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::Connection;
+use ringhold_wire::wire::{Close, PEERS_MAX};
 use tokio::sync::Notify;
 
 use super::hello::{PeerName, PeerRefused};
 use crate::fault::is_heard;
-use crate::wire::{Close, PEERS_MAX};
 
 /// How long a connected node has to prove that it is alive, when another one connects with its identity.
 ///

@@ -5,17 +5,17 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use quinn::{RecvStream, SendStream, WriteError};
+use ringhold_wire::counters::{Counters, bump};
+use ringhold_wire::wire::{
+    self, Close, ControlError, GREETING_DEADLINE, PEER_REQUEST_BYTES_MAX, PEER_REQUEST_DEADLINE, PREAMBLE_BYTES,
+    Preamble, StreamKind,
+};
 use tokio::time::timeout;
 
 use super::PeerService;
 use super::hello::PeerHello;
 use super::lane::LaneStream;
-use crate::counters::{Counters, bump};
 use crate::fault::{Fault, Served, parse};
-use crate::wire::{
-    self, Close, ControlError, GREETING_DEADLINE, PEER_REQUEST_BYTES_MAX, PEER_REQUEST_DEADLINE, PREAMBLE_BYTES,
-    Preamble, StreamKind,
-};
 
 /// Requests and answers up to this size are sent before larger ones, so that a heartbeat does not wait behind a snapshot.
 const SMALL_BYTES_MAX: usize = 64 << 10;

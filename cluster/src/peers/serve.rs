@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use quinn::{Connection, RecvStream, SendStream, VarInt};
+use ringhold_wire::counters::{Counters, bump};
+use ringhold_wire::tls::{self, NODE_NAME};
+use ringhold_wire::transport::{self, Lost};
+use ringhold_wire::wire::{self, Close, GREETING_DEADLINE, PEER_HELLO_BYTES_MAX, PEER_STREAMS_MAX, REFUSAL_DEADLINE};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::hello::{self, PeerGreeting, PeerHello, PeerRefused};
 use super::present::Presence;
 use super::{Inner, control, request};
-use crate::counters::{Counters, bump};
 use crate::fault::{Fault, Served, control_fault};
-use crate::tls::{self, NODE_NAME};
-use crate::transport::{self, Lost};
-use crate::wire::{self, Close, GREETING_DEADLINE, PEER_HELLO_BYTES_MAX, PEER_STREAMS_MAX, REFUSAL_DEADLINE};
 
 pub(super) async fn serve(
     inner: &Inner,

@@ -3,7 +3,8 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use super::outcome::Barred;
+use ringhold_wire::wire::plan::Barred;
+
 use super::settings::WEIGHT_MAX;
 use super::view::View;
 use crate::control::state::{DeviceNumber, State};

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use ringhold_wire::wire::plan::{Measure, Move, Obstacle, Plan, Share, Why};
+
 use super::devices::{Devices, Fullness, Role};
 use super::measured::{Loads, Memory};
 use super::near::near;
-use super::outcome::{Measure, Move, Obstacle, Plan, Share, Why};
 use super::view::View;
 use crate::control::state::{DeviceNumber, State, ranges};
 

@@ -5,11 +5,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
+use ringhold_wire::wire::plan::{Barred, Obstacle, Why};
+
 use super::devices::{Fullness, Role};
 use super::draft::Draft;
-use super::near::{Near, near};
-use super::outcome::{Barred, Obstacle, Why};
 use super::settings::Strategy;
+use super::{Near, near};
 use crate::control::state::{DeviceNumber, ranges};
 
 type Counts = BTreeMap<DeviceNumber, u64>;

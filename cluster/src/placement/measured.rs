@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use ringhold_wire::wire::plan::SETTLED_S;
+use ringhold_wire::wire::plan::{Barred, Measure};
+
 use super::devices::Devices;
-use super::outcome::{Barred, Measure};
 use super::view::View;
 use crate::control::state::{DeviceNumber, State};
 
@@ -11,9 +13,6 @@ use crate::control::state::{DeviceNumber, State};
 const PER_SECOND: u64 = 1_000;
 /// An upper bound on messages per second.
 const PER_SECOND_MAX: u64 = 1_000_000_000_000;
-/// After a move, a device's measured load is out of date for this time: it is measured over a second, and the times of moves are
-/// rounded to a second.
-pub const SETTLED_S: u32 = 3;
 
 /// The loads of all shards, in a common unit.
 pub(super) struct Loads {

@@ -12,14 +12,13 @@
 //! | even counts (`round-robin`, `topology`) | `even.rs` |
 //! | groups and loads (`affinity`, `load`) | `weighed.rs` |
 //! | distance between devices, and the choice of replicas | `near.rs` |
-//! | the resulting plan, and its text | `draft.rs`, `outcome.rs` |
+//! | the resulting plan | `draft.rs` |
 
 mod devices;
 mod draft;
 mod even;
 mod measured;
 mod near;
-mod outcome;
 pub mod settings;
 mod view;
 mod weighed;
@@ -27,8 +26,9 @@ mod weighed;
 #[cfg(test)]
 mod tests;
 
-pub use near::{Near, Place, near, replicas};
-pub use outcome::{Barred, Measure, Move, Obstacle, Plan, Share, Why};
+pub use near::{near, replicas};
+pub use ringhold_wire::wire::admin::Place;
+pub use ringhold_wire::wire::plan::{Barred, Measure, Move, Near, Obstacle, Plan, Share, Why};
 pub use settings::Strategy;
 pub use view::{DeviceLoad, View};
 

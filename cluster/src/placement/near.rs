@@ -2,53 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
-
+use super::{Near, Place};
 use crate::control::state::{DeviceNumber, NodeNumber, State};
-
-/// The position of a device in its machine, as far as the machine reports it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
-    /// The NUMA node that it is attached to.
-    pub numa_node: Option<u32>,
-    /// The PCI address of its GPU: `0000:3b:00.0`.
-    pub pci: Option<String>,
-    /// The PCI address of the switch that it is behind.
-    pub pcie_switch: Option<String>,
-    /// The PCI addresses at the other ends of its NVLinks: other GPUs, or NVLink switches.
-    pub nvlinks: BTreeSet<String>,
-}
-
-/// The distance between two devices. Nearer is less.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Near {
-    /// They are connected by NVLink.
-    Nvlink,
-    /// They are behind the same PCIe switch.
-    PcieSwitch,
-    /// They are attached to the same NUMA node.
-    Numa,
-    /// They belong to the same node.
-    Node,
-    /// Their nodes are in the same zone.
-    Zone,
-    /// None of these.
-    Apart,
-}
-
-impl Near {
-    /// Describes the distance in a few words.
-    pub fn words(self) -> &'static str {
-        match self {
-            Near::Nvlink => "joined by NVLink",
-            Near::PcieSwitch => "behind the same PCIe switch",
-            Near::Numa => "next to the same memory",
-            Near::Node => "of the same node",
-            Near::Zone => "in the same zone",
-            Near::Apart => "of another node",
-        }
-    }
-}
 
 /// Returns the distance between two devices; [`Near::Apart`] if either does not exist.
 pub fn near(state: &State, a: DeviceNumber, b: DeviceNumber) -> Near {

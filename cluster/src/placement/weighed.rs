@@ -6,9 +6,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringhold_wire::wire::plan::{Obstacle, Why};
+
 use super::devices::{Fullness, Role};
 use super::draft::Draft;
-use super::outcome::{Obstacle, Why};
 use super::settings::Strategy;
 use crate::control::state::{DeviceNumber, ranges};
 

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringhold_wire::wire;
+
 use super::{Cluster, Command, DeviceNumber, NodeNumber, Outcome, Refused, State, VERSION, VERSION_MIN};
-use crate::wire;
 
 /// Why bytes cannot be read as a state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -4,10 +4,9 @@
 //! prefix byte the tenant's number, the field, and the name of the tenant, where that is the field.
 
 use ringhold_kernels::tenant::TENANTS_MAX;
-use serde::{Deserialize, Serialize};
+use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
 
-use super::{Outcome, REVOKED, Refused, State};
-use crate::tls::{DEFAULT_TENANT, check_tenant};
+use super::{Outcome, Quota, REVOKED, Refused, State};
 
 /// The first version in which a cluster has tenants: an earlier release would let them use each other's actors.
 pub const TENANTS_SINCE: u16 = 2;
@@ -17,16 +16,6 @@ const NAME: u8 = 0;
 const ACTORS: u8 = 1;
 const MEMORY: u8 = 2;
 const MESSAGES: u8 = 3;
-
-/// What a tenant may use of the whole cluster; `None` is no limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Quota {
-    pub actors: Option<u64>,
-    /// The memory that its actors take.
-    pub memory_bytes: Option<u64>,
-    /// Messages of its clients in a second.
-    pub messages_per_s: Option<u64>,
-}
 
 /// A tenant other than the default one.
 #[derive(Clone, Debug, PartialEq, Eq)]

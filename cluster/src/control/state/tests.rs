@@ -28,13 +28,7 @@ fn member(number: u8) -> Member {
 }
 
 fn device(name: &str) -> AboutDevice {
-    AboutDevice {
-        name: name.into(),
-        kind: "cpu".into(),
-        workers: 1,
-        memory_bytes: None,
-        place: placement::Place::default(),
-    }
+    AboutDevice { name: name.into(), kind: "cpu".into(), workers: 1, memory_bytes: None, place: Place::default() }
 }
 
 fn admission(number: u8, devices: &[&str]) -> Admission {

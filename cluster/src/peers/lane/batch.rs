@@ -22,10 +22,10 @@
 
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{self, Header, Kind, Reason};
+use ringhold_wire::frame::Head;
+use ringhold_wire::trace::{TRACE_BYTES, TraceContext};
 
 use super::{BATCH_MESSAGES_MAX, Wrong};
-use crate::frame::Head;
-use crate::trace::{TRACE_BYTES, TraceContext};
 
 const TO: u8 = 1;
 const FROM: u8 = 2;

@@ -14,7 +14,7 @@
 //!
 //! # Wire format
 //!
-//! The stream consists of frames: see [`crate::frame`]. From the sender, `mark` is the batch's number, `release` the number
+//! The stream consists of frames: see [`ringhold_wire::frame`]. From the sender, `mark` is the batch's number, `release` the number
 //! before the oldest batch that it retains, and the body is [messages](batch). From the receiver, at first and then whenever
 //! there is progress, `mark` is the last batch that it has accepted, the body is [`DeviceMark`]s, and `count` is zero.
 
@@ -25,12 +25,11 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ringhold_kernels::message::Header;
+use ringhold_wire::frame::{FRAME_BYTES_MAX, FRAME_BYTES_TARGET, FrameHeader};
 
 pub use batch::{Envelope, Messages, Numbered};
 use batch::{HEAD_BYTES_MAX, Packed};
 pub use stream::{LaneReader, LaneStream, LaneWriter};
-
-use crate::frame::{FRAME_BYTES_MAX, FRAME_BYTES_TARGET, FrameHeader};
 
 /// How many bytes a lane retains before its node accepts no more from clients, as backpressure: see `docs/overload.md`.
 pub const LANE_BYTES_MAX: usize = 64 << 20;

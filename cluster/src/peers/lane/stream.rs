@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use quinn::{RecvStream, SendStream};
+use ringhold_wire::frame::{FrameHeader, FrameReader, LaneError};
 
-use crate::frame::{FrameHeader, FrameReader, LaneError};
 use crate::peers::PeerName;
 
 /// A stream between two nodes that carries a lane's messages.

@@ -3,9 +3,9 @@ use std::collections::{BTreeMap, VecDeque};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{self, Kind};
+use ringhold_wire::trace::TraceContext;
 
 use super::*;
-use crate::trace::TraceContext;
 
 struct Random(u64);
 

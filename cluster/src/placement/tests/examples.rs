@@ -1,6 +1,7 @@
 //! Plans for small example clusters.
 
-use super::measured::SETTLED_S;
+use ringhold_wire::wire::plan::SETTLED_S;
+
 use super::*;
 use crate::control::state::Device;
 

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::measured::SETTLED_S;
+use ringhold_wire::wire::plan::SETTLED_S;
+
 use super::*;
 
 const CASES: u64 = 400;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::task::{Context, Poll, Waker};
 
-use ringhold_cluster::wire::Lane;
 use ringhold_kernels::message::{Header, Kind, Reason};
+use ringhold_wire::wire::Lane;
 
 /// Identifies an ask: the low half of its message's sequence number, which the answer carries.
 pub(super) type Ticket = u32;

@@ -7,10 +7,10 @@ use std::task::Poll;
 use std::time::Duration;
 
 use quinn::{ConnectError, Connection, ConnectionError, Endpoint, RecvStream, SendStream, TransportErrorCode};
-use ringhold_cluster::network::BoxFuture;
-use ringhold_cluster::tls::{self, NODE_NAME};
-use ringhold_cluster::transport::{self, Lost};
-use ringhold_cluster::wire::{
+use ringhold_wire::network::BoxFuture;
+use ringhold_wire::tls::{self, NODE_NAME};
+use ringhold_wire::transport::{self, Lost};
+use ringhold_wire::wire::{
     self, Close, ControlError, Greeting, Hello, Lane, Preamble, Refused, StreamKind, VERSION, VERSION_MIN, Welcome,
 };
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};

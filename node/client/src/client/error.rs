@@ -4,10 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ringhold_cluster::tls;
-use ringhold_cluster::transport::{self, Lost};
-use ringhold_cluster::wire::{Failed, Refused};
 use ringhold_kernels::message::Reason;
+use ringhold_wire::tls;
+use ringhold_wire::transport::{self, Lost};
+use ringhold_wire::wire::{Failed, Refused};
 
 /// Why a client operation failed. Each message says what was being done, to what, what went wrong and what to do.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -152,8 +152,8 @@ impl From<transport::Error> for Error {
     }
 }
 
-impl From<ringhold_cluster::tls::Error> for Error {
-    fn from(error: ringhold_cluster::tls::Error) -> Error {
+impl From<ringhold_wire::tls::Error> for Error {
+    fn from(error: ringhold_wire::tls::Error) -> Error {
         Error::Setup(error.to_string())
     }
 }

@@ -49,13 +49,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use ringhold_cluster::backoff::Backoff;
-use ringhold_cluster::network::{BoxFuture, Network, RealNetwork};
-use ringhold_cluster::tls::{self, Files, Identity, Role};
-use ringhold_cluster::wire::{Request, Response, TypeLayout, Welcome};
 use ringhold_kernels::actor::{Actor, MessageOf};
 use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::plain::Plain;
+use ringhold_wire::backoff::Backoff;
+use ringhold_wire::network::{BoxFuture, Network, RealNetwork};
+use ringhold_wire::tls::{self, Files, Identity, Role};
+use ringhold_wire::wire::{Request, Response, TypeLayout, Welcome};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use asked::Asked;
@@ -63,8 +63,8 @@ use asked::Asked;
 pub use error::each;
 pub use error::{AskError, Error};
 pub use many::{ManyError, WINDOW};
-pub use ringhold_cluster::wire::Settled;
 pub use ringhold_kernels::message::Reason;
+pub use ringhold_wire::wire::Settled;
 use shared::{Pushed, Shared};
 pub use streams::{Asks, Tells};
 pub use traces::in_trace;

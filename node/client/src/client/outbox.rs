@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::frame::{ClientMessage, PACKED_SINCE};
-use ringhold_cluster::trace::TRACE_BYTES;
-use ringhold_cluster::wire::{self, Denied, Failed, Owners, Welcome};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::message::Kind;
+use ringhold_wire::frame::{ClientMessage, PACKED_SINCE};
+use ringhold_wire::trace::TRACE_BYTES;
+use ringhold_wire::wire::{self, Denied, Failed, Owners, Welcome};
 
 use super::Error;
 use super::asks::Asks;

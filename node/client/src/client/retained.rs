@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use ringhold_cluster::frame::client_messages;
+use ringhold_wire::frame::client_messages;
 
 /// See the module's documentation.
 #[derive(Default)]

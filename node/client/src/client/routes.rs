@@ -10,11 +10,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use ringhold_cluster::frame::{ClientMessage, FrameBuffer, Spare, client_messages};
-use ringhold_cluster::wire::Owners;
 use ringhold_kernels::id::Key;
 use ringhold_kernels::message::Kind;
 use ringhold_kernels::outbox::{SHARDS, shard_of};
+use ringhold_wire::frame::{ClientMessage, FrameBuffer, Spare, client_messages};
+use ringhold_wire::wire::Owners;
 
 use super::retained::{Retained, Written};
 

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::network::BoxFuture;
-use ringhold_cluster::wire::{Request, Response, Settled};
+use ringhold_wire::network::BoxFuture;
+use ringhold_wire::wire::{Request, Response, Settled};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::link::{self, Link};

@@ -3,13 +3,13 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 
 use parking_lot::Mutex;
-use ringhold_cluster::frame::ClientMessage;
-use ringhold_cluster::transport::Lost;
-use ringhold_cluster::wire::Before;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::message::Kind;
 use ringhold_kernels::outbox::shard_of;
+use ringhold_wire::frame::ClientMessage;
+use ringhold_wire::transport::Lost;
+use ringhold_wire::wire::Before;
 use tokio::sync::Notify;
 
 use super::asks::{Asks as AskTable, Ticket};
@@ -68,7 +68,7 @@ pub(super) enum Pushed {
 impl Shared {
     /// Pushes a tell if that is possible now. Small and without a `Result`: see [`FrameBuffer::push_packed`].
     ///
-    /// [`FrameBuffer::push_packed`]: ringhold_cluster::frame::FrameBuffer::push_packed
+    /// [`FrameBuffer::push_packed`]: ringhold_wire::frame::FrameBuffer::push_packed
     #[inline(always)]
     pub(super) fn push_tell(&self, to: ActorId, size: usize, write: impl FnOnce(&mut [u8])) -> Pushed {
         let mut outbox = self.outbox.lock();

@@ -4,7 +4,7 @@
 use opentelemetry::context::FutureExt;
 use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId, TraceState};
 use opentelemetry::{Context, context::WithContext};
-use ringhold_cluster::trace::{BadTraceparent, TraceContext, Traceparent};
+use ringhold_wire::trace::{BadTraceparent, TraceContext, Traceparent};
 
 /// What the calling code says of traces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

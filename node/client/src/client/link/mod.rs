@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::Connection;
-use ringhold_cluster::backoff::{Backoff, shortened};
-use ringhold_cluster::frame::client_messages;
-use ringhold_cluster::network::{BoxFuture, chance};
-use ringhold_cluster::transport::Lost;
-use ringhold_cluster::wire::{Before, Close, Denied, Lane, MESSAGES, Refused, Resumed, Welcome};
 use ringhold_kernels::id::TypeId;
+use ringhold_wire::backoff::{Backoff, shortened};
+use ringhold_wire::frame::client_messages;
+use ringhold_wire::network::{BoxFuture, chance};
+use ringhold_wire::transport::Lost;
+use ringhold_wire::wire::{Before, Close, Denied, Lane, MESSAGES, Refused, Resumed, Welcome};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use quinn::Connection;
-use ringhold_cluster::wire::{Owners, Request, Response};
+use ringhold_wire::wire::{Owners, Request, Response};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use quinn::Connection;
-use ringhold_cluster::transport::Lost;
-use ringhold_cluster::wire::{self, ControlError, Failed, Preamble, Request, Response, StreamKind};
+use ringhold_wire::transport::Lost;
+use ringhold_wire::wire::{self, ControlError, Failed, Preamble, Request, Response, StreamKind};
 
 use super::Link;
 use crate::client::connect::open;

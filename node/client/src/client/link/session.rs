@@ -6,13 +6,13 @@ use std::task::Waker;
 use std::time::Duration;
 
 use quinn::{Connection, RecvStream, SendStream};
-use ringhold_cluster::frame::{
+use ringhold_kernels::message::{self, Header, Kind, Reason};
+use ringhold_wire::frame::{
     FLAG_HURRY, FLAG_MOVED, FLAG_STOPPING, FLAG_TRACES, FrameBuffer, FrameError, FrameReader, LaneError, Spare,
     readable_by,
 };
-use ringhold_cluster::transport::Lost;
-use ringhold_cluster::wire::Close;
-use ringhold_kernels::message::{self, Header, Kind, Reason};
+use ringhold_wire::transport::Lost;
+use ringhold_wire::wire::Close;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::owners::{ask_owners, ask_while_silent, learn};

@@ -6,9 +6,11 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::measured::SETTLED_S;
-use super::near::Near;
-use crate::control::state::{DeviceNumber, NodeNumber, Ranges};
+use crate::numbers::{DeviceNumber, NodeNumber, Ranges};
+
+/// After a move, a device's measured load is out of date for this time: it is measured over a second, and the times of moves are
+/// rounded to a second.
+pub const SETTLED_S: u32 = 3;
 
 /// Which shards should move where, and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +35,37 @@ pub struct Move {
     pub why: Why,
     /// The distance that they move.
     pub near: Near,
+}
+
+/// The distance between two devices. Nearer is less.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Near {
+    /// They are connected by NVLink.
+    Nvlink,
+    /// They are behind the same PCIe switch.
+    PcieSwitch,
+    /// They are attached to the same NUMA node.
+    Numa,
+    /// They belong to the same node.
+    Node,
+    /// Their nodes are in the same zone.
+    Zone,
+    /// None of these.
+    Apart,
+}
+
+impl Near {
+    /// Describes the distance in a few words.
+    pub fn words(self) -> &'static str {
+        match self {
+            Near::Nvlink => "joined by NVLink",
+            Near::PcieSwitch => "behind the same PCIe switch",
+            Near::Numa => "next to the same memory",
+            Near::Node => "of the same node",
+            Near::Zone => "in the same zone",
+            Near::Apart => "of another node",
+        }
+    }
 }
 
 /// Why shards move.

@@ -15,7 +15,7 @@
 //! client can pose as a node. A client's certificate also names what the client may do: see [`Grant`].
 //!
 //! A node that joins a cluster first presents a [`Token`], whose certificate contains [`JOIN_NAME`] and is valid only for that.
-//! The node receives certificates for keys that it has generated itself: see [`crate::enrol`]. The authority's key stays where
+//! The node receives certificates for keys that it has generated itself: see `ringhold_cluster::enrol`. The authority's key stays where
 //! the authority was created. It is handed over only for a token that contains [`AUTHORITY_NAME`] too.
 
 mod authority;
@@ -42,13 +42,13 @@ use crate::network::Network;
 use crate::wire;
 
 pub use authority::{Authority, Issued, TOKEN_VALIDITY_MAX, keep_key, replace_pair, write_folder};
-pub(crate) use authority::{identity_under, make_key, pem_certificates};
-pub(crate) use facts::Facts;
+pub use authority::{identity_under, make_key, pem_certificates};
+pub use facts::Facts;
 pub use identity::{Identity, holder_of, serial_of, serial_of_pem};
 use identity::{Pair, private_key};
 pub use principal::{DEFAULT_TENANT, Grant, Permission, Principal, TENANT_BYTES_MAX, check_tenant};
 pub use signing::{SigningRequest, hex, unhex};
-pub(crate) use token::span;
+pub use token::span;
 pub use token::utc;
 pub use token::{Token, TokenError};
 
@@ -239,7 +239,7 @@ pub const RENEW_NODE: &str = "On the machine of the node whose certificate it is
 
 /// Describes a certificate outside its validity: `limit_s` is its start if that is later than `now_s`, and its end otherwise.
 /// Both are seconds since the Unix epoch.
-pub(crate) fn out_of_time(now_s: u64, limit_s: u64) -> String {
+pub fn out_of_time(now_s: u64, limit_s: u64) -> String {
     let (now, limit) = (utc(now_s), utc(limit_s));
     match now_s < limit_s {
         true => format!(

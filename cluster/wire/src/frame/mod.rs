@@ -37,7 +37,7 @@ use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{self, HEADER_BYTES};
 
 pub use buffer::{FrameBuffer, Spare};
-pub(crate) use packed::Head;
+pub use packed::Head;
 pub use packed::{Checked, ClientMessage, client_messages, readable_by, unpack};
 pub use reader::{FrameReader, LaneError};
 

@@ -15,7 +15,7 @@ const SOURCES_MAX: usize = 32;
 /// at most 32 sources a minute. Keep one limit for each kind of line, beside the code that writes it.
 ///
 /// ```
-/// # use ringhold_cluster::log_limit::LogLimit;
+/// # use ringhold_wire::log_limit::LogLimit;
 /// # #[derive(Default)] struct Server { refusals: LogLimit<std::net::IpAddr> }
 /// # fn refused(server: &Server, from: std::net::IpAddr) {
 /// if let Some(left_out) = server.refusals.admit(from) {

@@ -134,7 +134,7 @@ impl Identity {
 
     /// Derives a secret for this purpose from the private key. It stays the same across restarts for as long as the key does, so
     /// that peers recognise what is made with it.
-    pub(crate) fn derived(&self, purpose: &[u8]) -> Option<[u8; 32]> {
+    pub fn derived(&self, purpose: &[u8]) -> Option<[u8; 32]> {
         let pair = self.pair();
         let (_, key) = pair.own.as_ref()?;
         let secret = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, key.secret_der());

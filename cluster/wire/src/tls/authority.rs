@@ -121,7 +121,7 @@ impl Authority {
     }
 
     /// Rebuilds an authority that another node has handed over.
-    pub(crate) fn handed(certificate: String, key: &str) -> Result<Authority, Error> {
+    pub fn handed(certificate: String, key: &str) -> Result<Authority, Error> {
         let broken = |e: rcgen::Error| Error::Make { what: "the authority of the key".into(), detail: e.to_string() };
         let key = KeyPair::from_pem_and_sign_algo(key, &PKCS_ED25519).map_err(broken)?;
         Ok(Authority { folder: PathBuf::from("(as another node has it)"), certificate, key })
@@ -261,7 +261,7 @@ impl Authority {
 
 /// Builds an identity from an issued certificate, and checks it against the authority. Errors name `folder` as the location of
 /// its files.
-pub(crate) fn identity_under(
+pub fn identity_under(
     authority: &str,
     folder: &Path,
     issued: &Issued,
@@ -447,13 +447,13 @@ fn write_file_of(owner: Option<Owner>, path: &Path, what: &'static str, text: &s
     file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)
 }
 
-pub(crate) fn pem_certificates(pem: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+pub fn pem_certificates(pem: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     all.map_err(|e| Error::Pem { what: "certificate", path: path.into(), detail: e.to_string() })
 }
 
 /// Creates an Ed25519 key from 32 random bytes of the network, so that simulated runs are repeatable.
-pub(crate) fn make_key(network: &dyn Network) -> Result<KeyPair, Error> {
+pub fn make_key(network: &dyn Network) -> Result<KeyPair, Error> {
     // PKCS#8 v1 (RFC 8410 §7): the bytes before the key are constant.
     const PREFIX: [u8; 16] =
         [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];

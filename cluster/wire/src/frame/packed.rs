@@ -84,7 +84,7 @@ pub(super) fn follows(before: &ClientMessage, message: &ClientMessage) -> bool {
 }
 
 /// A tag that is being written, and the fields behind it.
-pub(crate) struct Head {
+pub struct Head {
     start: *mut u8,
     tag: u8,
     len: usize,

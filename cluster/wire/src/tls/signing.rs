@@ -41,7 +41,7 @@ impl SigningRequest {
     }
 
     /// Creates such a request for a key that the other side has created.
-    pub(crate) fn for_key(role: Role, public_key: String) -> SigningRequest {
+    pub fn for_key(role: Role, public_key: String) -> SigningRequest {
         SigningRequest { public_key, name: format!("Ringhold {role}"), grant: role.grant(), valid_s: None }
     }
 

@@ -96,7 +96,7 @@ impl Token {
     }
 
     /// Returns the authority's certificate, in DER.
-    pub(crate) fn authority(&self) -> &[u8] {
+    pub fn authority(&self) -> &[u8] {
         &self.authority
     }
 }
@@ -163,7 +163,7 @@ fn check(body: &[u8]) -> [u8; CHECK_BYTES] {
 }
 
 /// Formats a duration for people, in one unit.
-pub(crate) fn span(seconds: u64) -> String {
+pub fn span(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
         120..7_200 => format!("{} minutes", seconds / 60),

@@ -184,7 +184,7 @@ pub fn client_config(network: &Arc<dyn Network>, identity: &Identity) -> Result<
 }
 
 /// Raises the windows of a connection between nodes to [`PEER_WINDOW_BYTES`].
-pub(crate) fn widen(connection: &Connection) {
+pub fn widen(connection: &Connection) {
     connection.set_receive_window(VarInt::from_u32(PEER_WINDOW_BYTES));
     connection.set_send_window(PEER_WINDOW_BYTES.into());
 }

@@ -8,8 +8,7 @@ use std::fmt;
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::tenant::Tenant;
 
-use super::Request;
-use crate::control::admin;
+use super::{Request, admin};
 use crate::tls::{DEFAULT_TENANT, Permission, Principal};
 
 /// What a request does, and the role that it needs.
@@ -188,7 +187,7 @@ mod tests {
             format!("| {} | `{}` | {audited} |\n", rule.what, rule.needs).replace("|  |", "| |")
         };
         let table: String = [&[MESSAGES], RULES, CLUSTER_RULES].concat().iter().map(row).collect();
-        let documented = include_str!("../../../docs/certificates.md");
+        let documented = include_str!("../../../../docs/certificates.md");
         assert!(documented.contains(&table), "docs/certificates.md must contain these rows:\n{table}");
     }
 

@@ -4,7 +4,7 @@ use rcgen::date_time_ymd;
 
 /// Identity and validity of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Facts {
+pub struct Facts {
     /// The serial number, unique within its authority.
     pub serial: Vec<u8>,
     /// The first second of its validity, since the Unix epoch; 0 if that is before the epoch.
@@ -27,7 +27,7 @@ const COMMON_NAME: [u8; 3] = [0x55, 0x04, 0x03];
 
 impl Facts {
     /// Reads these fields from a certificate in DER (RFC 5280 §4.1). Returns `None` if the bytes are not a certificate.
-    pub(crate) fn of(certificate: &[u8]) -> Option<Facts> {
+    pub fn of(certificate: &[u8]) -> Option<Facts> {
         let (certificate, _) = take(certificate, SEQUENCE)?;
         let (signed, _) = take(certificate, SEQUENCE)?;
         let (_, rest) = take(signed, VERSION)?;

@@ -5,7 +5,6 @@ use ringhold_kernels::message::Reason;
 use serde::{Deserialize, Serialize};
 
 use super::NodeName;
-use crate::peers::PeerStatus;
 
 /// The status of a node at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -313,4 +312,29 @@ pub enum WorkerState {
     Busy,
     Stalled,
     Dead,
+}
+
+/// The status of an address that this node has called.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerStatus {
+    pub address: String,
+    pub state: PeerState,
+    /// How long it has been in this state.
+    pub for_ms: u64,
+    /// The name and the release of the node there; empty if not known.
+    pub node: String,
+    pub release: String,
+    /// Why there is no connection, or was none before this one.
+    pub error: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PeerState {
+    /// Not needed so far, or since it was lost.
+    Idle,
+    Connecting,
+    Connected,
+    /// The last attempt failed; the next one waits for the back-off.
+    Waiting,
 }

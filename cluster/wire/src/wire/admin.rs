@@ -1,12 +1,12 @@
 //! Requests that operators send to any node of a cluster, and the answers: see [`crate::wire::Request::Cluster`].
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::state::{DeviceNumber, NodeNumber, Quota};
-use crate::balancer::{Balancing, NodeShare};
-use crate::placement::{Place, Plan};
+use super::plan::{Move, Plan};
+use crate::numbers::{DeviceNumber, NodeNumber};
 use crate::tls::SigningRequest;
 use crate::wire;
 
@@ -108,6 +108,53 @@ pub struct Balance {
     pub shares: Vec<NodeShare>,
     /// `None` if the leader has only just been elected.
     pub balancing: Option<Balancing>,
+}
+
+/// The shards of a node, and its share of all by the weights of its devices.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeShare {
+    pub node: NodeNumber,
+    pub shards: u32,
+    pub share: u32,
+    /// It has far more than its share. Where not the number of shards is to be even (`placement`), it also takes a node that has none
+    /// and could have some.
+    pub is_far_over: bool,
+}
+
+/// What the balancer does, for people.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Balancing {
+    /// Whether shards move by themselves.
+    pub auto: bool,
+    /// What moves now, and what is to move next.
+    pub moving: Option<Move>,
+    pub planned: Vec<Move>,
+    /// Why nothing moves now, if something keeps shards from moving.
+    pub waits: Option<String>,
+    /// Moves that have failed and are tried again.
+    pub failed: Vec<FailedMove>,
+    /// Shards that were moved since this node leads.
+    pub moved: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedMove {
+    pub from: DeviceNumber,
+    pub to: DeviceNumber,
+    pub why: String,
+    /// How often it has failed in a row, and when it is tried again.
+    pub times: u32,
+    pub again_ms: u64,
+}
+
+/// What a tenant may use of the whole cluster; `None` is no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quota {
+    pub actors: Option<u64>,
+    /// The memory that its actors take.
+    pub memory_bytes: Option<u64>,
+    /// Messages of its clients in a second.
+    pub messages_per_s: Option<u64>,
 }
 
 /// A tenant, and what it uses.
@@ -214,6 +261,19 @@ pub struct Device {
     pub in_sync: Vec<NodeNumber>,
 }
 
+/// The position of a device in its machine, as far as the machine reports it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    /// The NUMA node that it is attached to.
+    pub numa_node: Option<u32>,
+    /// The PCI address of its GPU: `0000:3b:00.0`.
+    pub pci: Option<String>,
+    /// The PCI address of the switch that it is behind.
+    pub pcie_switch: Option<String>,
+    /// The PCI addresses at the other ends of its NVLinks: other GPUs, or NVLink switches.
+    pub nvlinks: BTreeSet<String>,
+}
+
 /// An actor type in a [`Status`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActorType {
@@ -224,7 +284,7 @@ pub struct ActorType {
 
 /// A [`Setting`] that each node's configuration sets.
 pub const LEASE: &str = "node.lease";
-/// A [`Setting`] that the releases of the nodes determine: see [`State::version`](super::state::State::version).
+/// A [`Setting`] that the releases of the nodes determine: see `State::version` in `ringhold-cluster`.
 pub const STATE_VERSION: &str = "state.version";
 
 /// A setting in a [`Status`].
@@ -289,7 +349,7 @@ pub struct BackupBegun {
     pub at_us: u64,
     /// For how long no device committed anything.
     pub held_us: u64,
-    /// What the cluster had agreed on: see [`State::to_bytes`](super::state::State::to_bytes).
+    /// What the cluster had agreed on: see `State::to_bytes` in `ringhold-cluster`.
     pub state: Vec<u8>,
     /// By number.
     pub devices: Vec<BackupDevice>,

@@ -9,15 +9,15 @@
 //! | [`StreamKind::Request`] | [`REQUESTS_MAX`] at a time | one [`Request`] → one [`Response`], then its end |
 //! | [`StreamKind::Lane`] | one, after the greeting | frames both ways, see [`crate::frame`] |
 //!
-//! Another node has these (see [`crate::peers`]):
+//! Another node has these (see `ringhold_cluster::peers`):
 //!
 //! | stream | how many | then |
 //! |---|---|---|
 //! | [`StreamKind::Peer`] | exactly one, first | hello → greeting; it stays open as long as the connection |
 //! | [`StreamKind::PeerRequest`] | [`PEER_STREAMS_MAX`] at a time | one request → one answer, then its end |
-//! | [`StreamKind::PeerLane`] | the newest counts | batches one way, acknowledgements the other: see [`crate::peers::lane`] |
+//! | [`StreamKind::PeerLane`] | the newest counts | batches one way, acknowledgements the other: see `ringhold_cluster::peers::lane` |
 //!
-//! A node that is joining (see [`crate::enrol`]) has only [`StreamKind::Enrol`]: one request → one answer.
+//! A node that is joining (see `ringhold_cluster::enrol`) has only [`StreamKind::Enrol`]: one request → one answer.
 //!
 //! Control values are bincode, preceded by their length as a little-endian u32. Both sides limit the length.
 //!
@@ -27,6 +27,7 @@
 //! | stream preambles and close codes | `preamble.rs`, `close.rs` |
 //! | the handshake with clients | `hello.rs` |
 //! | requests and responses | `request.rs`, `status.rs`, `letters.rs` |
+//! | operators' requests about the cluster; plans for moving shards | `admin.rs`, `plan.rs` |
 //! | the role that each request needs | `rules.rs` |
 //! | values on a stream | `control.rs` |
 //!
@@ -42,13 +43,15 @@
 //! both sides speak. Everything after it on this connection uses that version, including the preambles of later streams. Three
 //! things never change: the preamble, the two versions at the start of a hello, and the content of a refusal.
 //!
-//! The replicated state of the cluster outlives connections, and has versions of its own: see [`crate::control::state::VERSION`].
+//! The replicated state of the cluster outlives connections, and has versions of its own: see `ringhold_cluster::state::VERSION`.
 
+pub mod admin;
 mod close;
 mod control;
 mod hello;
 mod letters;
 mod limits;
+pub mod plan;
 mod preamble;
 mod request;
 mod rules;

@@ -58,7 +58,7 @@ pub async fn send<T: Serialize>(stream: &mut SendStream, value: &T) -> Result<()
 }
 
 /// Decodes the value at the start of these bytes, and ignores the rest.
-pub(crate) fn decode_beginning<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ControlError> {
+pub fn decode_beginning<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ControlError> {
     let decoded = bincode::serde::decode_from_slice(bytes, bincode_config());
     decoded.map(|(value, _)| value).map_err(|e| ControlError::Decode(e.to_string()))
 }
@@ -69,7 +69,7 @@ pub async fn receive<T: DeserializeOwned>(stream: &mut RecvStream, max: usize) -
 }
 
 /// Reads the bytes of one control value, without their length.
-pub(crate) async fn receive_bytes(stream: &mut RecvStream, max: usize) -> Result<Vec<u8>, ControlError> {
+pub async fn receive_bytes(stream: &mut RecvStream, max: usize) -> Result<Vec<u8>, ControlError> {
     let mut len = [0; 4];
     read_exact(stream, &mut len).await?;
     let len = u32::from_le_bytes(len) as usize;

@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(doc)]
 use super::Close;
-use super::{DeadLetters, DeviceStatus, Health, LetterFilter, LettersDone, Owners, Status, VERSION_MIN};
-use crate::control::admin;
+use super::{DeadLetters, DeviceStatus, Health, LetterFilter, LettersDone, Owners, Status, VERSION_MIN, admin};
 
 /// A request from a client to a node, one per stream. New variants are appended and get their version in [`Request::since`],
 /// because a node of the previous release would close the connection on them.

@@ -1,0 +1,21 @@
+//! What clients and nodes have in common: certificates, QUIC and the wire protocol.
+//!
+//! This crate knows sockets and certificates, but neither Raft nor disks nor devices: it moves messages (see
+//! [`ringhold_kernels::message`]) and never reads their payloads. All access to the outside world (UDP, wall time, randomness)
+//! goes through [`network::Network`], chosen once in `main`, so that the simulator runs the same code on a simulated network.
+//!
+//! Functions that take long return boxed futures. Their code is then compiled once, here, and not in each crate that awaits
+//! them.
+//!
+//! Read [`wire`] first (what a connection carries), then [`frame`] (how messages are packed into frames).
+
+pub mod backoff;
+pub mod counters;
+pub mod frame;
+pub mod log_limit;
+pub mod network;
+pub mod numbers;
+pub mod tls;
+pub mod trace;
+pub mod transport;
+pub mod wire;
