@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, Instant};
@@ -12,23 +11,18 @@ use parking_lot::Mutex;
 use ringhold::backup;
 use ringhold::backup::{Error, fetch, verify};
 use ringhold::client::{Client, Options};
-use ringhold::config;
-use ringhold::config::Config;
-use ringhold::device::host::RealDevices;
+use ringhold::config::{Config, DeviceKind};
 use ringhold::membership::shards::ShardSet;
-use ringhold::node::{Environment, Node, Storage};
+use ringhold::node::{Environment, Node};
 use ringhold::shipped::account;
 use ringhold::{Key, Registry};
 use ringhold_cluster::network::RealNetwork;
 use ringhold_cluster::tls::{Authority, Files, Identity, Role};
 use ringhold_kernels::outbox::{SHARDS, shard_of};
-use ringhold_storage::blocks::InMemory;
-use ringhold_storage::checkpoints::{self, Checkpoints};
 use serde_json::Value;
 
-use crate::manual;
-
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::setup::{self, Setup, authority, types};
+use crate::testkit::{self, PATIENCE};
 
 /// Has money, and gives some to others.
 #[ringhold::actor]
@@ -74,9 +68,7 @@ const PURSES: u64 = 40;
 const CENTS: i64 = 1_000;
 
 fn registry() -> Registry {
-    let mut registry = Registry::new();
-    registry.register::<purse::Actor>().unwrap();
-    registry
+    types![purse::Actor]()
 }
 
 fn shipped() -> Registry {
@@ -87,10 +79,7 @@ fn shipped() -> Registry {
 
 /// Of a node with one device in this process.
 fn config(committed: &[&str]) -> Config {
-    let (kind, host) = (config::DeviceKind::Cpu, config::Host::InProcess);
-    let device = config::Device { kind, workers: Some(1), host, ..Default::default() };
-    let mut config = Config { devices: config::Devices(vec![device]), ..Config::default() };
-    config.node.listen = "127.0.0.1:0".parse().unwrap();
+    let mut config = setup::config(&[DeviceKind::Cpu], 1);
     // Nobody else goes on with its device because the machine is busy.
     config.node.lease = Duration::from_secs(60);
     config.actors.committed = committed.iter().map(|name| (*name).into()).collect();
@@ -98,19 +87,11 @@ fn config(committed: &[&str]) -> Config {
     config
 }
 
-async fn start(id: u8, authority: &Authority, join: Option<&Node>) -> Node {
-    let mut config = config(&["purse"]);
-    config.node.name = Some(format!("n{id}"));
-    config.node.join = join.map(|node| node.address().to_string()).into_iter().collect();
-    let (id, blocks) = (uuid::Uuid::from_bytes([id; 16]).to_string(), Arc::<InMemory>::default());
-    let storage = Storage {
-        checkpoints: Some(Checkpoints::open(blocks, checkpoints::Options::default()).unwrap()),
-        ..Storage::in_memory(&id, authority.identity(Role::Node, &RealNetwork).unwrap())
-    };
-    let (network, devices) = (Arc::new(RealNetwork), Arc::new(RealDevices::default()));
-    let node = Node::start(&config, registry(), Environment { network, devices, storage }).await.unwrap();
-    manual::leave_shards(&node).await;
-    node
+fn member(id: u8, authority: &Authority) -> Setup {
+    let mut setup = Setup::new(id, authority, registry);
+    setup.config = config(&["purse"]);
+    setup.config.node.name = Some(format!("n{id}"));
+    setup
 }
 
 /// A node on a data folder, and a client of it with the certificates that are there.
@@ -134,9 +115,9 @@ async fn read(client: &Client, key: u64) -> (i64, u32, u32) {
 /// all the time, between two nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_is_of_one_moment_of_all_nodes_and_a_new_cluster_goes_on_from_it() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let a = start(1, &authority, None).await;
-    let b = start(2, &authority, Some(&a)).await;
+    let authority = authority();
+    let a = member(1, &authority).start_member(None).await;
+    let b = member(2, &authority).start_member(Some(&a)).await;
     let odd: ShardSet = (0..SHARDS).filter(|shard| shard % 2 == 1).collect();
     a.migrator().migrate_to(odd, 1).await.unwrap();
     let identity = authority.identity(Role::Operator, &RealNetwork).unwrap();
@@ -236,14 +217,10 @@ struct Ran {
 }
 
 async fn cli(args: &[&str]) -> Ran {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringhold"));
-    command.arg("cluster").args(args).arg("--json").stdin(Stdio::null());
-    let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
-    Ran {
-        code: output.status.code().unwrap(),
-        stdout: String::from_utf8(output.stdout).unwrap(),
-        stderr: String::from_utf8(output.stderr).unwrap(),
-    }
+    let mut command = testkit::ringhold();
+    command.arg("cluster").args(args).arg("--json");
+    let (code, stdout, stderr) = tokio::task::spawn_blocking(move || testkit::run(&mut command)).await.unwrap();
+    Ran { code, stdout, stderr }
 }
 
 /// Writes other bytes, tries to restore, and puts the file back.

@@ -3,24 +3,21 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold::client::{Client, Options};
-use ringhold::config;
-use ringhold::config::Config;
-use ringhold::device::host::RealDevices;
-use ringhold::node;
-use ringhold::node::{Environment, Node, Storage};
+use ringhold::client::Client;
+use ringhold::node::Node;
 use ringhold::shipped::counter;
 use ringhold::{ActorId, Key, Registry};
-use ringhold_cluster::network::RealNetwork;
 use ringhold_cluster::tls::{Authority, Role};
 use ringhold_cluster::wire::{DeviceState, LetterFilter, Request, Response};
 use ringhold_storage::dead_letters::{DeadLetter, DeadLetters, Error, Filter, InMemory, Listed, Removal, Totals};
 use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::setup::{Setup, authority, options, types};
+use crate::testkit::log::Log;
+use crate::testkit::{self, PATIENCE, eventually};
 
 /// Does what no handler should.
 #[ringhold::actor]
@@ -96,44 +93,33 @@ impl DeadLetters for Buggy {
     }
 }
 
-async fn start(authority: &Authority) -> Node {
-    let mut registry = Registry::new();
-    registry.register::<counter::Actor>().unwrap();
-    start_with(authority, registry, Arc::new(Buggy(InMemory::new(1)))).await.unwrap()
+/// A node with a health port and without checkpoints.
+fn setup(authority: &Authority, types: fn() -> Registry) -> Setup {
+    let mut setup = Setup::new(1, authority, types);
+    setup.config.health.listen = Some(setup.config.node.listen);
+    setup.checkpoints = None;
+    setup
 }
 
-async fn start_with(
-    authority: &Authority,
-    registry: Registry,
-    dead_letters: Arc<dyn DeadLetters>,
-) -> Result<Node, node::Error> {
-    let network = Arc::new(RealNetwork);
-    let device = config::Device {
-        kind: config::DeviceKind::Cpu,
-        workers: Some(1),
-        host: config::Host::InProcess,
-        ..Default::default()
-    };
-    let mut config = Config { devices: config::Devices(vec![device]), ..Config::default() };
-    config.node.listen = "127.0.0.1:0".parse().unwrap();
-    config.health.listen = Some(config.node.listen);
-    config.supervision.stalled_after = Duration::from_millis(500);
-    let storage =
-        Storage { dead_letters, ..Storage::in_memory("test", authority.identity(Role::Node, &RealNetwork).unwrap()) };
-    Node::start(&config, registry, Environment { network, devices: Arc::new(RealDevices::default()), storage }).await
+fn buggy(authority: &Authority) -> Setup {
+    let mut setup = setup(authority, types![counter::Actor]);
+    setup.letters = Arc::new(Buggy(InMemory::new(1)));
+    setup
+}
+
+fn with_rogue(authority: &Authority) -> Setup {
+    setup(authority, types![counter::Actor, rogue::Actor])
 }
 
 async fn client(node: &Node, authority: &Authority) -> Client {
-    let identity = authority.identity(Role::Client, &RealNetwork).unwrap();
-    Client::connect(Options::new(node.address().to_string(), identity).with::<counter::Actor>().with::<rogue::Actor>())
-        .await
-        .unwrap()
+    let options = options(node, authority, Role::Client);
+    Client::connect(options.with::<counter::Actor>().with::<rogue::Actor>()).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_the_task_that_carries_its_messages_fails_and_says_why() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let node = start(&authority).await;
+    let authority = authority();
+    let node = buggy(&authority).start().await;
     let ours = client(&node, &authority).await;
     ours.ask(Key(1), counter::Message::Add { amount: 1 }).await.unwrap();
     assert!(timeout(Duration::from_millis(100), node.failed()).await.is_err(), "all is well");
@@ -148,8 +134,8 @@ async fn a_node_without_the_task_that_carries_its_messages_fails_and_says_why() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_panic_while_one_client_is_served_costs_the_others_nothing() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let node = start(&authority).await;
+    let authority = authority();
+    let node = buggy(&authority).start().await;
     let (ours, theirs) = (client(&node, &authority).await, client(&node, &authority).await);
     theirs.ask(Key(1), counter::Message::Add { amount: 1 }).await.unwrap();
     let request = Request::DeadLetters { filter: LetterFilter::default(), limit: 1 };
@@ -171,8 +157,8 @@ async fn a_panic_while_one_client_is_served_costs_the_others_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_count_what_a_client_has_just_done() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let node = rogue(&authority).await;
+    let authority = authority();
+    let node = with_rogue(&authority).start().await;
     let ours = client(&node, &authority).await;
     for key in 0..5 {
         ours.ask(Key(key), counter::Message::Add { amount: 1 }).await.unwrap();
@@ -200,10 +186,8 @@ async fn metrics_count_what_a_client_has_just_done() {
 
 #[tokio::test]
 async fn a_type_whose_messages_fit_no_slot_is_refused_at_the_start() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let mut registry = Registry::new();
-    registry.register::<wide::Actor>().unwrap();
-    let refused = start_with(&authority, registry, Arc::new(InMemory::new(1))).await.err().expect("it does not start");
+    let authority = authority();
+    let refused = setup(&authority, types![wide::Actor]).try_start().await.err().expect("it does not start");
     assert_eq!(
         refused.to_string(),
         "the messages of actor type `wide` take 72 bytes, and a slot of 128 bytes holds 60: set queues.slot_bytes to 256, or make \
@@ -211,18 +195,16 @@ async fn a_type_whose_messages_fit_no_slot_is_refused_at_the_start() {
     );
 }
 
-/// Starts a node that runs `rogue`.
-async fn rogue(authority: &Authority) -> Node {
-    let mut registry = Registry::new();
-    registry.register::<counter::Actor>().unwrap();
-    registry.register::<rogue::Actor>().unwrap();
-    start_with(authority, registry, Arc::new(InMemory::new(100))).await.unwrap()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_handler_that_does_not_return_fails_the_node_that_cannot_kill_it() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let node = rogue(&authority).await;
+    // The handler keeps a core busy until its process ends.
+    if !testkit::is_own_process("embedded::a_handler_that_does_not_return_fails_the_node_that_cannot_kill_it") {
+        return;
+    }
+    let authority = authority();
+    let mut setup = with_rogue(&authority);
+    setup.config.supervision.stalled_after = Duration::from_millis(500);
+    let node = setup.start().await;
     let ours = client(&node, &authority).await;
     ours.tell(Key(5), rogue::Message::Spin).await.unwrap();
     ours.flush().await.unwrap();
@@ -244,30 +226,12 @@ async fn a_handler_that_does_not_return_fails_the_node_that_cannot_kill_it() {
     timeout(PATIENCE, stalled).await.expect("its health says so");
 }
 
-/// What is logged.
-#[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
-
-impl Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap().write(bytes)
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
 /// On one thread, whose log it is.
 #[tokio::test]
 async fn tells_that_fault_are_in_the_log_with_their_actor_and_line() {
-    let log = Log::default();
-    let writer = log.clone();
-    let _log = tracing::subscriber::set_default(
-        tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish(),
-    );
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let node = rogue(&authority).await;
+    let log = Log::of_this_thread();
+    let authority = authority();
+    let node = with_rogue(&authority).start().await;
     let ours = client(&node, &authority).await;
     for key in 7..27 {
         ours.tell(Key(key), rogue::Message::Divide { by: 0 }).await.unwrap();
@@ -275,7 +239,7 @@ async fn tells_that_fault_are_in_the_log_with_their_actor_and_line() {
     ours.flush().await.unwrap();
     ours.settle(PATIENCE).await.unwrap();
     let line = include_str!("embedded.rs").lines().position(|line| line.contains("turns = 1 / by")).unwrap() + 1;
-    let said = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+    let said = eventually("a line", async || log.text(), |said| said.contains("is a dead letter")).await;
     let expected = format!(
         "a message to rogue 7 is a dead letter: the handler divided by zero, in line {line} of the actor's source"
     );

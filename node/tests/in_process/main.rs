@@ -2,12 +2,14 @@
 
 mod backup;
 mod embedded;
-mod manual;
 mod many;
 mod migration;
 mod node_lanes;
 mod recovery;
 mod ring;
+mod setup;
 mod several_nodes;
 mod shedding;
+#[path = "../testkit/mod.rs"]
+mod testkit;
 mod upgrades;

@@ -3,12 +3,14 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use ringhold::Key;
 use ringhold::client::{Client, Error, ManyError, Options, Reason, WINDOW};
-use ringhold::config::{Config, Device, DeviceKind, Devices, Host};
+use ringhold::config::DeviceKind;
 use ringhold::node::{Environment, Node};
-use ringhold::{Key, Registry};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::setup::{self, types};
+use crate::testkit::PATIENCE;
+
 /// For what never happens.
 const SHORT: Duration = Duration::from_millis(100);
 /// More than are in flight at once.
@@ -68,13 +70,9 @@ pub mod worker {
 }
 
 async fn start() -> (Node, Options) {
-    let device = Device { kind: DeviceKind::Cpu, host: Host::InProcess, workers: Some(1), ..Device::default() };
-    let mut config = Config { devices: Devices(vec![device.clone(), device]), ..Config::default() };
-    config.node.listen = "127.0.0.1:0".parse().unwrap();
-    let mut registry = Registry::new();
-    registry.register::<worker::Actor>().unwrap();
     let (environment, identity) = Environment::in_memory().unwrap();
-    let node = Node::start(&config, registry, environment).await.unwrap();
+    let node =
+        Node::start(&setup::config(&[DeviceKind::Cpu; 2], 1), types![worker::Actor](), environment).await.unwrap();
     let options = Options::new(node.address().to_string(), identity).with::<worker::Actor>();
     (node, options)
 }

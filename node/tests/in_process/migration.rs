@@ -1,24 +1,22 @@
 //! Shards move between the devices of a node while clients stream to their actors.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringhold::client::{Client, Options};
-use ringhold::config;
-use ringhold::config::{Config, DeviceKind};
+use ringhold::Key;
+use ringhold::client::Client;
+use ringhold::config::DeviceKind::{self, Cpu, Emulated};
 use ringhold::membership::shards::ShardSet;
 use ringhold::migration;
-use ringhold::node::{Environment, Node, Storage};
-use ringhold::{Key, Registry};
-use ringhold_cluster::network::RealNetwork;
+use ringhold::node::Node;
 use ringhold_cluster::tls::{Authority, Role};
-use ringhold_cluster::wire::{DeviceStatus, Request, Response};
 use ringhold_kernels::outbox::{SHARDS, shard_of};
-use ringhold_storage::blocks::{Blocks, InMemory, Sled};
-use ringhold_storage::checkpoints::{self, Checkpoints};
-use ringhold_storage::raft_log::RaftLog;
+use ringhold_storage::blocks::Sled;
 use tokio::task::JoinSet;
+
+use crate::ring::RingDevices;
+use crate::setup::{Setup, authority, in_process, options, types};
+use crate::testkit::devices;
 
 /// Counts what each client sends, and what of it is not the next of that client. Its answers are held until they are durable.
 #[ringhold::actor]
@@ -96,60 +94,18 @@ pub mod jotter {
 const ACTORS: u64 = 500;
 const CLIENTS: u32 = 3;
 
-use DeviceKind::{Cpu, Emulated};
-
-use crate::manual;
-use crate::ring::RingDevices;
-
-/// What a node stores, and finds when it starts again.
-struct Disk {
-    blocks: Arc<dyn Blocks>,
-    log: Arc<InMemory>,
-}
-
-impl Disk {
-    fn new(blocks: impl Blocks + 'static) -> Disk {
-        Disk { blocks: Arc::new(blocks), log: Arc::default() }
-    }
-}
-
-/// A node of these devices in this process.
-async fn start(disk: Option<&Disk>, authority: &Authority, devices: &[DeviceKind]) -> Node {
-    let device = |kind: &DeviceKind| config::Device {
-        kind: *kind,
-        workers: Some(2),
-        host: config::Host::InProcess,
-        ..Default::default()
-    };
-    let devices = config::Devices(devices.iter().map(device).collect());
-    let mut config = Config { devices, ..Config::default() };
-    config.node.listen = "127.0.0.1:0".parse().unwrap();
-    config.actors.committed = vec!["ledger".into()];
-    let mut registry = Registry::new();
-    registry.register::<ledger::Actor>().unwrap();
-    registry.register::<jotter::Actor>().unwrap();
-    let mut storage = Storage::in_memory("test", authority.identity(Role::Node, &RealNetwork).unwrap());
-    if let Some(Disk { blocks, log }) = disk {
-        storage.checkpoints = Some(Checkpoints::open(blocks.clone(), checkpoints::Options::default()).unwrap());
-        storage.control = Arc::new(RaftLog::open(log.clone(), Path::new("in memory")).unwrap());
-    }
-    let (network, devices) = (Arc::new(RealNetwork), Arc::new(RingDevices::default()));
-    let node = Node::start(&config, registry, Environment { network, devices, storage }).await.unwrap();
-    manual::leave_shards(&node).await;
-    node
+/// A node of these devices.
+fn setup(authority: &Authority, devices: &[DeviceKind]) -> Setup {
+    let mut setup = Setup::new(1, authority, types![ledger::Actor, jotter::Actor]);
+    setup.config.devices = in_process(devices, 2);
+    setup.config.actors.committed = vec!["ledger".into()];
+    setup.devices = Arc::new(RingDevices::default());
+    setup
 }
 
 async fn client(node: &Node, authority: &Authority) -> Client {
-    let identity = authority.identity(Role::Client, &RealNetwork).unwrap();
-    let options = Options::new(node.address().to_string(), identity);
+    let options = options(node, authority, Role::Client);
     Client::connect(options.with::<ledger::Actor>().with::<jotter::Actor>()).await.unwrap()
-}
-
-async fn devices(client: &Client) -> Vec<DeviceStatus> {
-    match client.request(Request::Devices, Duration::from_secs(5)).await.unwrap() {
-        Response::Devices(devices) => devices,
-        other => panic!("{other:?}"),
-    }
 }
 
 struct Random(u64);
@@ -238,9 +194,9 @@ async fn shards_move_from_and_to_ring_kernels_under_clients_and_nothing_is_lost_
 
 /// Moves shards between these devices, at least so often.
 async fn move_under_clients(kinds: &[DeviceKind], lasts: Duration, at_least: usize) {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let disk = Disk::new(InMemory::default());
-    let node = start(Some(&disk), &authority, kinds).await;
+    let authority = authority();
+    let setup = setup(&authority, kinds);
+    let node = setup.start_member(None).await;
     let until = Instant::now() + lasts;
     let mut streams = Vec::new();
     for number in 0..CLIENTS {
@@ -281,7 +237,7 @@ async fn move_under_clients(kinds: &[DeviceKind], lasts: Duration, at_least: usi
     looker.close().await.unwrap();
     node.drain().await;
     // Where they went, they are when the node starts again.
-    let node = start(Some(&disk), &authority, kinds).await;
+    let node = setup.start_member(None).await;
     let looker = client(&node, &authority).await;
     compare(&looker, &sent).await;
     looker.close().await.unwrap();
@@ -291,9 +247,10 @@ async fn move_under_clients(kinds: &[DeviceKind], lasts: Duration, at_least: usi
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shard_of_a_thousand_actors_stands_still_for_a_moment() {
     let folder = tempfile::tempdir().unwrap();
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let disk = Disk::new(Sled::open(folder.path()).unwrap());
-    let node = start(Some(&disk), &authority, &[Cpu, Cpu]).await;
+    let authority = authority();
+    let mut setup = setup(&authority, &[Cpu, Cpu]);
+    setup.checkpoints = Some(Arc::new(Sled::open(folder.path()).unwrap()));
+    let node = setup.start_member(None).await;
     let client = client(&node, &authority).await;
     let keys: Vec<u64> = (0..).filter(|key| shard_of(Key(*key)) == 4).take(1_000).collect();
     for key in &keys {
@@ -322,8 +279,8 @@ async fn a_shard_of_a_thousand_actors_stands_still_for_a_moment() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_cannot_move_is_refused_and_says_why() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let node = start(Some(&Disk::new(InMemory::default())), &authority, &[Cpu, Cpu]).await;
+    let authority = authority();
+    let node = setup(&authority, &[Cpu, Cpu]).start_member(None).await;
     let refused = async |shards: &[usize], to: &str| {
         let moved = node.migrate(shards.iter().copied().collect(), to).await;
         moved.expect_err("it cannot be moved").to_string()
@@ -334,7 +291,9 @@ async fn what_cannot_move_is_refused_and_says_why() {
     let mixed = refused(&[0, 1], "cpu1").await;
     assert!(mixed.contains("move those of one device at a time"), "{mixed}");
     node.drain().await;
-    let node = start(None, &authority, &[Cpu, Cpu]).await;
+    let mut setup = setup(&authority, &[Cpu, Cpu]);
+    setup.checkpoints = None;
+    let node = setup.start_member(None).await;
     let refused = node.migrate([0].into_iter().collect(), "cpu1").await;
     assert!(matches!(refused, Err(migration::Error::NoCheckpoints)), "{refused:?}");
     node.drain().await;

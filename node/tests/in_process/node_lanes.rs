@@ -1,33 +1,28 @@
 //! Actors that send to actors of another node: in this process, over the machine's loopback.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use ringhold::client::{Client, Options};
-use ringhold::config;
-use ringhold::config::{Config, DeviceKind};
+use ringhold::Key;
+use ringhold::client::Client;
+use ringhold::config::DeviceKind;
 use ringhold::membership::shards::ShardSet;
-use ringhold::node::{Environment, Error, Node, Storage};
-use ringhold::{Key, Registry};
+use ringhold::node::{Error, Node};
 use ringhold_cluster::control::admin;
 use ringhold_cluster::control::state::{Command, ranges};
-use ringhold_cluster::jobs::Blocking;
 use ringhold_cluster::network::{BoxFuture, Network, RealNetwork};
 use ringhold_cluster::tls::{Authority, Role};
 use ringhold_cluster::wire::{LetterFilter, Request, Response};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::outbox::{SHARDS, shard_of};
-use ringhold_storage::blocks::InMemory;
-use ringhold_storage::checkpoints::{self, Checkpoints};
-use ringhold_storage::dead_letters::{self, DeadLetters, Filter};
-use ringhold_storage::raft_log::RaftLog;
+use ringhold_storage::dead_letters::Filter;
 
 use crate::ring::RingDevices;
-
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::setup::{Setup, authority, in_process, options, types};
+use crate::testkit::net::free_address;
+use crate::testkit::{PATIENCE, eventually};
 
 /// Sends numbers to another of its type when it is told to, and looks whether those that it gets are the next.
 #[ringhold::actor]
@@ -183,23 +178,10 @@ impl Network for Machine {
     }
 }
 
-/// What a node keeps while it does not run.
-#[derive(Clone)]
-struct Kept {
-    id: u8,
-    blocks: Arc<InMemory>,
-    log: Arc<InMemory>,
-    letters: Arc<dead_letters::InMemory>,
-    /// Where others know it.
-    listen: String,
-}
-
 struct Cluster {
     authority: Authority,
-    /// What runs the device of each node.
-    kinds: [DeviceKind; 2],
     machines: [Arc<Machine>; 2],
-    kept: [Kept; 2],
+    setups: [Setup; 2],
     nodes: [Option<Node>; 2],
 }
 
@@ -210,23 +192,33 @@ impl Cluster {
     }
 
     async fn of(kinds: [DeviceKind; 2]) -> Cluster {
-        let authority = Authority::in_memory(&RealNetwork).unwrap();
-        let kept = [1, 2].map(|id| Kept {
-            id,
-            blocks: Arc::default(),
-            log: Arc::default(),
-            letters: Arc::new(dead_letters::InMemory::new(10_000)),
-            listen: "127.0.0.1:0".into(),
+        let authority = authority();
+        let machines: [Arc<Machine>; 2] = Default::default();
+        let addresses = [free_address(), free_address()];
+        let setups = [0, 1].map(|node| {
+            let mut setup = Setup::new(node as u8 + 1, &authority, types![sure::Actor, quick::Actor, clock::Actor]);
+            setup.network = machines[node].clone();
+            setup.devices = Arc::new(RingDevices::default());
+            let config = &mut setup.config;
+            config.devices = in_process(&[kinds[node]], 1);
+            config.node.listen = addresses[node];
+            config.node.join = addresses[..node].iter().map(ToString::to_string).collect();
+            config.node.drain_timeout = Duration::from_secs(1);
+            // It is not given up for having been away.
+            config.node.lease = Duration::from_secs(60);
+            config.actors.committed = vec!["sure".into()];
+            config.checkpoints.committed_interval = Duration::from_millis(20);
+            setup
         });
-        let mut cluster = Cluster { authority, kinds, machines: Default::default(), kept, nodes: [None, None] };
-        cluster.found(0).await;
+        let mut cluster = Cluster { authority, machines, setups, nodes: [None, None] };
+        cluster.start(0).await;
         let control = cluster.node(0).cluster().unwrap().control().clone();
         // Nobody else goes on with a device whose node is away.
         let alone = Command::Set { name: "replication_factor".into(), value: "1".into() };
         control.propose(alone, PATIENCE).await.unwrap().unwrap();
         let manual = Command::Set { name: "rebalance".into(), value: "manual".into() };
         control.propose(manual, PATIENCE).await.unwrap().unwrap();
-        cluster.found(1).await;
+        cluster.start(1).await;
         let shards = ranges((0..SHARDS as u32).filter(|shard| shard % 2 == 1));
         let run = |node| control.state().nodes[&node].incarnation;
         let moved = Command::Move { shards, from: 0, to: 1, runs: (run(1), run(2)), at_s: 0 };
@@ -242,16 +234,10 @@ impl Cluster {
         cluster
     }
 
-    /// Starts it for the first time.
-    async fn found(&mut self, node: usize) {
-        self.start(node).await;
-        self.kept[node].listen = self.node(node).address().to_string();
-    }
-
     async fn start(&mut self, node: usize) {
         let began = Instant::now();
         loop {
-            match self.try_start(node).await {
+            match self.setups[node].try_start().await {
                 Ok(started) => {
                     self.nodes[node] = Some(started);
                     return;
@@ -263,42 +249,6 @@ impl Cluster {
                 Err(e) => panic!("{e}"),
             }
         }
-    }
-
-    async fn try_start(&self, node: usize) -> Result<Node, Error> {
-        let Kept { id, blocks, log, letters, listen } = self.kept[node].clone();
-        let device = config::Device {
-            kind: self.kinds[node],
-            workers: Some(1),
-            host: config::Host::InProcess,
-            ..Default::default()
-        };
-        let mut config = Config { devices: config::Devices(vec![device]), ..Config::default() };
-        config.node.listen = listen.parse().unwrap();
-        config.node.name = Some(format!("n{id}"));
-        config.node.drain_timeout = Duration::from_secs(1);
-        // It is not given up for having been away.
-        config.node.lease = Duration::from_secs(60);
-        if node > 0 {
-            config.node.join = vec![self.kept[0].listen.clone()];
-        }
-        config.actors.committed = vec!["sure".into()];
-        config.checkpoints.committed_interval = Duration::from_millis(20);
-        let mut registry = Registry::new();
-        registry.register::<sure::Actor>().unwrap();
-        registry.register::<quick::Actor>().unwrap();
-        registry.register::<clock::Actor>().unwrap();
-        let storage = Storage {
-            node_id: uuid::Uuid::from_bytes([id; 16]).to_string(),
-            identity: self.authority.identity(Role::Node, &RealNetwork).unwrap(),
-            dead_letters: letters,
-            checkpoints: Some(Checkpoints::open(blocks, checkpoints::Options::default()).unwrap()),
-            jobs: Arc::new(Blocking),
-            control: Arc::new(RaftLog::open(log, Path::new("in memory")).unwrap()),
-            folder: None,
-        };
-        let (network, devices) = (self.machines[node].clone(), Arc::new(RingDevices::default()));
-        Node::start(&config, registry, Environment { network, devices, storage }).await
     }
 
     /// Ends it as a crash does.
@@ -315,15 +265,14 @@ impl Cluster {
     }
 
     async fn client(&self, node: usize) -> Client {
-        let identity = self.authority.identity(Role::Operator, &RealNetwork).unwrap();
-        let options = Options::new(self.node(node).address().to_string(), identity);
+        let options = options(self.node(node), &self.authority, Role::Operator);
         Client::connect(options.with::<sure::Actor>().with::<quick::Actor>().with::<clock::Actor>()).await.unwrap()
     }
 
     /// Ends the connections that each node has made to the other, with all that is on its way.
     fn cut(&self) {
         for (node, other) in [(0, 1), (1, 0)] {
-            self.node(node).cluster().unwrap().peers().forget(&self.kept[other].listen);
+            self.node(node).cluster().unwrap().peers().forget(&self.setups[other].config.node.listen.to_string());
         }
     }
 }
@@ -331,19 +280,6 @@ impl Cluster {
 /// Keys of actors of the device that has the odd shards, or the even ones.
 fn keys(odd: bool) -> impl Iterator<Item = u64> {
     (0u64..).filter(move |key| (shard_of(Key(*key)) % 2 == 1) == odd)
-}
-
-/// Asks until this is so.
-async fn until<T: std::fmt::Debug>(what: &str, mut look: impl AsyncFnMut() -> T, is_so: impl Fn(&T) -> bool) {
-    let began = Instant::now();
-    loop {
-        let now = look().await;
-        if is_so(&now) {
-            return;
-        }
-        assert!(began.elapsed() < PATIENCE, "not yet {what}: {now:?}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 /// Pairs of actors, the one of this node and the other of that.
@@ -377,15 +313,15 @@ async fn actors_of_two_nodes_send_each_other_everything_once_and_in_order_though
             let all = BURST * ROUNDS;
             let key = Key(pair[node]);
             let read = async || client.ask(key, sure::Message::Read).await.unwrap();
-            until("all that is sure", read, |sure::Reply::Is { next, .. }| *next == all).await;
+            eventually("all that is sure", read, |sure::Reply::Is { next, .. }| *next == all).await;
             let sure::Reply::Is { sent, out_of_order, .. } = read().await;
             assert_eq!((sent, out_of_order), (all, 0));
             let read = async || client.ask(key, quick::Message::Read).await.unwrap();
-            until("all that is quick", read, |quick::Reply::Is { next, .. }| *next == all).await;
+            eventually("all that is quick", read, |quick::Reply::Is { next, .. }| *next == all).await;
             let quick::Reply::Is { sent, out_of_order, .. } = read().await;
             assert_eq!((sent, out_of_order), (all, 0));
         }
-        assert_eq!(cluster.kept[node].letters.count(), 0);
+        assert_eq!(cluster.setups[node].letters.count(), 0);
     }
 }
 
@@ -422,11 +358,11 @@ async fn what_committed_actors_send_arrives_once_though_the_nodes_at_both_ends_d
             let client = &clients[node];
             let all = BURST * ROUNDS;
             let read = async || client.ask(Key(pair[node]), sure::Message::Read).await.unwrap();
-            until("all of it", read, |sure::Reply::Is { next, .. }| *next == all).await;
+            eventually("all of it", read, |sure::Reply::Is { next, .. }| *next == all).await;
             let sure::Reply::Is { sent, out_of_order, .. } = read().await;
             assert_eq!((sent, out_of_order), (all, 0));
         }
-        assert_eq!(cluster.kept[node].letters.count(), 0);
+        assert_eq!(cluster.setups[node].letters.count(), 0);
     }
 }
 
@@ -439,15 +375,15 @@ async fn what_a_node_out_of_reach_was_sent_becomes_dead_letters_but_for_what_is_
     cluster.stop(1).await;
     client.tell(Key(from), quick::Message::Send { to, count: COUNT }).await.unwrap();
     client.tell(Key(from), sure::Message::Send { to, count: COUNT }).await.unwrap();
-    let letters = cluster.kept[0].letters.clone();
+    let letters = cluster.setups[0].letters.clone();
     let listed = || letters.list(&Filter::default(), 100).unwrap().letters;
-    until("letters", async || listed().len(), |count| *count == COUNT as usize).await;
+    eventually("letters", async || listed().len(), |count| *count == COUNT as usize).await;
     assert!(listed().iter().all(|(_, letter)| letter.reason == Reason::Unreachable));
     // Sent again, they wait for it with the others.
     cluster.start(1).await;
     let there = cluster.client(1).await;
     let read = async || there.ask(Key(to), sure::Message::Read).await.unwrap();
-    until("what is sure", read, |sure::Reply::Is { next, .. }| *next == COUNT).await;
+    eventually("what is sure", read, |sure::Reply::Is { next, .. }| *next == COUNT).await;
     let sure::Reply::Is { out_of_order, .. } = read().await;
     assert_eq!(out_of_order, 0);
     let retry = Request::RetryDeadLetters { filter: LetterFilter::default(), timeout_ms: 10_000 };
@@ -456,7 +392,7 @@ async fn what_a_node_out_of_reach_was_sent_becomes_dead_letters_but_for_what_is_
         other => panic!("{other:?}"),
     }
     let read = async || there.ask(Key(to), quick::Message::Read).await.unwrap();
-    until("what is quick", read, |quick::Reply::Is { next, .. }| *next == COUNT).await;
+    eventually("what is quick", read, |quick::Reply::Is { next, .. }| *next == COUNT).await;
 
     // Nor is anything lost in silence where the sender ends meanwhile.
     cluster.stop(1).await;
@@ -537,25 +473,25 @@ async fn move_between_nodes(kinds: [DeviceKind; 2]) {
     for (number, key) in movers.iter().enumerate() {
         let all = rounds * 5;
         let read = async || clients[0].ask_with(Key(*key), sure::Message::Read, PATIENCE).await.unwrap();
-        until("all that is sure", read, |sure::Reply::Is { next, .. }| *next == all).await;
+        eventually("all that is sure", read, |sure::Reply::Is { next, .. }| *next == all).await;
         let sure::Reply::Is { sent, out_of_order, .. } = read().await;
         assert_eq!((sent, out_of_order), (rounds * 3, 0), "{number}");
         let read = async || clients[0].ask_with(Key(*key), quick::Message::Read, PATIENCE).await.unwrap();
-        until("all that is quick", read, |quick::Reply::Is { next, .. }| *next == all).await;
+        eventually("all that is quick", read, |quick::Reply::Is { next, .. }| *next == all).await;
         let quick::Reply::Is { sent, out_of_order, .. } = read().await;
         assert_eq!((sent, out_of_order), (rounds * 3, 0), "{number}");
         let node = 1 - number % 2;
         let back = Key(stays[PAIRS + number][node]);
         let read = async || clients[node].ask(back, sure::Message::Read).await.unwrap();
-        until("all that came back", read, |sure::Reply::Is { next, .. }| *next == rounds * 3).await;
+        eventually("all that came back", read, |sure::Reply::Is { next, .. }| *next == rounds * 3).await;
         let sure::Reply::Is { out_of_order, .. } = read().await;
         assert_eq!(out_of_order, 0, "{number}");
         let read = async || clients[node].ask(back, quick::Message::Read).await.unwrap();
-        until("all that came back", read, |quick::Reply::Is { next, .. }| *next == rounds * 3).await;
+        eventually("all that came back", read, |quick::Reply::Is { next, .. }| *next == rounds * 3).await;
         let quick::Reply::Is { out_of_order, .. } = read().await;
         assert_eq!(out_of_order, 0, "{number}");
     }
-    assert!((0..2).all(|node| cluster.kept[node].letters.count() == 0));
+    assert!((0..2).all(|node| cluster.setups[node].letters.count() == 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -632,11 +568,11 @@ async fn shards_are_where_the_cluster_says_though_a_node_dies_while_they_move() 
     for mover in &movers {
         let all = rounds * 5;
         let read = async || clients[has].ask(Key(*mover), sure::Message::Read).await.unwrap();
-        until("all of it", read, |sure::Reply::Is { next, .. }| *next == all).await;
+        eventually("all of it", read, |sure::Reply::Is { next, .. }| *next == all).await;
         let sure::Reply::Is { out_of_order, .. } = read().await;
         assert_eq!(out_of_order, 0);
     }
-    assert!((0..2).all(|node| cluster.kept[node].letters.count() == 0));
+    assert!((0..2).all(|node| cluster.setups[node].letters.count() == 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,30 +1,29 @@
 //! Checkpoints of a whole node, in this process, on a store that fails when it is told to.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use ringhold::client::{Client, Options};
+use ringhold::client::Client;
 use ringhold::config;
-use ringhold::config::Config;
-use ringhold::device::host::{DeviceBells, DeviceHost, Devices, NotifyBell, RealDevices};
+use ringhold::config::DeviceKind;
+use ringhold::device::host::{DeviceBells, DeviceHost, Devices, NotifyBell};
 use ringhold::device::supervisor::Over;
-use ringhold::node::{Environment, Error, Node, Storage};
+use ringhold::node::Node;
 use ringhold::shipped::counter;
 use ringhold::{Key, Registry};
-use ringhold_cluster::network::{BoxFuture, RealNetwork};
+use ringhold_cluster::network::BoxFuture;
 use ringhold_cluster::tls::{Authority, Role};
-use ringhold_cluster::wire::{Busy, CheckpointStatus, DeviceStatus, Request, Response};
+use ringhold_cluster::wire::{Busy, CheckpointStatus, Request, Response};
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::checkpoint::{self, Cut};
 use ringhold_kernels::segment::Segment;
 use ringhold_kernels::staging;
 use ringhold_kernels::telemetry::Pulse;
-use ringhold_storage::blocks::{self, Blocks, InMemory};
-use ringhold_storage::checkpoints::{self, Checkpoints};
-use ringhold_storage::raft_log::RaftLog;
+
+use crate::setup::{Disk, Setup, authority, in_process, options, types};
+use crate::testkit::{device, eventually};
 
 /// Sends itself messages until it is told to halt, and with every 64th of them a number to another.
 #[ringhold::actor]
@@ -69,87 +68,17 @@ pub mod busy {
     }
 }
 
-/// In memory, and full for the puts that come after so many.
-#[derive(Default)]
-struct Full {
-    blocks: InMemory,
-    /// That of the node's cluster, which always has room.
-    log: Arc<InMemory>,
-    /// Puts until it is full; it is not where this is as large as can be.
-    room: AtomicU64,
-    refused: AtomicU64,
-}
-
-impl Blocks for Full {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, blocks::Error> {
-        self.blocks.get(key)
-    }
-
-    fn put(&self, key: &[u8], value: &[u8]) -> Result<(), blocks::Error> {
-        let room = self.room.fetch_update(SeqCst, SeqCst, |room| room.checked_sub(1));
-        if room.is_err() {
-            self.refused.fetch_add(1, SeqCst);
-            return Err(blocks::Error::DiskFull("the test's".into()));
-        }
-        self.blocks.put(key, value)
-    }
-
-    fn remove(&self, key: &[u8]) -> Result<(), blocks::Error> {
-        self.blocks.remove(key)
-    }
-
-    fn first_from(&self, key: &[u8]) -> Result<Option<Vec<u8>>, blocks::Error> {
-        self.blocks.first_from(key)
-    }
-
-    fn sync(&self) -> Result<(), blocks::Error> {
-        self.blocks.sync()
-    }
-
-    fn bytes_on_disk(&self) -> u64 {
-        self.blocks.bytes_on_disk()
-    }
-}
-
-/// With so many CPU devices in this process.
-async fn start(blocks: &Arc<Full>, authority: &Authority, devices: usize) -> Result<Node, Error> {
+/// A node with so many CPU devices.
+fn setup(authority: &Authority, devices: usize) -> Setup {
+    let mut setup = Setup::new(1, authority, types![counter::Actor, busy::Actor]);
+    setup.config.devices = in_process(&vec![DeviceKind::Cpu; devices], 1);
     // Long enough that much changes in it, and a cut is more than comes up in one piece.
-    let configure = |config: &mut Config| config.checkpoints.interval = Duration::from_millis(400);
-    start_on(Arc::new(RealDevices::default()), configure, blocks, authority, devices).await
-}
-
-async fn start_on(
-    hosts: Arc<dyn Devices>,
-    configure: impl FnOnce(&mut Config),
-    blocks: &Arc<Full>,
-    authority: &Authority,
-    devices: usize,
-) -> Result<Node, Error> {
-    let network = Arc::new(RealNetwork);
-    let device = config::Device {
-        kind: config::DeviceKind::Cpu,
-        workers: Some(1),
-        host: config::Host::InProcess,
-        ..Default::default()
-    };
-    let mut config = Config { devices: config::Devices(vec![device; devices]), ..Config::default() };
-    config.node.listen = "127.0.0.1:0".parse().unwrap();
-    configure(&mut config);
-    let mut registry = Registry::new();
-    registry.register::<counter::Actor>().unwrap();
-    registry.register::<busy::Actor>().unwrap();
-    let checkpoints = Checkpoints::open(blocks.clone(), checkpoints::Options::default()).unwrap();
-    let storage = Storage {
-        checkpoints: Some(checkpoints),
-        control: Arc::new(RaftLog::open(blocks.log.clone(), Path::new("in memory")).unwrap()),
-        ..Storage::in_memory("test", authority.identity(Role::Node, &RealNetwork).unwrap())
-    };
-    Node::start(&config, registry, Environment { network, devices: hosts, storage }).await
+    setup.config.checkpoints.interval = Duration::from_millis(400);
+    setup
 }
 
 async fn client(node: &Node, authority: &Authority) -> Client {
-    let identity = authority.identity(Role::Operator, &RealNetwork).unwrap();
-    let options = Options::new(node.address().to_string(), identity);
+    let options = options(node, authority, Role::Operator);
     Client::connect(options.with::<counter::Actor>().with::<busy::Actor>()).await.unwrap()
 }
 
@@ -160,52 +89,38 @@ async fn add(client: &Client, keys: std::ops::Range<u64>) {
     client.flush().await.unwrap();
 }
 
-async fn device(client: &Client) -> DeviceStatus {
-    match client.request(Request::Devices, Duration::from_secs(5)).await.unwrap() {
-        Response::Devices(mut devices) => devices.remove(0),
-        other => panic!("{other:?}"),
-    }
-}
-
 async fn checkpoints(client: &Client) -> CheckpointStatus {
     device(client).await.checkpoints.unwrap()
 }
 
 async fn until(client: &Client, what: &str, holds: impl Fn(&CheckpointStatus) -> bool) -> CheckpointStatus {
-    let began = Instant::now();
-    loop {
-        let now = checkpoints(client).await;
-        if holds(&now) {
-            return now;
-        }
-        assert!(began.elapsed() < Duration::from_secs(30), "{what}: {now:?}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually(what, async || checkpoints(client).await, holds).await
 }
 
 /// What has come of a cut when the disk fails is no part of the next checkpoint, and what has not is not lost with it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn checkpoints_go_on_after_the_disk_was_full_in_the_middle_of_one() {
     const ACTORS: u64 = 100_000;
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let blocks = Arc::new(Full { room: AtomicU64::new(u64::MAX), ..Full::default() });
-    let node = start(&blocks, &authority, 1).await.unwrap();
+    let authority = authority();
+    let (disk, mut setup) = (Disk::new(), setup(&authority, 1));
+    setup.checkpoints = Some(disk.clone());
+    let node = setup.start().await;
     let ours = client(&node, &authority).await;
     add(&ours, 0..1).await;
     until(&ours, "a first checkpoint", |status| status.count > 0).await;
     // Some chunks of the next one find room.
-    blocks.room.store(5, SeqCst);
+    disk.fill_after(5);
     add(&ours, 0..ACTORS).await;
     until(&ours, "a failure", |status| status.failed.is_some()).await;
-    assert!(blocks.refused.load(SeqCst) > 0);
-    blocks.room.store(u64::MAX, SeqCst);
+    assert!(disk.refused() > 0);
+    disk.make_room();
     let failed = checkpoints(&ours).await.count;
     until(&ours, "no checkpoint since", |status| status.failed.is_none() && status.count > failed).await;
     assert_eq!(device(&ours).await.restarts, 0, "its workers have not noticed");
     ours.close().await.unwrap();
     assert!(node.drain().await.complete);
 
-    let node = start(&blocks, &authority, 1).await.unwrap();
+    let node = setup.start().await;
     let ours = client(&node, &authority).await;
     for key in (0..ACTORS).step_by(997) {
         let counter::Reply::Count { count } = ours.ask(Key(key), counter::Message::Read).await.unwrap();
@@ -218,12 +133,12 @@ async fn checkpoints_go_on_after_the_disk_was_full_in_the_middle_of_one() {
 /// Two of them on two devices, of which each sends to the other: neither ever comes to rest.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn actors_that_keep_themselves_busy_do_not_hold_up_the_end_of_their_node_and_go_on_where_they_were() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let blocks = Arc::new(Full { room: AtomicU64::new(u64::MAX), ..Full::default() });
+    let authority = authority();
+    let setup = setup(&authority, 2);
     let mut pair = Vec::new();
     let mut runs = [0; 2];
     for round in 0..3 {
-        let node = start(&blocks, &authority, 2).await.unwrap();
+        let node = setup.start().await;
         let ours = client(&node, &authority).await;
         if round == 0 {
             let on = |device| (0..).find(|key| node.router().shards().of(Key(*key)) == device).unwrap();
@@ -267,9 +182,9 @@ async fn actors_that_keep_themselves_busy_do_not_hold_up_the_end_of_their_node_a
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_actor_that_an_operator_finds_busy_and_stops_does_not_go_on_after_a_crash() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let blocks = Arc::new(Full { room: AtomicU64::new(u64::MAX), ..Full::default() });
-    let node = start(&blocks, &authority, 1).await.unwrap();
+    let authority = authority();
+    let setup = setup(&authority, 1);
+    let node = setup.start().await;
     let ours = client(&node, &authority).await;
     let (stopped, deleted, heard) = (Key(1), Key(2), 3);
     for key in [stopped, deleted] {
@@ -293,7 +208,7 @@ async fn an_actor_that_an_operator_finds_busy_and_stops_does_not_go_on_after_a_c
     drop(ours);
     drop(node);
 
-    let node = start(&blocks, &authority, 1).await.unwrap();
+    let node = setup.start().await;
     let ours = client(&node, &authority).await;
     assert!(node.router().settled(Duration::from_secs(30)).await, "nothing goes on by itself");
     for (key, had) in [(stopped, runs), (deleted, 0)] {
@@ -307,19 +222,21 @@ async fn an_actor_that_an_operator_finds_busy_and_stops_does_not_go_on_after_a_c
 /// Where a device is missing, its actors would belong to none. One more takes no actors from the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_starts_with_more_devices_than_before_and_not_with_fewer() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
+    let authority = authority();
     for (before, after) in [(1, 2), (2, 1)] {
-        let blocks = Arc::new(Full { room: AtomicU64::new(u64::MAX), ..Full::default() });
-        let node = start(&blocks, &authority, before).await.unwrap();
+        let mut setup = setup(&authority, before);
+        let node = setup.start().await;
         let ours = client(&node, &authority).await;
         add(&ours, 0..100).await;
         ours.close().await.unwrap();
         assert!(node.drain().await.complete);
         if after < before {
-            let refused = start(&blocks, &authority, after).await.err().expect("it would leave actors out").to_string();
+            setup.config.devices = in_process(&vec![DeviceKind::Cpu; after], 1);
+            let refused = setup.try_start().await.err().expect("it would leave actors out").to_string();
             assert!(refused.contains("`cpu1`"), "{refused}");
         }
-        let node = start(&blocks, &authority, before.max(after)).await.unwrap();
+        setup.config.devices = in_process(&vec![DeviceKind::Cpu; before.max(after)], 1);
+        let node = setup.start().await;
         let ours = client(&node, &authority).await;
         let counter::Reply::Count { count } = ours.ask(Key(99), counter::Message::Read).await.unwrap();
         assert_eq!(count, 99, "nothing was lost by it");
@@ -411,14 +328,13 @@ impl DeviceHost for LateHost {
 /// Nothing is awaited of a device once its cut is there, so it is not taken for stalled for saying no more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_is_not_killed_after_a_cut_whose_end_it_told_late() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let blocks = Arc::new(Full { room: AtomicU64::new(u64::MAX), ..Full::default() });
+    let authority = authority();
+    let mut setup = setup(&authority, 1);
     let hosts = Arc::new(LateHosts::default());
-    let configure = |config: &mut Config| {
-        config.checkpoints.interval = Duration::from_millis(20);
-        config.supervision.stalled_after = Duration::from_millis(200);
-    };
-    let node = start_on(hosts.clone(), configure, &blocks, &authority, 1).await.unwrap();
+    setup.devices = hosts.clone();
+    setup.config.checkpoints.interval = Duration::from_millis(20);
+    setup.config.supervision.stalled_after = Duration::from_millis(200);
+    let node = setup.start().await;
     let ours = client(&node, &authority).await;
     // The first one there is in any case; nothing happens that would have a second made.
     until(&ours, "a first checkpoint", |status| status.count > 0).await;

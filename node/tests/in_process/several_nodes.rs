@@ -1,16 +1,14 @@
 //! A client and two real nodes, each with a part of the shards.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringhold::client::{Client, Options};
 use ringhold::config;
-use ringhold::config::Config;
 use ringhold::device::host::{DeviceHost, Devices, Planned, RealDevices};
 use ringhold::membership::shards::{ELSEWHERE, ShardSet};
-use ringhold::node::{Environment, Node, Storage};
+use ringhold::node::Node;
 use ringhold::{ActorId, Key, Registry};
 use ringhold_cluster::control::state::{Command, NodeNumber, State, ranges};
 use ringhold_cluster::control::{Control, admin, failover};
@@ -24,11 +22,11 @@ use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_kernels::outbox::{SHARDS, shard_of};
 use ringhold_storage::blocks::InMemory;
 use ringhold_storage::checkpoints::{self, Checkpoints};
-use ringhold_storage::dead_letters::{self, DeadLetter, DeadLetters as _};
-use ringhold_storage::raft_log::RaftLog;
+use ringhold_storage::dead_letters::DeadLetter;
 use tokio::task::JoinSet;
 
-use crate::manual;
+use crate::setup::{Setup, authority, types};
+use crate::testkit::PATIENCE;
 
 /// Counts, and says where messages did not come in their order.
 #[ringhold::actor]
@@ -146,76 +144,17 @@ pub mod cell {
 }
 
 const KEYS: u64 = 40;
-const PATIENCE: Duration = Duration::from_secs(60);
 const LEASE: Duration = Duration::from_secs(10);
 /// What is done so soon has waited for nobody's lease.
 const SOON: Duration = Duration::from_secs(6);
 
-/// What a node has, though it ends.
-struct Place {
-    id: String,
-    name: &'static str,
-    lease: Duration,
-    /// From one checkpoint of its device to the next.
-    interval: Duration,
-    /// It keeps checkpoints.
-    keeps: bool,
-    checkpoints: Arc<InMemory>,
-    log: Arc<InMemory>,
-    letters: Arc<dead_letters::InMemory>,
-}
-
-impl Place {
-    fn new(name: &'static str, lease: Duration) -> Place {
-        let id = format!("00000000-0000-4000-8000-0000000000{:02x}", name.as_bytes()[0]);
-        let interval = Duration::from_secs(1);
-        let letters = Arc::new(dead_letters::InMemory::new(100));
-        Place { id, name, lease, interval, keeps: true, checkpoints: Arc::default(), log: Arc::default(), letters }
-    }
-
-    async fn start(&self, authority: &Authority, join: Option<&Node>) -> Node {
-        self.start_with(Arc::new(RealDevices::default()), authority, join).await
-    }
-
-    async fn start_with(&self, devices: Arc<dyn Devices>, authority: &Authority, join: Option<&Node>) -> Node {
-        self.start_on(devices, Arc::new(Blocking), authority, join).await
-    }
-
-    async fn start_on(
-        &self,
-        devices: Arc<dyn Devices>,
-        jobs: Arc<dyn Jobs>,
-        authority: &Authority,
-        join: Option<&Node>,
-    ) -> Node {
-        let (kind, host) = (config::DeviceKind::Cpu, config::Host::InProcess);
-        let device = config::Device { kind, workers: Some(1), host, ..Default::default() };
-        let mut config = Config { devices: config::Devices(vec![device]), ..Config::default() };
-        config.node.listen = "127.0.0.1:0".parse().unwrap();
-        config.node.name = Some(self.name.into());
-        config.node.lease = self.lease;
-        config.checkpoints.committed_interval = self.interval;
-        config.actors.committed = vec!["tally".into(), "account".into()];
-        config.node.join = join.map(|node| node.address().to_string()).into_iter().collect();
-        let mut registry = Registry::new();
-        registry.register::<tally::Actor>().unwrap();
-        registry.register::<account::Actor>().unwrap();
-        registry.register::<cell::Actor>().unwrap();
-        let checkpoints = Checkpoints::open(self.checkpoints.clone(), checkpoints::Options::default()).unwrap();
-        let storage = Storage {
-            node_id: self.id.clone(),
-            identity: authority.identity(Role::Node, &RealNetwork).unwrap(),
-            dead_letters: self.letters.clone(),
-            checkpoints: self.keeps.then_some(checkpoints),
-            jobs,
-            control: Arc::new(RaftLog::open(self.log.clone(), Path::new("log")).unwrap()),
-            folder: None,
-        };
-        let network = Arc::new(RealNetwork);
-        let node = Node::start(&config, registry, Environment { network, devices, storage }).await.unwrap();
-        manual::leave_shards(&node).await;
-        node
-    }
+fn place(authority: &Authority, name: &str, lease: Duration) -> Setup {
+    let mut setup = Setup::new(name.as_bytes()[0], authority, types![tally::Actor, account::Actor, cell::Actor]);
+    setup.config.node.name = Some(name.into());
+    setup.config.node.lease = lease;
+    setup.config.checkpoints.committed_interval = Duration::from_secs(1);
+    setup.config.actors.committed = vec!["tally".into(), "account".into()];
+    setup
 }
 
 /// A machine that says where its devices are.
@@ -247,13 +186,13 @@ async fn read(client: &Client, key: u64) -> (u32, u32) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_client_that_knows_one_node_reaches_the_actors_of_both_and_follows_shards_from_one_to_the_other() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let places = ["a", "b"].map(|name| Place::new(name, LEASE));
-    let a = places[0].start(&authority, None).await;
+    let authority = authority();
+    let places = ["a", "b"].map(|name| place(&authority, name, LEASE));
+    let a = places[0].start_member(None).await;
     // Nobody else goes on with a device whose node is away.
     let alone = Command::Set { name: "replication_factor".into(), value: "1".into() };
     a.cluster().unwrap().control().propose(alone, PATIENCE).await.unwrap().unwrap();
-    let b = places[1].start(&authority, Some(&a)).await;
+    let b = places[1].start_member(Some(&a)).await;
     let identity = authority.identity(Role::Client, &RealNetwork).unwrap();
     let options = |node: &Node| Options::new(node.address().to_string(), identity.clone()).with::<tally::Actor>();
     let client = Client::connect(options(&a)).await.unwrap();
@@ -271,7 +210,7 @@ async fn a_client_that_knows_one_node_reaches_the_actors_of_both_and_follows_sha
     a.router().shards().give(&moved, ELSEWHERE);
     b.drain().await;
     // It is at another port now, and the others learn that.
-    let b = places[1].start(&authority, Some(&a)).await;
+    let b = places[1].start_member(Some(&a)).await;
     assert_eq!(b.router().shards().owned_by(0).len(), moved.len());
 
     // The client's table is an old one.
@@ -305,7 +244,7 @@ async fn a_client_that_knows_one_node_reaches_the_actors_of_both_and_follows_sha
         }
     });
     b.drain().await;
-    let b = places[1].start(&authority, Some(&a)).await;
+    let b = places[1].start_member(Some(&a)).await;
     teller.await.unwrap();
     for key in 0..KEYS {
         assert_eq!(read(&client, key).await, (2_000, 0), "key {key}");
@@ -330,10 +269,11 @@ async fn a_client_that_knows_one_node_reaches_the_actors_of_both_and_follows_sha
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_device_that_was_put_into_another_slot_is_the_same_and_the_cluster_knows_where_it_is() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let kept = Place::new("a", LEASE);
+    let authority = authority();
+    let mut kept = place(&authority, "a", LEASE);
     for slot in ["0000:3b:00.0", "0000:af:00.0"] {
-        let node = kept.start_with(Arc::new(Slot(slot)), &authority, None).await;
+        kept.devices = Arc::new(Slot(slot));
+        let node = kept.start_member(None).await;
         let state = node.cluster().unwrap().control().state();
         let known: Vec<_> = state.devices.values().map(|device| device.about.place.pci.as_deref()).collect();
         assert_eq!(known, [Some(slot)]);
@@ -429,14 +369,14 @@ impl Jobs for SlowDisk {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn what_a_stopped_node_ran_goes_on_elsewhere_without_waiting_for_its_lease() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let places = ["a", "b", "c", "d", "e"].map(|name| Place::new(name, LEASE));
-    let a = places[0].start(&authority, None).await;
+    let authority = authority();
+    let places = ["a", "b", "c", "d", "e"].map(|name| place(&authority, name, LEASE));
+    let a = places[0].start_member(None).await;
     let thrice = Command::Set { name: "replication_factor".into(), value: "3".into() };
     a.cluster().unwrap().control().propose(thrice, PATIENCE).await.unwrap().unwrap();
     let mut nodes = BTreeMap::from([(1, a)]);
     for (number, place) in (2..).zip(&places[1..]) {
-        let node = place.start(&authority, nodes.get(&1)).await;
+        let node = place.start_member(nodes.get(&1)).await;
         nodes.insert(number, node);
     }
     let identity = authority.identity(Role::Client, &RealNetwork).unwrap();
@@ -453,7 +393,7 @@ async fn what_a_stopped_node_ran_goes_on_elsewhere_without_waiting_for_its_lease
     assert_ne!(cluster.owner(), 1);
 
     // It comes back as a member. The next to be stopped is one that does not lead, and with it the one that would be the first to go on.
-    let a = places[0].start(&authority, None).await;
+    let a = places[0].start_member(None).await;
     assert_eq!(a.cluster().unwrap().state().times_given_up(1), 1);
     cluster.nodes.insert(1, a);
     cluster.are_well().await;
@@ -484,9 +424,13 @@ async fn what_a_stopped_node_ran_goes_on_elsewhere_without_waiting_for_its_lease
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_replica_comes_in_though_checkpoints_are_made_faster_than_it_takes_them() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let places = ["a", "b"].map(|name| Place { interval: Duration::from_millis(10), ..Place::new(name, LEASE) });
-    let a = places[0].start(&authority, None).await;
+    let authority = authority();
+    let mut places = ["a", "b"].map(|name| place(&authority, name, LEASE));
+    for place in &mut places {
+        place.config.checkpoints.committed_interval = Duration::from_millis(10);
+    }
+    places[1].jobs = Arc::new(SlowDisk);
+    let a = places[0].start_member(None).await;
     let identity = authority.identity(Role::Client, &RealNetwork).unwrap();
     let options = Options::new(a.address().to_string(), identity).with::<tally::Actor>();
     let client = Client::connect(options).await.unwrap();
@@ -499,7 +443,7 @@ async fn a_replica_comes_in_though_checkpoints_are_made_faster_than_it_takes_the
             }
         }
     });
-    let b = places[1].start_on(Arc::new(RealDevices::default()), Arc::new(SlowDisk), &authority, Some(&a)).await;
+    let b = places[1].start_member(Some(&a)).await;
     let comes_in = async {
         let control = a.cluster().unwrap().control();
         let mut seen = control.changes();
@@ -518,10 +462,10 @@ async fn a_replica_comes_in_though_checkpoints_are_made_faster_than_it_takes_the
 }
 
 /// Three nodes that vote. The second has a copy of the first one's device, one of whose actors has had ten messages.
-async fn three_with_a_copy(authority: &Authority, places: &[Place; 3]) -> [Node; 3] {
-    let a = places[0].start(authority, None).await;
-    let b = places[1].start(authority, Some(&a)).await;
-    let c = places[2].start(authority, Some(&a)).await;
+async fn three_with_a_copy(authority: &Authority, places: &[Setup; 3]) -> [Node; 3] {
+    let a = places[0].start_member(None).await;
+    let b = places[1].start_member(Some(&a)).await;
+    let c = places[2].start_member(Some(&a)).await;
     until(&c, "b has a copy, and all vote", |control| {
         control.state().devices[&0].in_sync == BTreeSet::from([1, 2]) && control.members().voters.len() == 3
     })
@@ -552,8 +496,8 @@ async fn until(node: &Node, what: &str, is_so: impl Fn(&Control) -> bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn an_operator_learns_from_one_node_of_all() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let places = ["a", "b", "c"].map(|name| Place::new(name, Duration::from_secs(2)));
+    let authority = authority();
+    let places = ["a", "b", "c"].map(|name| place(&authority, name, Duration::from_secs(2)));
     let [a, b, c] = three_with_a_copy(&authority, &places).await;
     let client = client_of(&authority, &[&a]).await;
     let ask = async |request| client.request(request, PATIENCE).await;
@@ -584,16 +528,13 @@ async fn an_operator_learns_from_one_node_of_all() {
 /// Two nodes lose their power at once, and one of them its checkpoints besides, but not the cluster's log; or it keeps none any more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_whose_copies_are_gone_does_not_begin_a_device_with_nothing() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
+    let authority = authority();
     for keeps in [true, false] {
-        let mut places = ["a", "b", "c"].map(|name| Place::new(name, Duration::from_millis(600)));
+        let mut places = ["a", "b", "c"].map(|name| place(&authority, name, Duration::from_millis(600)));
         let [a, b, c] = three_with_a_copy(&authority, &places).await;
         drop((a, b));
-        match keeps {
-            true => places[1].checkpoints = Arc::default(),
-            false => places[1].keeps = false,
-        }
-        let b = places[1].start(&authority, Some(&c)).await;
+        places[1].checkpoints = keeps.then(|| Arc::new(InMemory::default()) as _);
+        let b = places[1].start_member(Some(&c)).await;
         // So long that it would be given up, if anybody could go on with its device.
         tokio::time::sleep(Duration::from_secs(3)).await;
         let state = c.cluster().unwrap().state();
@@ -605,13 +546,13 @@ async fn a_node_whose_copies_are_gone_does_not_begin_a_device_with_nothing() {
 /// It is back before anybody has missed it, and nothing happens on the device whose copy it had.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_copy_that_was_lost_is_made_anew_though_its_device_is_idle() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let places = ["a", "b", "c"].map(|name| Place::new(name, Duration::from_secs(2)));
+    let authority = authority();
+    let places = ["a", "b", "c"].map(|name| place(&authority, name, Duration::from_secs(2)));
     let [a, b, c] = three_with_a_copy(&authority, &places).await;
     drop(b);
-    let store = Checkpoints::open(places[1].checkpoints.clone(), checkpoints::Options::default()).unwrap();
+    let store = Checkpoints::open(places[1].checkpoints.clone().unwrap(), checkpoints::Options::default()).unwrap();
     store.forget_replica(0).unwrap();
-    let b = places[1].start(&authority, Some(&a)).await;
+    let b = places[1].start_member(Some(&a)).await;
     until(&b, "it has a copy again", |control| control.state().devices[&0].in_sync == BTreeSet::from([1, 2])).await;
     drop(a);
     let client = client_of(&authority, &[&b, &c]).await;
@@ -623,8 +564,8 @@ async fn a_copy_that_was_lost_is_made_anew_though_its_device_is_idle() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn money_that_moves_between_two_nodes_moves_once_though_one_of_them_dies() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let places = ["a", "b", "c"].map(|name| Place::new(name, Duration::from_secs(2)));
+    let authority = authority();
+    let places = ["a", "b", "c"].map(|name| place(&authority, name, Duration::from_secs(2)));
     let [a, b, c] = three_with_a_copy(&authority, &places).await;
     let client = client_of(&authority, &[&a, &b, &c]).await;
     let shards = ranges((0..SHARDS as u32).step_by(2));
@@ -657,8 +598,8 @@ async fn money_that_moves_between_two_nodes_moves_once_though_one_of_them_dies()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_that_stops_does_not_wait_for_what_an_actor_keeps_to_answer_later() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let places = ["a", "b", "c"].map(|name| Place::new(name, LEASE));
+    let authority = authority();
+    let places = ["a", "b", "c"].map(|name| place(&authority, name, LEASE));
     let [a, b, c] = three_with_a_copy(&authority, &places).await;
     let client = client_of(&authority, &[&b, &c]).await;
     let (key, sooner) = (Key(7), Duration::from_millis(200));
@@ -675,9 +616,9 @@ async fn a_node_that_stops_does_not_wait_for_what_an_actor_keeps_to_answer_later
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_step_waits_for_what_actors_send_between_nodes_and_none_is_over_while_a_node_with_shards_is_dead() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
+    let authority = authority();
     // The lease outlasts the test: no other node takes over from a dead one.
-    let places = ["a", "b", "c"].map(|name| Place::new(name, PATIENCE));
+    let places = ["a", "b", "c"].map(|name| place(&authority, name, Duration::from_secs(60)));
     let [a, b, c] = three_with_a_copy(&authority, &places).await;
     let client = client_of(&authority, &[&a]).await;
     for to in [1, 2] {

@@ -2,22 +2,17 @@
 //!
 //! What it is short of is what a checkpoint covers: the store takes none for as long as the test says.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
+use ringhold::Key;
 use ringhold::client::{AskError, Client, Error, Options};
-use ringhold::config;
-use ringhold::config::Config;
-use ringhold::device::host::RealDevices;
-use ringhold::node::{Environment, Node, Storage};
-use ringhold::{Key, Registry};
-use ringhold_cluster::network::RealNetwork;
+use ringhold::node::Node;
 use ringhold_cluster::tls::{Authority, Role};
 use ringhold_cluster::wire::{LetterFilter, Refused, Request, Response, ShedLevel, Status};
 use ringhold_kernels::message::Reason;
-use ringhold_storage::blocks::{self, Blocks};
-use ringhold_storage::checkpoints::{self, Checkpoints};
+
+use crate::setup::{Disk, Setup, authority, options, types};
+use crate::testkit::{PATIENCE, eventually};
 
 /// Adds up what others send it.
 #[ringhold::actor]
@@ -73,69 +68,7 @@ pub mod relay {
     }
 }
 
-/// In memory, and full when told to be.
-#[derive(Default)]
-struct Disk {
-    blocks: blocks::InMemory,
-    full: AtomicBool,
-}
-
-impl Blocks for Disk {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, blocks::Error> {
-        self.blocks.get(key)
-    }
-
-    fn put(&self, key: &[u8], value: &[u8]) -> Result<(), blocks::Error> {
-        match self.full.load(SeqCst) {
-            true => Err(blocks::Error::DiskFull("the test's".into())),
-            false => self.blocks.put(key, value),
-        }
-    }
-
-    fn remove(&self, key: &[u8]) -> Result<(), blocks::Error> {
-        self.blocks.remove(key)
-    }
-
-    fn first_from(&self, key: &[u8]) -> Result<Option<Vec<u8>>, blocks::Error> {
-        self.blocks.first_from(key)
-    }
-
-    fn sync(&self) -> Result<(), blocks::Error> {
-        self.blocks.sync()
-    }
-
-    fn bytes_on_disk(&self) -> u64 {
-        self.blocks.bytes_on_disk()
-    }
-}
-
 const RETAINED_BYTES: u64 = 1 << 20;
-const PATIENCE: Duration = Duration::from_secs(60);
-
-async fn start(disk: &Arc<Disk>, authority: &Authority) -> Node {
-    let device = config::Device {
-        kind: config::DeviceKind::Cpu,
-        workers: Some(1),
-        host: config::Host::InProcess,
-        ..Default::default()
-    };
-    let mut config = Config { devices: config::Devices(vec![device]), ..Config::default() };
-    config.node.listen = "127.0.0.1:0".parse().unwrap();
-    config.checkpoints.interval = Duration::from_millis(50);
-    config.checkpoints.retained_bytes = RETAINED_BYTES;
-    let mut registry = Registry::new();
-    registry.register::<relay::Actor>().unwrap();
-    registry.register::<sink::Actor>().unwrap();
-    let checkpoints = Checkpoints::open(disk.clone(), checkpoints::Options::default()).unwrap();
-    let storage = Storage {
-        checkpoints: Some(checkpoints),
-        ..Storage::in_memory("test", authority.identity(Role::Node, &RealNetwork).unwrap())
-    };
-    let network = Arc::new(RealNetwork);
-    Node::start(&config, registry, Environment { network, devices: Arc::new(RealDevices::default()), storage })
-        .await
-        .unwrap()
-}
 
 struct Bench {
     node: Node,
@@ -145,9 +78,8 @@ struct Bench {
 
 impl Bench {
     fn options(&self) -> Options {
-        let identity = self.authority.identity(Role::Operator, &RealNetwork).unwrap();
-        let mut options =
-            Options::new(self.node.address().to_string(), identity).with::<relay::Actor>().with::<sink::Actor>();
+        let options = options(&self.node, &self.authority, Role::Operator);
+        let mut options = options.with::<relay::Actor>().with::<sink::Actor>();
         options.connect_deadline = Duration::from_secs(2);
         options
     }
@@ -160,15 +92,7 @@ impl Bench {
     }
 
     async fn until(&self, what: &str, holds: impl Fn(&Status) -> bool) -> Status {
-        let began = Instant::now();
-        loop {
-            let status = self.status().await;
-            if holds(&status) {
-                return status;
-            }
-            assert!(began.elapsed() < PATIENCE, "{what}: {:?}", status.shedding);
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        eventually(what, async || self.status().await, holds).await
     }
 
     /// Sends messages to actor 1 until so much is kept, or the level is there, and waits for it. Returns how many asks were refused
@@ -232,18 +156,20 @@ impl Bench {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn load_is_shed_in_the_stated_order_and_taken_again() {
-    let authority = Authority::in_memory(&RealNetwork).unwrap();
-    let disk = Arc::new(Disk::default());
-    let node = start(&disk, &authority).await;
-    let identity = authority.identity(Role::Operator, &RealNetwork).unwrap();
-    let options = Options::new(node.address().to_string(), identity).with::<relay::Actor>().with::<sink::Actor>();
+    let authority = authority();
+    let (disk, mut setup) = (Disk::new(), Setup::new(1, &authority, types![relay::Actor, sink::Actor]));
+    setup.checkpoints = Some(disk.clone());
+    setup.config.checkpoints.interval = Duration::from_millis(50);
+    setup.config.checkpoints.retained_bytes = RETAINED_BYTES;
+    let node = setup.start().await;
+    let options = options(&node, &authority, Role::Operator).with::<relay::Actor>().with::<sink::Actor>();
     let client = Client::connect(options).await.unwrap();
     let bench = Bench { node, client, authority };
     assert_eq!(bench.ask(1, relay::Message::Read).await, Ok(0));
     bench.until("a checkpoint", |status| status.devices[0].checkpoints.as_ref().unwrap().count > 0).await;
     assert!(bench.ready().await.0);
 
-    disk.full.store(true, SeqCst);
+    disk.fill_after(0);
     bench.client.tell(Key(1), relay::Message::Read).await.unwrap();
     bench.until("a failure", |status| status.devices[0].checkpoints.as_ref().unwrap().failed.is_some()).await;
     assert_eq!(bench.status().await.shedding.level, ShedLevel::Nothing, "a disk that fails is no shortage yet");
@@ -296,7 +222,7 @@ async fn load_is_shed_in_the_stated_order_and_taken_again() {
     assert!(shedding.sessions >= 1 && shedding.pressure_percent >= 95, "{shedding:?}");
 
     // With room, everything is taken again, and what was refused can be sent again.
-    disk.full.store(false, SeqCst);
+    disk.make_room();
     let status = bench.until("the end of it", |status| status.shedding.level == ShedLevel::Nothing).await;
     assert!(status.shedding.why.is_empty());
     let before = bench.ask(1, relay::Message::Read).await.unwrap();

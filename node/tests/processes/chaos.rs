@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ringhold::Key;
-use ringhold::client::{AskError, Client, Error, Options};
+use ringhold::client::{AskError, Client, Error};
 use ringhold::shipped::account;
-use ringhold_cluster::wire::{DeviceState, DeviceStatus, Request, Response};
+use ringhold_cluster::wire::{DeviceState, Request, Response};
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::plain::Plain;
@@ -22,7 +22,7 @@ use ringhold_kernels::trial::skipped;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::watch;
 
-use crate::testkit::{self, Node, PATIENCE, SmallDisk, ringhold, run};
+use crate::testkit::{self, Node, PATIENCE, SmallDisk, device, ringhold, run};
 
 const CONFIG: &str = r#"
 [actors]
@@ -36,21 +36,6 @@ workers = 2
 stalled_after = "500ms"
 restart_backoff_max = "100ms"
 "#;
-
-impl Node {
-    async fn account_client(&self) -> Client {
-        let mut options = Options::from_data_dir(&self.address, &self.folder).unwrap().with::<account::Actor>();
-        options.ask_deadline = PATIENCE;
-        Client::connect(options).await.unwrap()
-    }
-}
-
-async fn device(client: &Client) -> DeviceStatus {
-    match client.request(Request::Devices, PATIENCE).await.unwrap() {
-        Response::Devices(mut devices) => devices.remove(0),
-        other => panic!("{other:?}"),
-    }
-}
 
 /// Waits until the device runs, and says in which process.
 async fn host(client: &Client) -> Pid {
@@ -204,7 +189,7 @@ async fn kills_and_hangs_lose_and_double_nothing_that_was_answered() {
 
     let folder = tempfile::tempdir().unwrap();
     let mut node = Node::start_with(folder.path(), CONFIG);
-    let mut client = node.account_client().await;
+    let mut client = node.client().await;
     let (tell_life, life) = watch::channel(Life { number: 0, client: client.clone() });
     let (killed, stop) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
     let askers: Vec<_> =
@@ -230,7 +215,7 @@ async fn kills_and_hangs_lose_and_double_nothing_that_was_answered() {
                 node.signal(Signal::KILL);
                 node.process.wait().unwrap();
                 node = Node::start_with(folder.path(), CONFIG);
-                client = node.account_client().await;
+                client = node.client().await;
                 tell_life.send_replace(Life { number: killed.load(SeqCst), client: client.clone() });
             }
         }
@@ -269,7 +254,7 @@ async fn kills_and_hangs_lose_and_double_nothing_that_was_answered() {
     node.stop();
     // And once more from what is on the disk.
     let node = Node::start_with(folder.path(), CONFIG);
-    let client = node.account_client().await;
+    let client = node.client().await;
     for (key, model) in &models {
         model.check(*key, state(&client, *key).await);
     }
@@ -282,7 +267,7 @@ async fn kills_and_hangs_lose_and_double_nothing_that_was_answered() {
 async fn a_host_that_hangs_while_it_is_idle_is_replaced_once_there_is_work() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start_with(folder.path(), CONFIG);
-    let client = node.account_client().await;
+    let client = node.client().await;
     assert_eq!(deposit(client.clone(), 1, 5).await.unwrap(), 5);
     // Long enough to come to rest.
     tokio::time::sleep(Duration::from_millis(300)).await;
@@ -304,7 +289,7 @@ async fn a_full_disk_makes_committed_answers_wait_until_there_is_room() {
     };
     let data = disk.0.join("data");
     let node = Node::try_start(folder.path(), &data, CONFIG).unwrap();
-    let client = node.account_client().await;
+    let client = node.client().await;
     for key in 0..100 {
         assert_eq!(deposit(client.clone(), key, 1).await.unwrap(), 1);
     }
@@ -343,7 +328,7 @@ async fn a_full_disk_makes_committed_answers_wait_until_there_is_room() {
     client.close().await.unwrap();
     node.stop();
     let node = Node::try_start(folder.path(), &data, CONFIG).unwrap();
-    let client = node.account_client().await;
+    let client = node.client().await;
     for key in 0..100 {
         assert_eq!(state(&client, key).await.balance, if key == 0 { 7 } else { 3 });
     }
@@ -359,7 +344,7 @@ async fn a_damaged_disk_is_told_of_and_never_believed() {
     const KEYS: u64 = 200;
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start_with(folder.path(), CONFIG);
-    let client = node.account_client().await;
+    let client = node.client().await;
     for bit in 0..DEPOSITS {
         let asks: Vec<_> = (0..KEYS).map(|key| tokio::spawn(deposit(client.clone(), key, 1 << bit))).collect();
         for ask in asks {
@@ -398,7 +383,7 @@ async fn a_damaged_disk_is_told_of_and_never_believed() {
                 continue;
             }
         };
-        let client = node.account_client().await;
+        let client = node.client().await;
         let mut last = true;
         for key in 0..KEYS {
             let account::State { balance, operations } = state(&client, key).await;

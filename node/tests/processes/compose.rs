@@ -1,6 +1,5 @@
 //! `deploy/compose.yaml`, without containers: what it has them do is done by processes, which have this machine's network, as those have.
 
-use std::net::UdpSocket;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -10,7 +9,9 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(90);
+use crate::testkit::PATIENCE;
+use crate::testkit::net::free_address;
+
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 
 /// The file, and where its volumes and addresses are here.
@@ -32,9 +33,7 @@ impl Composed {
             return None;
         }
         let file = serde_json::from_slice(&read.stdout).unwrap_or_else(|e| panic!("{e}: {said}"));
-        // All at once, so that no two are the same.
-        let sockets = NODES.map(|_| UdpSocket::bind("127.0.0.1:0").unwrap());
-        let free = sockets.iter().map(|socket| socket.local_addr().unwrap().to_string());
+        let free = NODES.map(|_| free_address().to_string());
         let addresses = (7420..).map(|port| format!("127.0.0.1:{port}")).zip(free).collect();
         let composed = Composed { file, folder: tempfile::tempdir().unwrap(), addresses };
         for volume in composed.file["volumes"].as_object().unwrap().keys() {

@@ -5,33 +5,17 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use ringhold::Key;
-use ringhold::client::{AskError, Client, Options};
+use ringhold::client::{AskError, Client};
 use ringhold::shipped::{counter, rod};
 use ringhold_cluster::control::admin;
 use ringhold_cluster::wire::{BreakerState, DeviceState, DeviceStatus, Request, Response};
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::outbox::SHARDS;
 
-use crate::testkit::Node;
-
-impl Node {
-    async fn client(&self) -> Client {
-        let options = Options::for_operator(&self.address, &self.folder).unwrap();
-        let mut options = options.with::<counter::Actor>().with::<rod::Actor>();
-        options.ask_deadline = Duration::from_secs(60);
-        Client::connect(options).await.unwrap()
-    }
-}
+use crate::testkit::{Node, PATIENCE, device, eventually};
 
 fn signal(pid: u32, signal: rustix::process::Signal) {
     rustix::process::kill_process(rustix::process::Pid::from_raw(pid as i32).unwrap(), signal).unwrap();
-}
-
-async fn device(client: &Client) -> DeviceStatus {
-    match client.request(Request::Devices, Duration::from_secs(5)).await.unwrap() {
-        Response::Devices(mut devices) => devices.remove(0),
-        other => panic!("{other:?}"),
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -100,7 +84,7 @@ async fn askers_under_kills(toml: &str) {
             if now.state == DeviceState::Running && !pids.contains(&pid) {
                 break pid;
             }
-            assert!(Instant::now() < until + Duration::from_secs(60), "there is no other process: {now:?}");
+            assert!(Instant::now() < until + PATIENCE, "there is no other process: {now:?}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         };
         signal(pid, rustix::process::Signal::KILL);
@@ -153,7 +137,7 @@ async fn nothing_is_lost_though_a_host_of_a_ring_kernel_is_killed_while_its_shar
     let node = Node::start_with(folder.path(), &toml);
     let client = node.client().await;
     let manual = admin::Request::Set { name: "rebalance".into(), value: "manual".into() };
-    client.request(Request::Cluster(manual), Duration::from_secs(60)).await.unwrap();
+    client.request(Request::Cluster(manual), PATIENCE).await.unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let askers: Vec<_> = (0..8u64)
         .map(|key| {
@@ -176,7 +160,7 @@ async fn nothing_is_lost_though_a_host_of_a_ring_kernel_is_killed_while_its_shar
         let own = runs_on(&client, "emulated").await;
         let request = async || loop {
             let request = Request::Cluster(admin::Request::Migrate { shards: shards.clone(), to: 1 - at });
-            let done = client.request(request, Duration::from_secs(60)).await;
+            let done = client.request(request, PATIENCE).await;
             // One whose host was killed may still be at its begin.
             if round % 2 == 1 || !format!("{done:?}").contains("does not run now") {
                 break done;
@@ -211,15 +195,8 @@ async fn nothing_is_lost_though_a_host_of_a_ring_kernel_is_killed_while_its_shar
 
 /// Waits until the device runs on this.
 async fn runs_on(client: &Client, backend: &str) -> DeviceStatus {
-    let until = Instant::now() + Duration::from_secs(60);
-    loop {
-        let device = device(client).await;
-        if device.backend == backend && device.state == DeviceState::Running {
-            return device;
-        }
-        assert!(Instant::now() < until, "{device:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let runs = |device: &DeviceStatus| device.backend == backend && device.state == DeviceState::Running;
+    eventually(backend, async || device(client).await, runs).await
 }
 
 /// The emulated device stands for a GPU.
@@ -257,9 +234,9 @@ async fn a_device_whose_gpu_fails_goes_on_with_the_cpu_and_moves_back_while_asks
     let back = runs_on(&client, "emulated").await;
     assert_eq!(back.checkpoints.unwrap().moves, 2);
     // Somebody wants to see to the GPU: the device leaves it, and comes back when that is done and not before.
-    let leave = || client.request(Request::LeaveBackend { device: "emulated0".into() }, Duration::from_secs(5));
+    let leave = || client.request(Request::LeaveBackend { device: "emulated0".into() }, PATIENCE);
     assert_eq!(leave().await.unwrap(), Response::LeavingBackend("cpu".into()));
-    let until = Instant::now() + Duration::from_secs(60);
+    let until = Instant::now() + PATIENCE;
     loop {
         let left = runs_on(&client, "cpu").await;
         let breaker = &left.backends[0];
@@ -271,7 +248,7 @@ async fn a_device_whose_gpu_fails_goes_on_with_the_cpu_and_moves_back_while_asks
     }
     let refused = leave().await.unwrap_err().to_string();
     assert!(refused.contains("no other backend is available now"), "{refused}");
-    client.request(Request::Retry { device: "emulated0".into() }, Duration::from_secs(5)).await.unwrap();
+    client.request(Request::Retry { device: "emulated0".into() }, PATIENCE).await.unwrap();
     let back = runs_on(&client, "emulated").await;
     assert_eq!(back.checkpoints.unwrap().moves, 4);
     moved_back.store(true, SeqCst);

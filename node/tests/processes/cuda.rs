@@ -2,14 +2,14 @@
 //! the GPU is threads (`kernels/tests/fake`).
 
 use std::fs;
-use std::io::{BufRead, BufReader};
-use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+
+use crate::testkit::{self, compile_library, fake};
 
 /// Generous: a compiler runs meanwhile.
 const PATIENCE: Duration = Duration::from_secs(170);
@@ -28,19 +28,12 @@ impl Machine {
     }
 
     fn library(&self, name: &str, source: &str, defines: &[&str]) {
-        let compiled = Command::new("cc")
-            .args(["-shared", "-fPIC", "-pthread", "-o"])
-            .arg(self.folder.path().join(name))
-            .args(defines.iter().map(|define| format!("-D{define}")))
-            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../kernels/tests/fake").join(source))
-            .status()
-            .expect("cc runs");
-        assert!(compiled.success());
+        compile_library(&fake(source), &self.folder.path().join(name), defines);
     }
 
     fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ringhold"));
-        command.args(args).current_dir(self.folder.path()).stdin(Stdio::null());
+        let mut command = testkit::ringhold();
+        command.args(args).current_dir(self.folder.path());
         command.env("LD_LIBRARY_PATH", self.folder.path()).env("RINGHOLD_NVRTC", self.folder.path());
         command.env_remove("CUDA_VISIBLE_DEVICES").env("FAKE_XID", self.folder.path().join("xid"));
         command
@@ -75,52 +68,26 @@ impl Machine {
     }
 
     fn node(&self) -> Node<'_> {
-        let mut child = self
-            .command(&["node", "start", "--config", "node.toml", "--listen", "127.0.0.1:0", "--json"])
-            .stdout(Stdio::piped())
-            .stderr(fs::File::create(self.folder.path().join("log")).unwrap())
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        let Ok(listening) = serde_json::from_str::<Value>(&line) else { panic!("{line}{}", self.log()) };
-        let Some(address) = listening["listening"].as_str() else { panic!("{line}{}", self.log()) };
-        Node { machine: self, child, address: address.into() }
+        let args = ["node", "start", "--config", "node.toml", "--listen", "127.0.0.1:0", "--json"];
+        let started = Node::spawn(&mut self.command(&args), self.folder.path().join("log"), self);
+        started.unwrap_or_else(|why| panic!("it did not start: {why}"))
     }
 }
 
-struct Node<'a> {
-    machine: &'a Machine,
-    child: Child,
-    address: String,
-}
+type Node<'a> = testkit::Node<&'a Machine>;
 
 impl Node<'_> {
     fn json(&self, args: &[&str]) -> Value {
         let args = [args, &["--json", "--data-dir", "ringhold-data", "--deadline", "30s", "--address", &self.address]];
-        let output = self.machine.command(&args.concat()).output().unwrap();
+        let output = self.folder.command(&args.concat()).output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(0), "{args:?}: {stderr}\n{}", self.machine.log());
+        assert_eq!(output.status.code(), Some(0), "{args:?}: {stderr}\n{}", self.log());
         serde_json::from_slice(&output.stdout).unwrap()
     }
 
     fn end(mut self) -> ExitStatus {
-        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
-        let began = Instant::now();
-        loop {
-            if let Some(status) = self.child.try_wait().unwrap() {
-                return status;
-            }
-            assert!(began.elapsed() < PATIENCE, "it does not end: {}", self.machine.log());
-            std::thread::sleep(Duration::from_millis(20));
-        }
-    }
-}
-
-impl Drop for Node<'_> {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.signal(Signal::TERM);
+        self.exit()
     }
 }
 

@@ -1,9 +1,7 @@
 //! A real node that is killed, again and again, under clients that go on: what they send is done once, in order, and no caller
 //! sees an error.
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
@@ -15,8 +13,8 @@ use ringhold_cluster::wire::{Request, Response};
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::plain::Plain;
 
-/// How long anything may take that is sure to happen.
-const PATIENCE: Duration = Duration::from_secs(120);
+use crate::testkit::net::free_address;
+use crate::testkit::{Node, PATIENCE};
 
 /// Accounts are kept, counters are not; actors of both are on two devices.
 const CONFIG: &str = r#"
@@ -34,47 +32,6 @@ workers = 1
 kind = "cpu"
 workers = 1
 "#;
-
-/// A node's process, killed when dropped.
-struct Node {
-    process: Child,
-    address: String,
-}
-
-impl Node {
-    fn start(folder: &Path, listen: &str) -> Node {
-        let config = folder.join("node.toml");
-        std::fs::write(&config, CONFIG).unwrap();
-        let mut process = Command::new(env!("CARGO_BIN_EXE_ringhold"))
-            .args(["node", "start", "--json", "--listen", listen, "--config"])
-            .arg(config)
-            .arg("--data-dir")
-            .arg(folder.join("data"))
-            .stdout(Stdio::piped())
-            .stderr(std::fs::File::create(folder.join("log")).unwrap())
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        BufReader::new(process.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let said: serde_json::Value = serde_json::from_str(&line).unwrap_or_default();
-        let address = said["listening"].as_str().unwrap_or_else(|| {
-            panic!("it did not start: {line}{}", std::fs::read_to_string(folder.join("log")).unwrap());
-        });
-        Node { process, address: address.to_owned() }
-    }
-
-    fn kill(&mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
 
 async fn client(address: &str, folder: &Path) -> Client {
     let options = Options::from_data_dir(address, folder.join("data")).unwrap();
@@ -129,8 +86,8 @@ async fn what_a_client_sends_is_done_once_and_answered_though_its_node_is_killed
     const KILLS: u32 = 3;
     const KEYS: u64 = 4;
     let folder = tempfile::tempdir().unwrap();
-    let mut node = Node::start(folder.path(), "127.0.0.1:0");
-    let address = node.address.clone();
+    let address = free_address().to_string();
+    let mut node = Node::start_at(folder.path(), CONFIG, &address);
     let (asking, telling) = (client(&address, folder.path()).await, client(&address, folder.path()).await);
     let stop = Arc::new(AtomicBool::new(false));
     let asked: Vec<_> = (0..KEYS).map(|key| tokio::spawn(ask_on(asking.clone(), key, stop.clone()))).collect();
@@ -140,7 +97,7 @@ async fn what_a_client_sends_is_done_once_and_answered_though_its_node_is_killed
         node.kill();
         // A while in which nobody answers.
         tokio::time::sleep(Duration::from_millis(u64::from(kill) * 200)).await;
-        node = Node::start(folder.path(), &address);
+        node = Node::start_at(folder.path(), CONFIG, &address);
         let until = Instant::now() + PATIENCE;
         while [&asking, &telling].iter().any(|client| client.stats().reconnects <= u64::from(kill)) {
             assert!(Instant::now() < until, "the clients do not come back");
@@ -157,7 +114,7 @@ async fn what_a_client_sends_is_done_once_and_answered_though_its_node_is_killed
     }
     // And once more, after all was told: what is not durable yet is done again.
     node.kill();
-    let node = Node::start(folder.path(), &address);
+    let node = Node::start_at(folder.path(), CONFIG, &address);
     for (key, done) in (0..).zip(done) {
         let client = if key < KEYS { &asking } else { &telling };
         let counter::Reply::Count { count } = client.ask(Key(key), counter::Message::Read).await.unwrap();

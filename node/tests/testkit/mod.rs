@@ -1,19 +1,29 @@
-//! Runs the `ringhold` binary for the tests that need real processes: [`Node`] is a node, [`run`] a command.
+//! Helpers of all test programs. [`Node`] is a node of the `ringhold` binary and [`run`] a command; [`until`] and
+//! [`eventually`] wait for a condition.
 
 // Each test program uses a part of it.
 #![allow(dead_code)]
 
+pub mod log;
+pub mod net;
+
+use std::fmt::Debug;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use ringhold::client::{Client, Options};
+use ringhold::shipped::{account, counter, rod};
+use ringhold_cluster::wire::{DeviceStatus, Request, Response};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 /// How long anything may take that is sure to happen.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(120);
+
+const ANY_PORT: &str = "127.0.0.1:0";
 
 /// The process of a running node, killed when dropped. Test programs add methods of their own.
 pub struct Node<F = PathBuf> {
@@ -27,7 +37,12 @@ pub struct Node<F = PathBuf> {
 impl Node {
     /// Starts a node with this configuration, on the data folder `folder/data`.
     pub fn start_with(folder: &Path, config: &str) -> Node {
-        let started = Node::try_start(folder, &folder.join("data"), config);
+        Node::start_at(folder, config, ANY_PORT)
+    }
+
+    /// As [`Node::start_with`], at this address.
+    pub fn start_at(folder: &Path, config: &str, listen: &str) -> Node {
+        let started = Node::try_start_at(folder, &folder.join("data"), config, listen);
         started.unwrap_or_else(|why| panic!("it did not start: {why}"))
     }
 
@@ -36,11 +51,23 @@ impl Node {
     /// # Errors
     /// As [`Node::spawn`].
     pub fn try_start(folder: &Path, data: &Path, config: &str) -> Result<Node, String> {
+        Node::try_start_at(folder, data, config, ANY_PORT)
+    }
+
+    fn try_start_at(folder: &Path, data: &Path, config: &str, listen: &str) -> Result<Node, String> {
         let file = folder.join("node.toml");
         fs::write(&file, config).unwrap();
         let mut command = ringhold();
-        command.args(["node", "start", "--json", "--listen", "127.0.0.1:0", "--config"]).arg(file);
+        command.args(["node", "start", "--json", "--listen", listen, "--config"]).arg(file);
         Node::spawn(command.arg("--data-dir").arg(data), folder.join("log"), data.to_path_buf())
+    }
+
+    /// Connects as its operator, with the shipped actor types.
+    pub async fn client(&self) -> Client {
+        let options = Options::for_operator(&self.address, &self.folder).unwrap();
+        let mut options = options.with::<account::Actor>().with::<counter::Actor>().with::<rod::Actor>();
+        options.ask_deadline = PATIENCE;
+        Client::connect(options).await.unwrap()
     }
 }
 
@@ -67,6 +94,24 @@ impl<F> Node<F> {
 
     pub fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.process), signal).unwrap();
+    }
+
+    pub fn kill(mut self) {
+        self.process.kill().unwrap();
+        self.process.wait().unwrap();
+    }
+
+    /// Waits until it has ended by itself.
+    #[track_caller]
+    pub fn exit(&mut self) -> ExitStatus {
+        let since = Instant::now();
+        loop {
+            if let Some(status) = self.process.try_wait().unwrap() {
+                return status;
+            }
+            assert!(since.elapsed() < PATIENCE, "it runs on\n{}", self.log());
+            std::thread::sleep(Duration::from_millis(10));
+        }
     }
 
     /// Ends it with SIGTERM, which must go well, and returns its log.
@@ -130,6 +175,58 @@ pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
         assert!(started.elapsed() < PATIENCE, "gave up waiting for {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
+}
+
+/// Looks again and again until what it sees is so, and returns that.
+pub async fn eventually<T: Debug>(what: &str, mut look: impl AsyncFnMut() -> T, is_so: impl Fn(&T) -> bool) -> T {
+    let started = Instant::now();
+    loop {
+        let now = look().await;
+        if is_so(&now) {
+            return now;
+        }
+        assert!(started.elapsed() < PATIENCE, "gave up waiting for {what}: {now:?}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Returns the devices of the client's node.
+pub async fn devices(client: &Client) -> Vec<DeviceStatus> {
+    match client.request(Request::Devices, PATIENCE).await.unwrap() {
+        Response::Devices(devices) => devices,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Returns the first device of the client's node.
+pub async fn device(client: &Client) -> DeviceStatus {
+    devices(client).await.remove(0)
+}
+
+/// Gives a test a process of its own: runs it there and returns false, or returns true if this is that process.
+#[track_caller]
+pub fn is_own_process(test: &str) -> bool {
+    const MARK: &str = "RINGHOLD_TEST_ALONE";
+    if std::env::var_os(MARK).is_some() {
+        return true;
+    }
+    let (code, stdout, stderr) =
+        run(Command::new(std::env::current_exe().unwrap()).args([test, "--exact"]).env(MARK, "1"));
+    assert!(code == 0 && stdout.contains(" 1 passed"), "{stdout}{stderr}");
+    false
+}
+
+/// Returns the path of a C file that imitates a library of NVIDIA.
+pub fn fake(source: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../kernels/tests/fake").join(source)
+}
+
+/// Compiles a shared library, with the compiler that links this test.
+pub fn compile_library(source: &Path, library: &Path, defines: &[&str]) {
+    let mut cc = Command::new("cc");
+    cc.args(["-shared", "-fPIC", "-pthread", "-o"]).arg(library);
+    cc.args(defines.iter().map(|define| format!("-D{define}"))).arg(source);
+    assert!(cc.status().expect("cc runs").success());
 }
 
 /// A small file system in memory, at a folder; unmounted when dropped.

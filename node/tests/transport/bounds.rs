@@ -1,7 +1,6 @@
 //! What crosses a process has a bound: how many at a time, and how long.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use ringhold::client::{Client, Error, Options as ClientOptions};
 use ringhold::membership::Requests;
@@ -12,6 +11,8 @@ use ringhold_cluster::network::{BoxFuture, RealNetwork};
 use ringhold_cluster::tls::{Authority, Role};
 use ringhold_cluster::wire::{NodeName, Request, Response};
 use ringhold_kernels::message::Reason;
+
+use crate::testkit::PATIENCE;
 
 /// Never settles.
 struct Restless;
@@ -45,7 +46,6 @@ impl Requests for Restless {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_that_wait_are_bounded_and_hold_up_none_that_does_not() {
-    const PATIENCE: Duration = Duration::from_secs(60);
     let authority = Authority::in_memory(&RealNetwork).unwrap();
     let options = Options {
         listen: "127.0.0.1:0".parse().unwrap(),

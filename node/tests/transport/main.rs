@@ -14,4 +14,6 @@ mod real;
 mod several;
 mod simulated;
 mod speed;
+#[path = "../testkit/mod.rs"]
+mod testkit;
 mod versions;

@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::{EchoIngress, Node, closed, serve_as, until};
 use crate::memory::MemoryNetwork;
+use crate::testkit::log::Log;
 
 pub const SOON: Duration = Duration::from_secs(20);
 
@@ -302,35 +303,9 @@ async fn a_certificate_that_is_not_a_nodes_opens_no_connection_between_nodes() {
     assert!(matches!(&error, CallError::Stranger { why, .. } if why.contains("certificate")), "{error}");
 }
 
-/// What is logged on this thread while it lives.
-#[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
-
-impl std::io::Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().extend(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Log {
-    /// How many lines have all of this in them.
-    fn lines_with(&self, parts: &[&str]) -> usize {
-        let log = self.0.lock();
-        String::from_utf8_lossy(&log).lines().filter(|line| parts.iter().all(|part| line.contains(part))).count()
-    }
-}
-
 #[tokio::test]
 async fn that_two_nodes_have_certificates_of_different_authorities_is_logged_by_both() {
-    let log = Log::default();
-    let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
-    let _logged = tracing::subscriber::set_default(subscriber);
+    let log = Log::of_this_thread();
     let network: Arc<dyn Network> = Arc::new(RealNetwork);
     let [a, b] = [1, 2].map(|id| Member::start(&network, &Authority::in_memory(&*network).unwrap(), id));
     for _ in 0..3 {
@@ -341,7 +316,7 @@ async fn that_two_nodes_have_certificates_of_different_authorities_is_logged_by_
     until("the one that was asked has noticed", || b.counted("refused_certificate") > 1).await;
     assert_eq!(log.lines_with(&["WARN", &b.address(), "certificates of different authorities"]), 1);
     let parts = ["WARN", "address=127.0.0.1:", "was not let in", "another authority signed it"];
-    assert_eq!(log.lines_with(&parts), 1, "{}", String::from_utf8_lossy(&log.0.lock()));
+    assert_eq!(log.lines_with(&parts), 1, "{}", log.text());
 }
 
 #[tokio::test]

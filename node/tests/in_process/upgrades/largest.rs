@@ -119,19 +119,20 @@ const FAULTS: [Message; 3] = [
 
 async fn outlives_its_node(kind: DeviceKind) {
     assert_eq!([before::State::SIZE, after::State::SIZE], [STATE_BYTES_MAX; 2]);
-    let kept = Kept::new(1, kind, &Arc::new(Authority::in_memory(&RealNetwork).unwrap()));
-    let node = kept.start(register::<before::Actor>).await.unwrap();
-    let client = kept.client(&node, Options::with::<before::Actor>).await;
+    let authority = authority();
+    let kept = setup(1, kind, &authority);
+    let node = release::<before::Actor>(&kept).start().await;
+    let client = connect::<before::Actor>(&node, &authority).await;
     client.tell(Key(1), before::Message::Set { at: LAST, value: 7, by: 1 }).await.unwrap();
-    assert!(client.settle(Duration::from_secs(60)).await.unwrap().settled);
+    assert!(client.settle(PATIENCE).await.unwrap().settled);
     drop(client);
     assert!(node.drain().await.complete);
 
     // The first start converts it, and the second finds it as it is.
     for (start, counted) in [(1, 0), (2, 2)] {
         let began = Instant::now();
-        let node = kept.start(register::<after::Actor>).await.unwrap();
-        let client = kept.client(&node, Options::with::<after::Actor>).await;
+        let node = release::<after::Actor>(&kept).start().await;
+        let client = connect::<after::Actor>(&node, &authority).await;
         let is = |counted| Reply::Is { row: (7, counted), pair: Some(7), spare: 7, total: 12 };
         assert_eq!(client.ask(Key(1), Message::Read { at: LAST }).await.unwrap(), is(counted));
         println!("{kind:?}, start {start}: the first answer after {:?}", began.elapsed());

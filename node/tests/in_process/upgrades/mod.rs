@@ -2,30 +2,22 @@
 
 mod largest;
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringhold::client::{Client, Options};
-use ringhold::config;
-use ringhold::config::{Config, DeviceKind};
+use ringhold::client::Client;
+use ringhold::config::DeviceKind;
 use ringhold::membership::shards::ShardSet;
-use ringhold::node::{Environment, Error, Node, Storage};
+use ringhold::node::Node;
 use ringhold::{Key, Registry};
-use ringhold_cluster::jobs::Blocking;
-use ringhold_cluster::network::RealNetwork;
 use ringhold_cluster::tls::{Authority, Role};
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::outbox::shard_of;
-use ringhold_storage::blocks::InMemory;
-use ringhold_storage::checkpoints::{self, Checkpoints};
-use ringhold_storage::dead_letters::{self, DeadLetters};
-use ringhold_storage::raft_log::RaftLog;
 
-use crate::manual;
 use crate::ring::RingDevices;
-
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::setup::{Setup, authority, in_process, options, types};
+use crate::testkit::PATIENCE;
+use crate::testkit::net::free_address;
 
 /// In whole euros.
 #[ringhold::actor(name = "account")]
@@ -155,75 +147,31 @@ pub mod forgetful {
     pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
 }
 
-/// What a node keeps from one start to the next.
-struct Kept {
-    id: u8,
-    blocks: Arc<InMemory>,
-    log: Arc<InMemory>,
-    letters: Arc<dead_letters::InMemory>,
-    authority: Arc<Authority>,
-    kind: DeviceKind,
-    /// Where others know it.
-    listen: String,
-    join: Vec<String>,
+/// A node with one device of this kind, which has no actor types until it is given a [`release`].
+fn setup(id: u8, kind: DeviceKind, authority: &Authority) -> Setup {
+    let mut setup = Setup::new(id, authority, Registry::new);
+    setup.config.devices = in_process(&[kind], 2);
+    setup.devices = Arc::new(RingDevices::default());
+    setup
 }
 
-impl Kept {
-    fn new(id: u8, kind: DeviceKind, authority: &Arc<Authority>) -> Kept {
-        Kept {
-            id,
-            blocks: Arc::default(),
-            log: Arc::default(),
-            letters: Arc::new(dead_letters::InMemory::new(100)),
-            authority: authority.clone(),
-            kind,
-            listen: "127.0.0.1:0".into(),
-            join: Vec::new(),
-        }
-    }
-
-    async fn start(&self, register: impl FnOnce(&mut Registry)) -> Result<Node, Error> {
-        let device = config::Device {
-            kind: self.kind,
-            workers: Some(2),
-            host: config::Host::InProcess,
-            ..config::Device::default()
-        };
-        let mut config = Config { devices: config::Devices(vec![device]), ..Config::default() };
-        config.node.listen = self.listen.parse().unwrap();
-        config.node.name = Some(format!("n{}", self.id));
-        config.node.join = self.join.clone();
-        let mut registry = Registry::new();
-        register(&mut registry);
-        let storage = Storage {
-            node_id: uuid::Uuid::from_bytes([self.id; 16]).to_string(),
-            identity: self.authority.identity(Role::Node, &RealNetwork).unwrap(),
-            dead_letters: self.letters.clone(),
-            checkpoints: Some(Checkpoints::open(self.blocks.clone(), checkpoints::Options::default()).unwrap()),
-            jobs: Arc::new(Blocking),
-            control: Arc::new(RaftLog::open(self.log.clone(), Path::new("in memory")).unwrap()),
-            folder: None,
-        };
-        let environment =
-            Environment { network: Arc::new(RealNetwork), devices: Arc::new(RingDevices::default()), storage };
-        Node::start(&config, registry, environment).await
-    }
-
-    async fn client(&self, node: &Node, with: impl FnOnce(Options) -> Options) -> Client {
-        let identity = self.authority.identity(Role::Operator, &RealNetwork).unwrap();
-        Client::connect(with(Options::new(node.address().to_string(), identity))).await.unwrap()
-    }
+/// The same node, with all that it has stored, in a release that has this actor type.
+fn release<A: Actor>(setup: &Setup) -> Setup {
+    let mut setup = setup.clone();
+    setup.types = types![A];
+    setup
 }
 
-fn register<A: Actor>(registry: &mut Registry) {
-    registry.register::<A>().unwrap();
+async fn connect<A: Actor>(node: &Node, authority: &Authority) -> Client {
+    Client::connect(options(node, authority, Role::Operator).with::<A>()).await.unwrap()
 }
 
 async fn goes_on_with(kind: DeviceKind) {
     const ACTORS: u64 = 300;
-    let kept = Kept::new(1, kind, &Arc::new(Authority::in_memory(&RealNetwork).unwrap()));
-    let node = kept.start(register::<first::Actor>).await.unwrap();
-    let client = kept.client(&node, Options::with::<first::Actor>).await;
+    let authority = authority();
+    let kept = setup(1, kind, &authority);
+    let node = release::<first::Actor>(&kept).start().await;
+    let client = connect::<first::Actor>(&node, &authority).await;
     for key in 0..ACTORS {
         client.tell(Key(key), first::Message::Pay { amount: key as i32 - 100 }).await.unwrap();
     }
@@ -237,12 +185,12 @@ async fn goes_on_with(kind: DeviceKind) {
     drop(client);
     assert!(node.drain().await.complete);
 
-    let why = kept.start(register::<forgetful::Actor>).await.err().unwrap();
+    let why = release::<forgetful::Actor>(&kept).try_start().await.err().unwrap();
     assert!(why.to_string().contains("`State.balance` (i32) is gone, `State.cents` (i64) is new"), "{why}");
     assert!(why.to_string().contains("write `pub fn state(old: State) -> super::State` in `mod v1`"), "{why}");
 
-    let node = kept.start(register::<second::Actor>).await.unwrap();
-    let client = kept.client(&node, Options::with::<second::Actor>).await;
+    let node = release::<second::Actor>(&kept).start().await;
+    let client = connect::<second::Actor>(&node, &authority).await;
     let read = async |key: u64| {
         let second::Reply::Is { cents, payments } = client.ask(Key(key), second::Message::Read).await.unwrap();
         (cents, payments)
@@ -257,7 +205,7 @@ async fn goes_on_with(kind: DeviceKind) {
     }
 
     // A client of the former release goes on as before.
-    let old = kept.client(&node, Options::with::<first::Actor>).await;
+    let old = connect::<first::Actor>(&node, &authority).await;
     old.tell(Key(200), first::Message::Pay { amount: 5 }).await.unwrap();
     let first::Reply::Is { balance } = old.ask(Key(200), first::Message::Read).await.unwrap();
     assert_eq!((balance, read(200).await), (105, (10_500, 1)));
@@ -265,8 +213,8 @@ async fn goes_on_with(kind: DeviceKind) {
     assert!(node.drain().await.complete);
 
     // By now all is as the present version has it.
-    let node = kept.start(register::<second::Actor>).await.unwrap();
-    let client = kept.client(&node, Options::with::<second::Actor>).await;
+    let node = release::<second::Actor>(&kept).start().await;
+    let client = connect::<second::Actor>(&node, &authority).await;
     let second::Reply::Is { cents, payments } = client.ask(Key(200), second::Message::Read).await.unwrap();
     assert_eq!((cents, payments), (10_500, 1));
     drop(client);
@@ -299,22 +247,21 @@ async fn until_it_has(client: &Client, key: u64, wanted: i64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_of_two_releases_run_side_by_side_and_actors_move_to_the_newer_one_only() {
     let [stays, moves, moves_too] = [1, 2, 3];
-    let authority = Arc::new(Authority::in_memory(&RealNetwork).unwrap());
-    let mut old = Kept::new(1, DeviceKind::Cpu, &authority);
-    let before = old.start(register::<first::Actor>).await.unwrap();
-    manual::leave_shards(&before).await;
-    old.listen = before.address().to_string();
-    let client = old.client(&before, Options::with::<first::Actor>).await;
+    let authority = authority();
+    let mut old = setup(1, DeviceKind::Cpu, &authority);
+    old.config.node.listen = free_address();
+    let before = release::<first::Actor>(&old).start_member(None).await;
+    let client = connect::<first::Actor>(&before, &authority).await;
     for key in [stays, moves, moves_too] {
         client.tell(Key(key), first::Message::Pay { amount: 10 }).await.unwrap();
     }
     client.flush().await.unwrap();
 
-    let new = Kept { join: vec![old.listen.clone()], ..Kept::new(2, DeviceKind::Cpu, &authority) };
-    let after = new.start(register::<second::Actor>).await.unwrap();
+    let new = setup(2, DeviceKind::Cpu, &authority);
+    let after = release::<second::Actor>(&new).start_member(Some(&before)).await;
     let shards: ShardSet = [moves, moves_too].into_iter().map(|key| shard_of(Key(key))).collect();
     before.migrator().migrate_to(shards.clone(), 1).await.unwrap();
-    let updated = new.client(&after, Options::with::<second::Actor>).await;
+    let updated = connect::<second::Actor>(&after, &authority).await;
     until_it_has(&updated, moves, 1_000).await;
 
     // From the one release to the other, and back as far as the older one knows the message.
@@ -336,8 +283,8 @@ async fn nodes_of_two_releases_run_side_by_side_and_actors_move_to_the_newer_one
     // The last one is brought up to date.
     drop(client);
     before.drain().await;
-    let before = old.start(register::<second::Actor>).await.unwrap();
-    let client = old.client(&before, Options::with::<second::Actor>).await;
+    let before = release::<second::Actor>(&old).start().await;
+    let client = connect::<second::Actor>(&before, &authority).await;
     for (key, wanted) in [(stays, 1_300), (moves, 1_500), (moves_too, 1_000)] {
         until_it_has(&client, key, wanted).await;
     }

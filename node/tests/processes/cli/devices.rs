@@ -9,6 +9,8 @@ use ringhold_kernels::trial::skipped;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::testkit::{compile_library, fake};
+
 /// A machine with these libraries in its loader's path.
 struct Machine(TempDir);
 
@@ -20,22 +22,14 @@ impl Machine {
     /// Compiles a library from `kernels/tests/fake`, or from nothing, as `name`.
     fn with(self, name: &str, source: Option<&str>, defines: &[&str]) -> Machine {
         let source = match source {
-            Some(source) => Path::new(env!("CARGO_MANIFEST_DIR")).join("../kernels/tests/fake").join(source),
+            Some(source) => fake(source),
             None => {
                 let empty = self.0.path().join("empty.c");
                 fs::write(&empty, "").unwrap();
                 empty
             }
         };
-        // The compiler that links this test.
-        let compiled = Command::new("cc")
-            .args(["-shared", "-fPIC", "-o"])
-            .arg(self.0.path().join(name))
-            .args(defines.iter().map(|define| format!("-D{define}")))
-            .arg(source)
-            .status()
-            .expect("cc runs");
-        assert!(compiled.success());
+        compile_library(&source, &self.0.path().join(name), defines);
         self
     }
 

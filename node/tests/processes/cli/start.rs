@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use ringhold::client::{AskError, Client, Error, Options};
@@ -34,10 +34,6 @@ impl Node {
 
     fn json(&self, args: &[&str]) -> Value {
         self.run(&[args, &["--json"]].concat()).ends(0).json()
-    }
-
-    fn exit(&mut self) -> ExitStatus {
-        until("the node to exit", || self.process.try_wait().unwrap())
     }
 
     fn options(&self) -> Options {

@@ -1,8 +1,7 @@
 //! A node whose start takes long, as whatever watches it sees it: over HTTP, by its port, and as systemd.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::net::UdpSocket;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::Stdio;
@@ -14,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::{command, run, scratch};
 use crate::testkit::PATIENCE;
+use crate::testkit::net::{free_address, get};
 
 /// The socket that systemd listens on for news of its services.
 struct Systemd(UnixDatagram);
@@ -37,26 +37,15 @@ impl Systemd {
     }
 }
 
-fn get(port: u16, path: &str) -> (u16, Value) {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    write!(stream, "GET {path} HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), serde_json::from_str(body).unwrap())
-}
-
 #[test]
 fn a_node_that_waits_for_others_lives_and_says_so_from_the_first_moment() {
     let folder = scratch();
     Authority::open_or_create(&folder.path().join("tls"), &RealNetwork).unwrap();
     // Nobody is there to take it into a cluster: this socket answers nothing.
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let (own, http) = (UdpSocket::bind("127.0.0.1:0").unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
-    let (address, port) = (own.local_addr().unwrap().to_string(), http.local_addr().unwrap().port());
-    drop((own, http));
+    let (address, health) = (free_address().to_string(), free_address());
     let config = format!(
-        "[node]\nlisten = \"{address}\"\njoin = [\"{}\"]\n[health]\nlisten = \"127.0.0.1:{port}\"\n\
+        "[node]\nlisten = \"{address}\"\njoin = [\"{}\"]\n[health]\nlisten = \"{health}\"\n\
          [tls]\nca_file = \"tls/ca.pem\"\ncertificate_file = \"tls/node.pem\"\nkey_file = \"tls/node.key\"\n",
         silent.local_addr().unwrap()
     );
@@ -71,17 +60,17 @@ fn a_node_that_waits_for_others_lives_and_says_so_from_the_first_moment() {
     let told = systemd.hears(&format!("STATUS=starting: {waits}"));
     assert!(told.starts_with("WATCHDOG=1\n") && !told.contains("READY=1"), "{told}");
 
-    assert_eq!(get(port, "/live"), (200, json!({"live": true, "reasons": []})));
+    assert_eq!(get(health, "/live"), (200, json!({"live": true, "reasons": []})));
     let says_so = |what: &str, answer: &Value| {
         let why = answer["reasons"][0].as_str().unwrap();
         assert!(answer[what] == false && why.starts_with(&format!("the node is starting: {waits}")), "{answer}");
     };
     for what in ["ready", "serving"] {
-        let (status, answer) = get(port, &format!("/{what}"));
+        let (status, answer) = get(health, &format!("/{what}"));
         assert_eq!(status, 503);
         says_so(what, &answer);
     }
-    assert_eq!(get(port, "/devices"), (503, json!({"devices": []})));
+    assert_eq!(get(health, "/devices"), (503, json!({"devices": []})));
     let at = ["--tls", "tls", "--address", &address];
     says_so("ready", &run(folder.path(), &[&["health", "ready", "--json"], &at[..]].concat()).ends(1).json());
     // Since the health was asked for, the start has taken more than a moment.

@@ -1,20 +1,14 @@
 //! Where nodes are: what changes, what is wrong, and what nothing answers at.
 
-use std::iter;
 use std::net::UdpSocket;
-use std::sync::atomic::AtomicU16;
-use std::sync::atomic::Ordering::SeqCst;
 
 use ringhold_cluster::tls::Authority;
 
 use super::*;
 
-/// Addresses at which nothing listens. Their ports are below those that Linux gives to whatever asks for any.
+/// Addresses at which nothing listens.
 fn free<const N: usize>() -> [String; N] {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let of_this_process = 20_000 + (std::process::id() % 1_000) as u16 * 10;
-    let mut addresses = iter::repeat_with(|| format!("127.0.0.1:{}", of_this_process + NEXT.fetch_add(1, SeqCst)));
-    [(); N].map(|()| addresses.find(|address| UdpSocket::bind(address).is_ok()).unwrap())
+    [(); N].map(|()| free_address().to_string())
 }
 
 /// Waits until a log says this.

@@ -27,6 +27,7 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
+use crate::testkit::net::free_address;
 use crate::testkit::{self, Node, PATIENCE, ringhold};
 
 /// How a command ends to which no reply came in time.
@@ -73,7 +74,7 @@ impl Place {
         }
         // Where it was before, if it was: others know it there.
         let listen = std::fs::read_to_string(self.folder(&format!("{name}.address")));
-        let listen = listen.unwrap_or_else(|_| "127.0.0.1:0".into());
+        let listen = listen.unwrap_or_else(|_| free_address().to_string());
         let mut command = Command::new(&self.binary);
         command.stdin(Stdio::null());
         command.args(["node", "start", "--json", "--listen", &listen, "--data-dir"]).arg(self.folder(name));
@@ -179,19 +180,9 @@ impl Node {
         }
     }
 
-    fn kill(mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
-    }
-
     /// Waits until it has ended by itself; how.
     fn ended(mut self) -> Option<i32> {
-        let since = Instant::now();
-        while self.process.try_wait().unwrap().is_none() {
-            assert!(since.elapsed() < PATIENCE, "it runs on\n{}", self.log());
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        self.process.wait().unwrap().code()
+        self.exit().code()
     }
 }
 

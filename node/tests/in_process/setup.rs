@@ -1,0 +1,194 @@
+//! Starts nodes in this process, and connects to them.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::time::{Duration, Instant};
+
+use ringhold::Registry;
+use ringhold::client::Options;
+use ringhold::config::{self, Config, DeviceKind};
+use ringhold::device::host::{Devices, RealDevices};
+use ringhold::node::{Environment, Error, Node, Storage};
+use ringhold_cluster::control::state::Command;
+use ringhold_cluster::jobs::{Blocking, Jobs};
+use ringhold_cluster::network::{Network, RealNetwork};
+use ringhold_cluster::tls::{Authority, Identity, Role};
+use ringhold_storage::blocks::{self, Blocks, InMemory};
+use ringhold_storage::checkpoints::{self, Checkpoints};
+use ringhold_storage::dead_letters::{self, DeadLetters};
+use ringhold_storage::raft_log::RaftLog;
+
+use crate::testkit::PATIENCE;
+
+/// A function that returns a registry of these actor types.
+macro_rules! types {
+    ($($actor:ty),+) => {
+        || {
+            let mut registry = ringhold::Registry::new();
+            $(registry.register::<$actor>().unwrap();)+
+            registry
+        }
+    };
+}
+pub(crate) use types;
+
+/// What a node starts with, and what it keeps from one start to the next. A clone shares the storage.
+#[derive(Clone)]
+pub struct Setup {
+    pub config: Config,
+    pub types: fn() -> Registry,
+    pub network: Arc<dyn Network>,
+    pub devices: Arc<dyn Devices>,
+    pub jobs: Arc<dyn Jobs>,
+    /// `None` for a node that makes no checkpoints.
+    pub checkpoints: Option<Arc<dyn Blocks>>,
+    pub letters: Arc<dyn DeadLetters>,
+    id: u8,
+    identity: Identity,
+    log: Arc<InMemory>,
+}
+
+impl Setup {
+    /// Describes the node `n{id}`, with one CPU device and its storage in memory.
+    pub fn new(id: u8, authority: &Authority, types: fn() -> Registry) -> Setup {
+        let mut config = config(&[DeviceKind::Cpu], 1);
+        config.node.name = Some(format!("n{id}"));
+        Setup {
+            config,
+            types,
+            network: Arc::new(RealNetwork),
+            devices: Arc::new(RealDevices::default()),
+            jobs: Arc::new(Blocking),
+            checkpoints: Some(Arc::new(InMemory::default())),
+            letters: Arc::new(dead_letters::InMemory::new(10_000)),
+            id,
+            identity: authority.identity(Role::Node, &RealNetwork).unwrap(),
+            log: Arc::default(),
+        }
+    }
+
+    pub async fn try_start(&self) -> Result<Node, Error> {
+        let open = |blocks| Checkpoints::open(blocks, checkpoints::Options::default()).unwrap();
+        let storage = Storage {
+            node_id: uuid::Uuid::from_bytes([self.id; 16]).to_string(),
+            identity: self.identity.clone(),
+            dead_letters: self.letters.clone(),
+            checkpoints: self.checkpoints.clone().map(open),
+            jobs: self.jobs.clone(),
+            control: Arc::new(RaftLog::open(self.log.clone(), Path::new("in memory")).unwrap()),
+            folder: None,
+        };
+        let environment = Environment { network: self.network.clone(), devices: self.devices.clone(), storage };
+        // Boxed, so that this large future is not a part of every test's own.
+        Box::pin(Node::start(&self.config, (self.types)(), environment)).await
+    }
+
+    pub async fn start(&self) -> Node {
+        let began = Instant::now();
+        loop {
+            match self.try_start().await {
+                Ok(node) => return node,
+                // A node that has ended releases its port a moment later.
+                Err(Error::Transport(_)) if self.config.node.listen.port() != 0 && began.elapsed() < PATIENCE => {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+                Err(error) => panic!("{error}"),
+            }
+        }
+    }
+
+    /// Starts a member of a cluster in which shards move only when the test says so. `join` is another member.
+    pub async fn start_member(&self, join: Option<&Node>) -> Node {
+        let mut setup = self.clone();
+        setup.config.node.join = join.map(|node| node.address().to_string()).into_iter().collect();
+        let node = setup.start().await;
+        let cluster = node.cluster().expect("it has one");
+        if cluster.state().nodes.len() == 1 {
+            let manual = Command::Set { name: "rebalance".into(), value: "manual".into() };
+            cluster.control().propose(manual, PATIENCE).await.unwrap().unwrap();
+        }
+        node
+    }
+}
+
+/// Configures a node at any port of the loopback, with these devices in this process.
+pub fn config(kinds: &[DeviceKind], workers: u32) -> Config {
+    let mut config = Config { devices: in_process(kinds, workers), ..Config::default() };
+    config.node.listen = "127.0.0.1:0".parse().unwrap();
+    config
+}
+
+/// Configures devices that run in this process, each with so many workers.
+pub fn in_process(kinds: &[DeviceKind], workers: u32) -> config::Devices {
+    let (workers, host) = (Some(workers), config::Host::InProcess);
+    config::Devices(kinds.iter().map(|&kind| config::Device { kind, workers, host, ..Default::default() }).collect())
+}
+
+pub fn authority() -> Authority {
+    Authority::in_memory(&RealNetwork).unwrap()
+}
+
+/// Returns the options of a client of this node, whose asks outlast a busy machine.
+pub fn options(node: &Node, authority: &Authority, role: Role) -> Options {
+    let identity = authority.identity(role, &RealNetwork).unwrap();
+    Options { ask_deadline: PATIENCE, ..Options::new(node.address().to_string(), identity) }
+}
+
+/// A store in memory that is full when the test says so.
+pub struct Disk {
+    blocks: InMemory,
+    /// Puts until it is full.
+    room: AtomicU64,
+    refused: AtomicU64,
+}
+
+impl Disk {
+    pub fn new() -> Arc<Disk> {
+        Arc::new(Disk { blocks: InMemory::default(), room: AtomicU64::new(u64::MAX), refused: AtomicU64::new(0) })
+    }
+
+    pub fn fill_after(&self, puts: u64) {
+        self.room.store(puts, SeqCst);
+    }
+
+    pub fn make_room(&self) {
+        self.fill_after(u64::MAX);
+    }
+
+    /// Returns how many puts have found it full.
+    pub fn refused(&self) -> u64 {
+        self.refused.load(SeqCst)
+    }
+}
+
+impl Blocks for Disk {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, blocks::Error> {
+        self.blocks.get(key)
+    }
+
+    fn put(&self, key: &[u8], value: &[u8]) -> Result<(), blocks::Error> {
+        let room = self.room.fetch_update(SeqCst, SeqCst, |room| room.checked_sub(1));
+        if room.is_err() {
+            self.refused.fetch_add(1, SeqCst);
+            return Err(blocks::Error::DiskFull("the test's".into()));
+        }
+        self.blocks.put(key, value)
+    }
+
+    fn remove(&self, key: &[u8]) -> Result<(), blocks::Error> {
+        self.blocks.remove(key)
+    }
+
+    fn first_from(&self, key: &[u8]) -> Result<Option<Vec<u8>>, blocks::Error> {
+        self.blocks.first_from(key)
+    }
+
+    fn sync(&self) -> Result<(), blocks::Error> {
+        self.blocks.sync()
+    }
+
+    fn bytes_on_disk(&self) -> u64 {
+        self.blocks.bytes_on_disk()
+    }
+}
