@@ -47,7 +47,7 @@ impl Node {
     /// What a command that succeeds says, in JSON.
     #[track_caller]
     fn json(&self, args: &[&str]) -> Value {
-        let (code, stdout, stderr) = self.run(&[args, &["--json"]].concat());
+        let (code, stdout, stderr) = self.run(&testkit::for_json(args));
         assert_eq!(code, 0, "{args:?}: {stderr}\n{}", self.log());
         serde_json::from_str(&stdout).unwrap()
     }

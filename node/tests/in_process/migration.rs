@@ -1,6 +1,7 @@
 //! Shards move between the devices of a node while clients stream to their actors.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use ringhold::Key;
@@ -16,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::ring::RingDevices;
 use crate::setup::{Setup, authority, in_process, options, types};
-use crate::testkit::devices;
+use crate::testkit::{PATIENCE, devices};
 
 /// Counts what each client sends, and what of it is not the next of that client. Its answers are held until they are durable.
 #[ringhold::actor]
@@ -118,11 +119,11 @@ impl Random {
 }
 
 /// Streams numbered tells and asks until it is told to stop. Returns how many each actor of each type got.
-async fn stream(client: Client, number: u32, until: Instant) -> [Vec<u32>; 2] {
+async fn stream(client: Client, number: u32, stop: Arc<AtomicBool>) -> [Vec<u32>; 2] {
     let mut random = Random(u64::from(number) + 1);
     let mut sent = [vec![0u32; ACTORS as usize], vec![0u32; ACTORS as usize]];
     let mut asks: JoinSet<()> = JoinSet::new();
-    while Instant::now() < until {
+    while !stop.load(SeqCst) {
         for _ in 0..20 {
             let (key, ledgers) = (random.below(ACTORS), random.below(2) == 0);
             let next = &mut sent[usize::from(ledgers)][key as usize];
@@ -192,20 +193,20 @@ async fn shards_move_from_and_to_ring_kernels_under_clients_and_nothing_is_lost_
     move_under_clients(&[Emulated, Cpu, Emulated], Duration::from_secs(6), 6).await;
 }
 
-/// Moves shards between these devices, at least so often.
+/// Moves shards between these devices, for at least so long and more often than this.
 async fn move_under_clients(kinds: &[DeviceKind], lasts: Duration, at_least: usize) {
     let authority = authority();
     let setup = setup(&authority, kinds);
     let node = setup.start_member(None).await;
-    let until = Instant::now() + lasts;
+    let (until, stop) = (Instant::now() + lasts, Arc::new(AtomicBool::new(false)));
     let mut streams = Vec::new();
     for number in 0..CLIENTS {
-        streams.push(tokio::spawn(stream(client(&node, &authority).await, number, until)));
+        streams.push(tokio::spawn(stream(client(&node, &authority).await, number, stop.clone())));
     }
     let mut random = Random(77);
     let (mut moves, mut stood) = (0, Vec::new());
     let names: Vec<String> = node.router().devices().iter().map(|device| device.name.clone()).collect();
-    while Instant::now() < until {
+    while Instant::now() < until || moves <= at_least {
         let from = random.below(3) as u16;
         let to = (usize::from(from) + 1 + random.below(2) as usize) % 3;
         let own = node.router().shards().owned_by(from);
@@ -216,6 +217,7 @@ async fn move_under_clients(kinds: &[DeviceKind], lasts: Duration, at_least: usi
         stood.push(node.migrate(shards, &names[to]).await.unwrap().stood);
         moves += 1;
     }
+    stop.store(true, SeqCst);
     let mut sent = Vec::new();
     for stream in streams {
         sent.push(stream.await.unwrap());
@@ -232,7 +234,7 @@ async fn move_under_clients(kinds: &[DeviceKind], lasts: Duration, at_least: usi
         stood[moves / 2],
         stood[moves - 1]
     );
-    node.router().settled(Duration::from_secs(10)).await;
+    node.router().settled(PATIENCE).await;
     compare(&looker, &sent).await;
     looker.close().await.unwrap();
     node.drain().await;
@@ -257,7 +259,7 @@ async fn a_shard_of_a_thousand_actors_stands_still_for_a_moment() {
         client.tell(Key(*key), jotter::Message::Put { client: 0, number: 0 }).await.unwrap();
     }
     client.flush().await.unwrap();
-    node.router().settled(Duration::from_secs(10)).await;
+    node.router().settled(PATIENCE).await;
     let names: Vec<String> = node.router().devices().iter().map(|device| device.name.clone()).collect();
     let mut stood = Vec::new();
     for round in 0..20 {

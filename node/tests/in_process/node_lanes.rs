@@ -397,7 +397,9 @@ async fn what_a_node_out_of_reach_was_sent_becomes_dead_letters_but_for_what_is_
     // Nor is anything lost in silence where the sender ends meanwhile.
     cluster.stop(1).await;
     client.tell(Key(from), quick::Message::Send { to, count: COUNT }).await.unwrap();
-    client.flush().await.unwrap();
+    // A flush would only say that the node has the message. This answer says that its handler has run.
+    let quick::Reply::Is { sent, .. } = client.ask(Key(from), quick::Message::Read).await.unwrap();
+    assert_eq!(sent, 2 * COUNT);
     cluster.stop(0).await;
     assert_eq!(listed().len(), COUNT as usize);
     assert!(listed().iter().all(|(_, letter)| letter.reason == Reason::Stopping));

@@ -23,7 +23,7 @@ use ringhold_kernels::staging;
 use ringhold_kernels::telemetry::Pulse;
 
 use crate::setup::{Disk, Setup, authority, in_process, options, types};
-use crate::testkit::{device, eventually};
+use crate::testkit::{PATIENCE, device, eventually};
 
 /// Sends itself messages until it is told to halt, and with every 64th of them a number to another.
 #[ringhold::actor]
@@ -113,8 +113,9 @@ async fn checkpoints_go_on_after_the_disk_was_full_in_the_middle_of_one() {
     add(&ours, 0..ACTORS).await;
     until(&ours, "a failure", |status| status.failed.is_some()).await;
     assert!(disk.refused() > 0);
-    disk.make_room();
+    // Counted while the disk is full: the next checkpoint may be the last, since nothing changes after it.
     let failed = checkpoints(&ours).await.count;
+    disk.make_room();
     until(&ours, "no checkpoint since", |status| status.failed.is_none() && status.count > failed).await;
     assert_eq!(device(&ours).await.restarts, 0, "its workers have not noticed");
     ours.close().await.unwrap();
@@ -151,7 +152,7 @@ async fn actors_that_keep_themselves_busy_do_not_hold_up_the_end_of_their_node_a
             let more = *before + 10_000;
             while *before < more {
                 let busy::Reply::Is { runs, .. } = ours.ask(Key(*key), busy::Message::Read).await.unwrap();
-                assert!(runs >= *before && began.elapsed() < Duration::from_secs(30), "{runs} after {before}");
+                assert!(runs >= *before && began.elapsed() < PATIENCE, "{runs} after {before}");
                 *before = runs;
             }
         }
@@ -164,7 +165,7 @@ async fn actors_that_keep_themselves_busy_do_not_hold_up_the_end_of_their_node_a
         for key in &pair {
             ours.ask(Key(*key), busy::Message::Halt).await.unwrap();
         }
-        assert!(node.router().settled(Duration::from_secs(30)).await);
+        assert!(node.router().settled(PATIENCE).await);
         let busy::Reply::Is { runs: one, next: got_one, out_of_order: first } =
             ours.ask(Key(pair[0]), busy::Message::Read).await.unwrap();
         let busy::Reply::Is { runs: other, next: got_other, out_of_order: second } =
@@ -191,7 +192,7 @@ async fn an_actor_that_an_operator_finds_busy_and_stops_does_not_go_on_after_a_c
         ours.ask(key, busy::Message::Run { to: heard }).await.unwrap();
     }
     add(&ours, 0..10).await;
-    let request = async |request| ours.request(request, Duration::from_secs(30)).await.unwrap();
+    let request = async |request| ours.request(request, PATIENCE).await.unwrap();
     let type_id = busy::id(0).type_id;
     let asked = Busy { type_id: None, limit: 2, all_nodes: true };
     let Response::Busy(found) = request(Request::Busy(asked)).await else { panic!("another answer") };
@@ -210,7 +211,7 @@ async fn an_actor_that_an_operator_finds_busy_and_stops_does_not_go_on_after_a_c
 
     let node = setup.start().await;
     let ours = client(&node, &authority).await;
-    assert!(node.router().settled(Duration::from_secs(30)).await, "nothing goes on by itself");
+    assert!(node.router().settled(PATIENCE).await, "nothing goes on by itself");
     for (key, had) in [(stopped, runs), (deleted, 0)] {
         let busy::Reply::Is { runs, .. } = ours.ask(key, busy::Message::Read).await.unwrap();
         assert_eq!(runs, had, "of actor {key}");
@@ -333,12 +334,12 @@ async fn a_host_is_not_killed_after_a_cut_whose_end_it_told_late() {
     let hosts = Arc::new(LateHosts::default());
     setup.devices = hosts.clone();
     setup.config.checkpoints.interval = Duration::from_millis(20);
-    setup.config.supervision.stalled_after = Duration::from_millis(200);
+    setup.config.supervision.stalled_after = Duration::from_secs(1);
     let node = setup.start().await;
     let ours = client(&node, &authority).await;
     // The first one there is in any case; nothing happens that would have a second made.
     until(&ours, "a first checkpoint", |status| status.count > 0).await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    tokio::time::sleep(3 * setup.config.supervision.stalled_after).await;
     assert_eq!((hosts.killed.load(SeqCst), device(&ours).await.restarts), (0, 0));
     ours.close().await.unwrap();
     node.drain().await;

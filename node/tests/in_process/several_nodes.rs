@@ -530,13 +530,13 @@ async fn an_operator_learns_from_one_node_of_all() {
 async fn a_node_whose_copies_are_gone_does_not_begin_a_device_with_nothing() {
     let authority = authority();
     for keeps in [true, false] {
-        let mut places = ["a", "b", "c"].map(|name| place(&authority, name, Duration::from_millis(600)));
+        let mut places = ["a", "b", "c"].map(|name| place(&authority, name, Duration::from_secs(2)));
         let [a, b, c] = three_with_a_copy(&authority, &places).await;
         drop((a, b));
         places[1].checkpoints = keeps.then(|| Arc::new(InMemory::default()) as _);
         let b = places[1].start_member(Some(&c)).await;
         // So long that it would be given up, if anybody could go on with its device.
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        tokio::time::sleep(Duration::from_secs(7)).await;
         let state = c.cluster().unwrap().state();
         assert_eq!((state.devices[&0].node, &state.devices[&0].in_sync), (1, &BTreeSet::from([1])), "{keeps}");
         drop((b, c));

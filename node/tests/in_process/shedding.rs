@@ -182,7 +182,9 @@ async fn load_is_shed_in_the_stated_order_and_taken_again() {
         Err(other) => panic!("{other}"),
         Ok(_) => panic!("it was let in"),
     }
-    let admin = Client::connect(Options { admin: true, ..bench.options() }).await.expect("it is let in");
+    let admin = Client::connect(Options { admin: true, connect_deadline: PATIENCE, ..bench.options() })
+        .await
+        .expect("it is let in");
     assert_eq!(bench.ask(2, relay::Message::Read).await, Ok(0), "an actor that was not there before");
 
     // Then, messages that would make an actor.
@@ -190,7 +192,7 @@ async fn load_is_shed_in_the_stated_order_and_taken_again() {
     assert_eq!(bench.ask(3, relay::Message::Read).await, Err(Reason::Overloaded));
     bench.client.tell(Key(4), relay::Message::Read).await.unwrap();
     assert!(bench.ask(2, relay::Message::Read).await.is_ok());
-    assert_eq!(bench.overloaded_letters().await, 1);
+    assert_eq!(eventually("a dead letter", async || bench.overloaded_letters().await, |count| *count > 0).await, 1);
     // Of actors to actors they are let in.
     assert!(bench.ask(2, relay::Message::Pass { to: 5 }).await.is_ok());
     assert_eq!(bench.sunk(5).await, 1);

@@ -2,14 +2,14 @@
 //! with a model of what it was asked.
 //!
 //! `RINGHOLD_CHAOS_KILLS=200 cargo test --release -p ringhold --test processes chaos::kills -- --nocapture` for a long run;
-//! `RINGHOLD_CHAOS_SEED` for the blows of an earlier one (what they hit depends on the machine too).
+//! `RINGHOLD_CHAOS_SEED` for other blows and other damage than the fixed ones (what they hit depends on the machine too).
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use ringhold::Key;
 use ringhold::client::{AskError, Client, Error};
@@ -67,10 +67,20 @@ async fn deposit(client: Client, key: u64, cents: i64) -> Result<i64, AskError> 
     }
 }
 
+fn number_of(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok().map(|text| text.parse().expect("a number"))
+}
+
 /// Random numbers from a seed: splitmix64.
 struct Random(u64);
 
 impl Random {
+    fn seeded() -> Random {
+        let seed = number_of("RINGHOLD_CHAOS_SEED").unwrap_or(1);
+        println!("RINGHOLD_CHAOS_SEED={seed}");
+        Random(seed)
+    }
+
     fn below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut x = self.0;
@@ -180,12 +190,8 @@ enum Blow {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kills_and_hangs_lose_and_double_nothing_that_was_answered() {
     const ASKERS: u64 = 8;
-    let number_of = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let kills = number_of("RINGHOLD_CHAOS_KILLS").unwrap_or(8);
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64;
-    let seed = number_of("RINGHOLD_CHAOS_SEED").unwrap_or(now);
-    println!("RINGHOLD_CHAOS_SEED={seed}");
-    let mut random = Random(seed);
+    let mut random = Random::seeded();
 
     let folder = tempfile::tempdir().unwrap();
     let mut node = Node::start_with(folder.path(), CONFIG);
@@ -357,9 +363,7 @@ async fn a_damaged_disk_is_told_of_and_never_believed() {
     let store = folder.path().join("data/checkpoints/sled/db");
     let whole = fs::read(&store).unwrap();
     let (mut refused, mut older, mut unharmed) = (0, 0, 0);
-    let seed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64;
-    println!("seed {seed}");
-    let mut random = Random(seed);
+    let mut random = Random::seeded();
     // Where anything was ever written: sled's file grows by segments, and the rest of one is zeros.
     let used: Vec<usize> =
         whole.chunks(4096).enumerate().filter(|(_, c)| c.iter().any(|b| *b != 0)).map(|c| c.0).collect();

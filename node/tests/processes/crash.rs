@@ -1,7 +1,7 @@
 //! A real node with a real device host, which is killed and watched: what only processes can show.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use ringhold::Key;
@@ -52,13 +52,14 @@ async fn askers_under_kills(toml: &str) {
     let client = node.client().await;
 
     // Askers that never stop; the host is killed under them.
-    let until = Instant::now() + Duration::from_secs(4);
+    let stop = Arc::new(AtomicBool::new(false));
+    let replies: Arc<[AtomicU64; 8]> = Arc::default();
     let askers: Vec<_> = (0..8u64)
         .map(|key| {
-            let client = client.clone();
+            let (client, stop, replies) = (client.clone(), stop.clone(), replies.clone());
             tokio::spawn(async move {
                 let (mut replied, mut lost) = (0u64, 0u64);
-                while Instant::now() < until {
+                while !stop.load(SeqCst) {
                     match client.ask(Key(key), counter::Message::Add { amount: 1 }).await {
                         Ok(counter::Reply::Count { count }) => {
                             match checkpoints {
@@ -66,6 +67,7 @@ async fn askers_under_kills(toml: &str) {
                                 false => assert!(count <= replied + lost + 1, "nothing is handled twice"),
                             }
                             replied += 1;
+                            replies[key as usize].store(replied, SeqCst);
                         }
                         Err(AskError::NotHandled { reason: Reason::StateLost, .. }) => lost += 1,
                         Err(other) => panic!("{other}"),
@@ -76,20 +78,22 @@ async fn askers_under_kills(toml: &str) {
         })
         .collect();
     let mut pids = vec![];
-    for _ in 0..3 {
-        tokio::time::sleep(Duration::from_millis(800)).await;
-        let pid = loop {
-            let now = device(&client).await;
-            let pid = now.pid.expect("the device has a process of its own");
-            if now.state == DeviceState::Running && !pids.contains(&pid) {
-                break pid;
-            }
-            assert!(Instant::now() < until + PATIENCE, "there is no other process: {now:?}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        };
-        signal(pid, rustix::process::Signal::KILL);
-        pids.push(pid);
+    for is_killed in [true, true, true, false] {
+        let is_new =
+            |now: &DeviceStatus| now.state == DeviceState::Running && now.pid.is_some() && !pids.contains(&now.pid);
+        let pid = eventually("another host", async || device(&client).await, is_new).await.pid;
+        // Of two more replies to each asker, the second is from this host. An asker that has failed is reported below.
+        for (asker, replies) in askers.iter().zip(&*replies) {
+            let before = replies.load(SeqCst);
+            eventually("replies", async || replies.load(SeqCst), |now| *now >= before + 2 || asker.is_finished()).await;
+        }
+        if is_killed {
+            tokio::time::sleep(Duration::from_millis(600)).await;
+            signal(pid.expect("the device has a process of its own"), rustix::process::Signal::KILL);
+            pids.push(pid);
+        }
     }
+    stop.store(true, SeqCst);
     let (mut replied, mut lost) = (0, 0);
     for asker in askers {
         let (r, l) = asker.await.expect("every ask is answered, by a reply or by the news that state was lost");
@@ -392,7 +396,7 @@ async fn a_device_host_ends_with_its_node_even_if_that_is_killed() {
     let host = device(&client).await.pid.unwrap();
     node.process.kill().unwrap();
     node.process.wait().unwrap();
-    let deadline = Instant::now() + Duration::from_secs(5);
+    let deadline = Instant::now() + PATIENCE;
     // A dead process nobody waited for is a zombie until its new parent does; its state says so.
     let alive = || std::fs::read_to_string(format!("/proc/{host}/stat")).is_ok_and(|stat| !stat.contains(") Z "));
     while alive() {

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+use crate::testkit::PATIENCE;
+
 /// The demo, with a place of its own for its temporary folders.
 fn demo(temporary: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringhold"));
@@ -71,7 +73,7 @@ fn until_nobody_is_left(temporary: &Path) {
         if left.is_empty() {
             return;
         }
-        assert!(since.elapsed() < Duration::from_secs(20), "still there: {left:#?}");
+        assert!(since.elapsed() < PATIENCE, "still there: {left:#?}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

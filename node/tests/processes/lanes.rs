@@ -38,7 +38,14 @@ async fn client(address: &str, folder: &Path) -> Client {
     let mut options = options.with::<account::Actor>().with::<counter::Actor>();
     options.ask_deadline = PATIENCE;
     options.connect_deadline = Duration::from_millis(500);
-    Client::connect(options).await.unwrap()
+    // So short a deadline makes reconnects quick, and may be too short for a busy machine.
+    let since = Instant::now();
+    loop {
+        match Client::connect(options.clone()).await {
+            Ok(client) => return client,
+            Err(error) => assert!(since.elapsed() < PATIENCE, "{error}"),
+        }
+    }
 }
 
 /// Deposits and additions one after the other: each answer has to be that of a plain sequential program.

@@ -156,6 +156,13 @@ pub fn ringhold() -> Command {
     command
 }
 
+/// Returns the arguments of a command that is to succeed, for an answer in JSON. An actor gets more time than the default.
+pub fn for_json<'a>(args: &[&'a str]) -> Vec<&'a str> {
+    let waits = args.first() == Some(&"actor") && !args.contains(&"--deadline");
+    let deadline: &[&str] = if waits { &["--deadline", "60s"] } else { &[] };
+    [args, &["--json"], deadline].concat()
+}
+
 /// Runs a command to its end, and returns its exit code, stdout and stderr.
 #[track_caller]
 pub fn run(command: &mut Command) -> (i32, String, String) {

@@ -329,6 +329,7 @@ async fn a_node_without_room_holds_its_client_back_and_loses_nothing() {
             client.flush().await.unwrap();
         }
     });
+    until("the node holds back", || node.counters().held_back_room.load(Relaxed) > 0).await;
     // Held back somewhere between the outbox, the windows and the node's buffer.
     let mut last = u64::MAX;
     loop {
@@ -341,7 +342,6 @@ async fn a_node_without_room_holds_its_client_back_and_loses_nothing() {
     }
     assert!(last < 399_999, "the teller was never held back");
     assert_eq!(node.ingress.count.load(SeqCst), 0);
-    assert!(node.counters().held_back_room.load(Relaxed) > 0);
     // Another client is not concerned as soon as there is room for its message.
     for slots in [1, 10, 1_000] {
         node.ingress.make_room(slots);
@@ -366,7 +366,14 @@ async fn a_client_that_does_not_read_its_answers_is_bounded() {
         }
     };
     // A million asks and nobody who reads: the node stops to read, and the writer can go no further.
-    assert!(tokio::time::timeout(Duration::from_secs(3), write).await.is_err());
+    let held_back = async {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        until("the session is held back", || node.server.sessions().status()[0].held_back).await;
+    };
+    tokio::select! {
+        () = write => panic!("the writer was never held back"),
+        () = held_back => {}
+    }
     assert!(node.ingress.count.load(SeqCst) < 900_000);
     let sessions = node.server.sessions().status();
     assert!(sessions[0].held_back, "{sessions:?}");

@@ -16,8 +16,8 @@ use ringhold_kernels::outbox::shard_of;
 
 use crate::ring::RingDevices;
 use crate::setup::{Setup, authority, in_process, options, types};
-use crate::testkit::PATIENCE;
 use crate::testkit::net::free_address;
+use crate::testkit::{PATIENCE, eventually};
 
 /// In whole euros.
 #[ringhold::actor(name = "account")]
@@ -181,7 +181,8 @@ async fn goes_on_with(kind: DeviceKind) {
     }
     // Due once the next release runs.
     client.tell(Key(7), first::Message::PayLater { amount: 1_000, after_us: 3_000_000 }).await.unwrap();
-    client.flush().await.unwrap();
+    // Its timer is set once the next message is answered.
+    client.ask(Key(7), first::Message::Read).await.unwrap();
     drop(client);
     assert!(node.drain().await.complete);
 
@@ -275,7 +276,8 @@ async fn nodes_of_two_releases_run_side_by_side_and_actors_move_to_the_newer_one
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     // Its payment in cents, which it can send again later; to the older node it is no message.
-    assert_eq!((new.letters.count(), old.letters.count()), (1, 1));
+    let letters = async || (new.letters.count(), old.letters.count());
+    assert_eq!(eventually("a dead letter on each node", letters, |&(new, old)| new > 0 && old > 0).await, (1, 1));
 
     let why = after.migrator().migrate_to(shards, 0).await.unwrap_err().to_string();
     assert!(why.contains("this node's version of `account`"), "{why}");

@@ -33,7 +33,7 @@ impl Node {
     }
 
     fn json(&self, args: &[&str]) -> Value {
-        self.run(&[args, &["--json"]].concat()).ends(0).json()
+        self.run(&testkit::for_json(args)).ends(0).json()
     }
 
     fn options(&self) -> Options {
@@ -56,7 +56,9 @@ fn refuses(folder: &Path, args: &[&str], code: i32, says: &[&str]) {
 fn a_device_restarts_after_an_upgrade_has_replaced_the_program() {
     let folder = tempfile::tempdir().unwrap();
     let program = folder.path().join("ringhold");
-    fs::copy(env!("CARGO_BIN_EXE_ringhold"), &program).unwrap();
+    // A child of another test could inherit a file that this process writes, and then the file could not be executed.
+    let copied = std::process::Command::new("cp").arg(env!("CARGO_BIN_EXE_ringhold")).arg(&program).status();
+    assert!(copied.unwrap().success());
     let mut command = std::process::Command::new(&program);
     command.args(["node", "start", "--listen", "127.0.0.1:0", "--json"]).current_dir(folder.path());
     let node = Node::spawn(&mut command, folder.path().join("log"), folder).unwrap();

@@ -127,7 +127,7 @@ impl Node {
     /// What a command says that succeeds.
     #[track_caller]
     fn json(&self, args: &[&str]) -> Value {
-        let (code, stdout, stderr) = self.run(&[args, &["--json"]].concat());
+        let (code, stdout, stderr) = self.run(&testkit::for_json(args));
         assert_eq!(code, 0, "{args:?}: {stderr}{stdout}\n{}", self.log());
         serde_json::from_str(&stdout).unwrap()
     }

@@ -166,12 +166,20 @@ fn a_migration_is_waited_for_however_long_it_takes_and_that_is_shown() {
     let host = a.json(&["status"])["devices"][0]["pid"].as_i64().unwrap();
     let signal = |signal| kill_process(Pid::from_raw(host as i32).unwrap(), signal).unwrap();
     signal(Signal::STOP);
-    let (code, stdout, stderr) = std::thread::scope(|scope| {
-        let moving = scope.spawn(|| a.run(&["cluster", "migrate", "0", "--to", "1", "--deadline", "1s"]));
-        std::thread::sleep(Duration::from_millis(2_500));
+    let said = place.folder("migrate.log");
+    let mut migrate = ringhold();
+    migrate.args(["cluster", "migrate", "0", "--to", "1", "--deadline", "1s", "--address", &a.address, "--data-dir"]);
+    migrate.arg(&a.folder).stderr(std::fs::File::create(&said).unwrap());
+    let said = || std::fs::read_to_string(&said).unwrap();
+    let (code, stdout, _) = std::thread::scope(|scope| {
+        let moving = scope.spawn(|| testkit::run(&mut migrate));
+        testkit::until("its progress", || (said().contains("shards moved") || moving.is_finished()).then_some(()));
+        // Longer than its deadline.
+        std::thread::sleep(Duration::from_millis(1_200));
         signal(Signal::CONT);
         moving.join().unwrap()
     });
+    let stderr = said();
     assert_eq!(code, 0, "{stdout}{stderr}{}", a.log());
     assert!(stderr.contains("0 of 1 shards moved"), "{stderr}");
 }
