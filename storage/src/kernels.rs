@@ -98,7 +98,7 @@ impl Kernels {
             Err(e) => notes.push(format!("the compiled kernel {} cannot be read: {e}", path.display())),
         }
         let code = make()?;
-        if let Err(e) = self.keep(&path, recipe, &code) {
+        if let Err(e) = self.write_entry(&path, recipe, &code) {
             notes.push(format!(
                 "the compiled kernel cannot be kept in {} ({e}): it is compiled again at every start",
                 self.folder.display()
@@ -114,7 +114,7 @@ impl Kernels {
         Ok(path)
     }
 
-    fn keep(&self, path: &Path, recipe: &Recipe, code: &[u8]) -> io::Result<()> {
+    fn write_entry(&self, path: &Path, recipe: &Recipe, code: &[u8]) -> io::Result<()> {
         self.replace(path, &[MAGIC, recipe.digest().as_ref(), hash(code).as_ref(), code])?;
         self.forget_the_oldest()
     }

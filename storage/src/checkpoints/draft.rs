@@ -7,13 +7,13 @@ use ringhold_kernels::checkpoint::{self, Record, Splitter};
 use ringhold_kernels::id::TypeId;
 
 use super::layout::{ABOUT, CHUNK_BYTES, PartInfo, carried, chunk_key, chunk_name, empty_chunk, manifest_key, seal};
-use super::{About, Error, Kept, Loose, Manifest, PARTS_MAX, Part, Store};
+use super::{About, Error, Manifest, PARTS_MAX, Part, Store};
 use crate::blocks::hold;
 
 /// A checkpoint that is being written. Dropping it leaves nothing behind.
 pub struct Draft {
     store: Arc<Store>,
-    place: Place,
+    place: Placement,
     device: String,
     epoch: u64,
     base: Option<u64>,
@@ -33,7 +33,7 @@ pub struct Written {
 
 /// Where a draft goes when it commits.
 #[derive(Clone, Copy)]
-pub(super) enum Place {
+pub(super) enum Placement {
     /// After all checkpoints of its device.
     Newest,
     /// In place of the checkpoint with the same epoch.
@@ -59,17 +59,9 @@ struct Writing {
 const KEYS_AHEAD_FROM: u32 = 32;
 const KEYS_AHEAD: u32 = 64;
 
-/// After a commit, this many obsolete chunks are removed, plus twice the number that the commit wrote. So there is never more to
-/// remove than was ever kept.
-const SWEPT_MIN: u64 = 16;
-
 impl Draft {
-    pub(super) fn new(store: Arc<Store>, place: Place, device: &str, epoch: u64, base: Option<u64>) -> Draft {
-        let set = {
-            let mut state = hold(&store.state);
-            state.next_set += 1;
-            state.next_set - 1
-        };
+    pub(super) fn new(store: Arc<Store>, place: Placement, device: &str, epoch: u64, base: Option<u64>) -> Draft {
+        let set = hold(&store.catalog).new_set();
         let (parts, counts) = Default::default();
         let reopened = store.blocks.reopened();
         Draft { store, place, device: device.into(), epoch, base, set, reopened, parts, counts }
@@ -139,8 +131,8 @@ impl Draft {
             part.keys = part.chunks;
         }
         let manifest = Arc::new(self.manifest(about.at_us, about.ring_pairs));
-        if let Place::Newest = self.place {
-            hold(&self.store.state).coming.insert(self.device.clone(), manifest.clone());
+        if let Placement::Newest = self.place {
+            hold(&self.store.catalog).set_pending(&manifest);
         }
         Ok(Written { draft: self, manifest })
     }
@@ -214,11 +206,11 @@ impl Written {
 
 impl Drop for Written {
     fn drop(&mut self) {
-        let mut state = hold(&self.draft.store.state);
-        state.has_come(&self.manifest);
+        let mut catalog = hold(&self.draft.store.catalog);
+        catalog.clear_pending(&self.manifest);
         if !std::mem::take(&mut self.draft.parts).is_empty() {
             // Its chunks are removed once they are no longer being sent.
-            state.loose.push(Loose::from(self.manifest.clone()));
+            catalog.discard(self.manifest.clone());
         }
     }
 }
@@ -226,17 +218,12 @@ impl Drop for Written {
 impl Drop for Draft {
     fn drop(&mut self) {
         if !self.parts.is_empty() {
-            hold(&self.store.state).loose.push(Loose::from(Arc::new(self.manifest(0, 0))));
+            hold(&self.store.catalog).discard(Arc::new(self.manifest(0, 0)));
         }
     }
 }
 
 impl Store {
-    pub(super) fn sweep_after(&self, committed: &Manifest) {
-        // An error that prevents the removal will also stop the next commit.
-        let _ = self.sweep(SWEPT_MIN + 2 * committed.chunks());
-    }
-
     /// Fails if the store was reopened: earlier writes may then be lost, even if a later sync succeeds.
     pub(super) fn check_open(&self, reopened: u64) -> Result<(), Error> {
         match self.blocks.reopened() == reopened {
@@ -246,19 +233,20 @@ impl Store {
     }
 
     /// Writes a manifest, whose chunks are durable, and syncs it.
-    fn publish(&self, manifest: &Arc<Manifest>, place: Place, reopened: u64) -> Result<(), Error> {
+    fn publish(&self, manifest: &Arc<Manifest>, place: Placement, reopened: u64) -> Result<(), Error> {
         let _manifests = hold(&self.manifests);
         // The checkpoints that it replaces.
         let mut over: BTreeMap<u64, Option<Arc<Manifest>>> = BTreeMap::new();
         {
-            let state = hold(&self.state);
-            let device = state.devices.get(&manifest.device);
-            match (place, device) {
-                (Place::Newest, _) => state.admit(&manifest.device, manifest.epoch, manifest.base)?,
-                (Place::Alone, Some(device)) => {
-                    over.extend(device.epochs.iter().map(|(epoch, entry)| (*epoch, entry.manifest.clone())));
+            let catalog = hold(&self.catalog);
+            match place {
+                Placement::Newest => catalog.admit(&manifest.device, manifest.epoch, manifest.base)?,
+                Placement::Alone => {
+                    over.extend(
+                        catalog.checkpoints(&manifest.device).map(|(epoch, entry)| (*epoch, entry.manifest.clone())),
+                    );
                 }
-                (Place::Alone, None) | (Place::Own, _) => {}
+                Placement::Own => {}
             }
         }
         for epoch in over.keys() {
@@ -267,16 +255,7 @@ impl Store {
         self.blocks.put(&manifest.key(), &manifest.to_value())?;
         self.blocks.sync()?;
         self.check_open(reopened)?;
-        let mut state = hold(&self.state);
-        let device = state.devices.entry(manifest.device.clone()).or_default();
-        let newest = device.epochs.keys().next_back().copied();
-        // A checkpoint on top of the newest one leaves nothing to prune.
-        device.unpruned |= manifest.base.is_none() || manifest.base != newest;
-        device.epochs.retain(|epoch, _| !over.contains_key(epoch));
-        let old = device.epochs.insert(manifest.epoch, Kept { manifest: Some(manifest.clone()), damage: None });
-        state.has_come(manifest);
-        over.extend(old.map(|entry| (manifest.epoch, entry.manifest)));
-        state.loose.extend(over.into_values().flatten().map(Loose::from));
+        hold(&self.catalog).commit(manifest, over);
         Ok(())
     }
 }

@@ -77,9 +77,8 @@ impl Checkpoints {
 
     /// Returns the chain of a device's newest checkpoint that is not known to be damaged. It is empty if there is none.
     fn newest_chain(&self, device: &str) -> Vec<Arc<Manifest>> {
-        let state = hold(&self.0.state);
-        let epochs = state.devices.get(device).into_iter().flat_map(|device| device.epochs.keys().rev());
-        epochs.copied().find_map(|epoch| state.chain(device, epoch).ok()).unwrap_or_default()
+        let catalog = hold(&self.0.catalog);
+        catalog.checkpoints(device).rev().find_map(|(epoch, _)| catalog.chain(device, *epoch).ok()).unwrap_or_default()
     }
 
     /// Copies what `store` has under `name` into this store, as the replica of the device with this number. `store` may be this

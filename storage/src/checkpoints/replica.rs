@@ -13,7 +13,7 @@
 use std::sync::Arc;
 
 use super::layout::{PartInfo, Reader, empty_chunk, seal, unseal};
-use super::{About, Checkpoints, Draft, Error, Kept, Manifest, Part};
+use super::{About, Checkpoints, Draft, Error, Manifest, Part};
 use crate::blocks::hold;
 
 const PREFIX: &str = "replica/";
@@ -174,15 +174,13 @@ fn push(parts: &mut Vec<(u32, Vec<u8>)>, info: PartInfo, chunk: Vec<u8>) {
 impl Checkpoints {
     /// Returns a device's newest checkpoint, as far as is known without reading it.
     pub fn newest(&self, device: &str) -> Option<Mark> {
-        let state = hold(&self.0.state);
-        let (_, kept) = state.devices.get(device)?.epochs.last_key_value()?;
-        kept.manifest.as_deref().map(Mark::of)
+        hold(&self.0.catalog).newest_manifest(device).map(Mark::of)
     }
 
     /// Returns the checkpoint that is written but not yet durable, if there is one, or else the newest.
     pub fn newest_written(&self, device: &str) -> Option<Mark> {
-        let coming = hold(&self.0.state).coming.get(device).map(|manifest| Mark::of(manifest));
-        coming.or_else(|| self.newest(device))
+        let pending = hold(&self.0.catalog).pending(device).map(|manifest| Mark::of(manifest));
+        pending.or_else(|| self.newest(device))
     }
 
     /// Returns what a copy lacks of a device's [newest written](Checkpoints::newest_written) checkpoint, in the order to send.
@@ -192,15 +190,15 @@ impl Checkpoints {
     /// If the device has no checkpoint, or its newest is damaged.
     pub fn lacks(&self, device: &str, has: Option<Mark>) -> Result<Vec<Sending>, Error> {
         let chain = {
-            let state = hold(&self.0.state);
-            let coming = state.coming.get(device);
-            let below = match coming {
-                Some(coming) => coming.base,
-                None => Some(state.newest(device).ok_or_else(|| Error::Unknown { device: device.into(), epoch: 0 })?),
+            let catalog = hold(&self.0.catalog);
+            let pending = catalog.pending(device);
+            let below = match pending {
+                Some(pending) => pending.base,
+                None => Some(catalog.newest(device).ok_or_else(|| Error::Unknown { device: device.into(), epoch: 0 })?),
             };
-            let mut chain: Vec<Arc<Manifest>> = coming.cloned().into_iter().collect();
+            let mut chain: Vec<Arc<Manifest>> = pending.cloned().into_iter().collect();
             if let Some(epoch) = below {
-                chain.extend(state.chain(device, epoch)?);
+                chain.extend(catalog.chain(device, epoch)?);
             }
             chain
         };
@@ -230,27 +228,14 @@ impl Checkpoints {
 
     /// Returns the numbers of the devices that have copies here.
     pub fn replicas(&self) -> Vec<u16> {
-        hold(&self.0.state).devices.keys().filter_map(|name| replica_of(name)).collect()
+        hold(&self.0.catalog).devices().filter_map(|name| replica_of(name)).collect()
     }
 
     /// Forgets a whole copy.
     pub fn forget_replica(&self, device: u16) -> Result<(), Error> {
         let name = replica_name(device);
         let store = &*self.0;
-        {
-            let _manifests = hold(&store.manifests);
-            let epochs: Vec<u64> = match hold(&store.state).devices.get(&name) {
-                Some(device) => device.epochs.keys().rev().copied().collect(),
-                None => Vec::new(),
-            };
-            for epoch in epochs {
-                store.blocks.remove(&super::layout::manifest_key(&name, epoch))?;
-                let mut state = hold(&store.state);
-                let removed = state.devices.get_mut(&name).and_then(|device| device.epochs.remove(&epoch));
-                state.loose.extend(removed.and_then(|kept: Kept| kept.manifest).map(super::Loose::from));
-            }
-            hold(&store.state).devices.remove(&name);
-        }
+        store.remove_manifests(&name)?;
         store.blocks.remove(&term_key(&name))?;
         self.forget_adoptions(&name, u64::MAX)?;
         store.blocks.sync()?;
@@ -396,7 +381,7 @@ impl Replica {
     /// Begins to receive a checkpoint. Returns `None` if its base is no longer usable.
     fn begin(&mut self, piece: &Piece) -> Result<Option<Arriving>, Error> {
         let Piece { mark, base, after, .. } = *piece;
-        let newest = hold(&self.store.0.state).newest(&self.name);
+        let newest = hold(&self.store.0.catalog).newest(&self.name);
         let begun = match base {
             None if newest.is_some_and(|newest| newest >= mark.epoch) => {
                 self.store.begin_instead(&self.name, mark.epoch)

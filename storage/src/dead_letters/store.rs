@@ -219,7 +219,7 @@ impl DeadLetters for Store {
             state.waiting_bytes += letter.bytes();
             state.waiting.insert(number, letter.clone());
             for out in state.position.trim(shared.kept_max) {
-                state.let_go(out);
+                state.forget_letter(out);
             }
         }
         state.position.totals.lost += lost;
@@ -275,7 +275,7 @@ impl DeadLetters for Store {
     fn remove(&self, numbers: &BTreeSet<u64>, why: Removal) -> u64 {
         let mut state = hold(&self.shared.state);
         let out = state.position.remove(numbers, why);
-        out.iter().for_each(|number| state.let_go(*number));
+        out.iter().for_each(|number| state.forget_letter(*number));
         state.moved |= !out.is_empty();
         drop(state);
         self.shared.wake.notify_one();
@@ -308,7 +308,7 @@ impl DeadLetters for Store {
 
 impl State {
     /// Forgets a letter that has left the queue. It may be on the disk, or being written right now.
-    fn let_go(&mut self, number: u64) {
+    fn forget_letter(&mut self, number: u64) {
         if let Some(letter) = self.waiting.remove(&number) {
             self.waiting_bytes -= letter.bytes();
         }

@@ -1,0 +1,390 @@
+//! The store on sled 0.34. It hides these quirks of sled:
+//!
+//! - `flush` is not an fsync on Linux. It hands data to the disk, but flushes neither the file's length nor the disk's own cache.
+//!   So the file is fsynced as well.
+//! - sled reuses parts of its file (*segments*) once their contents are written elsewhere, and assumes that this is durable after
+//!   `flush`. A power failure could then lose data that was synced long ago. So the file is also fsynced after every eighth of a
+//!   segment that is put, concurrently with the next eighth. That suffices because a segment is reused a whole segment later at
+//!   the earliest, and sled writes up to three bytes for each byte that is put.
+//! - Pages over a quarter of a segment go to separate files, which are not fsynced and leak. A page has at most about twenty
+//!   values, so 4 MiB segments and values of at most 32 KiB produce no such files. Larger segments would work too, but a commit
+//!   waits for the segment that is being written.
+//! - sled ends a damaged log at the damage, and silently drops the rest. [`Blocks::lost_syncs`] detects this: the number of the
+//!   last sync is stored both in sled and in a file beside it.
+//! - After a failed fsync, Linux marks the pages as clean, and reads return data that is not on the disk. So a store is reopened
+//!   only after its files are dropped from the page cache.
+//! - Opening fails while an earlier handle is still closing, so it is retried. It can also panic on a damaged file, and that
+//!   panic becomes an error.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex};
+use std::thread::Builder;
+
+use super::{Blocks, Error, VALUE_BYTES_MAX, hold};
+use crate::opening::{is_locked, open_patiently};
+use crate::shortage::Shortage;
+
+/// The store in a folder.
+///
+/// | name | what |
+/// |---|---|
+/// | `sled/` | sled's files |
+/// | `SYNCED` | the number of the last sync, u64, and the crc32 of these eight bytes, u32; little-endian |
+pub struct Sled {
+    path: PathBuf,
+    db: sled::Db,
+    /// Holds the number of the last sync.
+    syncs: sled::Tree,
+    log: Arc<Log>,
+    /// Requests an fsync of the log while the next values are written. Sending waits until the previous one is done.
+    fsync: SyncSender<()>,
+    synced: File,
+    /// The number of the last sync. Locked during a sync, so that the numbers are written in order.
+    count: Mutex<u64>,
+    segment_bytes: usize,
+    /// The approximate number of bytes written since the log was last fsynced.
+    unsynced: AtomicUsize,
+    lost_syncs: u64,
+}
+
+/// sled's file, for fsync.
+struct Log {
+    path: PathBuf,
+    file: File,
+    /// An fsync has failed. The cached data may never reach the disk, and no later fsync would report that.
+    failed: AtomicBool,
+    /// Held during an fsync, because the system reports a failure to only one of several concurrent fsyncs.
+    one: Mutex<()>,
+    /// The file as of the last fsync, if a test asks for it.
+    #[cfg(test)]
+    fsynced: std::sync::OnceLock<Mutex<Vec<u8>>>,
+    #[cfg(test)]
+    is_late: AtomicBool,
+}
+
+impl Log {
+    fn fsync(&self) -> Result<(), Error> {
+        let _one = hold(&self.one);
+        self.check()?;
+        let done = self.file.sync_data().map_err(|source| Error::NotSynced { path: self.path.clone(), source });
+        self.failed.fetch_or(done.is_err(), Ordering::Relaxed);
+        #[cfg(test)]
+        if let Some(fsynced) = self.fsynced.get() {
+            *hold(fsynced) = fs::read(self.path.join("sled/db")).unwrap();
+        }
+        done
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        match self.failed.load(Ordering::Relaxed) {
+            false => Ok(()),
+            true => {
+                let source = io::Error::other("an earlier sync failed");
+                Err(Error::NotSynced { path: self.path.clone(), source })
+            }
+        }
+    }
+}
+
+const SEGMENT_BYTES: usize = 4 << 20;
+const CACHE_BYTES: u64 = 32 << 20;
+const SYNCS_KEY: &[u8] = b"syncs";
+
+impl Sled {
+    /// Opens the store, and creates it if it does not exist.
+    pub fn open(path: &Path) -> Result<Sled, Error> {
+        Sled::open_sized(path, SEGMENT_BYTES)
+    }
+
+    fn open_sized(path: &Path, segment_bytes: usize) -> Result<Sled, Error> {
+        let folder = path.join("sled");
+        DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(io_at("make the folder", &folder))?;
+        let config = sled::Config::new().path(&folder).segment_size(segment_bytes).cache_capacity(CACHE_BYTES);
+        let opened = catch_unwind(AssertUnwindSafe(|| {
+            let db = open_patiently(&config)?;
+            let syncs = db.open_tree(SYNCS_KEY)?;
+            let count = syncs.get(SYNCS_KEY)?;
+            Ok((db, syncs, count))
+        }));
+        let (db, syncs, count) = match opened {
+            Ok(Ok(opened)) => opened,
+            Ok(Err(error)) if is_locked(&error) => return Err(Error::InUse(path.into())),
+            Ok(Err(error)) => return Err(sled_at("open", path)(error)),
+            Err(panic) => {
+                return Err(match Shortage::in_panic(&*panic) {
+                    Some(what) => Error::Shortage { doing: "open", path: path.into(), what },
+                    None => damaged(path, "sled panicked over it".into()),
+                });
+            }
+        };
+        let count = match count {
+            Some(bytes) => u64::from_le_bytes(
+                bytes.as_ref().try_into().map_err(|_| damaged(path, "the number of its last sync".into()))?,
+            ),
+            None => 0,
+        };
+        let file = folder.join("db");
+        let log = Arc::new(Log {
+            path: path.into(),
+            file: File::open(&file).map_err(io_at("open", &file))?,
+            failed: AtomicBool::new(false),
+            one: Mutex::default(),
+            #[cfg(test)]
+            fsynced: Default::default(),
+            #[cfg(test)]
+            is_late: Default::default(),
+        });
+        let synced_path = path.join("SYNCED");
+        let mut options = OpenOptions::new();
+        let options = options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        let synced = options.open(&synced_path).map_err(io_at("open", &synced_path))?;
+        let witnessed = read_sync_count(&synced).map_err(io_at("read", &synced_path))?;
+        // sled makes files and renames them when it opens, and at no other time.
+        sync_tree(path).map_err(io_at("sync", path))?;
+        let (fsync, wanted) = sync_channel::<()>(0);
+        let synced_log = log.clone();
+        let syncs_beside = move || wanted.iter().for_each(|()| _ = synced_log.fsync());
+        Builder::new().name("fsync".into()).spawn(syncs_beside).map_err(io_at("start a thread for", path))?;
+        Ok(Sled {
+            path: path.into(),
+            db,
+            syncs,
+            log,
+            fsync,
+            synced,
+            count: Mutex::new(count.max(witnessed)),
+            segment_bytes,
+            unsynced: AtomicUsize::new(0),
+            lost_syncs: witnessed.saturating_sub(count),
+        })
+    }
+
+    /// Returns whether the next start would find the file that this store writes to.
+    fn is_in_place(&self) -> bool {
+        let file = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
+        let named = fs::metadata(self.path.join("sled/db")).map(file);
+        named.is_ok_and(|named| self.log.file.metadata().map(file).is_ok_and(|open| open == named))
+    }
+
+    fn wrote(&self, bytes: usize) -> Result<(), Error> {
+        if self.unsynced.fetch_add(bytes, Ordering::Relaxed) + bytes < self.segment_bytes / 8 {
+            return Ok(());
+        }
+        self.unsynced.store(0, Ordering::Relaxed);
+        #[cfg(test)]
+        if self.log.fsynced.get().is_some() {
+            // In the worst case, the fsync takes until the next eighth has been put.
+            let is_late = self.log.is_late.fetch_xor(true, Ordering::Relaxed);
+            return if is_late { self.log.fsync() } else { Ok(()) };
+        }
+        self.log.check()?;
+        self.fsync.send(()).expect("its thread ends when this is dropped");
+        Ok(())
+    }
+}
+
+impl Blocks for Sled {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        Ok(self.db.get(key).map_err(sled_at("read", &self.path))?.map(|value| value.to_vec()))
+    }
+
+    fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        assert!(value.len() <= VALUE_BYTES_MAX, "a value of {} bytes", value.len());
+        self.db.insert(key, value).map_err(sled_at("write to", &self.path))?;
+        self.wrote(value.len())
+    }
+
+    fn remove(&self, key: &[u8]) -> Result<(), Error> {
+        self.db.remove(key).map_err(sled_at("write to", &self.path))?;
+        // sled rewrites a page after some removals from it. That costs at most half of the largest value per removal.
+        self.wrote(self.segment_bytes / 256)
+    }
+
+    fn first_from(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        let first = self.db.range(key..).keys().next().transpose();
+        Ok(first.map_err(sled_at("read", &self.path))?.map(|key| key.to_vec()))
+    }
+
+    fn sync(&self) -> Result<(), Error> {
+        let mut count = hold(&self.count);
+        self.log.check()?;
+        let next = *count + 1;
+        let flushed = self.syncs.insert(SYNCS_KEY, &next.to_le_bytes()).and_then(|_| self.db.flush());
+        self.log.failed.fetch_or(flushed.is_err(), Ordering::Relaxed);
+        flushed.map_err(sled_at("sync", &self.path))?;
+        self.log.fsync()?;
+        if !self.is_in_place() {
+            return Err(Error::Gone(self.path.clone()));
+        }
+        *count = next;
+        // Written after the fsync, so that it never claims more than is on the disk. It need not be durable itself, because it
+        // detects damage, not power failures.
+        let witness = self.synced.write_all_at(&encode_sync_count(next), 0);
+        witness.map_err(io_at("write to", &self.path.join("SYNCED")))
+    }
+
+    fn bytes_on_disk(&self) -> u64 {
+        tree_bytes(&self.path)
+    }
+
+    fn lost_syncs(&self) -> u64 {
+        self.lost_syncs
+    }
+}
+
+fn encode_sync_count(count: u64) -> [u8; 12] {
+    let mut bytes = [0; 12];
+    bytes[..8].copy_from_slice(&count.to_le_bytes());
+    bytes[8..].copy_from_slice(&crc32fast::hash(&count.to_le_bytes()).to_le_bytes());
+    bytes
+}
+
+/// Returns the number in the file, or 0 if it is missing or damaged.
+fn read_sync_count(file: &File) -> io::Result<u64> {
+    let mut bytes = [0; 12];
+    match file.read_exact_at(&mut bytes, 0) {
+        Ok(()) => {}
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
+        Err(error) => return Err(error),
+    }
+    let count = u64::from_le_bytes(*bytes.first_chunk().expect("twelve bytes have eight"));
+    Ok(if encode_sync_count(count) == bytes { count } else { 0 })
+}
+
+/// Fsyncs everything in the folder, the folder itself, and its parent.
+fn sync_tree(path: &Path) -> io::Result<()> {
+    fn sync(path: &Path) -> io::Result<()> {
+        for entry in fs::read_dir(path)? {
+            let path = entry?.path();
+            if path.is_dir() { sync(&path)? } else { File::open(&path)?.sync_all()? }
+        }
+        File::open(path)?.sync_all()
+    }
+    sync(path)?;
+    path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+}
+
+pub(super) fn tree_bytes(path: &Path) -> u64 {
+    let Ok(metadata) = fs::symlink_metadata(path) else { return 0 };
+    let within = if metadata.is_dir() { fs::read_dir(path).ok() } else { None };
+    let within: u64 = within.into_iter().flatten().flatten().map(|entry| tree_bytes(&entry.path())).sum();
+    within + metadata.blocks() * 512
+}
+
+pub(super) fn damaged(path: &Path, what: String) -> Error {
+    Error::Damaged { path: path.into(), what }
+}
+
+fn sled_at(doing: &'static str, path: &Path) -> impl FnOnce(sled::Error) -> Error {
+    let path = path.to_path_buf();
+    move |error| match error {
+        sled::Error::Io(source) => io_at(doing, &path)(source),
+        sled::Error::Corruption { .. } => damaged(&path, "sled found a checksum that is wrong".into()),
+        other => damaged(&path, other.to_string()),
+    }
+}
+
+pub(super) fn io_at(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+    let path = path.to_path_buf();
+    move |source| match source.kind() {
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Error::DiskFull(path),
+        _ => match Shortage::of(&source) {
+            Some(what) => Error::Shortage { doing, path, what },
+            None => Error::Io { doing, path, source },
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand_chacha::ChaCha8Rng;
+    use rand_core::{RngCore, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn what_an_error_means_is_told_apart() {
+        let path = Path::new("/x");
+        let full = |code| sled_at("write to", path)(sled::Error::Io(io::Error::from_raw_os_error(code)));
+        assert!(matches!(full(28), Error::DiskFull(_)) && matches!(full(122), Error::DiskFull(_)));
+        assert!(full(28).to_string().contains("no space is left on the disk of /x"));
+        assert!(full(5).to_string().contains("could not write to /x"), "{}", full(5));
+        let damaged = sled_at("read", path)(sled::Error::Corruption { at: None, bt: () });
+        assert!(damaged.to_string().contains("/x is damaged") && damaged.to_string().contains("storage verify"));
+    }
+
+    /// As in a power failure, each page that sled wrote after the last fsync may or may not reach the disk. The file has either
+    /// its old length or its new one.
+    ///
+    /// The segments are small, so that many are reused between two syncs.
+    #[test]
+    fn a_power_failure_costs_nothing_that_was_synced() {
+        const SEGMENT: usize = 512 << 10;
+        const PAGE: usize = 4096;
+        let mut overwritten = 0;
+        for seed in 0..40 {
+            let random = &mut ChaCha8Rng::seed_from_u64(seed);
+            let mut below = |bound: u64| random.next_u64() % bound;
+            let scratch = tempfile::tempdir().unwrap();
+            let path = scratch.path().join("store");
+            let store = Sled::open_sized(&path, SEGMENT).unwrap();
+            store.log.fsynced.get_or_init(Mutex::default);
+            let value = |key: u64| {
+                let mut value = vec![key as u8; 1_000 + (key.wrapping_mul(0x9e37_79b9) % 3_000) as usize];
+                value[..8].copy_from_slice(&key.to_le_bytes());
+                value
+            };
+            let mut synced: Vec<u64> = Vec::new();
+            let mut next = 0;
+            for _ in 0..20 + below(40) {
+                for _ in 0..1 + below(40) {
+                    store.put(&u64::to_be_bytes(next), &value(next)).unwrap();
+                    synced.push(next);
+                    next += 1;
+                }
+                while synced.len() > 60 {
+                    store.remove(&synced.remove(below(30) as usize).to_be_bytes()).unwrap();
+                }
+                store.sync().unwrap();
+            }
+            let at_sync = hold(store.log.fsynced.get().unwrap()).clone();
+            // None of this is synced. Removed keys are not checked below.
+            for _ in 0..below(2_000) {
+                store.put(&u64::to_be_bytes(next), &value(next)).unwrap();
+                next += 1;
+                if !synced.is_empty() && below(40) == 0 {
+                    store.remove(&synced.remove(below(synced.len() as u64) as usize).to_be_bytes()).unwrap();
+                }
+            }
+            store.db.flush().unwrap();
+            let before = hold(store.log.fsynced.get().unwrap()).clone();
+            let after = fs::read(path.join("sled/db")).unwrap();
+            overwritten += (at_sync != after[..at_sync.len().min(after.len())]) as u32;
+            let mut left = before.clone();
+            left.resize(if below(2) == 0 { before.len() } else { after.len() }, 0);
+            for (n, page) in left.chunks_mut(PAGE).enumerate() {
+                let written = after.get(n * PAGE..n * PAGE + page.len());
+                if let Some(written) = written.filter(|_| below(3) == 0) {
+                    page.copy_from_slice(written);
+                }
+            }
+            let torn = scratch.path().join("torn");
+            fs::create_dir_all(torn.join("sled/blobs")).unwrap();
+            fs::copy(path.join("sled/conf"), torn.join("sled/conf")).unwrap();
+            fs::copy(path.join("SYNCED"), torn.join("SYNCED")).unwrap();
+            fs::write(torn.join("sled/db"), left).unwrap();
+            let torn = Sled::open_sized(&torn, SEGMENT).unwrap();
+            assert_eq!(torn.lost_syncs(), 0);
+            for key in synced {
+                assert_eq!(torn.get(&key.to_be_bytes()).unwrap(), Some(value(key)), "seed {seed}");
+            }
+        }
+        assert!(overwritten > 10, "{overwritten}");
+    }
+}

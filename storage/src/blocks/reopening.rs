@@ -1,0 +1,120 @@
+//! Reopens the store after a failure of the disk.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{PoisonError, RwLock};
+
+use super::on_sled::{Sled, damaged, io_at, tree_bytes};
+use super::{Blocks, Error};
+use crate::opening::wait_until_closed;
+
+/// A [`Sled`] that is reopened after a disk failure, by the first call that can do so. It recovers by itself once there is room.
+pub struct Reopening {
+    path: PathBuf,
+    /// `None` after a failure. Write-locked during the reopening, when no thread may have a handle.
+    sled: RwLock<Option<Sled>>,
+    reopened: AtomicU64,
+}
+
+impl Reopening {
+    /// Opens the store like [`Reopening::open`], but reads from the disk itself: a previous process may have ended because a sync
+    /// failed.
+    pub fn open_from_disk(path: &Path) -> Result<Reopening, Error> {
+        if path.join("sled/db").exists() {
+            drop_page_cache(path).map_err(io_at("read", path))?;
+        }
+        Reopening::open(path)
+    }
+
+    /// Opens the store like [`Sled::open`].
+    pub fn open(path: &Path) -> Result<Reopening, Error> {
+        let sled = RwLock::new(Some(Sled::open(path)?));
+        Ok(Reopening { path: path.into(), sled, reopened: AtomicU64::new(0) })
+    }
+
+    fn with<T>(&self, what: impl FnOnce(&Sled) -> Result<T, Error>) -> Result<T, Error> {
+        let done = loop {
+            let sled = self.sled.read().unwrap_or_else(PoisonError::into_inner);
+            if let Some(sled) = &*sled {
+                break what(sled);
+            }
+            drop(sled);
+            // Another thread may have seen the store fail again right after it was reopened.
+            self.reopen()?;
+        };
+        // After a failed write, sled refuses everything, even if the disk has recovered.
+        if matches!(done, Err(Error::DiskFull(_) | Error::Io { .. } | Error::NotSynced { .. })) {
+            *self.sled.write().unwrap_or_else(PoisonError::into_inner) = None;
+        }
+        done
+    }
+
+    fn reopen(&self) -> Result<(), Error> {
+        let mut sled = self.sled.write().unwrap_or_else(PoisonError::into_inner);
+        if sled.is_some() {
+            return Ok(());
+        }
+        drop_page_cache(&self.path).map_err(io_at("read", &self.path))?;
+        let opened = Sled::open(&self.path)?;
+        if opened.lost_syncs() > 0 {
+            return Err(damaged(&self.path, format!("{} syncs are lost", opened.lost_syncs())));
+        }
+        // Counted before any thread can write to it.
+        self.reopened.fetch_add(1, Ordering::SeqCst);
+        *sled = Some(opened);
+        Ok(())
+    }
+}
+
+impl Blocks for Reopening {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        self.with(|sled| sled.get(key))
+    }
+
+    fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        self.with(|sled| sled.put(key, value))
+    }
+
+    fn remove(&self, key: &[u8]) -> Result<(), Error> {
+        self.with(|sled| sled.remove(key))
+    }
+
+    fn first_from(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        self.with(|sled| sled.first_from(key))
+    }
+
+    fn sync(&self) -> Result<(), Error> {
+        self.with(Sled::sync)
+    }
+
+    fn bytes_on_disk(&self) -> u64 {
+        tree_bytes(&self.path)
+    }
+
+    fn lost_syncs(&self) -> u64 {
+        self.sled.read().unwrap_or_else(PoisonError::into_inner).as_ref().map_or(0, Sled::lost_syncs)
+    }
+
+    fn reopened(&self) -> u64 {
+        self.reopened.load(Ordering::SeqCst)
+    }
+}
+
+/// Waits until no handle has the store open, then makes the next reads of its files come from the disk.
+pub(super) fn drop_page_cache(path: &Path) -> io::Result<()> {
+    let log = File::open(path.join("sled/db"))?;
+    wait_until_closed(&log);
+    for entry in fs::read_dir(path.join("sled"))? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() {
+            let file = File::open(entry.path())?;
+            // Only clean pages are dropped. It does not matter whether this sync succeeds: the next read returns what is on the
+            // disk.
+            let _ = file.sync_data();
+            rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
+        }
+    }
+    Ok(())
+}

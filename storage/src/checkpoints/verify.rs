@@ -1,0 +1,172 @@
+//! Checks that checkpoints are whole, and finds the one to recover from.
+
+use std::collections::hash_map::{Entry, HashMap};
+use std::sync::Arc;
+
+use super::catalog::Stored;
+use super::layout::ABOUT;
+use super::{Checkpoints, Damage, Error, Manifest, Store};
+use crate::blocks::hold;
+
+/// The checkpoint to recover a device from.
+#[derive(Clone, Debug, Default)]
+pub struct Found {
+    /// The newest whole checkpoint, if there is one.
+    pub checkpoint: Option<Arc<Manifest>>,
+    /// The device's newest epoch, whole or not. The next epoch must be greater.
+    pub newest: Option<u64>,
+    /// When that epoch was cut, if this can be read.
+    pub newest_at_us: Option<u64>,
+    /// Newer ones that are not whole, the newest first.
+    pub passed_over: Vec<Damage>,
+    /// Syncs that the disk has lost: there may have been newer checkpoints of which nothing is left.
+    pub lost_syncs: u64,
+}
+
+impl Found {
+    /// Describes in sentences what recovering from this checkpoint loses. Returns `None` if it loses nothing.
+    pub fn cost(&self) -> Option<String> {
+        let mut cost: Vec<String> = self.passed_over.iter().map(|damage| format!("{damage}.")).collect();
+        if self.lost_syncs > 0 {
+            cost.push(format!(
+                "The store has lost the last {} of its syncs, two for each checkpoint of any device: the newest \
+                 checkpoints may be gone without a trace.",
+                self.lost_syncs
+            ));
+        }
+        if cost.is_empty() {
+            return None;
+        }
+        cost.push(match (&self.checkpoint, self.newest) {
+            (Some(found), Some(newest)) if newest > found.epoch => {
+                let span = self.newest_at_us.map_or(String::new(), |at_us| {
+                    format!(": {} ms of work", at_us.saturating_sub(found.at_us).div_ceil(1_000))
+                });
+                format!(
+                    "Everything that was committed after checkpoint {}, up to {newest}, is lost{span}.",
+                    found.epoch
+                )
+            }
+            (Some(found), _) => format!("What is left is checkpoint {}.", found.epoch),
+            (None, _) => "No whole checkpoint is left: the actors start anew.".into(),
+        });
+        Some(cost.join(" "))
+    }
+}
+
+/// A checkpoint, and what is known of it.
+#[derive(Clone, Debug)]
+pub struct Looked {
+    pub device: String,
+    pub epoch: u64,
+    /// `None` if it cannot be read.
+    pub manifest: Option<Arc<Manifest>>,
+    /// What is wrong with it or with one of its bases; `None` if it is whole.
+    pub damage: Option<Damage>,
+}
+
+impl Checkpoints {
+    /// Finds the newest whole checkpoint of a device. Every byte of its chain is read and checked.
+    pub fn latest(&self, device: &str) -> Result<Found, Error> {
+        let mut found = Found { lost_syncs: self.0.blocks.lost_syncs(), ..Found::default() };
+        let epochs = {
+            let catalog = hold(&self.0.catalog);
+            found.newest = catalog.newest(device);
+            found.newest_at_us = catalog.newest_manifest(device).map(|manifest| manifest.at_us);
+            catalog.epochs_newest_first(device)
+        };
+        let mut checked = HashMap::new();
+        for epoch in epochs {
+            match self.0.check_chain(device, epoch, &mut checked, &mut |_| ()) {
+                Ok(manifest) => {
+                    found.checkpoint = Some(manifest);
+                    break;
+                }
+                Err(Error::Damaged(damage)) => found.passed_over.push(damage),
+                // Removed meanwhile.
+                Err(Error::Unknown { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(found)
+    }
+
+    /// Lists every kept checkpoint, by device and epoch, with what is known about it without reading it.
+    pub fn looked(&self) -> Vec<Looked> {
+        let catalog = hold(&self.0.catalog);
+        let mut looked = Vec::new();
+        for device in catalog.devices() {
+            looked.extend(catalog.checkpoints(device).map(|(epoch, Stored { manifest, damage })| {
+                let damage = damage.clone().map(|what| Damage { device: device.clone(), epoch: *epoch, what });
+                Looked { device: device.clone(), epoch: *epoch, manifest: manifest.clone(), damage }
+            }));
+        }
+        looked
+    }
+
+    /// Reads everything that is kept, and reports whether each checkpoint is whole, by device and epoch.
+    ///
+    /// `progress` receives the bytes done, out of the total of all manifests.
+    pub fn verify(&self, progress: &mut dyn FnMut(u64)) -> Result<Vec<Looked>, Error> {
+        let (mut checked, mut done) = (HashMap::new(), 0);
+        let mut looked = self.looked();
+        for Looked { device, epoch, damage, .. } in &mut looked {
+            let mut read = |bytes| {
+                done += bytes;
+                progress(done);
+            };
+            *damage = match self.0.check_chain(device, *epoch, &mut checked, &mut read) {
+                Ok(_) => None,
+                Err(Error::Damaged(damage)) => Some(damage),
+                Err(error) => return Err(error),
+            };
+        }
+        Ok(looked)
+    }
+}
+
+impl Store {
+    /// Reads and checks every byte of a chain. It skips the checkpoints whose set is already in `checked`.
+    fn check_chain(
+        &self,
+        device: &str,
+        epoch: u64,
+        checked: &mut HashMap<u64, Option<Damage>>,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<Arc<Manifest>, Error> {
+        let chain = hold(&self.catalog).chain(device, epoch)?;
+        // Start with the oldest, because damage there affects several checkpoints.
+        for manifest in chain.iter().rev() {
+            let damage = match checked.entry(manifest.set) {
+                Entry::Occupied(damage) => damage.into_mut(),
+                Entry::Vacant(unknown) => unknown.insert(match self.check(manifest, progress) {
+                    Ok(()) => None,
+                    Err(Error::Damaged(damage)) => Some(damage),
+                    Err(error) => return Err(error),
+                }),
+            };
+            if let Some(damage) = damage {
+                hold(&self.catalog).mark_damaged(damage);
+                // Report the error for this checkpoint, which depends on the damaged one.
+                hold(&self.catalog).chain(device, epoch)?;
+                return Err(Error::Unknown { device: device.into(), epoch });
+            }
+        }
+        Ok(chain[0].clone())
+    }
+
+    fn check(&self, manifest: &Manifest, progress: &mut dyn FnMut(u64)) -> Result<(), Error> {
+        self.about(manifest)?;
+        for part in &manifest.parts {
+            if part.number != ABOUT {
+                self.records(manifest, *part, |_, record| {
+                    progress(record.len() as u64);
+                    Ok::<_, Error>(())
+                })?;
+            } else {
+                progress(part.bytes);
+            }
+        }
+        Ok(())
+    }
+}
