@@ -23,7 +23,7 @@ const REPLY_DEADLINE_NS: u64 = 1_000_000_000;
 
 /// What is known of a device's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Known {
+pub struct ClockReading {
     pub mapping: Mapping,
     pub samples: u64,
     pub pauses: u64,
@@ -129,12 +129,12 @@ const READ_TRIES: usize = 64;
 impl ClockLine {
     /// Returns what the host has published. Returns `None` while there is no mapping, which is always the case for a device
     /// without a clock of its own. Also returns `None` if the host died while publishing.
-    pub fn read(&self) -> Option<Known> {
+    pub fn read(&self) -> Option<ClockReading> {
         (0..READ_TRIES)
             .find_map(|_| {
                 // Pairs with the last store of `publish`: the words below are at least as new.
                 let version = self.version.load(Acquire);
-                let known = Known {
+                let known = ClockReading {
                     mapping: Mapping {
                         reference_ns: self.reference_ns.load(Relaxed),
                         offset_ns: self.offset_ns.load(Relaxed) as i64,
@@ -253,7 +253,7 @@ mod tests {
             // A failed assertion must not leave the device running.
             let _over = OnDrop(&device.over);
             let limit = Instant::now() + Duration::from_secs(30);
-            let mut until = |done: &dyn Fn(Option<Known>) -> bool| {
+            let mut until = |done: &dyn Fn(Option<ClockReading>) -> bool| {
                 let mut effects = vec![];
                 while !done(line.read()) {
                     assert!(Instant::now() < limit, "{:?} {:?}", line.read(), host.figures());
@@ -262,7 +262,7 @@ mod tests {
                 }
                 effects
             };
-            let is_right = |known: &Known| {
+            let is_right = |known: &ClockReading| {
                 let host_ns = clock.now_ns();
                 let device_ns = device.at(host_ns);
                 let (mapped, error) = (known.mapping.host_ns(device_ns), known.mapping.error_at_ns(device_ns));
@@ -361,7 +361,7 @@ mod tests {
             });
             let mut seen = 0;
             while seen < LAST {
-                let Some(Known { mapping: m, samples, pauses, .. }) = line.read() else { continue };
+                let Some(ClockReading { mapping: m, samples, pauses, .. }) = line.read() else { continue };
                 let (offset, drift) = (m.offset_ns.unsigned_abs(), m.drift_ppb.unsigned_abs());
                 let words = [m.reference_ns, offset, m.rate_ppb as u64, m.floor_ns, m.error_ns, m.error_ppb, drift];
                 assert!(words.iter().all(|word| *word == samples) && pauses == samples, "{m:?} {samples} {pauses}");

@@ -56,13 +56,13 @@ const _: () = {
 };
 
 /// One end of one ring.
-struct Way {
+struct RingEnd {
     _segment: Arc<Segment>,
     base: NonNull<u8>,
     capacity: u64,
 }
 
-impl Way {
+impl RingEnd {
     /// Returns the contiguous bytes from `at` on, at most `bytes`.
     fn piece(&self, at: u64, bytes: u64) -> (*mut u8, usize) {
         let offset = at & (self.capacity - 1);
@@ -74,14 +74,14 @@ impl Way {
 
 /// The writing end of a staging ring.
 pub struct Writer {
-    way: Way,
+    way: RingEnd,
     written: NonNull<AtomicU64>,
     taken: NonNull<AtomicU64>,
 }
 
 /// The reading end of a staging ring.
 pub struct Reader {
-    way: Way,
+    way: RingEnd,
     written: NonNull<AtomicU64>,
     taken: NonNull<AtomicU64>,
 }
@@ -108,12 +108,12 @@ pub fn node(segment: &Arc<Segment>, ring_pair: usize) -> (Writer, Reader) {
 }
 
 fn writer(segment: &Arc<Segment>, base: NonNull<u8>, written: &AtomicU64, taken: &AtomicU64) -> Writer {
-    let way = Way { _segment: segment.clone(), base, capacity: u64::from(segment.shape().staging_bytes) };
+    let way = RingEnd { _segment: segment.clone(), base, capacity: u64::from(segment.shape().staging_bytes) };
     Writer { way, written: NonNull::from(written), taken: NonNull::from(taken) }
 }
 
 fn reader(segment: &Arc<Segment>, base: NonNull<u8>, written: &AtomicU64, taken: &AtomicU64) -> Reader {
-    let way = Way { _segment: segment.clone(), base, capacity: u64::from(segment.shape().staging_bytes) };
+    let way = RingEnd { _segment: segment.clone(), base, capacity: u64::from(segment.shape().staging_bytes) };
     Reader { way, written: NonNull::from(written), taken: NonNull::from(taken) }
 }
 

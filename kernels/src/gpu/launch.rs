@@ -219,7 +219,7 @@ fn epoch_offset_ns(module: &Module, stream: &Stream, arena: &Memory) -> Result<u
     let mut best = (u64::MAX, 0);
     for _ in 0..SAMPLES {
         let before = since_epoch_ns();
-        have_told(&clock, stream, arena)?;
+        run_query(&clock, stream, arena)?;
         let after = since_epoch_ns();
         let between = after.saturating_sub(before);
         if between < best.0 {
@@ -231,12 +231,12 @@ fn epoch_offset_ns(module: &Module, stream: &Stream, arena: &Memory) -> Result<u
 }
 
 fn device_tick_ns(module: &Module, stream: &Stream, arena: &Memory) -> Result<u64, driver::Error> {
-    have_told(&module.kernel(CLOCK_TICK)?, stream, arena)?;
+    run_query(&module.kernel(CLOCK_TICK)?, stream, arena)?;
     arena.first_word()
 }
 
 /// Runs a small kernel that leaves its result in the arena's first word.
-fn have_told(kernel: &Kernel<'_>, stream: &Stream, arena: &Memory) -> Result<(), driver::Error> {
+fn run_query(kernel: &Kernel<'_>, stream: &Stream, arena: &Memory) -> Result<(), driver::Error> {
     // SAFETY: the kernel takes the address of 8 bytes, and has ended before the arena is used for anything else.
     unsafe { stream.launch_cooperative(kernel, Grid { blocks: 1, threads: 1 }, &[arena.address]) }?;
     stream.wait()

@@ -33,14 +33,14 @@ pub fn open(files: impl IntoIterator<Item = PathBuf>) -> Result<(ManuallyDrop<Li
         // SAFETY: only NVIDIA's libraries are named here; loading them runs their own initialisers.
         match unsafe { Library::new(&file) } {
             Ok(library) => return Ok((ManuallyDrop::new(library), file)),
-            Err(e) => failed.push((file, said(&e))),
+            Err(e) => failed.push((file, loader_message(&e))),
         }
     }
     Err(NotFound(failed))
 }
 
 /// Returns the loader's own message from an error.
-pub fn said(error: &dyn Error) -> String {
+pub fn loader_message(error: &dyn Error) -> String {
     error.source().map_or_else(|| error.to_string(), |said| said.to_string())
 }
 

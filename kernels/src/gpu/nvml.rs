@@ -13,7 +13,7 @@ use nvml_wrapper_sys::bindings as sys;
 use nvml_wrapper_sys::bindings::NvmlLib;
 use serde::{Deserialize, Serialize};
 
-use super::library::{NotFound, said};
+use super::library::{NotFound, loader_message};
 use super::pci;
 use super::xid::Xid;
 
@@ -110,7 +110,8 @@ impl Nvml {
     pub fn open() -> Result<Nvml, Absent> {
         // SAFETY: only NVIDIA's library is named; loading it runs its own initialisers.
         let library = unsafe { NvmlLib::new(LIBRARY) };
-        let library = library.map_err(|e| Absent::NoLibrary(NotFound(vec![(PathBuf::from(LIBRARY), said(&e))])))?;
+        let library =
+            library.map_err(|e| Absent::NoLibrary(NotFound(vec![(PathBuf::from(LIBRARY), loader_message(&e))])))?;
         let nvml = Nvml { library: ManuallyDrop::new(library) };
         // If this fails, the drop shuts down a library that has not started, which is harmless.
         call!(nvml, nvmlInit_v2()).map_err(Absent::NotStarted)?;

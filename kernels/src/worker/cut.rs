@@ -11,7 +11,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 
 use super::switch::{HandedOver, Switch};
-use super::{Due, Step, Worker};
+use super::timers::Due;
+use super::{Step, Worker};
 use crate::bell::wake;
 use crate::checkpoint::{self, Cut, Kind as RecordKind, Record, Splitter};
 use crate::hlc::Hlc;
@@ -34,7 +35,7 @@ const STAGED_BYTES_KEPT: usize = 4 << 20;
 
 /// The barriers at which the workers of a device meet. The counters accumulate over all cuts since the host's start.
 #[derive(Default)]
-pub(super) struct Meeting {
+pub(super) struct Barriers {
     stand: AtomicU64,
     noted: AtomicU64,
     /// Workers that have handed over their messages for other workers, counted over the switches at which shards left.
@@ -44,9 +45,9 @@ pub(super) struct Meeting {
     ready: AtomicU64,
 }
 
-impl Meeting {
-    pub(super) fn of(workers: usize) -> Meeting {
-        Meeting { handed_over: HandedOver::new((0..workers).map(|_| Vec::new()).collect()), ..Meeting::default() }
+impl Barriers {
+    pub(super) fn of(workers: usize) -> Barriers {
+        Barriers { handed_over: HandedOver::new((0..workers).map(|_| Vec::new()).collect()), ..Barriers::default() }
     }
 }
 
@@ -61,7 +62,7 @@ pub(super) struct Changes {
 }
 
 pub(super) struct Cuts {
-    pub(super) meeting: Arc<Meeting>,
+    pub(super) meeting: Arc<Barriers>,
     /// The newest cut that this worker took part in, and how many cuts it has taken part in.
     epoch: u64,
     count: u64,
@@ -103,7 +104,7 @@ struct Loading {
 }
 
 impl Cuts {
-    pub(super) fn new(meeting: Arc<Meeting>, segment: &Arc<Segment>, ring_pair: usize) -> Cuts {
+    pub(super) fn new(meeting: Arc<Barriers>, segment: &Arc<Segment>, ring_pair: usize) -> Cuts {
         let (up, down) = staging::host(segment, ring_pair);
         let node = segment.node();
         Cuts {
@@ -168,10 +169,10 @@ impl Worker {
     #[cold]
     pub(super) fn step_for_cuts(&mut self, now_us: u64) -> Option<Step> {
         if self.cuts.loading.is_some() && !self.load() {
-            return Some(self.stand_still());
+            return Some(self.paused_step());
         }
         if !self.cuts.up_yet {
-            self.come_up();
+            self.mark_running();
         }
         self.stream(now_us);
         let wanted = self.segment.node().epoch.load(Acquire);
@@ -193,25 +194,25 @@ impl Worker {
         }
         if self.cuts.stage == Stage::Standing {
             if self.cuts.meeting.stand.load(Acquire) < all {
-                return Some(self.stand_still());
+                return Some(self.paused_step());
             }
             self.cuts.stage = Stage::Noted { inbox_end: self.siblings[self.index].sent() };
             self.cuts.meeting.noted.fetch_add(1, AcqRel);
         }
         if let Stage::Noted { inbox_end } = self.cuts.stage {
             if self.cuts.meeting.noted.load(Acquire) < all {
-                return Some(self.stand_still());
+                return Some(self.paused_step());
             }
             let leaving = if switches { self.prepare_to_leave() } else { Vec::new() };
             self.capture(wanted, inbox_end);
             if switches && self.leave(leaving) {
                 self.cuts.partings += 1;
                 self.cuts.stage = Stage::HandedOver;
-                self.has_handed_over();
+                self.mark_handed_over();
             }
         }
         if self.cuts.stage == Stage::HandedOver && !self.all_have_handed_over(self.cuts.partings) {
-            return Some(self.stand_still());
+            return Some(self.paused_step());
         }
         // The cut has captured all changes, so nothing refers to a slot now.
         if self.table.is_untidy() {
@@ -226,13 +227,13 @@ impl Worker {
         None
     }
 
-    fn stand_still(&mut self) -> Step {
+    fn paused_step(&mut self) -> Step {
         self.telemetry().pulse.store(Pulse::Waiting as u32, Release);
         Step { ran: 0, idle: false, next_timer_us: None }
     }
 
     /// Marks this worker as running. The last worker to do so marks the device as running.
-    fn come_up(&mut self) {
+    fn mark_running(&mut self) {
         self.cuts.up_yet = true;
         let ready = self.cuts.meeting.ready.fetch_add(1, AcqRel) + 1;
         if ready == u64::from(self.segment.shape().workers) {
@@ -336,7 +337,7 @@ impl Worker {
         let bytes = std::mem::take(&mut loading.bytes);
         let taken = loading.splitter.feed::<checkpoint::Error>(&bytes, |record, _| {
             whole |= matches!(record, Record::Cut(_));
-            self.take_in(record);
+            self.apply_record(record);
             Ok(())
         });
         // The node has checked what it sends.
@@ -350,7 +351,7 @@ impl Worker {
     }
 
     /// Applies a record of the initial state or of an arriving shard. Returns the actor's slot if the record is an actor.
-    pub(super) fn take_in(&mut self, record: Record<'_>) -> Option<NonNull<Slot>> {
+    pub(super) fn apply_record(&mut self, record: Record<'_>) -> Option<NonNull<Slot>> {
         match record {
             Record::Actor { id, handled, faults, state } => {
                 let type_index =

@@ -16,7 +16,7 @@ impl Worker {
     /// Answers with as much of the state as fits, from `offset` on.
     pub(super) fn inspect(&mut self, header: &Header, offset: u32) {
         let Some(slot) = self.table.find(header.to()) else {
-            return self.say_error(header, Reason::NoActor, &[]);
+            return self.send_error(header, Reason::NoActor, &[]);
         };
         // SAFETY: the slot came from the table just now.
         let (held, state) = unsafe { (slot.as_ref(), state_of(slot)) };
@@ -39,7 +39,7 @@ impl Worker {
         let from = bytes.len().min(offset as usize);
         // The smallest slots cannot even hold the description of a state.
         let Some(room) = self.segment.shape().payload_bytes_max().checked_sub(size_of::<Inspected>()) else {
-            return self.say_error(header, Reason::TooLarge, &[]);
+            return self.send_error(header, Reason::TooLarge, &[]);
         };
         let to = bytes.len().min(from + room);
         // SAFETY: `Inspected` is integers without padding.

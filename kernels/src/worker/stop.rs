@@ -43,7 +43,7 @@ impl Worker {
         });
         let slot = self.table.find(id);
         if slot.is_none() && count == 0 {
-            return self.say_error(order, Reason::NoActor, &[]);
+            return self.send_error(order, Reason::NoActor, &[]);
         }
         if let Some(slot) = slot.filter(|_| frees) {
             self.free(slot);

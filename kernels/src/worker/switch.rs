@@ -14,12 +14,13 @@ use std::ptr::NonNull;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 
+use super::Worker;
 use super::cut::STREAM_BYTES;
-use super::{Slot, Worker};
 use crate::checkpoint::{self, Record, Splitter};
 use crate::message::{Header, Kind};
 use crate::outbox::{Owners, SHARDS, shard_of};
 use crate::queue::{Queue, parts};
+use crate::table::Slot;
 
 /// What workers hand over to each other at a switch: for each receiving worker, the sending workers and their messages.
 pub(super) type HandedOver = Mutex<Vec<Vec<(usize, Queue)>>>;
@@ -113,14 +114,14 @@ impl Worker {
                 self.count_for_tenant(id.type_id, type_index, false);
                 self.table.remove(slot);
             }
-            self.sort_out(&switch);
+            self.partition_queues(&switch);
             self.timers.retain(|due| !switch.leaves_sender(&due.header));
         }
         self.cuts.switch = Some(switch);
         leaves
     }
 
-    fn sort_out(&mut self, switch: &Switch) {
+    fn partition_queues(&mut self, switch: &Switch) {
         let mut here = Queue::default();
         let moved = &mut self.counts.moved;
         let mut keep = |to: &mut Queue, header: &Header, payload: &[u8]| {
@@ -193,7 +194,7 @@ impl Worker {
         }
         for record in checkpoint::records(&switch.arriving) {
             let record = record.expect("what comes down from the node is records");
-            if let Some(slot) = self.take_in(record) {
+            if let Some(slot) = self.apply_record(record) {
                 self.changes.touch(slot);
             }
         }
@@ -212,7 +213,7 @@ impl Worker {
     }
 
     /// Records that this worker has handed over. Call it once per switch.
-    pub(super) fn has_handed_over(&mut self) {
+    pub(super) fn mark_handed_over(&mut self) {
         self.cuts.meeting.handed.fetch_add(1, AcqRel);
     }
 

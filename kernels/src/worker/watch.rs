@@ -99,7 +99,7 @@ impl Watch {
         self.clock.map_or(self.step_us * 1_000, |clock| clock.now_ns())
     }
 
-    fn look_at_time(&mut self) {
+    fn update_time(&mut self) {
         let now_ms = self.step_us / 1_000;
         if now_ms != self.traced_ms {
             (self.traced_ms, self.traces_left, self.lines_left) = (now_ms, TRACED_PER_MS, LINES_PER_MS);
@@ -108,7 +108,7 @@ impl Watch {
 
     /// Returns whether one more message may be traced in this millisecond.
     fn may_trace(&mut self) -> bool {
-        self.look_at_time();
+        self.update_time();
         let left = self.traces_left.checked_sub(1);
         self.traces_left = left.unwrap_or(0);
         left.is_some()
@@ -181,7 +181,7 @@ impl Worker {
     pub(super) fn pass_on_log(&mut self, at: NonNull<Header>) {
         // SAFETY: as for `run`.
         let (actor, stamp) = (unsafe { at.as_ref() }.to(), self.outbox.now);
-        self.watch.look_at_time();
+        self.watch.update_time();
         for line in self.outbox.logged.drain(..) {
             if self.watch.lines_left > 0 {
                 self.watch.lines_left -= 1;

@@ -31,7 +31,7 @@ impl Kernel {
     }
 
     /// Lets it run for a moment.
-    pub fn go_on(&mut self) {
+    pub fn advance(&mut self) {
         std::thread::sleep(Duration::from_micros(20));
     }
 

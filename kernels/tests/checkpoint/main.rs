@@ -286,7 +286,7 @@ impl Cutting {
     }
 
     /// Lets the control block make some passes.
-    fn go_on(&mut self) {
+    fn advance(&mut self) {
         let passes = |cutting: &Cutting| cutting.device.segment.kernel().passes.load(Acquire);
         let then = passes(self) + 100;
         self.wait("goes on", |cutting| passes(cutting) > then || cutting.device.is_over());
@@ -329,7 +329,7 @@ fn a_ring_kernel_that_is_cut_can_be_stopped_and_keeps_its_timers() {
             cutting.fill(listeners);
             cutting.device.link.ask_cut(1, true);
             cutting.device.link.stop();
-            cutting.go_on();
+            cutting.advance();
             cutting.take_cut(&format!("{listeners} listeners"));
             cutting.wait("ends", |cutting| {
                 cutting.drain();
@@ -352,13 +352,13 @@ fn a_ring_kernel_whose_clock_is_paused_is_cut() {
             let pause = |cutting: &mut Cutting| {
                 // As its host does when it finds that the clock is off.
                 cutting.device.segment.clock().paused.store(1, Release);
-                cutting.go_on();
+                cutting.advance();
             };
             if paused_before {
                 pause(&mut cutting);
             }
             cutting.device.link.ask_cut(1, true);
-            cutting.go_on();
+            cutting.advance();
             if !paused_before {
                 pause(&mut cutting);
                 cutting.take_cut(&about);
@@ -368,7 +368,7 @@ fn a_ring_kernel_whose_clock_is_paused_is_cut() {
             while asks == replies && asks < 3 {
                 cutting.push(Kind::Ask, walker::Message::Walk { left: 0, token: 3 }, 1);
                 asks += 1;
-                cutting.go_on();
+                cutting.advance();
                 cutting.device.link.drain(100, |_, _| replies += 1);
             }
             assert!(replies < asks, "{about}: workers go on by a clock that is wrong");

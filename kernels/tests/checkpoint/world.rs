@@ -175,7 +175,7 @@ impl Device {
                     "the kernel has ended by itself: {}",
                     self.segment.kernel().failed.load(std::sync::atomic::Ordering::Acquire)
                 );
-                host.go_on();
+                host.advance();
             }
             Running::Nothing => panic!("nothing runs the device"),
         }

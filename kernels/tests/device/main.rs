@@ -415,7 +415,7 @@ impl Bench {
         self.answers.last().unwrap_or_else(|| panic!("an ask has an answer: {:#?}", self.link.read())).clone()
     }
 
-    fn clock(&self) -> Option<ringhold_kernels::clock_host::Known> {
+    fn clock(&self) -> Option<ringhold_kernels::clock_host::ClockReading> {
         self.segment.clock().read()
     }
 

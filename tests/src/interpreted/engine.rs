@@ -82,12 +82,12 @@ impl Kernel {
     }
 
     /// Lets it run for a moment.
-    pub fn go_on(&mut self) {
+    pub fn advance(&mut self) {
         self.run(MOMENT_NS);
     }
 
     fn run(&mut self, ns: u64) {
-        self.over = self.over || self.launched.go_on(ns).unwrap_or_else(|fault| panic!("{fault}"));
+        self.over = self.over || self.launched.run_for(ns).unwrap_or_else(|fault| panic!("{fault}"));
     }
 
     pub fn is_over(&self) -> bool {

@@ -7,7 +7,9 @@
 //! A function that can fault returns an `rh::Fault` and gives its result through its first parameter; its
 //! callers return the fault at once.
 
+mod calls;
 mod flow;
+mod places;
 mod writes;
 
 use super::names;
@@ -54,7 +56,7 @@ impl Value {
 }
 
 /// A loop around the code being written.
-pub struct Around {
+pub struct EnclosingLoop {
     label: u32,
     /// The number of its C++ labels: one Rust loop may be written twice, in the guard of an or-pattern.
     number: u32,
@@ -77,7 +79,7 @@ pub struct Lower<'a> {
     lines: Vec<String>,
     pub indent: usize,
     numbers: u32,
-    pub around: Vec<Around>,
+    pub around: Vec<EnclosingLoop>,
     /// The line of the source that was last named in a comment.
     pub line: u32,
     /// In the body of a data-parallel loop.
@@ -514,215 +516,6 @@ impl<'a> Lower<'a> {
         }
         Some(values.into_iter().map(|(value, ..)| value).collect())
     }
-
-    // ---- Places.
-
-    /// The text of a place, its indexes evaluated and checked.
-    fn place(&mut self, place: &Place) -> Option<Value> {
-        let root = self.local(place.root);
-        let mut text = if place.deref { format!("(*{root})") } else { root.clone() };
-        for (position, projection) in place.projections.iter().enumerate() {
-            match projection {
-                Projection::Field { id, index } => {
-                    let field = names::field(&self.module.structs[*id].fields[*index].ident);
-                    text = match position {
-                        0 if place.deref => format!("{root}->{field}"),
-                        _ => format!("{text}.{field}"),
-                    };
-                }
-                Projection::Index { index, length, span, inside } => {
-                    let index = match inside {
-                        true => {
-                            let value = self.expr(index)?;
-                            self.hold(value, &index.ty).text
-                        }
-                        false => self.index(index, *length, line(*span))?,
-                    };
-                    text = format!("{text}.v[{index}]");
-                }
-            }
-        }
-        Some(Value { text, stable: !place.deref && !self.function.locals[place.root.0].mutable })
-    }
-
-    fn index(&mut self, index: &Expr, length: u32, line: u32) -> Option<String> {
-        if let Some(known) = faults::known_index(index, length) {
-            return Some(format!("{known}u"));
-        }
-        let value = self.expr(index)?;
-        let value = self.hold(value, &index.ty);
-        self.fault_if(format!("rh::outside({}, {length}u)", value.text), "index_out_of_bounds", line);
-        Some(value.text)
-    }
-
-    fn read(&mut self, place: &Place) -> Option<Value> {
-        let value = self.place(place)?;
-        Some(if place.ty == Ty::Unit { Value::unit() } else { value })
-    }
-
-    fn address(&mut self, place: &Place) -> Option<Value> {
-        // A reference may be made to point elsewhere.
-        let stable = !place.deref || !self.function.locals[place.root.0].mutable;
-        if place.deref && place.projections.is_empty() {
-            return Some(Value { text: self.local(place.root), stable });
-        }
-        let value = self.place(place)?;
-        // The indexes are constants by now, so the address is one too.
-        Some(Value { text: format!("&{}", value.text), stable })
-    }
-
-    // ---- Operators and calls.
-
-    fn binary(&mut self, op: BinOp, of: &Ty, [a, b]: [Value; 2], right: &Expr, line: u32) -> Value {
-        let is_int = matches!(of, Ty::Int(_));
-        let [a, b] = match of {
-            Ty::Enum(_) => [a, b].map(|value| Value { text: format!("{}.tag", value.text), ..value }),
-            Ty::Struct(id) => {
-                let bytes = names::field(&self.module.structs[*id].fields[0].ident);
-                [a, b].map(|value| Value { text: format!("{}.{bytes}", value.text), ..value })
-            }
-            _ => [a, b],
-        };
-        let function = match op {
-            BinOp::Add => "add",
-            BinOp::Sub => "sub",
-            BinOp::Mul => "mul",
-            BinOp::Div | BinOp::Rem => {
-                let function = if op == BinOp::Div { "div" } else { "rem" };
-                if is_int && !faults::known_divisor(right) {
-                    return self.checked_division(function, [a, b], &right.ty, line);
-                }
-                function
-            }
-            BinOp::BitAnd => "bit_and",
-            BinOp::BitOr => "bit_or",
-            BinOp::BitXor => "bit_xor",
-            BinOp::Shl | BinOp::Shr => {
-                let function = if op == BinOp::Shl { "shl" } else { "shr" };
-                let count = Value { text: format!("rh::cast<rh::u32>({})", b.text), ..b };
-                return apply(function, &[a, count]);
-            }
-            BinOp::Eq => "eq",
-            BinOp::Ne => "ne",
-            BinOp::Lt => "lt",
-            BinOp::Le => "le",
-            BinOp::Gt => "gt",
-            BinOp::Ge => "ge",
-        };
-        apply(function, &[a, b])
-    }
-
-    fn checked_division(&mut self, function: &str, [a, b]: [Value; 2], ty: &Ty, line: u32) -> Value {
-        let b = self.hold(b, ty);
-        self.fault_if(format!("rh::is_zero({})", b.text), "division_by_zero", line);
-        apply(function, &[a, b])
-    }
-
-    fn short_circuit(&mut self, left: &Expr, right: &Expr, operator: &str) -> Option<Value> {
-        let left = self.expr(left)?;
-        let (lines, value) = self.nested(|inner| inner.expr(right));
-        if let (true, Some(right)) = (is_quiet(&lines), &value) {
-            let text = format!("({} {operator} {})", left.text, right.text);
-            return Some(Value { text, stable: left.stable && right.stable });
-        }
-        let name = format!("t{}", self.number());
-        self.put(format!("bool {name} = {};", left.text));
-        self.put(if operator == "&&" { format!("if ({name}) {{") } else { format!("if (!{name}) {{") });
-        self.lines.extend(lines);
-        if let Some(value) = value {
-            self.put(format!("    {name} = {};", value.text));
-        }
-        self.put("}");
-        Some(Value::stable(name))
-    }
-
-    fn call(&mut self, id: usize, arguments: &[Argument], to_twin: bool) -> Option<Value> {
-        let function = &self.module.functions[id];
-        let values = self.operands(arguments.iter().map(Operand::Argument))?;
-        let mut texts = texts(&values);
-        // A unit has no parameter in C++.
-        texts.retain(|text| !text.is_empty());
-        texts.extend(to_twin.then(|| "journal".to_owned()));
-        let name = names::function(id, &function.ident, to_twin);
-        let has_result = function.result != Ty::Unit;
-        let result = format!("t{}", self.number());
-        if !function.can_fault {
-            let call = format!("{name}({});", texts.join(", "));
-            let constant = names::constant(self.module, &function.result);
-            self.put(if has_result { format!("{constant} {result} = {call}") } else { call });
-        } else {
-            if has_result {
-                self.put(format!("{} {result};", self.ty(&function.result)));
-                texts.insert(0, format!("&{result}"));
-            }
-            self.put(format!("if (const rh::Fault fault = {name}({})) return fault;", texts.join(", ")));
-        }
-        Some(if has_result { Value::stable(result) } else { Value::unit() })
-    }
-
-    fn builtin(&mut self, builtin: Builtin, arguments: &[Expr], result: &Ty, line: u32) -> Option<Value> {
-        use Builtin::*;
-        let values = self.exprs(arguments)?;
-        let function = match builtin {
-            WrappingAdd => "add",
-            WrappingSub => "sub",
-            WrappingMul => "mul",
-            WrappingNeg => "neg",
-            WrappingShl => "shl",
-            WrappingShr => "shr",
-            SaturatingAdd => "saturating_add",
-            SaturatingSub => "saturating_sub",
-            SaturatingMul => "saturating_mul",
-            OverflowingMul => "overflowing_mul",
-            Pow => "pow",
-            RotateLeft => "rotate_left",
-            RotateRight => "rotate_right",
-            LeadingZeros => "leading_zeros",
-            TrailingZeros => "trailing_zeros",
-            CountOnes => "count_ones",
-            CountZeros => "count_zeros",
-            SwapBytes => "swap_bytes",
-            ReverseBits => "reverse_bits",
-            AbsDiff => "abs_diff",
-            UnsignedAbs => "unsigned_abs",
-            Abs | FloatAbs => "abs",
-            Signum => "signum",
-            IsPositive => "is_positive",
-            IsNegative => "is_negative",
-            DivEuclid | RemEuclid => {
-                let function = if builtin == DivEuclid { "div_euclid" } else { "rem_euclid" };
-                if !faults::known_divisor(&arguments[1]) {
-                    let values = [values[0].clone(), values[1].clone()];
-                    return Some(self.checked_division(function, values, result, line));
-                }
-                function
-            }
-            IsPowerOfTwo => "is_power_of_two",
-            Min => "min",
-            Max => "max",
-            Clamp => {
-                if faults::known_bounds(&arguments[1], &arguments[2]) {
-                    return Some(apply("clamp", &values));
-                }
-                let low = self.hold(values[1].clone(), result);
-                let high = self.hold(values[2].clone(), result);
-                self.fault_if(format!("rh::bounds_crossed({}, {})", low.text, high.text), "clamp_bounds", line);
-                return Some(apply("clamp", &[values[0].clone(), low, high]));
-            }
-            Sqrt => "sqrt",
-            Floor => "floor",
-            Ceil => "ceil",
-            Trunc => "trunc",
-            Round => "round",
-            MulAdd => "mul_add",
-            IsNan => "is_nan",
-            IsFinite => "is_finite",
-            IsInfinite => "is_infinite",
-            ToBits => "to_bits",
-            FromBits => "from_bits",
-        };
-        Some(apply(function, &values))
-    }
 }
 
 /// Whether nothing but comments was written.
@@ -761,14 +554,4 @@ fn in_declared_order(fields: &[(usize, Expr)], values: &[Value]) -> Vec<String> 
     let mut ordered: Vec<_> = fields.iter().zip(values).map(|((index, _), value)| (*index, value)).collect();
     ordered.sort_by_key(|(index, _)| *index);
     ordered.into_iter().map(|(_, value)| value.text.clone()).collect()
-}
-
-/// Returns the condition that any alternative matches, or `None` if one always does.
-fn either(alternatives: &[Alternative]) -> Option<String> {
-    let conditions: Option<Vec<_>> = alternatives.iter().map(Alternative::condition).collect();
-    let conditions = conditions?;
-    match &conditions[..] {
-        [only] => Some(only.clone()),
-        _ => Some(conditions.iter().map(|condition| format!("({condition})")).collect::<Vec<_>>().join(" || ")),
-    }
 }

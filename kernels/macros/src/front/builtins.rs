@@ -33,10 +33,10 @@ pub fn method(name: &str, receiver: &Type) -> Option<Method> {
             }
             if let Some((builtin, gives)) = of_integer(name, is_signed(*int)) {
                 let result = match gives {
-                    Gives::Same => same(),
-                    Gives::U32 => u32(),
-                    Gives::Bool => Type::Bool,
-                    Gives::Unsigned => Type::Int(unsigned(*int)),
+                    Returns::Same => same(),
+                    Returns::U32 => u32(),
+                    Returns::Bool => Type::Bool,
+                    Returns::Unsigned => Type::Int(unsigned(*int)),
                 };
                 let arguments = if builtin == Builtin::AbsDiff { vec![same()] } else { Vec::new() };
                 return found(builtin, arguments, result);
@@ -64,7 +64,7 @@ pub fn bits_type(float: Float) -> Type {
     }
 }
 
-enum Gives {
+enum Returns {
     Same,
     U32,
     Bool,
@@ -106,22 +106,22 @@ fn counted(name: &str) -> Option<Builtin> {
     })
 }
 
-fn of_integer(name: &str, signed: bool) -> Option<(Builtin, Gives)> {
+fn of_integer(name: &str, signed: bool) -> Option<(Builtin, Returns)> {
     Some(match (name, signed) {
-        ("wrapping_neg", _) => (Builtin::WrappingNeg, Gives::Same),
-        ("leading_zeros", _) => (Builtin::LeadingZeros, Gives::U32),
-        ("trailing_zeros", _) => (Builtin::TrailingZeros, Gives::U32),
-        ("count_ones", _) => (Builtin::CountOnes, Gives::U32),
-        ("count_zeros", _) => (Builtin::CountZeros, Gives::U32),
-        ("swap_bytes", _) => (Builtin::SwapBytes, Gives::Same),
-        ("reverse_bits", _) => (Builtin::ReverseBits, Gives::Same),
-        ("abs_diff", _) => (Builtin::AbsDiff, Gives::Unsigned),
-        ("unsigned_abs", true) => (Builtin::UnsignedAbs, Gives::Unsigned),
-        ("abs" | "wrapping_abs", true) => (Builtin::Abs, Gives::Same),
-        ("signum", true) => (Builtin::Signum, Gives::Same),
-        ("is_positive", true) => (Builtin::IsPositive, Gives::Bool),
-        ("is_negative", true) => (Builtin::IsNegative, Gives::Bool),
-        ("is_power_of_two", false) => (Builtin::IsPowerOfTwo, Gives::Bool),
+        ("wrapping_neg", _) => (Builtin::WrappingNeg, Returns::Same),
+        ("leading_zeros", _) => (Builtin::LeadingZeros, Returns::U32),
+        ("trailing_zeros", _) => (Builtin::TrailingZeros, Returns::U32),
+        ("count_ones", _) => (Builtin::CountOnes, Returns::U32),
+        ("count_zeros", _) => (Builtin::CountZeros, Returns::U32),
+        ("swap_bytes", _) => (Builtin::SwapBytes, Returns::Same),
+        ("reverse_bits", _) => (Builtin::ReverseBits, Returns::Same),
+        ("abs_diff", _) => (Builtin::AbsDiff, Returns::Unsigned),
+        ("unsigned_abs", true) => (Builtin::UnsignedAbs, Returns::Unsigned),
+        ("abs" | "wrapping_abs", true) => (Builtin::Abs, Returns::Same),
+        ("signum", true) => (Builtin::Signum, Returns::Same),
+        ("is_positive", true) => (Builtin::IsPositive, Returns::Bool),
+        ("is_negative", true) => (Builtin::IsNegative, Returns::Bool),
+        ("is_power_of_two", false) => (Builtin::IsPowerOfTwo, Returns::Bool),
         _ => return None,
     })
 }

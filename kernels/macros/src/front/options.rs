@@ -29,7 +29,7 @@ enum Receiver {
 
 /// What a method takes. A value is `__other`.
 #[derive(Clone, Copy, PartialEq)]
-enum Takes {
+enum MethodArguments {
     Nothing,
     /// A value of the type that the receiver holds.
     Held,
@@ -38,8 +38,8 @@ enum Takes {
     AnyAndClosure,
 }
 
-fn of_option(name: &str, span: Span) -> Option<(Receiver, Takes, TokenStream)> {
-    use {Receiver::*, Takes::*};
+fn of_option(name: &str, span: Span) -> Option<(Receiver, MethodArguments, TokenStream)> {
+    use {MethodArguments::*, Receiver::*};
     macro_rules! arms {
         ($($arms:tt)*) => { quote_spanned!(span=> match __it { $($arms)* }) };
     }
@@ -70,8 +70,8 @@ fn of_option(name: &str, span: Span) -> Option<(Receiver, Takes, TokenStream)> {
     })
 }
 
-fn of_result(name: &str, span: Span) -> Option<(Receiver, Takes, TokenStream)> {
-    use {Receiver::*, Takes::*};
+fn of_result(name: &str, span: Span) -> Option<(Receiver, MethodArguments, TokenStream)> {
+    use {MethodArguments::*, Receiver::*};
     macro_rules! arms {
         ($($arms:tt)*) => { quote_spanned!(span=> match __it { $($arms)* }) };
     }
@@ -89,10 +89,10 @@ fn of_result(name: &str, span: Span) -> Option<(Receiver, Takes, TokenStream)> {
     })
 }
 
-fn of_bool(name: &str, span: Span) -> Option<(Receiver, Takes, TokenStream)> {
+fn of_bool(name: &str, span: Span) -> Option<(Receiver, MethodArguments, TokenStream)> {
     let (takes, value) = match name {
-        "then_some" => (Takes::Any, quote_spanned!(span=> __other)),
-        "then" => (Takes::Closure, quote_spanned!(span=> __call(0))),
+        "then_some" => (MethodArguments::Any, quote_spanned!(span=> __other)),
+        "then" => (MethodArguments::Closure, quote_spanned!(span=> __call(0))),
         _ => return None,
     };
     Some((Receiver::Value, takes, quote_spanned!(span=> if __it { Some(#value) } else { None })))
@@ -109,10 +109,10 @@ impl Checker<'_, '_> {
             _ => return None,
         };
         let (count, described) = match takes {
-            Takes::Nothing => (0, "nothing"),
-            Takes::Held | Takes::Any => (1, "one value"),
-            Takes::Closure => (1, "a closure"),
-            Takes::AnyAndClosure => (2, "a value and a closure"),
+            MethodArguments::Nothing => (0, "nothing"),
+            MethodArguments::Held | MethodArguments::Any => (1, "one value"),
+            MethodArguments::Closure => (1, "a closure"),
+            MethodArguments::AnyAndClosure => (2, "a value and a closure"),
         };
         if !self.takes(call, count, described) {
             return Some(Node::error(at));
@@ -145,7 +145,9 @@ impl Checker<'_, '_> {
         };
         let mut code = code;
         match (takes, call.args.first()) {
-            (Takes::Held, Some(e)) if name == "unwrap_or" && self.is_value_for_reference(e, &held, was_reference) => {
+            (MethodArguments::Held, Some(e))
+                if name == "unwrap_or" && self.is_value_for_reference(e, &held, was_reference) =>
+            {
                 // `*items.first().unwrap_or(&0)`: nothing keeps the 0, so the result is a value.
                 let to = if let Type::Ref(to, _) = self.vars.shallow(&held) { *to } else { held };
                 let value = if let Expr::Reference(reference) = under_parentheses(e) { &reference.expr } else { e };
@@ -154,18 +156,18 @@ impl Checker<'_, '_> {
                 code = quote_spanned!(span=> match __it { Some(__value) => __read(__value), None => __other });
                 was_reference = true;
             }
-            (Takes::Held, Some(e)) => {
+            (MethodArguments::Held, Some(e)) => {
                 let other = self.expect(e, &held);
                 let fits = self.vars.unify(&other.ty, &held);
                 self.name(&mut expansion, "__other", if fits { other } else { other.retyped(Type::Error) });
             }
-            (Takes::Any | Takes::AnyAndClosure, Some(e)) => {
+            (MethodArguments::Any | MethodArguments::AnyAndClosure, Some(e)) => {
                 let other = self.operand_or_reference(e, Hint::None);
                 self.name(&mut expansion, "__other", other);
             }
             _ => {}
         }
-        if matches!(takes, Takes::Closure | Takes::AnyAndClosure) {
+        if matches!(takes, MethodArguments::Closure | MethodArguments::AnyAndClosure) {
             expansion.closure(call);
         }
         if let Some(place) = borrowed {

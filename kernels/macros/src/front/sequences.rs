@@ -79,7 +79,7 @@ impl Sequence {
 
 /// An argument of a method.
 #[derive(Clone, Copy, PartialEq)]
-enum Takes {
+enum ArgumentKind {
     /// `__first` or `__second`, as it comes: an integer.
     Position,
     /// The same names, for a value of the `n`th of the sequence's types.
@@ -90,8 +90,8 @@ enum Takes {
 }
 
 /// What a method takes, how an error describes that, and whether the method changes its receiver.
-fn signature(sequence: Sequence, name: &str) -> Option<(&'static [Takes], &'static str, bool)> {
-    use {Sequence::*, Takes::*};
+fn signature(sequence: Sequence, name: &str) -> Option<(&'static [ArgumentKind], &'static str, bool)> {
+    use {ArgumentKind::*, Sequence::*};
     Some(match (sequence, name) {
         (_, "len" | "is_empty") | (Ring(_) | Map(_), "is_full") => (&[], "nothing", false),
         (Ring(_) | Map(_), "clear") | (Ring(_), "pop") => (&[], "nothing", true),
@@ -368,17 +368,23 @@ impl Checker<'_, '_> {
     }
 
     /// Checks an argument, unless it is a closure.
-    fn sequence_argument(&mut self, takes: Takes, e: &Expr, types: &[Type], known: &mut Option<i128>) -> Option<Node> {
+    fn sequence_argument(
+        &mut self,
+        takes: ArgumentKind,
+        e: &Expr,
+        types: &[Type],
+        known: &mut Option<i128>,
+    ) -> Option<Node> {
         let (value, ty) = match takes {
-            Takes::Position => {
+            ArgumentKind::Position => {
                 let value;
                 (value, *known) = self.count_argument(e);
                 self.indexes.push(value.ty.clone());
                 return Some(value);
             }
-            Takes::Value(which) => (self.expect(e, &types[which]), &types[which]),
-            Takes::Borrowed(which) => (self.borrowed_argument(e, &types[which]), &types[which]),
-            Takes::Closure => return None,
+            ArgumentKind::Value(which) => (self.expect(e, &types[which]), &types[which]),
+            ArgumentKind::Borrowed(which) => (self.borrowed_argument(e, &types[which]), &types[which]),
+            ArgumentKind::Closure => return None,
         };
         // A mismatch was reported.
         Some(if self.vars.unify(&value.ty, ty) { value } else { value.retyped(Type::Error) })

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ringhold_cluster::wire::{
     CheckpointStatus, ClockStatus, DeviceKind, DeviceState, DeviceStatus, WorkerState, WorkerStatus,
 };
-use ringhold_kernels::clock_host::Known as KnownClock;
+use ringhold_kernels::clock_host::ClockReading;
 use ringhold_kernels::gpu::nvml::Usage;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::ActorId;
@@ -65,7 +65,7 @@ pub struct DeviceFigures {
     pub gpu: Option<(Usage, u64)>,
 }
 
-fn clock_status(clock: &KnownClock, at_us: u64) -> ClockStatus {
+fn clock_status(clock: &ClockReading, at_us: u64) -> ClockStatus {
     let now_ns = at_us * 1_000;
     ClockStatus {
         offset_ns: clock.mapping.offset_at_ns(now_ns),

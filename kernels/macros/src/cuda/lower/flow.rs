@@ -254,9 +254,9 @@ impl Lower<'_> {
         label: u32,
         result: Option<String>,
         inner: impl FnOnce(&mut Self) -> T,
-    ) -> (T, Around) {
+    ) -> (T, EnclosingLoop) {
         let number = self.number();
-        self.around.push(Around {
+        self.around.push(EnclosingLoop {
             label,
             number,
             breaks_from_inside: false,
@@ -354,7 +354,7 @@ impl Lower<'_> {
     }
 
     /// Writes a loop, with labels where an inner loop leaves or repeats it.
-    pub(super) fn put_loop(&mut self, head: &str, lines: Vec<String>, around: &Around) {
+    pub(super) fn put_loop(&mut self, head: &str, lines: Vec<String>, around: &EnclosingLoop) {
         self.put(head);
         if around.continues_from_inside {
             self.put("    {");
@@ -391,9 +391,19 @@ impl Lower<'_> {
         self.put(if is_innermost { "continue;".into() } else { format!("goto next_{number};") });
     }
 
-    pub(super) fn find(&mut self, label: u32) -> (&mut Around, bool) {
+    pub(super) fn find(&mut self, label: u32) -> (&mut EnclosingLoop, bool) {
         let position = self.around.iter().rposition(|around| around.label == label).expect("labels are resolved");
         let is_innermost = position + 1 == self.around.len();
         (&mut self.around[position], is_innermost)
+    }
+}
+
+/// Returns the condition that any alternative matches, or `None` if one always does.
+fn either(alternatives: &[Alternative]) -> Option<String> {
+    let conditions: Option<Vec<_>> = alternatives.iter().map(Alternative::condition).collect();
+    let conditions = conditions?;
+    match &conditions[..] {
+        [only] => Some(only.clone()),
+        _ => Some(conditions.iter().map(|condition| format!("({condition})")).collect::<Vec<_>>().join(" || ")),
     }
 }
