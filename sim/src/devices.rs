@@ -469,7 +469,7 @@ struct Runner {
 impl Runner {
     async fn run(mut self, mut worker: Worker) {
         loop {
-            if !self.lives_on(worker.index()).await {
+            if !self.apply_due_mishap(worker.index()).await {
                 return;
             }
             let now_us = self.machine.steady_us();
@@ -518,7 +518,7 @@ impl Runner {
     }
 
     /// Applies any mishap that is due before a step. Returns false if the host is dead or dies now.
-    async fn lives_on(&self, worker: usize) -> bool {
+    async fn apply_due_mishap(&self, worker: usize) -> bool {
         let step = count(&mut self.life.inner.lock().steps);
         match self.life.mishap() {
             Mishap::Crash(Point::Step(at)) if at == step => self.life.die("between two steps"),

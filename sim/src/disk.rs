@@ -23,7 +23,7 @@ use crate::trace::Trace;
 /// A disk, which survives its machine's power failures. Clones are the same disk.
 #[derive(Clone)]
 pub struct SimDisk {
-    inner: Arc<Mutex<Inner>>,
+    inner: Arc<Mutex<DiskState>>,
     /// Notified when the power fails at a write.
     failed: Arc<Notify>,
     /// Notified when a hold ends.
@@ -45,7 +45,7 @@ pub struct Plan {
     pub goes_back: bool,
 }
 
-struct Inner {
+struct DiskState {
     plan: Plan,
     random: Random,
     trace: Trace,
@@ -82,7 +82,7 @@ pub struct Figures {
 impl SimDisk {
     /// Creates an empty disk without power. `off` is called at the moment of each power failure.
     pub fn new(seed: u64, plan: Plan, trace: Trace, off: Box<dyn Fn() + Send>) -> SimDisk {
-        let inner = Inner {
+        let inner = DiskState {
             plan,
             random: Random::new(seed, Stream::Disk, 0),
             trace,
@@ -178,7 +178,7 @@ pub struct Handle {
     life: u64,
 }
 
-impl Inner {
+impl DiskState {
     /// Applies a power failure: each key keeps its synced value or any one of the later writes.
     fn fail(&mut self) {
         self.powered = false;
@@ -272,7 +272,7 @@ impl Handle {
         inner.powered && inner.life == self.life
     }
 
-    fn with<T>(&self, doing: &'static str, f: impl FnOnce(&mut Inner) -> T) -> Result<T, Error> {
+    fn with<T>(&self, doing: &'static str, f: impl FnOnce(&mut DiskState) -> T) -> Result<T, Error> {
         let mut inner = self.disk.inner.lock();
         if !inner.powered || inner.life != self.life {
             return Err(Error::Io { doing, path: path(), source: io::Error::other("it has no power") });
@@ -281,7 +281,7 @@ impl Handle {
     }
 
     /// Like [`Handle::with`], for an operation at which the power may fail.
-    fn write(&self, doing: &'static str, f: impl FnOnce(&mut Inner) -> Result<(), Error>) -> Result<(), Error> {
+    fn write(&self, doing: &'static str, f: impl FnOnce(&mut DiskState) -> Result<(), Error>) -> Result<(), Error> {
         let failed = self.with(doing, |inner| {
             if let Some(left) = &mut inner.fails_after {
                 *left = left.saturating_sub(1);

@@ -43,9 +43,9 @@ pub struct Weather {
 
 /// The network of one simulation. Clones are the same network.
 #[derive(Clone)]
-pub struct Net(Arc<Mutex<Inner>>);
+pub struct Net(Arc<Mutex<NetState>>);
 
-struct Inner {
+struct NetState {
     random: Random,
     trace: Trace,
     started: Instant,
@@ -86,7 +86,7 @@ const INBOX_DATAGRAMS_MAX: usize = 4096;
 impl Net {
     /// Creates a network without machines, and spawns its delivery task on the current runtime.
     pub fn start(seed: u64, weather: Weather, trace: Trace) -> Net {
-        let net = Net(Arc::new(Mutex::new(Inner {
+        let net = Net(Arc::new(Mutex::new(NetState {
             random: Random::new(seed, Stream::Network, 0),
             trace,
             started: Instant::now(),
@@ -209,7 +209,7 @@ enum Fate {
     TooLarge,
 }
 
-impl Inner {
+impl NetState {
     fn send(&mut self, from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
         if let Some(held) = self.held.get_mut(&from.ip()) {
             return held.push(Datagram { from, to, bytes: bytes.to_vec() });
@@ -395,7 +395,7 @@ struct Socket {
     number: u64,
 }
 
-impl Inner {
+impl NetState {
     /// Returns the inbox of a socket, unless its machine has lost power since the socket was bound.
     fn inbox(&mut self, socket: &Socket) -> Option<&mut Inbox> {
         self.sockets.get_mut(&socket.address).filter(|inbox| inbox.socket == socket.number)

@@ -46,7 +46,7 @@ pub struct Run {
 
 /// A planted fault, to see that the checks notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Slip {
+pub enum PlantedFault {
     /// The handler does not run.
     Skipped,
     /// The handler runs twice.
@@ -60,7 +60,7 @@ struct Observer {
     at: Option<(Place, Arc<Life>)>,
     trace: Option<Trace>,
     runs: Vec<Run>,
-    slip: Option<(Slip, u64)>,
+    slip: Option<(PlantedFault, u64)>,
     seen: u64,
 }
 
@@ -69,7 +69,7 @@ thread_local! {
 }
 
 /// Starts a new recording on this thread. `slip` is planted in the run with the given number.
-pub fn begin(trace: &Trace, slip: Option<(Slip, u64)>) {
+pub fn begin(trace: &Trace, slip: Option<(PlantedFault, u64)>) {
     OBSERVER.with(|o| *o.borrow_mut() = Observer { trace: Some(trace.clone()), slip, ..Observer::default() });
 }
 
@@ -161,13 +161,13 @@ impl<A: Actor> Actor for Observed<A> {
         });
         life.at_message();
         let handled = match slip {
-            Some(Slip::Skipped) => return Ok(()),
-            Some(Slip::Repeated) => {
+            Some(PlantedFault::Skipped) => return Ok(()),
+            Some(PlantedFault::Repeated) => {
                 let first = A::handle(state, message.0, ctx);
                 note(&trace, place, ctx, &message, first.is_err(), state, slip);
                 A::handle(state, message.0, ctx)
             }
-            Some(Slip::Stamp) | None => A::handle(state, message.0, ctx),
+            Some(PlantedFault::Stamp) | None => A::handle(state, message.0, ctx),
         };
         note(&trace, place, ctx, &message, handled.is_err(), state, slip);
         handled
@@ -181,10 +181,10 @@ fn note<M: Plain, S: Plain>(
     message: &Message<M>,
     fault: bool,
     state: &S,
-    slip: Option<Slip>,
+    slip: Option<PlantedFault>,
 ) {
     // A minute earlier, because messages from a clock that was hours ahead get earlier stamps on purpose.
-    let early = if slip == Some(Slip::Stamp) { Hlc::at_us(60_000_000).0 } else { 0 };
+    let early = if slip == Some(PlantedFault::Stamp) { Hlc::at_us(60_000_000).0 } else { 0 };
     let stamp = ctx.now().saturating_sub(early);
     let run = Run {
         at: trace.elapsed(),

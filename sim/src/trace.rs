@@ -13,9 +13,9 @@ use tracing::{Event, Level, Metadata, Subscriber};
 
 /// The trace of one run. Clones are the same trace.
 #[derive(Clone)]
-pub struct Trace(Arc<Mutex<Inner>>);
+pub struct Trace(Arc<Mutex<TraceState>>);
 
-struct Inner {
+struct TraceState {
     started: Instant,
     hash: u64,
     events: u64,
@@ -27,7 +27,7 @@ struct Inner {
 impl Trace {
     /// Creates a trace that starts now. With `print`, every event also goes to standard output.
     pub fn new(print: bool) -> Trace {
-        Trace(Arc::new(Mutex::new(Inner {
+        Trace(Arc::new(Mutex::new(TraceState {
             started: Instant::now(),
             hash: 0xcbf2_9ce4_8422_2325,
             events: 0,

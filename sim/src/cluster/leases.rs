@@ -30,11 +30,11 @@ const ELECTION_BUDGET: Duration = Duration::from_secs(4);
 const LOSS_BUDGET: Duration = Duration::from_secs(10);
 
 /// Runs a node's part of the lease protocol for as long as the node lives.
-pub async fn take_part(site: Arc<Site>, world: Arc<World>, node: Control) {
+pub async fn run_lease_protocol(site: Arc<Site>, world: Arc<World>, node: Control) {
     let part = async {
         // A process that has just started learns the current state before it runs anything.
         while node.read(PATIENCE).await.is_err() {}
-        come_back(&site, &world, &node).await;
+        readmit(&site, &world, &node).await;
         tokio::select! {
             biased;
             _ = node.keep_lease(start(&site, &node)) => {}
@@ -56,7 +56,7 @@ fn start(site: &Site, node: &Control) -> Start {
 }
 
 /// Readmits a node that has ended, as a new incarnation, unless it was removed meanwhile.
-async fn come_back(site: &Site, world: &World, node: &Control) {
+async fn readmit(site: &Site, world: &World, node: &Control) {
     let number = site.number as NodeNumber;
     while node.state().nodes.get(&number).is_some_and(|member| member.incarnation != site.run()) {
         world.admit(number as u8, &site.address(), site.run()).await;

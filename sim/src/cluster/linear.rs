@@ -38,7 +38,7 @@ pub enum Verdict {
 
 /// The calls that are linearized so far, and the state after them.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Told<S> {
+struct Prefix<S> {
     /// The linearized calls that have an end, indexed in order of their starts: all below `first`, and those in `others`.
     first: usize,
     others: Vec<usize>,
@@ -53,7 +53,7 @@ pub fn check<O: Operation>(start: &O::State, calls: &[Call<O>], steps_max: usize
     ended.sort_by_key(|call| call.began);
     open.sort_by_key(|call| call.began);
     let mut seen = HashSet::new();
-    let mut untried = vec![Told { first: 0, others: Vec::new(), open: Vec::new(), state: start.clone() }];
+    let mut untried = vec![Prefix { first: 0, others: Vec::new(), open: Vec::new(), state: start.clone() }];
     let mut best: Option<(usize, String)> = None;
     for _ in 0..steps_max {
         let Some(told) = untried.pop() else { return Verdict::Not(best.map_or(String::new(), |(_, what)| what)) };
@@ -85,21 +85,21 @@ pub fn check<O: Operation>(start: &O::State, calls: &[Call<O>], steps_max: usize
             ));
         }
         // The last one pushed is tried first: so calls with an end come first, in order of their starts.
-        let mut try_later = |told: Told<O::State>| {
+        let mut try_later = |told: Prefix<O::State>| {
             if seen.insert(told.clone()) {
                 untried.push(told);
             }
         };
         for (number, call) in also.into_iter().rev() {
             let Some(state) = call.operation.step(&told.state).filter(|state| *state != told.state) else { continue };
-            let mut after = Told { state, ..told.clone() };
+            let mut after = Prefix { state, ..told.clone() };
             after.open.push(number);
             after.open.sort_unstable();
             try_later(after);
         }
         for (number, call) in next.into_iter().rev() {
             let Some(state) = call.operation.step(&told.state) else { continue };
-            let mut after = Told { state, ..told.clone() };
+            let mut after = Prefix { state, ..told.clone() };
             after.others.push(number);
             after.others.sort_unstable();
             while after.others.first() == Some(&after.first) {
@@ -138,7 +138,7 @@ mod tests {
         Call { began, ended: (ended > 0).then_some(ended), operation }
     }
 
-    fn is_told(calls: &[Call<Register>]) -> bool {
+    fn is_linearizable(calls: &[Call<Register>]) -> bool {
         match check(&0, calls, 10_000) {
             Verdict::Linearizable => true,
             Verdict::Not(_) => false,
@@ -149,17 +149,17 @@ mod tests {
     #[test]
     fn what_can_be_told_is_told_and_what_cannot_is_not() {
         use Register::{Read, Write};
-        assert!(is_told(&[]));
-        assert!(is_told(&[call(1, 2, Write(1)), call(3, 4, Read(1))]));
-        assert!(!is_told(&[call(1, 2, Write(1)), call(3, 4, Read(0))]), "a read of what was");
-        assert!(is_told(&[call(1, 4, Write(1)), call(2, 3, Read(0))]), "at the same time either");
-        assert!(is_told(&[call(1, 4, Write(1)), call(2, 3, Read(1))]));
+        assert!(is_linearizable(&[]));
+        assert!(is_linearizable(&[call(1, 2, Write(1)), call(3, 4, Read(1))]));
+        assert!(!is_linearizable(&[call(1, 2, Write(1)), call(3, 4, Read(0))]), "a read of what was");
+        assert!(is_linearizable(&[call(1, 4, Write(1)), call(2, 3, Read(0))]), "at the same time either");
+        assert!(is_linearizable(&[call(1, 4, Write(1)), call(2, 3, Read(1))]));
         let back_and_forth = [call(1, 10, Write(1)), call(2, 3, Read(1)), call(4, 5, Read(0))];
-        assert!(!is_told(&back_and_forth), "what was read once stays");
-        assert!(!is_told(&[call(1, 2, Read(7))]), "out of nothing");
+        assert!(!is_linearizable(&back_and_forth), "what was read once stays");
+        assert!(!is_linearizable(&[call(1, 2, Read(7))]), "out of nothing");
         let two = [call(1, 9, Write(1)), call(2, 8, Write(2)), call(10, 11, Read(1)), call(12, 13, Read(1))];
-        assert!(is_told(&two));
-        assert!(!is_told(&[two.as_slice(), &[call(14, 15, Read(2))]].concat()));
+        assert!(is_linearizable(&two));
+        assert!(!is_linearizable(&[two.as_slice(), &[call(14, 15, Read(2))]].concat()));
     }
 
     #[test]
@@ -168,10 +168,10 @@ mod tests {
         for reads in [[0, 0, 0], [0, 0, 1], [0, 1, 1], [1, 1, 1]] {
             let mut calls = vec![call(1, 0, Write(1))];
             calls.extend((2..).zip(reads).map(|(at, value)| call(at * 2, at * 2 + 1, Read(value))));
-            assert!(is_told(&calls), "{reads:?}");
+            assert!(is_linearizable(&calls), "{reads:?}");
         }
-        assert!(!is_told(&[call(1, 0, Write(1)), call(2, 3, Read(1)), call(4, 5, Read(0))]));
-        assert!(!is_told(&[call(2, 3, Read(1)), call(4, 0, Write(1))]), "but not before it began");
+        assert!(!is_linearizable(&[call(1, 0, Write(1)), call(2, 3, Read(1)), call(4, 5, Read(0))]));
+        assert!(!is_linearizable(&[call(2, 3, Read(1)), call(4, 0, Write(1))]), "but not before it began");
     }
 
     #[test]

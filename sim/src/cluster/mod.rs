@@ -1,8 +1,10 @@
 //! The third scenario: the control plane of a cluster whose nodes crash, are partitioned, move, join and leave.
 
+mod clients;
 pub mod history;
 mod leases;
 pub mod linear;
+mod mishaps;
 pub mod plan;
 mod site;
 pub mod wires;
@@ -15,18 +17,18 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_cluster::control::failpoint::{self, Failpoint};
 use ringhold_cluster::control::state::{AboutDevice, Admission, Cluster, Command, Member, Outcome, State};
-use ringhold_cluster::control::{Control, Role};
 use ringhold_storage::blocks::Blocks;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::history::{Ask, Heard, History, Nodes, Seen, heard};
-use self::plan::{Mishap, Plan, SHARDS, STAYS};
-use self::site::{Order, Site};
+use self::clients::client;
+use self::history::{Ask, Heard, History, Nodes, Seen};
+use self::mishaps::{end, inject, pause};
+use self::plan::{Plan, STAYS};
+use self::site::Site;
 use self::wires::Wires;
 use crate::disk::SimDisk;
 use crate::network::{Net, Weather};
-use crate::random::{Random, Stream};
 use crate::scenario::{Report, in_runtime};
 use crate::trace::Trace;
 
@@ -125,8 +127,6 @@ const AGREE_BUDGET: Duration = Duration::from_secs(90);
 const RUN_BUDGET: Duration = Duration::from_secs(900);
 /// How long a client waits.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// The number of tokens for each client.
-const TOKENS: u64 = 40;
 const CLUSTER: [u8; 16] = [9; 16];
 
 /// Runs one seed. Any panic during the run counts as a violation.
@@ -227,7 +227,7 @@ impl World {
     fn add_site(self: &Arc<World>, number: u64) -> Arc<Site> {
         let site = Site::new(self, number);
         self.sites.lock().insert(number, site.clone());
-        tokio::spawn(site.clone().keep(self.clone()));
+        tokio::spawn(site.clone().supervise(self.clone()));
         site
     }
 
@@ -286,7 +286,7 @@ impl World {
                 break;
             }
             self.trace.event(format_args!("{mishap:?}"));
-            others.spawn(happen(self.clone(), *mishap));
+            others.spawn(inject(self.clone(), *mishap));
         }
         while clients.join_next().await.is_some() {}
         while others.join_next().await.is_some() {}
@@ -393,7 +393,7 @@ impl World {
 
     /// Checks, once the faults have stopped, that all nodes converge on a state that matches what the clients were told.
     async fn end(self: &Arc<World>, start: &Seen) {
-        let (last, failovers) = match self.come_together().await {
+        let (last, failovers) = match self.await_agreement().await {
             Ok(state) => (Some(Seen::of(&state)), self.nodes.lock().failovers()),
             Err(violation) => {
                 self.violation(violation);
@@ -434,7 +434,7 @@ impl World {
     }
 
     /// Waits until commands succeed and all nodes agree, and returns their state.
-    async fn come_together(&self) -> Result<Arc<State>, String> {
+    async fn await_agreement(&self) -> Result<Arc<State>, String> {
         let began = Instant::now();
         while self.settle(Command::Set { name: "voters_max".into(), value: "3".into() }).await.is_none() {
             if began.elapsed() > AGREE_BUDGET {
@@ -480,252 +480,5 @@ impl World {
             }
         }
         Ok(())
-    }
-}
-
-/// Runs a client, which makes one call at a time to varying nodes.
-async fn client(world: Arc<World>, number: u64) {
-    let mut random = Random::new(world.seed, Stream::Client, number);
-    let until = Instant::now() + world.plan.span;
-    let mut home = random.word();
-    let mut owners: Vec<u16> = vec![0; SHARDS as usize];
-    let mut tokens = 0;
-    while Instant::now() < until {
-        sleep(Duration::from_micros(random.below(world.plan.think_max.as_micros() as u64))).await;
-        if random.per_mille(150) {
-            home = random.word();
-        }
-        let site = world.pick(home);
-        let Some(node) = site.node().filter(|_| !site.wiped.load(Relaxed)) else {
-            home = random.word();
-            continue;
-        };
-        let ask = match random.below(10) {
-            0..4 => {
-                let shard = random.below(u64::from(SHARDS)) as u32;
-                let from = owners[shard as usize];
-                let to = (from + random.between(1, STAYS - 1) as u16) % STAYS as u16;
-                Ask::Move { shard, from, to }
-            }
-            // A token of any client, so that others may use it too.
-            4 if random.per_mille(300) => {
-                Ask::Use { token: (random.below(world.plan.clients) << 32) + random.below(TOKENS) }
-            }
-            4..6 => {
-                tokens += 1;
-                Ask::Use { token: (number << 32) + tokens % TOKENS }
-            }
-            _ => Ask::Read,
-        };
-        let began = world.history.lock().now();
-        let heard = tokio::select! {
-            biased;
-            () = site.death(&node) => Heard::Unknown,
-            heard = call(&world, &node, &ask) => heard,
-        };
-        if let Heard::Read(seen) = &heard
-            && seen.shards.len() == owners.len()
-        {
-            owners = seen.shards.iter().map(|(owner, _)| owner.unwrap_or(0)).collect();
-        }
-        world.trace.event(format_args!("client {number} at node {}: {ask:?} {heard:?}", site.number));
-        world.history.lock().add(began, ask, heard);
-    }
-}
-
-async fn call(world: &World, node: &Control, ask: &Ask) -> Heard {
-    let plant = world.options.plant;
-    let Some(command) = ask.command(&node.state()) else {
-        let here = match plant {
-            Some(Plant::ReadsAnyNode) => true,
-            Some(Plant::ReadsTheLeader) => node.role().0 == Role::Leader,
-            _ => false,
-        };
-        let state = if here { Ok(node.state()) } else { node.read(PATIENCE).await };
-        return state.map_or(Heard::Failed, |state| Heard::Read(Box::new(Seen::of(&state))));
-    };
-    let proposed = match plant {
-        Some(Plant::AnswersEarly) => {
-            let (node, command) = (node.clone(), command.clone());
-            let early = tokio::spawn(async move { node.propose(command, PATIENCE).await });
-            match timeout(Duration::from_millis(30), early).await {
-                Ok(proposed) => proposed.expect("it does not panic"),
-                Err(_) => Ok(Ok(Outcome::Done)),
-            }
-        }
-        _ => node.propose(command, PATIENCE).await,
-    };
-    match heard(proposed) {
-        Ok(Heard::Unknown) if plant == Some(Plant::DeniesTheUnknown) => Heard::Failed,
-        Ok(heard) => heard,
-        Err(violation) => {
-            world.violation(violation);
-            Heard::Unknown
-        }
-    }
-}
-
-/// Injects a mishap and waits until it is over.
-async fn happen(world: Arc<World>, mishap: Mishap) {
-    let cut = async |pairs: Vec<(u64, u64)>, span: Duration| {
-        pairs.iter().for_each(|(from, to)| world.wires.cut(*from, *to));
-        sleep(span).await;
-        pairs.iter().for_each(|(from, to)| world.wires.mend(*from, *to));
-    };
-    match mishap {
-        Mishap::Crash { node, down } => crash(&world, &world.pick(node), Order::Crash { down }),
-        Mishap::CrashAll { down } => {
-            for site in world.all() {
-                crash(&world, &site, Order::Crash { down });
-            }
-        }
-        Mishap::CutOff { node, deaf, mute, span } => {
-            let one = world.pick(node).number;
-            let others: Vec<u64> = world.all().iter().map(|site| site.number).filter(|other| *other != one).collect();
-            let heard = others.iter().filter(|_| mute).map(|other| (one, *other));
-            let told = others.iter().filter(|_| deaf).map(|other| (*other, one));
-            cut(heard.chain(told).collect(), span).await;
-        }
-        Mishap::Split { node, span } => {
-            let mut all: Vec<u64> = world.all().iter().map(|site| site.number).collect();
-            let turn = node as usize % all.len();
-            all.rotate_left(turn);
-            let (here, there) = all.split_at(all.len() / 2);
-            let pairs = here.iter().flat_map(|a| there.iter().flat_map(move |b| [(*a, *b), (*b, *a)]));
-            cut(pairs.collect(), span).await;
-        }
-        Mishap::Flap { node, other, times, span } => {
-            let (a, b) = (world.pick(node).number, world.pick(other).number);
-            for _ in 0..times {
-                cut(vec![(a, b), (b, a)], span).await;
-                sleep(span).await;
-            }
-        }
-        Mishap::Slow { node, by, span } => {
-            let number = world.pick(node).number;
-            world.wires.slow_down(number, by);
-            sleep(span).await;
-            world.wires.slow_down(number, Duration::ZERO);
-        }
-        Mishap::Move { node, down } => {
-            let site = world.pick(node);
-            crash(&world, &site, Order::Move { down });
-            sleep(down + Duration::from_millis(500)).await;
-            // A node announces its address when it starts.
-            world.admit(site.number as u8, &site.address(), site.run()).await;
-        }
-        Mishap::MoveAll { down } => {
-            for site in world.all() {
-                match site.node() {
-                    Some(_) => crash(&world, &site, Order::Move { down }),
-                    None => site.relocate(),
-                }
-            }
-            sleep(down + Duration::from_millis(500)).await;
-            for site in world.all().into_iter().filter(|site| !site.wiped.load(Relaxed)) {
-                world.admit_as(Some(site.number as u32), site.number as u8, &site.address(), site.run()).await;
-            }
-        }
-        Mishap::Wipe { node } => {
-            let Some(site) = world.pick_mobile(node).filter(|site| site.is_in()) else { return };
-            // One at a time: nothing can recover a cluster in which two of three voters have lost their disks.
-            if world.all().iter().any(|site| site.wiped.load(Relaxed)) {
-                return;
-            }
-            world.figures.lock().wiped += 1;
-            site.wiped.store(true, Relaxed);
-            site.order(Order::Wipe);
-            sleep(Duration::from_secs(5)).await;
-            leave(&world, &site).await;
-            join(&world).await;
-        }
-        Mishap::Voters { most } => {
-            world.settle(Command::Set { name: "voters_max".into(), value: most.to_string() }).await;
-        }
-        Mishap::Join => join(&world).await,
-        Mishap::Leave { node } => {
-            if let Some(site) = world.pick_mobile(node) {
-                leave(&world, &site).await;
-            }
-        }
-    }
-}
-
-/// Pauses nodes repeatedly, as planned.
-async fn pause(world: Arc<World>) {
-    let until = Instant::now() + world.plan.span;
-    for (after, node, span) in world.plan.pauses.clone() {
-        sleep(after).await;
-        if Instant::now() >= until {
-            return;
-        }
-        let number = world.pick(node).number;
-        world.trace.event(format_args!("node {number} is paused for {} ms", span.as_millis()));
-        world.figures.lock().paused += 1;
-        world.wires.pause(number, span);
-        sleep(span).await;
-    }
-}
-
-/// Shuts nodes down gracefully and restarts them, as planned.
-async fn end(world: Arc<World>) {
-    let until = Instant::now() + world.plan.span;
-    for (after, node, down) in world.plan.ends.clone() {
-        sleep(after).await;
-        if Instant::now() >= until {
-            return;
-        }
-        let site = world.pick(node);
-        if site.is_in() && !site.wiped.load(Relaxed) {
-            site.order(Order::End { down });
-        }
-    }
-}
-
-fn crash(world: &World, site: &Site, order: Order) {
-    if site.node().is_some() {
-        world.figures.lock().power_failures += 1;
-        site.order(order);
-    }
-}
-
-async fn join(world: &Arc<World>) {
-    let newest = world.sites.lock().last_key_value().map_or(0, |(number, _)| *number);
-    // The id and the address derive from the number that the node is likely to get. The cluster assigns the actual number.
-    let id = newest as u8 + 1;
-    if id > 60 {
-        return;
-    }
-    let address = format!("10.0.0.{id}:7000");
-    let Some(number) = world.admit(id, &address, 1).await else { return };
-    if number == u64::from(id) && !world.sites.lock().contains_key(&number) {
-        world.figures.lock().joined += 1;
-        world.add_site(number);
-    }
-}
-
-/// Drains a node, and removes it once it no longer votes.
-async fn leave(world: &Arc<World>, site: &Arc<Site>) {
-    let node = site.number as u32;
-    if world.settle(Command::Drain { node, draining: true }).await.is_none() {
-        return;
-    }
-    let votes = || {
-        let others = world.all();
-        let known = others.iter().filter(|other| other.number != site.number).filter_map(|other| other.node());
-        known
-            .filter(|other| other.leader() == Some(other.number()))
-            .any(|leader| leader.members().voters.contains(&site.number))
-    };
-    let began = Instant::now();
-    while votes() && began.elapsed() < Duration::from_secs(40) {
-        sleep(Duration::from_millis(500)).await;
-    }
-    // This may be refused because an earlier attempt succeeded and its answer was lost.
-    let removed = world.settle(Command::Remove { node }).await.is_some();
-    let gone = async || world.read_somewhere().await.is_some_and(|state| !state.nodes.contains_key(&node));
-    if (removed || gone().await) && world.sites.lock().remove(&site.number).is_some() {
-        world.figures.lock().left += 1;
-        site.order(Order::Stop);
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::World;
 use super::history::digest;
 use super::leases;
-use super::wires::{From, Wires};
+use super::wires::{NodeCalls, Wires};
 use crate::disk::{self, Figures, Handle, SimDisk};
 use crate::network::Machine;
 use crate::random::{Random, Stream};
@@ -141,7 +141,7 @@ impl Site {
     }
 
     /// Starts the node and restarts it after each power failure, until it is told to stop.
-    pub async fn keep(self: Arc<Site>, world: Arc<World>) {
+    pub async fn supervise(self: Arc<Site>, world: Arc<World>) {
         loop {
             let (disk, fails) = {
                 let mut state = self.state.lock();
@@ -172,7 +172,7 @@ impl Site {
                 self.state.lock().node = Some(node.clone());
                 tokio::spawn(watch(self.clone(), world.clone(), node.clone()));
                 tokio::spawn(keep_members(self.clone(), world.wires.clone(), node.clone()));
-                tokio::spawn(leases::take_part(self.clone(), world.clone(), node));
+                tokio::spawn(leases::run_lease_protocol(self.clone(), world.clone(), node));
             }
             Err(e) => world.violation(format!("node {} did not start: {e}", self.number)),
         }
@@ -218,7 +218,7 @@ impl Site {
             Err(_) if !handle.has_power() => return std::future::pending().await,
             Err(e) => return Err(e),
         };
-        let calls = Arc::new(From { wires: world.wires.clone(), number: self.number });
+        let calls = Arc::new(NodeCalls { wires: world.wires.clone(), number: self.number });
         let (network, timing) = (self.network.clone(), self.timing);
         let options =
             Options { number: self.number, log: Arc::new(log), disk: Arc::new(handle.clone()), calls, network, timing };

@@ -29,9 +29,9 @@ pub struct Weather {
 
 /// The wires between all nodes. Clones share the same wires.
 #[derive(Clone)]
-pub struct Wires(Arc<Mutex<Inner>>);
+pub struct Wires(Arc<Mutex<WiresState>>);
 
-struct Inner {
+struct WiresState {
     random: Random,
     trace: Trace,
     weather: Weather,
@@ -51,7 +51,7 @@ struct Inner {
 
 impl Wires {
     pub fn new(seed: u64, weather: Weather, trace: Trace) -> Wires {
-        Wires(Arc::new(Mutex::new(Inner {
+        Wires(Arc::new(Mutex::new(WiresState {
             random: Random::new(seed, Stream::Wires, 0),
             trace,
             weather,
@@ -159,12 +159,12 @@ impl Wires {
 }
 
 /// The calls of one node.
-pub struct From {
+pub struct NodeCalls {
     pub wires: Wires,
     pub number: u64,
 }
 
-impl Calls for From {
+impl Calls for NodeCalls {
     fn call<'a>(
         &'a self,
         address: &'a str,

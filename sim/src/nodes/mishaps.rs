@@ -48,7 +48,7 @@ impl World {
 }
 
 /// Makes a mishap happen, and waits until it is over.
-pub async fn happen(world: Arc<World>, mishap: Mishap) {
+pub async fn inject(world: Arc<World>, mishap: Mishap) {
     match mishap {
         Mishap::Crash { node, write, down } => {
             let site = world.pick(node);

@@ -29,14 +29,14 @@ use tokio::time::{Instant, sleep, timeout};
 use self::plan::{Bias, Plan};
 use self::site::{Order, Running, Site};
 use crate::network::{Machine, Net};
-use crate::observed::{self, Slip};
+use crate::observed::{self, PlantedFault};
 use crate::random::{Random, Stream};
 use crate::recovery::actors::{journal, sketch};
 use crate::recovery::check::{self, Evidence};
 use crate::recovery::clients::{self, Driver, Log, connect, look};
 use crate::recovery::plan::{self as doing, DELAY_MAX, Operation};
 use crate::recovery::story::Moments;
-use crate::scenario::check::Said;
+use crate::scenario::check::ClientOutcome;
 use crate::scenario::plan::PORT;
 use crate::scenario::{Report, in_runtime};
 use crate::trace::Trace;
@@ -168,7 +168,7 @@ async fn simulate(seed: u64, options: Options) -> Report<Figures> {
     let _logs = trace.take_logs();
     let plan = Plan::new(seed, options.bias);
     trace.event(format_args!("plan {plan:?}"));
-    observed::begin(&trace, (options.plant == Some(Plant::Stamp)).then_some((Slip::Stamp, STAMPED_WRONG)));
+    observed::begin(&trace, (options.plant == Some(Plant::Stamp)).then_some((PlantedFault::Stamp, STAMPED_WRONG)));
     let net = Net::start(seed, plan.weather, trace.clone());
     let authority = Authority::in_memory(&*net.machine(254, 0)).expect("an authority can be made");
     let mut world = World {
@@ -190,7 +190,7 @@ async fn simulate(seed: u64, options: Options) -> Report<Figures> {
     let world = Arc::new(world);
     let keeping = LocalSet::new();
     for site in &world.sites {
-        keeping.spawn_local(site.clone().keep(world.clone()));
+        keeping.spawn_local(site.clone().supervise(world.clone()));
     }
     if keeping.run_until(timeout(RUN_BUDGET, world.run())).await.is_err() {
         world.violation(format!("it had not ended after {} s of simulated time", RUN_BUDGET.as_secs()));
@@ -236,7 +236,7 @@ impl World {
     }
 
     async fn run(self: &Arc<World>) {
-        if let Err(why) = self.come_up().await {
+        if let Err(why) = self.await_members().await {
             return self.violation(format!("a cluster to which nothing has happened yet is not well: {why}"));
         }
         let watching = tokio::spawn(watch(self.clone()));
@@ -261,7 +261,7 @@ impl World {
             self.trace.event(format_args!("{mishap:?}"));
             // A client that starts during the mishap.
             self.begin(self.plan.newcomer.clone(), &mut working);
-            let happens = mishaps::happen(self.clone(), mishap);
+            let happens = mishaps::inject(self.clone(), mishap);
             match self.plan.one_by_one {
                 true => happens.await,
                 false => drop(happening.spawn(happens)),
@@ -280,7 +280,7 @@ impl World {
             self.violation(format!("{} s after the last mishap {why}", WELL_BUDGET.as_secs()));
         }
         if self.plan.balances
-            && let Err(why) = self.comes_to_rest().await
+            && let Err(why) = self.await_balance().await
         {
             self.violation(why);
         }
@@ -308,7 +308,7 @@ impl World {
     }
 
     /// Waits until each node has its share of the shards, and checks that this lasts.
-    async fn comes_to_rest(&self) -> Result<(), String> {
+    async fn await_balance(&self) -> Result<(), String> {
         let state = || self.newest().ok_or("no node runs");
         let before = state()?;
         let since = Instant::now();
@@ -339,7 +339,7 @@ impl World {
     }
 
     /// Waits until all initial nodes are members, and all is well.
-    async fn come_up(&self) -> Result<(), String> {
+    async fn await_members(&self) -> Result<(), String> {
         let founders = usize::from(self.plan.nodes);
         let all = || {
             let nodes = || self.sites.iter().filter_map(|site| site.node());
@@ -586,8 +586,9 @@ impl World {
                 Err(_) => self.violation(format!("a client had not closed within {} s", SETTLE_BUDGET.as_secs())),
             }
         }
-        let operations: Vec<Vec<(Operation, Said)>> = self.logs.lock().iter().map(|log| log.lock().clone()).collect();
-        let answered = |(_, said): &&(Operation, Said)| matches!(said, Said::Reply(_));
+        let operations: Vec<Vec<(Operation, ClientOutcome)>> =
+            self.logs.lock().iter().map(|log| log.lock().clone()).collect();
+        let answered = |(_, said): &&(Operation, ClientOutcome)| matches!(said, ClientOutcome::Reply(_));
         let devices: Vec<_> = self.sites.iter().flat_map(|site| site.devices()).collect();
         let mut figures = *self.figures.lock();
         figures.answers = operations.iter().flatten().filter(answered).count() as u64;
@@ -603,8 +604,8 @@ impl World {
         for reason in [Reason::Overloaded, Reason::Stopping] {
             refused.extend(self.sites.iter().flat_map(|site| clients::refused(&*site.letters, reason)));
         }
-        let told = |(operation, said): &(Operation, Said)| {
-            matches!(said, Said::Error(Reason::Overloaded | Reason::Stopping)).then_some(operation.what)
+        let told = |(operation, said): &(Operation, ClientOutcome)| {
+            matches!(said, ClientOutcome::Error(Reason::Overloaded | Reason::Stopping)).then_some(operation.what)
         };
         refused.extend(operations.iter().flatten().filter_map(told));
         let evidence = Evidence {

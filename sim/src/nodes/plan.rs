@@ -12,7 +12,7 @@ use ringhold_node::config::Config;
 use crate::devices;
 use crate::network::Weather;
 use crate::random::{Random, Stream};
-use crate::recovery::plan::{Client, Moves, spare_the_first};
+use crate::recovery::plan::{Client, Moves, postpone_hangs};
 use crate::scenario::plan::{PORT, mishaps};
 
 /// Everything that is decided before a run begins.
@@ -348,7 +348,7 @@ impl Plan {
         let unlucky = r.per_mille(self.unlucky_per_mille).then(|| r.below(u64::from(self.devices)));
         (0..u64::from(self.devices))
             .map(|device| {
-                let mishaps = if unlucky == Some(device) { spare_the_first(mishaps(r)) } else { [].into() };
+                let mishaps = if unlucky == Some(device) { postpone_hangs(mishaps(r)) } else { [].into() };
                 devices::Plan { mishaps, ..self.later() }
             })
             .collect()

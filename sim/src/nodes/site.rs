@@ -151,7 +151,7 @@ impl Site {
     }
 
     /// Starts the node, and restarts it whenever it ends, until it is gone for good.
-    pub async fn keep(self: Arc<Site>, world: Arc<World>) {
+    pub async fn supervise(self: Arc<Site>, world: Arc<World>) {
         if self.absent.load(Relaxed) {
             self.called.notified().await;
         }

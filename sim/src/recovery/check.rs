@@ -17,7 +17,7 @@ use super::plan::{Answered, Does, OWN, Operation};
 use super::story::{Moments, Seen};
 use crate::cluster::linear::Verdict;
 use crate::observed::Run;
-use crate::scenario::check::Said;
+use crate::scenario::check::ClientOutcome;
 
 /// Everything that was observed in a run.
 pub struct Evidence {
@@ -26,7 +26,7 @@ pub struct Evidence {
     /// The number of devices over which the shards were statically distributed, or `None` if shards may have moved.
     pub devices: Option<usize>,
     /// Each client's operations in order, with their answers.
-    pub operations: Vec<Vec<(Operation, Said)>>,
+    pub operations: Vec<Vec<(Operation, ClientOutcome)>>,
     /// When the calls began and ended.
     pub moments: Moments,
     /// Every run of a handler, in order.
@@ -78,17 +78,17 @@ impl Log {
 }
 
 /// An actor: its type and its key.
-type Place = (u32, u64);
+type ActorAddress = (u32, u64);
 
-fn place_of(id: ActorId) -> Place {
+fn place_of(id: ActorId) -> ActorAddress {
     (id.type_id.0, id.key.0)
 }
 
 struct Judge<'a> {
     evidence: &'a Evidence,
-    logs: BTreeMap<Place, Log>,
+    logs: BTreeMap<ActorAddress, Log>,
     /// Where each word was logged.
-    places: BTreeMap<u32, Vec<(Place, usize)>>,
+    places: BTreeMap<u32, Vec<(ActorAddress, usize)>>,
     violations: Vec<String>,
 }
 
@@ -117,7 +117,7 @@ impl Judge<'_> {
     }
 
     /// Returns all operations, each client's in order.
-    fn operations(&self) -> impl Iterator<Item = &(Operation, Said)> {
+    fn operations(&self) -> impl Iterator<Item = &(Operation, ClientOutcome)> {
         self.evidence.operations.iter().flatten()
     }
 
@@ -164,9 +164,9 @@ impl Judge<'_> {
 
     /// Checks that each word was logged once, by the actor that it was sent to.
     fn places(&mut self) {
-        let mut known: BTreeMap<u32, (Place, bool)> = BTreeMap::new();
+        let mut known: BTreeMap<u32, (ActorAddress, bool)> = BTreeMap::new();
         for (operation, said) in self.operations() {
-            if *said != Said::NotSent {
+            if *said != ClientOutcome::NotSent {
                 known.insert(operation.what, (place_of(operation.to), false));
                 if let Does::Follow(next) = operation.does {
                     known.insert(operation.what + 1, (place_of(next), self.is_between_devices(operation)));
@@ -227,11 +227,11 @@ impl Judge<'_> {
             let what = word(operation.what);
             let lost = self.may_be_lost(operation);
             let (at, trail) = match said {
-                Said::Deadline if lost => continue,
-                Said::Told | Said::NotSent | Said::Error(Reason::Overloaded) => continue,
+                ClientOutcome::Deadline if lost => continue,
+                ClientOutcome::Told | ClientOutcome::NotSent | ClientOutcome::Error(Reason::Overloaded) => continue,
                 // It was not admitted, or it was on its way to another node, which may have received it.
-                Said::Error(Reason::Stopping) if evidence.stops => continue,
-                Said::Reply(bytes) => match journal::Reply::from_bytes(bytes) {
+                ClientOutcome::Error(Reason::Stopping) if evidence.stops => continue,
+                ClientOutcome::Reply(bytes) => match journal::Reply::from_bytes(bytes) {
                     Some(journal::Reply::Put { at, trail }) => (at, trail),
                     Some(journal::Reply::Has { .. }) | None => {
                         wrong.push(format!("{what} was answered with nonsense"));
@@ -254,7 +254,8 @@ impl Judge<'_> {
             }
             let exact = committed || (evidence.failures == 0 && !evidence.crashed);
             // A message that could be lost may also have arrived twice.
-            let there = |places: &Vec<(Place, usize)>| places.iter().find(|(_, put)| *put == at as usize).copied();
+            let there =
+                |places: &Vec<(ActorAddress, usize)>| places.iter().find(|(_, put)| *put == at as usize).copied();
             if exact && let Some((id, place)) = places.map(|places| there(places).unwrap_or(places[0])) {
                 let kept = self.logs[&id].trails[place];
                 if (place, kept) != (at as usize, trail) {
@@ -268,10 +269,10 @@ impl Judge<'_> {
     /// Checks that all messages from one sender to one receiver are logged, in order.
     fn orders(&mut self) {
         let mut wrong = Vec::new();
-        let mut last: BTreeMap<(usize, Place), usize> = BTreeMap::new();
+        let mut last: BTreeMap<(usize, ActorAddress), usize> = BTreeMap::new();
         for (client, operations) in self.evidence.operations.iter().enumerate() {
             for (operation, said) in operations {
-                if operation.to.key >= Key(OWN) || *said == Said::NotSent {
+                if operation.to.key >= Key(OWN) || *said == ClientOutcome::NotSent {
                     continue;
                 }
                 let pair = (client, place_of(operation.to));
@@ -289,7 +290,7 @@ impl Judge<'_> {
             }
         }
         // Messages between two actors must follow the order of the sender's log.
-        let mut sent: BTreeMap<(Place, Place), Vec<Sent>> = BTreeMap::new();
+        let mut sent: BTreeMap<(ActorAddress, ActorAddress), Vec<Sent>> = BTreeMap::new();
         for (operation, _) in self.operations() {
             let Does::Follow(next) = operation.does else { continue };
             let (from, to) = (self.places.get(&operation.what), self.places.get(&(operation.what + 1)));
@@ -333,9 +334,9 @@ impl Judge<'_> {
                     || (operation.does == Does::Close && ran.contains(&operation.what));
                 !self.evidence.refused.contains(&operation.what) || came_again
             };
-            let of: Vec<&(Operation, Said)> = self
+            let of: Vec<&(Operation, ClientOutcome)> = self
                 .operations()
-                .filter(|(operation, said)| operation.to == *id && *said != Said::NotSent && done(operation))
+                .filter(|(operation, said)| operation.to == *id && *said != ClientOutcome::NotSent && done(operation))
                 .collect();
             let last_end = of.iter().rposition(|(operation, _)| operation.does == Does::Close);
             let kept: Vec<u32> =
@@ -351,9 +352,9 @@ impl Judge<'_> {
     fn stories(&mut self) {
         let evidence = self.evidence;
         let calm = evidence.failures == 0 && !evidence.crashed;
-        let mut answers: BTreeMap<Place, BTreeMap<u32, Seen>> = BTreeMap::new();
+        let mut answers: BTreeMap<ActorAddress, BTreeMap<u32, Seen>> = BTreeMap::new();
         for (operation, said) in self.operations() {
-            if let Said::Reply(bytes) = said
+            if let ClientOutcome::Reply(bytes) = said
                 && let Some(journal::Reply::Put { at, trail }) = journal::Reply::from_bytes(bytes)
             {
                 let (of, put) = self.about(operation, at);
@@ -386,7 +387,7 @@ impl Judge<'_> {
         // The earliest run of each word, and the earliest that left an actor with each hash. Some runs were repeated after a
         // crash.
         let mut of_words: BTreeMap<u32, u64> = BTreeMap::new();
-        let mut of_states: BTreeMap<(Place, u64), u64> = BTreeMap::new();
+        let mut of_states: BTreeMap<(ActorAddress, u64), u64> = BTreeMap::new();
         for run in &self.evidence.runs {
             let (place, what) = (place_of(run.id), word_of(&run.message));
             let Some(log) = Log::read(run.id, &run.state).filter(|_| !run.fault) else { continue };
@@ -420,7 +421,7 @@ pub(super) fn word(what: u32) -> String {
     format!("operation {seq} of client {source}{}", if what & 1 == 1 { ", what follows," } else { "" })
 }
 
-fn name((type_id, key): Place) -> String {
+fn name((type_id, key): ActorAddress) -> String {
     let of = if type_id == journal::Actor::TYPE.0 { "journal" } else { "sketch" };
     format!("{of} {key}")
 }

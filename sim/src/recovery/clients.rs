@@ -23,7 +23,7 @@ use super::plan::{self, Answered, OWN, Operation, SHARED, operation};
 use super::story::Moments;
 use crate::observed::Observed;
 use crate::random::Random;
-use crate::scenario::check::Said;
+use crate::scenario::check::ClientOutcome;
 use crate::scenario::{ask_node, said};
 use crate::trace::Trace;
 
@@ -35,7 +35,7 @@ const LOOKS_PER_MILLE: u64 = 300;
 const PATIENCE: Duration = Duration::from_secs(300);
 
 /// A client's operations and their answers.
-pub type Log = Arc<Mutex<Vec<(Operation, Said)>>>;
+pub type Log = Arc<Mutex<Vec<(Operation, ClientOutcome)>>>;
 
 /// Returns the words of the messages that became dead letters for this reason.
 pub fn refused(letters: &dyn DeadLetters, reason: Reason) -> BTreeSet<u32> {
@@ -125,7 +125,7 @@ pub struct Driver {
     pub trace: Trace,
 }
 
-type Asking = Pin<Box<dyn Future<Output = Said> + Send>>;
+type Asking = Pin<Box<dyn Future<Output = ClientOutcome> + Send>>;
 
 impl Driver {
     /// Performs all operations and waits for their answers.
@@ -165,8 +165,8 @@ impl Driver {
         self.moments.lock().begins(what);
         if !operation.asks {
             let said = match client.tell_raw(to, &payload).await {
-                Ok(()) => Said::Told,
-                Err(_) => Said::NotSent,
+                Ok(()) => ClientOutcome::Told,
+                Err(_) => ClientOutcome::NotSent,
             };
             return self.log.lock().push((operation, said));
         }
@@ -179,7 +179,7 @@ impl Driver {
         let mut asking: Asking = Box::pin(async move { said(client.ask_raw(to, &payload, patience).await) });
         // An ask is sent when it is first polled. Polling it here fixes the order.
         let first = poll_fn(|cx| Poll::Ready(asking.as_mut().poll(cx))).await;
-        self.log.lock().push((operation, Said::Left));
+        self.log.lock().push((operation, ClientOutcome::Left));
         let (log, moments, trace) = (self.log.clone(), self.moments.clone(), self.trace.clone());
         asks.spawn(async move {
             let said = match first {
@@ -187,7 +187,7 @@ impl Driver {
                 Poll::Pending => asking.await,
             };
             trace.event(format_args!("{what:x} heard {said:?}"));
-            if matches!(said, Said::Reply(_)) {
+            if matches!(said, ClientOutcome::Reply(_)) {
                 moments.lock().ends(what);
             }
             log.lock()[place].1 = said;
@@ -202,7 +202,7 @@ impl Driver {
             let began = moments.lock().now();
             let said = said(client.ask_raw(at, &journal::Message::Look.to_bytes(), PATIENCE).await);
             trace.event(format_args!("client {source} looked at {at:?}: {said:?}"));
-            if let Said::Reply(bytes) = said
+            if let ClientOutcome::Reply(bytes) = said
                 && let Some(journal::Reply::Has { count, trail }) = journal::Reply::from_bytes(&bytes)
             {
                 moments.lock().saw(at, began, (count as usize, trail));

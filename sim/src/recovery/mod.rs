@@ -39,7 +39,7 @@ use crate::disk::{Handle, SimDisk};
 use crate::network::{Machine, Net};
 use crate::observed;
 use crate::random::{Random, Stream};
-use crate::scenario::check::Said;
+use crate::scenario::check::ClientOutcome;
 use crate::scenario::{NODE_ID, Report, ask_node, in_runtime};
 use crate::trace::Trace;
 
@@ -223,7 +223,7 @@ impl World {
                 () = sleep(after) => {}
                 _ = self.live(&site, handle, &mut working) => {}
             }
-            self.stay_dark(&site).await;
+            self.power_off_and_wait(&site).await;
             // A new client arrives while the node is still working for the earlier ones.
             self.begin(&site, self.plan.newcomer.clone(), &mut working);
         }
@@ -336,7 +336,7 @@ impl World {
                 }
             }
         };
-        self.look_back(site, &store);
+        self.check_durable_checkpoints(site, &store);
         let control = RaftLog::open(site.log.clone(), Path::new("the simulated disk")).expect("it is in memory");
         let number = self.devices.len();
         let devices = SimDevices::new(
@@ -379,7 +379,7 @@ impl World {
     }
 
     /// Checks that each device's newest durable checkpoint still exists.
-    fn look_back(&mut self, site: &Site, store: &Checkpoints) {
+    fn check_durable_checkpoints(&mut self, site: &Site, store: &Checkpoints) {
         for index in 0..self.plan.config.devices.0.len() {
             let device = self.plan.config.device_name(index);
             let durable = site.disk.epoch(&device);
@@ -409,7 +409,7 @@ impl World {
     }
 
     /// Cuts the power, if it is still on, and waits a while.
-    async fn stay_dark(&mut self, site: &Site) {
+    async fn power_off_and_wait(&mut self, site: &Site) {
         site.disk.power_off();
         self.figures.power_failures += 1;
         sleep(Duration::from_millis(site.disk.draw(2_000))).await;
@@ -440,7 +440,7 @@ impl World {
         if !drained.complete {
             self.violations.push(format!("the drain was not complete: {drained:?}"));
         }
-        self.stay_dark(site).await;
+        self.power_off_and_wait(site).await;
         let handle = site.disk.power_on(None);
         if let Some(node) = self.start(site, handle).await {
             self.devices.last().expect("one is running").disarm();
@@ -461,12 +461,12 @@ impl World {
             .flat_map(|devices| devices.terms())
             .map(|terms| u64::from(terms.saturating_sub(1)))
             .sum();
-        let operations: Vec<Vec<(Operation, Said)>> = self.logs.iter().map(|log| log.lock().clone()).collect();
-        let answered = |(_, said): &&(Operation, Said)| matches!(said, Said::Reply(_));
+        let operations: Vec<Vec<(Operation, ClientOutcome)>> = self.logs.iter().map(|log| log.lock().clone()).collect();
+        let answered = |(_, said): &&(Operation, ClientOutcome)| matches!(said, ClientOutcome::Reply(_));
         self.figures.answers = operations.iter().flatten().filter(answered).count() as u64;
         let mut refused = refused(&*site.letters, Reason::Overloaded);
-        let told = |(operation, said): &(Operation, Said)| {
-            (*said == Said::Error(Reason::Overloaded)).then_some(operation.what)
+        let told = |(operation, said): &(Operation, ClientOutcome)| {
+            (*said == ClientOutcome::Error(Reason::Overloaded)).then_some(operation.what)
         };
         refused.extend(operations.iter().flatten().filter_map(told));
         let devices = self.plan.moves.is_none().then_some(self.plan.config.devices.0.len());

@@ -141,7 +141,7 @@ impl Plan {
                 let unlucky = r.per_mille(500).then(|| r.below(devices));
                 let mut of = |device| {
                     let unlucky = unlucky == Some(device);
-                    let mut mishaps = || if unlucky { spare_the_first(mishaps(r)) } else { [].into() };
+                    let mut mishaps = || if unlucky { postpone_hangs(mishaps(r)) } else { [].into() };
                     let (own, other) = (mishaps(), mishaps());
                     let fallback = r.per_mille(600).then(|| devices::Fallback {
                         workers: r.between(1, 3) as u32,
@@ -204,7 +204,7 @@ impl Plan {
 }
 
 /// Postpones hangs: a node is not expected to recover, within its time to start, a host that hangs forever before it is up.
-pub fn spare_the_first(mut mishaps: VecDeque<Mishap>) -> VecDeque<Mishap> {
+pub fn postpone_hangs(mut mishaps: VecDeque<Mishap>) -> VecDeque<Mishap> {
     for mishap in &mut mishaps {
         if let Mishap::Hang { step, .. } = mishap {
             *step += 60;

@@ -17,12 +17,12 @@ use ringhold_storage::dead_letters::DeadLetter;
 
 use super::actors::sequencer;
 use super::model::{Id, Message, State};
-use super::plan::{Operation, PATIENCE, Plan, UNKNOWN, Wish};
+use super::plan::{Operation, PATIENCE, Plan, SendMode, UNKNOWN};
 use crate::observed::Run;
 
 /// What a client learned about one of its messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum ClientOutcome {
     /// A tell that the client accepted.
     Told,
     /// The client refused it.
@@ -40,7 +40,7 @@ pub enum Said {
 pub struct Evidence<'a> {
     pub plan: &'a Plan,
     /// Each client's operations in order, with their answers.
-    pub operations: Vec<Vec<(Operation, Said)>>,
+    pub operations: Vec<Vec<(Operation, ClientOutcome)>>,
     pub stats: Vec<Stats>,
     pub runs: Vec<Run>,
     pub letters: Vec<DeadLetter>,
@@ -87,25 +87,25 @@ struct Sent {
 }
 
 /// An actor: its type and its key.
-type Place = (u32, u64);
+type ActorAddress = (u32, u64);
 type Key = (Id, u32, u64);
 
 fn key(id: Id, to: ActorId) -> Key {
     (id, to.type_id.0, to.key.0)
 }
 
-fn actor(id: ActorId) -> Place {
+fn actor(id: ActorId) -> ActorAddress {
     (id.type_id.0, id.key.0)
 }
 
 struct Judge<'a> {
     evidence: &'a Evidence<'a>,
     sent: BTreeMap<Key, Sent>,
-    states: BTreeMap<Place, (State, u16, u32)>,
+    states: BTreeMap<ActorAddress, (State, u16, u32)>,
     /// How many messages each actor has sent to each other actor so far.
-    pairs: BTreeMap<(Place, Place), u64>,
+    pairs: BTreeMap<(ActorAddress, ActorAddress), u64>,
     /// How far each receiver has got with each sender's messages.
-    orders: BTreeMap<(Sender, Place), u64>,
+    orders: BTreeMap<(Sender, ActorAddress), u64>,
     stamps: BTreeMap<(u16, u32, usize), u64>,
     violations: Vec<String>,
 }
@@ -143,7 +143,7 @@ impl Judge<'_> {
         }
     }
 
-    fn device_of(&self, to: Place) -> usize {
+    fn device_of(&self, to: ActorAddress) -> usize {
         shard_of(to.1.into()) % self.evidence.terms.len()
     }
 
@@ -157,12 +157,12 @@ impl Judge<'_> {
             let root = Sent {
                 by: Sender::Client(operation.id.source),
                 from_device: None,
-                certain: *said != Said::NotSent,
+                certain: *said != ClientOutcome::NotSent,
                 order: Some(u64::from(operation.id.seq)),
                 stamp: 0,
                 not_before: Duration::ZERO,
                 wrong_type: false,
-                is_ask: operation.wish != Wish::Tell,
+                is_ask: operation.wish != SendMode::Tell,
                 handled: 0,
                 faulted: 0,
                 broken: 0,
@@ -329,12 +329,12 @@ impl Judge<'_> {
             let cuts = &self.evidence.plan.clients[operation.id.source as usize].cuts;
             let disturbed = self.evidence.plan.drain_early.is_some() || !cuts.is_empty();
             let fits = match said {
-                Said::Told | Said::Left => true,
-                Said::NotSent => done == 0,
-                Said::Nonsense(_) => false,
-                Said::Reply(bytes) => sent.replies.iter().any(|reply| reply.as_ref() == Some(bytes)),
-                Said::Deadline => operation.wish != Wish::Ask(PATIENCE),
-                Said::Error(reason) => match reason {
+                ClientOutcome::Told | ClientOutcome::Left => true,
+                ClientOutcome::NotSent => done == 0,
+                ClientOutcome::Nonsense(_) => false,
+                ClientOutcome::Reply(bytes) => sent.replies.iter().any(|reply| reply.as_ref() == Some(bytes)),
+                ClientOutcome::Deadline => operation.wish != SendMode::Ask(PATIENCE),
+                ClientOutcome::Error(reason) => match reason {
                     Reason::FaultDivisionByZero | Reason::FaultIndexOutOfBounds => sent.faults.contains(reason),
                     Reason::NoReply => sent.replies.contains(&None),
                     Reason::UnknownType => operation.to.type_id == UNKNOWN,

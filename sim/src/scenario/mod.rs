@@ -29,11 +29,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::actors::{ledger, sequencer};
-use self::check::{Evidence, Said};
-use self::plan::{DELAY_MAX, Operation, Plan, SEQUENCERS, Wish, operation};
+use self::check::{ClientOutcome, Evidence};
+use self::plan::{DELAY_MAX, Operation, Plan, SEQUENCERS, SendMode, operation};
 use crate::devices::SimDevices;
 use crate::network::{Machine, Net};
-use crate::observed::{self, Observed, Slip};
+use crate::observed::{self, Observed, PlantedFault};
 use crate::random::{Random, Stream, seed_secrets};
 use crate::trace::Trace;
 
@@ -50,7 +50,7 @@ pub struct Options {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
     /// A handler is skipped, run twice, or run with a very old stamp.
-    Handler(Slip),
+    Handler(PlantedFault),
     /// A dead letter is not kept.
     Undelivered,
     /// A client sends two messages in the wrong order.
@@ -233,7 +233,7 @@ struct World {
 }
 
 /// A client's operations and their answers.
-type Log = Arc<Mutex<Vec<(Operation, Said)>>>;
+type Log = Arc<Mutex<Vec<(Operation, ClientOutcome)>>>;
 
 impl World {
     async fn run(&mut self) -> Figures {
@@ -460,7 +460,7 @@ struct Driver {
     trace: Trace,
 }
 
-type Asking = Pin<Box<dyn Future<Output = Said> + Send>>;
+type Asking = Pin<Box<dyn Future<Output = ClientOutcome> + Send>>;
 
 impl Driver {
     async fn run(mut self) {
@@ -512,24 +512,24 @@ impl Driver {
         let (id, to, payload) = (operation.id, operation.to, operation.payload.clone());
         self.trace.event(format_args!("client {} {:?} {id:?} to {to:?}", self.source, operation.wish));
         let place = self.log.lock().len();
-        if operation.wish == Wish::Tell {
+        if operation.wish == SendMode::Tell {
             let said = match self.client.tell_raw(to, &payload).await {
-                Ok(()) => Said::Told,
-                Err(_) => Said::NotSent,
+                Ok(()) => ClientOutcome::Told,
+                Err(_) => ClientOutcome::NotSent,
             };
             return self.log.lock().push((operation, said));
         }
         let (limit, leaves) = match operation.wish {
-            Wish::Ask(limit) => (limit, None),
-            Wish::AskAndLeave(leaves) => (plan::PATIENCE, Some(leaves)),
-            Wish::Tell => unreachable!("that was dealt with"),
+            SendMode::Ask(limit) => (limit, None),
+            SendMode::AskAndLeave(leaves) => (plan::PATIENCE, Some(leaves)),
+            SendMode::Tell => unreachable!("that was dealt with"),
         };
         let client = self.client.clone();
         let mut asking: Asking = Box::pin(async move { said(client.ask_raw(to, &payload, limit).await) });
         // An ask is sent when it is first polled. Polling it here fixes the order.
         let first = poll_fn(|cx| Poll::Ready(asking.as_mut().poll(cx))).await;
         let left = leaves.map(|leaves| Instant::now() + leaves);
-        self.log.lock().push((operation, Said::Left));
+        self.log.lock().push((operation, ClientOutcome::Left));
         let (log, trace, garbles) = (self.log.clone(), self.trace.clone(), self.garbles);
         asks.spawn(async move {
             let mut said = match (first, left) {
@@ -538,10 +538,10 @@ impl Driver {
                 (Poll::Pending, Some(left)) => tokio::select! {
                     biased;
                     said = asking => said,
-                    () = sleep_until(left) => Said::Left,
+                    () = sleep_until(left) => ClientOutcome::Left,
                 },
             };
-            if let (true, Said::Reply(bytes)) = (garbles, &mut said) {
+            if let (true, ClientOutcome::Reply(bytes)) = (garbles, &mut said) {
                 bytes[8] ^= 1;
             }
             trace.event(format_args!("{id:?} heard {said:?}"));
@@ -556,14 +556,14 @@ impl Driver {
     }
 }
 
-pub(crate) fn said(answer: Result<Vec<u8>, AskError>) -> Said {
+pub(crate) fn said(answer: Result<Vec<u8>, AskError>) -> ClientOutcome {
     match answer {
-        Ok(reply) => Said::Reply(reply),
-        Err(AskError::NotHandled { reason, .. }) => Said::Error(reason),
-        Err(AskError::ConnectionLost { .. }) => Said::Error(Reason::ConnectionLost),
-        Err(AskError::Deadline { .. }) => Said::Deadline,
-        Err(AskError::NotSent(_)) => Said::NotSent,
-        Err(error @ AskError::Reply { .. }) => Said::Nonsense(error.to_string()),
+        Ok(reply) => ClientOutcome::Reply(reply),
+        Err(AskError::NotHandled { reason, .. }) => ClientOutcome::Error(reason),
+        Err(AskError::ConnectionLost { .. }) => ClientOutcome::Error(Reason::ConnectionLost),
+        Err(AskError::Deadline { .. }) => ClientOutcome::Deadline,
+        Err(AskError::NotSent(_)) => ClientOutcome::NotSent,
+        Err(error @ AskError::Reply { .. }) => ClientOutcome::Nonsense(error.to_string()),
     }
 }
 

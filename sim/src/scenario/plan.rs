@@ -158,12 +158,12 @@ pub struct Operation {
     pub payload: Vec<u8>,
     /// `None` if the payload is not a message of the actor's type.
     pub message: Option<Message>,
-    pub wish: Wish,
+    pub wish: SendMode,
 }
 
 /// How a client sends a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum SendMode {
     Tell,
     /// An ask, with its deadline.
     Ask(Duration),
@@ -181,10 +181,10 @@ pub fn operation(r: &mut Random, source: u32, seq: u32) -> Operation {
     use ledger::Message as L;
     use sequencer::Message as S;
     let wish = match r.below(100) {
-        0..60 => Wish::Tell,
-        60..94 => Wish::Ask(PATIENCE),
-        94..97 => Wish::Ask(Duration::from_millis(r.between(1, 300))),
-        _ => Wish::AskAndLeave(Duration::from_millis(r.below(100))),
+        0..60 => SendMode::Tell,
+        60..94 => SendMode::Ask(PATIENCE),
+        94..97 => SendMode::Ask(Duration::from_millis(r.between(1, 300))),
+        _ => SendMode::AskAndLeave(Duration::from_millis(r.below(100))),
     };
     let key = match r.per_mille(300) {
         true => r.below(2),

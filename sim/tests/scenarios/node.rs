@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use ringhold_sim::observed::Slip;
+use ringhold_sim::observed::PlantedFault;
 use ringhold_sim::scenario::{Figures, Options, Plant, Report, run};
 
 fn plain(seed: u64) -> Report {
@@ -60,9 +60,9 @@ fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn planted_mistakes_are_noticed() {
     let plants = [
-        (Plant::Handler(Slip::Skipped), "nobody said so"),
-        (Plant::Handler(Slip::Repeated), "twice"),
-        (Plant::Handler(Slip::Stamp), "stamp"),
+        (Plant::Handler(PlantedFault::Skipped), "nobody said so"),
+        (Plant::Handler(PlantedFault::Repeated), "twice"),
+        (Plant::Handler(PlantedFault::Stamp), "stamp"),
         (Plant::Undelivered, "nobody said so"),
         (Plant::Order, "of its sender"),
         (Plant::Reply, "heard Reply"),

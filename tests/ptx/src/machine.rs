@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::counts::Counts;
-use crate::memory::{Late, Own, Range, Shared};
+use crate::memory::{PendingStores, PrivateMemory, Range, Shared};
 use crate::model::{self, SCHEDULERS};
 use crate::parse::Module;
 use crate::warp::{Core, State, WARP_THREADS, Warp};
@@ -78,8 +78,8 @@ pub struct Machine {
 }
 
 struct Block {
-    own: Own,
-    late: Late,
+    own: PrivateMemory,
+    late: PendingStores,
     warps: Vec<Warp>,
     counts: Counts,
     /// When each scheduler can issue again.
@@ -141,8 +141,8 @@ impl Machine {
             let warp =
                 |first| Warp::new(first, (threads - first).min(WARP_THREADS as u32), &module, function, arguments);
             Block {
-                own: Own::new(module.shared_bytes),
-                late: Late::default(),
+                own: PrivateMemory::new(module.shared_bytes),
+                late: PendingStores::default(),
                 warps: firsts.map(warp).collect(),
                 counts: Counts::default(),
                 issued: [0; SCHEDULERS],
@@ -160,7 +160,7 @@ impl Machine {
     /// # Errors
     /// If a thread does something that a GPU does not allow, or if the threads deadlock.
     pub fn run(&mut self) -> Result<(), Fault> {
-        while !self.go_on(u64::MAX / 4)? {}
+        while !self.run_for(u64::MAX / 4)? {}
         Ok(())
     }
 
@@ -168,7 +168,7 @@ impl Machine {
     ///
     /// # Errors
     /// As [`Machine::run`].
-    pub fn go_on(&mut self, ns: u64) -> Result<bool, Fault> {
+    pub fn run_for(&mut self, ns: u64) -> Result<bool, Fault> {
         let until = self.cycles.saturating_add(model::cycles(ns.min(u64::MAX / 4_000)));
         loop {
             let found = if self.options.pace == Pace::Model { self.step(until)? } else { self.round()? };

@@ -32,7 +32,7 @@ pub fn aligned(bytes: usize) -> (Vec<u128>, u64) {
 }
 
 /// The private memory of a block or a warp. It detects loads of uninitialized memory.
-pub struct Own {
+pub struct PrivateMemory {
     /// Only accessed through its address.
     _memory: Vec<u128>,
     range: Range,
@@ -40,11 +40,11 @@ pub struct Own {
     written: Vec<u64>,
 }
 
-impl Own {
-    pub fn new(bytes: usize) -> Own {
+impl PrivateMemory {
+    pub fn new(bytes: usize) -> PrivateMemory {
         let (memory, from) = aligned(bytes);
         let range = Range { from, to: from + bytes.next_multiple_of(16).max(16) as u64, is_host: false };
-        Own { range, written: vec![0; bytes.div_ceil(256) + 1], _memory: memory }
+        PrivateMemory { range, written: vec![0; bytes.div_ceil(256) + 1], _memory: memory }
     }
 
     pub fn address(&self) -> u64 {
@@ -108,12 +108,12 @@ impl Store {
 
 /// Stores of one block's threads that other blocks do not see yet.
 #[derive(Default)]
-pub struct Late(Vec<Store>);
+pub struct PendingStores(Vec<Store>);
 
 /// The most late stores at a time.
 const LATE_MAX: usize = 48;
 
-impl Late {
+impl PendingStores {
     /// Records a block barrier: each thread now sees the stores of all others in the block.
     pub fn met(&mut self) {
         self.0.iter_mut().for_each(|store| store.all = true);
@@ -168,7 +168,7 @@ impl Shared {
 
     /// # Safety
     /// `find` must have found the memory, and the address must be aligned.
-    pub unsafe fn load(&self, late: &Late, who: (u32, u32), at: u64, bytes: u64, is_host: bool) -> u128 {
+    pub unsafe fn load(&self, late: &PendingStores, who: (u32, u32), at: u64, bytes: u64, is_host: bool) -> u128 {
         // SAFETY: the caller guarantees it.
         let mut value = unsafe { read(at, bytes) };
         if is_host {
@@ -181,7 +181,7 @@ impl Shared {
     /// `find` must have found the memory, and the address must be aligned.
     pub unsafe fn store(
         &mut self,
-        late: &mut Late,
+        late: &mut PendingStores,
         (warp, warp_lane): (u32, u32),
         at: u64,
         bytes: u64,
@@ -206,7 +206,7 @@ impl Shared {
     /// `find` must have found the memory, and the address must be aligned.
     pub unsafe fn change(
         &mut self,
-        late: &mut Late,
+        late: &mut PendingStores,
         who: (u32, u32),
         at: u64,
         bytes: u64,
@@ -224,7 +224,7 @@ impl Shared {
     }
 
     /// Orders the stores that a thread has seen before its next operations, for the observers in `scope`.
-    pub fn release(&mut self, late: &mut Late, who: (u32, u32), scope: Scope) {
+    pub fn release(&mut self, late: &mut PendingStores, who: (u32, u32), scope: Scope) {
         if !self.is_late {
             return;
         }
@@ -239,7 +239,7 @@ impl Shared {
     }
 
     /// Makes some stores visible. `random` selects which.
-    pub fn settle(&mut self, late: &mut Late, random: u64) {
+    pub fn settle(&mut self, late: &mut PendingStores, random: u64) {
         if !late.0.is_empty() && random.is_multiple_of(3) {
             let gone = late.take(|store| random >> (8 + store.at % 4096 / 16 % 56) & 1 == 1);
             self.show(gone, if random & 8 == 0 { Scope::Device } else { Scope::System });
@@ -250,7 +250,7 @@ impl Shared {
     }
 
     /// Makes all stores visible everywhere, once the kernel has ended.
-    pub fn show_all(&mut self, late: &mut Late) {
+    pub fn show_all(&mut self, late: &mut PendingStores) {
         let all = late.take(|_| true);
         self.show(all, Scope::System);
         self.show_host();

@@ -162,7 +162,7 @@ struct Sequence {
     sends_due: usize,
     /// What came, in order.
     answers: Vec<Answer>,
-    sends: Vec<(Came, Sent)>,
+    sends: Vec<(ExitPath, Sent)>,
 }
 
 /// What an ask or an inspect got.
@@ -174,7 +174,7 @@ struct Answer {
 
 /// How a message left the device.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Came {
+enum ExitPath {
     /// This long after its sequence's device started.
     After(Duration),
     /// At the end, when the device gave up its timers.
@@ -346,7 +346,7 @@ impl Sequence {
 }
 
 /// Removes a message that has left the device from the delayed sends.
-fn take(delayed: &mut Vec<(usize, &Sent)>, came: Came, sent: &Sent) -> Result<(), String> {
+fn take(delayed: &mut Vec<(usize, &Sent)>, came: ExitPath, sent: &Sent) -> Result<(), String> {
     let same = |other: &Sent| other.to == sent.to && other.payload == sent.payload;
     // Among equal messages, take the one that is due first.
     let which = (0..delayed.len()).filter(|at| same(delayed[*at].1)).min_by_key(|at| delayed[*at].1.delay_us);
@@ -355,7 +355,7 @@ fn take(delayed: &mut Vec<(usize, &Sent)>, came: Came, sent: &Sent) -> Result<()
     };
     let (_, expected) = delayed.remove(which);
     match came {
-        Came::After(time) if time < Duration::from_micros(expected.delay_us) => {
+        ExitPath::After(time) if time < Duration::from_micros(expected.delay_us) => {
             Err(format!("a message after {} us left {time:?} after the device was started", expected.delay_us))
         }
         _ => Ok(()),
@@ -451,7 +451,7 @@ impl Device {
             if !matches!(kind, Some(Kind::Tell | Kind::DeadLetter)) {
                 return sequence.answers.push(Answer { kind, reason, payload: payload.to_vec() });
             }
-            let came = if reason == Some(Reason::Stopping) { Came::GivenUp } else { Came::After(after) };
+            let came = if reason == Some(Reason::Stopping) { ExitPath::GivenUp } else { ExitPath::After(after) };
             // Apart from a message that was given up, a dead letter is one that was sent to an id of the wrong type.
             let message_type = (reason != Some(Reason::WrongType)).then_some(header.to().type_id);
             sequence.sends.push((came, Sent { delay_us: 0, to: header.to(), message_type, payload: payload.to_vec() }));

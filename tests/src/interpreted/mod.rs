@@ -44,8 +44,8 @@ impl Launched {
     ///
     /// # Errors
     /// If it does something that a GPU does not allow.
-    pub fn go_on(&mut self, ns: u64) -> Result<bool, Fault> {
-        let over = self.machine.go_on(ns)?;
+    pub fn run_for(&mut self, ns: u64) -> Result<bool, Fault> {
+        let over = self.machine.run_for(ns)?;
         // Do what a host does that waits for the kernel.
         if self.segment.kernel().up.load(Acquire) != 0 {
             self.segment.device().running_term.store(self.segment.node().term.load(Acquire) as u32, Release);

@@ -248,7 +248,7 @@ impl Bench {
             if holds(self) {
                 return Ok(());
             }
-            if self.launched.go_on(LOOK_NS).map_err(|fault| fault.to_string())? {
+            if self.launched.run_for(LOOK_NS).map_err(|fault| fault.to_string())? {
                 return Err("the kernel has ended".into());
             }
         }

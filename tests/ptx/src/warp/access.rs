@@ -1,6 +1,7 @@
 //! Loads, stores and atomic updates by a warp's threads.
 
-use super::{CACHED, Core, Frame, LOCAL_BYTES, PerThread, Those, WARP_THREADS, Warp, Wrong, each};
+use super::mask::{MaskThreads, each};
+use super::{CACHED, Core, Frame, LOCAL_BYTES, PerThread, ThreadFault, WARP_THREADS, Warp};
 use crate::alu::{Binary, Type};
 use crate::counts::Level;
 use crate::machine::Pace;
@@ -17,7 +18,14 @@ enum Place {
 
 impl Warp {
     /// Locates `bytes` bytes at an address, and checks that the thread may access them.
-    fn place(&mut self, warp_lane: usize, at: u64, bytes: u64, loads: bool, core: &Core<'_>) -> Result<Place, Wrong> {
+    fn place(
+        &mut self,
+        warp_lane: usize,
+        at: u64,
+        bytes: u64,
+        loads: bool,
+        core: &Core<'_>,
+    ) -> Result<Place, ThreadFault> {
         let wrong = |what: &str| Err((warp_lane as u32, format!("{bytes} bytes at {at:#x}, {what}")));
         if !at.is_multiple_of(bytes) {
             return wrong("which is misaligned");
@@ -69,7 +77,7 @@ impl Warp {
         order: Order,
         into: &[u32],
         core: &mut Core<'_>,
-    ) -> Result<Option<Level>, Wrong> {
+    ) -> Result<Option<Level>, ThreadFault> {
         let bytes = ty.bytes() as u64;
         let (base, offset) = match address {
             Address::Memory(base, offset) => (self.get(base, frame, core), offset),
@@ -83,7 +91,7 @@ impl Warp {
             }
         };
         let (mut places, mut count, mut level) = ([0; WARP_THREADS], 0, Level::Shared);
-        for warp_lane in Those(mask) {
+        for warp_lane in MaskThreads(mask) {
             let at = base[warp_lane].wrapping_add_signed(offset);
             let place = self.place(warp_lane, at, bytes * into.len() as u64, true, core)?;
             (places[count], count) = (at, count + 1);
@@ -128,7 +136,7 @@ impl Warp {
         order: Order,
         of: &[Source],
         core: &mut Core<'_>,
-    ) -> Result<Option<Level>, Wrong> {
+    ) -> Result<Option<Level>, ThreadFault> {
         let bytes = ty.bytes() as u64;
         let (base, offset) = match address {
             Address::Memory(base, offset) => (self.get(base, frame, core), offset),
@@ -137,7 +145,7 @@ impl Warp {
                     let (of, at) = (self.get(*of, frame, core), at as usize + index * bytes as usize);
                     let (shift, ones) = (at % 8 * 8, ty.cut(u64::MAX));
                     let word = &mut self.params[frame.params + at / 8];
-                    for warp_lane in Those(mask) {
+                    for warp_lane in MaskThreads(mask) {
                         word[warp_lane] = word[warp_lane] & !(ones << shift) | (of[warp_lane] & ones) << shift;
                     }
                 }
@@ -154,7 +162,7 @@ impl Warp {
             })
             .collect();
         let (mut places, mut count, mut level) = ([0; WARP_THREADS], 0, Level::Shared);
-        for warp_lane in Those(mask) {
+        for warp_lane in MaskThreads(mask) {
             let at = base[warp_lane].wrapping_add_signed(offset);
             let place = self.place(warp_lane, at, bytes * of.len() as u64, false, core)?;
             (places[count], count) = (at, count + 1);
@@ -185,14 +193,20 @@ impl Warp {
         Ok(Some(level))
     }
 
-    pub(super) fn atomic(&mut self, frame: &Frame, mask: u32, op: &Op, core: &mut Core<'_>) -> Result<Level, Wrong> {
+    pub(super) fn atomic(
+        &mut self,
+        frame: &Frame,
+        mask: u32,
+        op: &Op,
+        core: &mut Core<'_>,
+    ) -> Result<Level, ThreadFault> {
         let Op::Atomic { kind, order, ty, into, address: Address::Memory(base, offset), by, with } = op else {
             return Err((mask.trailing_zeros(), "a parameter has no address".into()));
         };
         let [base, by, with] = [base, by, with].map(|source| self.get(*source, frame, core));
         let (mut old, mut level) = ([0; WARP_THREADS], Level::Shared);
         let bytes = ty.bytes() as u64;
-        for warp_lane in Those(mask) {
+        for warp_lane in MaskThreads(mask) {
             let at = base[warp_lane].wrapping_add_signed(*offset);
             let place = self.place(warp_lane, at, bytes, true, core)?;
             level = level.max(self.level(place, at, Order { is_strong: true, ..*order }, core));

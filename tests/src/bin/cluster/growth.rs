@@ -45,21 +45,21 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
 
 /// The node at each address, and the messages and bytes that each has sent and received.
 #[derive(Clone, Default)]
-struct Wires(Arc<Mutex<Inner>>);
+struct Wires(Arc<Mutex<Traffic>>);
 
 #[derive(Default)]
-struct Inner {
+struct Traffic {
     there: BTreeMap<String, Control>,
     said: BTreeMap<u64, (u64, u64)>,
 }
 
-struct From {
+struct NodeCalls {
     number: u64,
     wires: Wires,
 }
 
-impl Inner {
-    fn goes(&mut self, between: [u64; 2], bytes: usize) {
+impl Traffic {
+    fn count_bytes(&mut self, between: [u64; 2], bytes: usize) {
         for number in between {
             let said = self.said.entry(number).or_default();
             *said = (said.0 + 1, said.1 + bytes as u64);
@@ -67,17 +67,21 @@ impl Inner {
     }
 }
 
-impl Calls for From {
+impl Calls for NodeCalls {
     fn call<'a>(&'a self, to: &'a str, request: Vec<u8>, _: Duration) -> BoxFuture<'a, Result<Vec<u8>, String>> {
         Box::pin(async move {
             let there = {
                 let mut inner = self.wires.0.lock().expect("nobody panics with it");
                 let there = inner.there.get(to).cloned().ok_or("nobody is there")?;
-                inner.goes([self.number, there.number()], request.len());
+                inner.count_bytes([self.number, there.number()], request.len());
                 there
             };
             let answer = there.answer(request).await;
-            self.wires.0.lock().expect("nobody panics with it").goes([there.number(), self.number], answer.len());
+            self.wires
+                .0
+                .lock()
+                .expect("nobody panics with it")
+                .count_bytes([there.number(), self.number], answer.len());
             Ok(answer)
         })
     }
@@ -95,7 +99,7 @@ async fn measure(count: u64, span: Duration) -> Result<BTreeMap<&'static str, (f
         nodes[0].propose(admission(number, 10), PATIENCE).await??;
         nodes.push(start(number, &wires).await?);
     }
-    let tasks: Vec<_> = nodes.iter().map(|node| tokio::spawn(take_part(node.clone()))).collect();
+    let tasks: Vec<_> = nodes.iter().map(|node| tokio::spawn(run_background_work(node.clone()))).collect();
     let voters = if count % 2 == 1 { count } else { count - 1 }.min(5);
     let settled = |node: &Control| {
         let members = node.members();
@@ -142,7 +146,7 @@ async fn measure(count: u64, span: Duration) -> Result<BTreeMap<&'static str, (f
 
 async fn start(number: u64, wires: &Wires) -> Result<Control, Failure> {
     let log = RaftLog::open(Arc::new(InMemory::default()), Path::new("in memory"))?;
-    let calls = Arc::new(From { number, wires: wires.clone() });
+    let calls = Arc::new(NodeCalls { number, wires: wires.clone() });
     let (network, timing) = (Arc::new(RealNetwork), Timing::of_lease(Timing::default().lease));
     let options = Options { number, log: Arc::new(log), disk: Arc::new(Blocking), calls, network, timing };
     let control = Control::start(options).await?;
@@ -152,7 +156,7 @@ async fn start(number: u64, wires: &Wires) -> Result<Control, Failure> {
 }
 
 /// Runs a node's background work for its cluster.
-async fn take_part(node: Control) {
+async fn run_background_work(node: Control) {
     while node.read(PATIENCE).await.is_err() {}
     let start = Start { run: node.number(), given_up: 0 };
     tokio::select! {

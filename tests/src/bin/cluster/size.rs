@@ -217,14 +217,14 @@ fn log(path: &Path) -> Result<RaftLog, Failure> {
 async fn start(path: &Path) -> Result<Control, Failure> {
     let (log, timing) = (Arc::new(log(path)?), Timing::default());
     let network = Arc::new(RealNetwork);
-    Ok(Control::start(Options { number: 1, log, disk: Arc::new(Blocking), calls: Arc::new(Nobody), network, timing })
+    Ok(Control::start(Options { number: 1, log, disk: Arc::new(Blocking), calls: Arc::new(NoPeers), network, timing })
         .await?)
 }
 
 /// There are no other nodes.
-struct Nobody;
+struct NoPeers;
 
-impl Calls for Nobody {
+impl Calls for NoPeers {
     fn call<'a>(&'a self, _: &'a str, _: Vec<u8>, _: Duration) -> BoxFuture<'a, Result<Vec<u8>, String>> {
         Box::pin(async { Err("nobody is there".into()) })
     }

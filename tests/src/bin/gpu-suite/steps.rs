@@ -120,7 +120,7 @@ pub fn run_all(which: Which, only: &str, out: &Path, report: &mut Report) {
                     report.check(step.name, Outcome::Fail, why, began.elapsed());
                     let name = step.name.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
                     let to = out.join(FAILURES).join(name);
-                    if let Err(e) = keep(&folder.path().join(LEFT), &to) {
+                    if let Err(e) = move_folder(&folder.path().join(LEFT), &to) {
                         eprintln!("{}: what the step has left cannot be kept: {e}", to.display());
                     }
                 }
@@ -142,7 +142,7 @@ const LEFT: &str = "left";
 const FAILURES: &str = "failures";
 
 /// Moves a folder, if it exists, to another disk.
-fn keep(from: &Path, to: &Path) -> std::io::Result<()> {
+fn move_folder(from: &Path, to: &Path) -> std::io::Result<()> {
     if !from.exists() {
         return Ok(());
     }
@@ -151,7 +151,7 @@ fn keep(from: &Path, to: &Path) -> std::io::Result<()> {
         let entry = entry?;
         let to = to.join(entry.file_name());
         match entry.file_type()?.is_dir() {
-            true => keep(&entry.path(), &to)?,
+            true => move_folder(&entry.path(), &to)?,
             false => std::fs::copy(entry.path(), to).map(|_| ())?,
         }
     }

@@ -8,7 +8,7 @@ use std::time::Instant;
 use ringhold::Key;
 
 use crate::actors::meter;
-use crate::machine::{PATIENCE, There};
+use crate::machine::{NodeProcess, PATIENCE};
 use crate::{Failure, percentile};
 
 const ROUNDS: u64 = 10;
@@ -40,7 +40,7 @@ pub async fn run(quick: bool) -> Result<(), Failure> {
 async fn tell_all(actors: u64, checkpoints: bool) -> Result<f64, Failure> {
     let folder = tempfile::tempdir()?;
     let on_or_off = if checkpoints { "on" } else { "off" };
-    let node = There::start_with(folder.path(), "cpu", &format!("[checkpoints]\nenabled = \"{on_or_off}\"\n"))?;
+    let node = NodeProcess::start_with(folder.path(), "cpu", &format!("[checkpoints]\nenabled = \"{on_or_off}\"\n"))?;
     let client = node.client().await?;
     let began = Instant::now();
     for round in 0..ROUNDS {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ringhold::Key;
 
 use crate::actors::{cell, meter};
-use crate::machine::{Here, touch};
+use crate::machine::{LocalNode, touch};
 use crate::{Failure, percentile};
 
 pub async fn run(quick: bool) -> Result<(), Failure> {
@@ -17,7 +17,7 @@ pub async fn run(quick: bool) -> Result<(), Failure> {
     println!("\nlatency: one ask at a time of a committed type, {times} times, beside an fsync of 4 KiB in turns");
     let (mut figures, mut alone) = (Vec::new(), Vec::new());
     for committed in [false, true] {
-        let here = Here::start(|config| {
+        let here = LocalNode::start(|config| {
             if committed {
                 config.actors.committed = vec!["cell".into()];
             }
@@ -62,7 +62,7 @@ pub async fn run(quick: bool) -> Result<(), Failure> {
 
 /// Times an ask of a fast type and one of a committed type, with `clients` clients connected.
 async fn among(clients: usize, times: u64) -> Result<(Duration, Duration), Failure> {
-    let here = Here::start(|config| config.actors.committed = vec!["cell".into()]).await?;
+    let here = LocalNode::start(|config| config.actors.committed = vec!["cell".into()]).await?;
     let mut others = Vec::new();
     for other in 1..clients as u64 {
         let client = here.another_client().await?;

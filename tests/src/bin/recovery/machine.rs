@@ -30,14 +30,14 @@ pub fn print() {
 }
 
 /// A node in this process with one CPU device of one worker, whose host is a process.
-pub struct Here {
+pub struct LocalNode {
     pub node: Node,
     pub client: Client,
     pub folder: tempfile::TempDir,
 }
 
-impl Here {
-    pub async fn start(change: impl FnOnce(&mut Config)) -> Result<Here, Failure> {
+impl LocalNode {
+    pub async fn start(change: impl FnOnce(&mut Config)) -> Result<LocalNode, Failure> {
         let folder = tempfile::tempdir()?;
         let mut config = Config::default();
         config.node.data_dir = folder.path().into();
@@ -47,7 +47,7 @@ impl Here {
         change(&mut config);
         let node = Node::start(&config, registry(), Environment::real(&config)?).await?;
         let client = connect(&node.address().to_string(), folder.path()).await?;
-        Ok(Here { node, client, folder })
+        Ok(LocalNode { node, client, folder })
     }
 
     pub async fn another_client(&self) -> Result<Client, Failure> {
@@ -83,21 +83,21 @@ pub async fn touch(client: &Client, cells: u64, step: u64) -> Result<(), Failure
 }
 
 /// A node in a process of its own, killed when dropped.
-pub struct There {
+pub struct NodeProcess {
     pub process: Child,
     address: String,
     data: PathBuf,
 }
 
-impl There {
+impl NodeProcess {
     /// Starts a node in the folder's `data`, with one device of this kind. It makes a checkpoint every second, and abandons a GPU
     /// at its first failure.
-    pub fn start(folder: &Path, kind: &str) -> Result<There, Failure> {
-        There::start_with(folder, kind, "")
+    pub fn start(folder: &Path, kind: &str) -> Result<NodeProcess, Failure> {
+        NodeProcess::start_with(folder, kind, "")
     }
 
     /// Like `start`, with further configuration.
-    pub fn start_with(folder: &Path, kind: &str, more: &str) -> Result<There, Failure> {
+    pub fn start_with(folder: &Path, kind: &str, more: &str) -> Result<NodeProcess, Failure> {
         let (config, data) = (folder.join("node.toml"), folder.join("data"));
         fs::write(
             &config,
@@ -118,7 +118,7 @@ impl There {
         BufReader::new(process.stdout.take().expect("it is piped")).read_line(&mut line)?;
         let said: serde_json::Value = serde_json::from_str(&line)?;
         let address = said["listening"].as_str().ok_or("the node did not start: see its log")?.to_owned();
-        Ok(There { process, address, data })
+        Ok(NodeProcess { process, address, data })
     }
 
     pub async fn client(&self) -> Result<Client, Failure> {
@@ -126,7 +126,7 @@ impl There {
     }
 }
 
-impl Drop for There {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();

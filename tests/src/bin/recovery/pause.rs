@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 
-use crate::machine::{Here, PATIENCE, touch};
+use crate::machine::{LocalNode, PATIENCE, touch};
 use crate::{Failure, percentile};
 
 const STATE_BYTES: u64 = 256;
@@ -36,7 +36,7 @@ pub async fn run(quick: bool) -> Result<(), Failure> {
     let sizes: &[u64] = if quick { &[1_000] } else { &[100_000, 1_000_000] };
     for cells in sizes {
         // Checkpoints are made here and at no other time.
-        let here = Here::start(|config| {
+        let here = LocalNode::start(|config| {
             config.checkpoints.interval = Duration::from_secs(3_600);
             // The retained bytes must not trigger one either.
             config.checkpoints.retained_bytes = 8 << 30;

@@ -13,7 +13,7 @@ use ringhold::client::{AskError, Client};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::actors::cell;
-use crate::machine::{There, covered, status, touch};
+use crate::machine::{NodeProcess, covered, status, touch};
 use crate::{Failure, percentile};
 
 pub async fn run(quick: bool) -> Result<(), Failure> {
@@ -45,7 +45,7 @@ async fn host(client: &Client) -> Result<Pid, Failure> {
 async fn fall_back(folder: &Path, cells: u64, quick: bool) -> Result<(), Failure> {
     let mut took = Vec::new();
     for number in 0..if quick { 1 } else { 5 } {
-        let node = There::start(folder, "emulated")?;
+        let node = NodeProcess::start(folder, "emulated")?;
         let client = node.client().await?;
         if number == 0 {
             touch(&client, cells, 1).await?;
@@ -74,7 +74,7 @@ fn row(cells: u64, killed: &str, took: &mut [Duration]) {
 }
 
 async fn measure(folder: &Path, cells: u64, quick: bool) -> Result<(), Failure> {
-    let mut node = There::start(folder, "cpu")?;
+    let mut node = NodeProcess::start(folder, "cpu")?;
     let mut client = node.client().await?;
     touch(&client, cells, 1).await?;
     covered(&client).await?;
@@ -92,7 +92,7 @@ async fn measure(folder: &Path, cells: u64, quick: bool) -> Result<(), Failure> 
         let began = Instant::now();
         node.process.kill()?;
         node.process.wait()?;
-        node = There::start(folder, "cpu")?;
+        node = NodeProcess::start(folder, "cpu")?;
         client = node.client().await?;
         answered(&client, cells - 1).await?;
         nodes.push(began.elapsed());

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use ringhold::Key;
 
 use crate::actors::cell;
-use crate::machine::Here;
+use crate::machine::LocalNode;
 use crate::{Failure, percentile};
 
 const CELLS: u64 = 10_000;
@@ -66,7 +66,7 @@ struct Round {
 }
 
 async fn round(interval: Option<Duration>, window: Duration) -> Result<Round, Failure> {
-    let here = Here::start(|config| {
+    let here = LocalNode::start(|config| {
         config.checkpoints.enabled = interval.is_some();
         config.checkpoints.interval = interval.unwrap_or(Duration::from_secs(1));
     })
