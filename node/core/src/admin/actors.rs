@@ -30,7 +30,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::device::Device;
 use crate::device::checkpointer;
 use crate::device::gateway::Admitted;
-use crate::messaging::ingress::Ingress as _;
 use crate::messaging::own_asks::{Answer, OwnAsks};
 use crate::messaging::{OWN_SESSION, Router, SETTLE_EVERY};
 
@@ -84,7 +83,7 @@ impl Actors {
     /// Returns the complete state of an actor at one moment, from whichever node owns it.
     pub(super) async fn inspect(&self, id: ActorId) -> Result<ActorState, Failed> {
         let Some(actor) = self.router.registry.get(id.type_id) else { return Err(unknown_type(id)) };
-        let Some(device) = self.router.device_of(id).map(|number| &self.router.devices[number]) else {
+        let Some(device) = self.router.routes.device_of(id).map(|number| &self.router.devices()[number]) else {
             let request = Request::Inspect { type_id: id.type_id, key: id.key.into() };
             return match self.ask_elsewhere(id, request).await? {
                 Response::Inspected(state) => Ok(state),
@@ -128,8 +127,12 @@ impl Actors {
     /// Asks an actor of this node for a part of its state or, if `order` is given, to act on it.
     async fn ask_actor(&self, id: ActorId, order: Option<Reason>, word: u32) -> Result<(Header, Vec<u8>), Failed> {
         let moved = || Failed::new(Reason::NoDevice, "the actor has just moved to another node: ask again");
-        let segment =
-            self.router.gateway_of(id).map(|(_, mut gateway)| gateway.link().segment().clone()).ok_or_else(moved)?;
+        let segment = self
+            .router
+            .routes
+            .gateway_of(id)
+            .map(|(_, mut gateway)| gateway.link().segment().clone())
+            .ok_or_else(moved)?;
         let (awaited, receive) = Awaited::new(&self.router.own_asks, segment);
         let header = Header::new(Kind::Inspect, id, client_id(OWN_SESSION, awaited.ticket), 4, self.router.now());
         let header = order.map_or(header, |order| header.with_reason(order));
@@ -137,7 +140,7 @@ impl Actors {
         let mut letters = vec![];
         let device = loop {
             let (device, admitted) = {
-                let (device, mut gateway) = self.router.gateway_of(id).ok_or_else(moved)?;
+                let (device, mut gateway) = self.router.routes.gateway_of(id).ok_or_else(moved)?;
                 let admitted = gateway.admit(&header, &word.to_le_bytes(), None, self.router.now(), &mut letters);
                 gateway.link().ring();
                 (device, admitted)
@@ -149,7 +152,7 @@ impl Actors {
                 Admitted::Full => sleep(SETTLE_EVERY).await,
             }
         };
-        self.router.keep(&device.name, letters);
+        self.router.settle_undelivered(&device.name, letters);
         let answer = timeout_at(deadline, receive).await;
         drop(awaited);
         let Ok(Ok((header, payload))) = answer else {
@@ -165,7 +168,7 @@ impl Actors {
             None => {}
         }
         let held = async {
-            if let Some(lease) = self.router.lease() {
+            if let Some(lease) = self.router.cluster.lease() {
                 lease.held().await;
             }
         };
@@ -193,7 +196,7 @@ impl Actors {
         if self.router.registry.get(id.type_id).is_none() {
             return Err(unknown_type(id));
         }
-        let Some(device) = self.router.device_of(id).map(|number| &self.router.devices[number]) else {
+        let Some(device) = self.router.routes.device_of(id).map(|number| &self.router.devices()[number]) else {
             let request = Request::StopActor { type_id: id.type_id, key: id.key.into(), frees };
             return match self.ask_elsewhere(id, request).await? {
                 Response::StoppedActor(stopped) => Ok(stopped),
@@ -305,10 +308,10 @@ impl Actors {
                 type_id: self.router.registry.plain(id.type_id),
                 key: id.key.into(),
                 node: self.router.name.name.clone(),
-                device: self.router.devices[self.router.device_of(*id)?].name.clone(),
+                device: self.router.devices()[self.router.routes.device_of(*id)?].name.clone(),
                 per_second: per_second(id)?,
             };
-            Some((actor, self.router.tenant_of(id.type_id)))
+            Some((actor, self.router.catalog.tenant_of(id.type_id)))
         };
         Ok(ids.iter().filter_map(busy).collect())
     }
@@ -317,7 +320,7 @@ impl Actors {
     async fn watch(&self, type_id: Option<TypeId>) -> HashMap<ActorId, u32> {
         let mut seen = HashMap::new();
         let segments: Vec<Arc<Segment>> =
-            self.router.present().map(|device| device.gateway.lock().link().segment().clone()).collect();
+            self.router.routes.present().map(|device| device.gateway.lock().link().segment().clone()).collect();
         let until = Instant::now() + WATCHED_FOR;
         while Instant::now() < until {
             for segment in &segments {

@@ -75,7 +75,7 @@ impl Letters {
     pub(super) async fn remove(&self, filter: LetterFilter) -> Result<LettersDone, Failed> {
         let _one = self.handling.lock().await;
         let numbers: BTreeSet<u64> = self.read(from_wire(filter)?, 0).await?.numbers.into_iter().collect();
-        let done = self.router.letters.remove(&numbers, Removal::Dropped);
+        let done = self.router.letters.store().remove(&numbers, Removal::Dropped);
         Ok(LettersDone { matching: numbers.len() as u64, done, left: Vec::new() })
     }
 
@@ -92,7 +92,7 @@ impl Letters {
             for (number, letter) in letters.into_iter().rev() {
                 match self.send_again(&letter, deadline).await {
                     // Remove it at once, so that only unsent letters are kept.
-                    Ok(()) => done += self.router.letters.remove(&[number].into(), Removal::Retried),
+                    Ok(()) => done += self.router.letters.store().remove(&[number].into(), Removal::Retried),
                     Err(reason) => *left.entry(reason).or_default() += 1,
                 }
             }
@@ -117,14 +117,14 @@ impl Letters {
         loop {
             let mut letters = Vec::new();
             let (device, admitted) = {
-                let Some((device, mut gateway)) = self.router.gateway_of(to) else {
+                let Some((device, mut gateway)) = self.router.routes.gateway_of(to) else {
                     return self.send_away(&header, &payload);
                 };
                 let admitted = gateway.admit(&header, &payload, None, self.router.now(), &mut letters);
                 gateway.link().ring();
                 (device, admitted)
             };
-            self.router.keep(&device.name, letters);
+            self.router.settle_undelivered(&device.name, letters);
             match admitted {
                 // A tell has no answer; the device has it.
                 Admitted::Taken | Admitted::Answered(..) | Admitted::Unknown => return Ok(()),
@@ -182,7 +182,7 @@ impl Letters {
         // Held until the disk has answered, however long that takes: a disk that hangs must not tie up one thread per
         // request.
         let reading = timeout(DISK_LIMIT, self.reading.clone().acquire_owned()).await.map_err(|_| late())?;
-        let letters = self.router.letters.clone();
+        let letters = self.router.letters.store().clone();
         let listed = Arc::new(Mutex::new(None));
         let to = listed.clone();
         let job = self.jobs.run(Box::new(move || {

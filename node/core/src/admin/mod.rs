@@ -36,9 +36,9 @@ use tokio::time::Instant;
 
 use crate::membership::Requests;
 use crate::messaging::Router;
-use crate::messaging::ingress::Ingress as _;
 use crate::migration::Migrator;
 use crate::telemetry::health::{self, Pulse};
+use crate::telemetry::snapshot;
 use actors::Actors;
 use backup::Backups;
 use letters::Letters;
@@ -96,8 +96,8 @@ impl Requests for Admin {
             match request {
                 Request::Status => Response::Status(Box::new(self.status())),
                 Request::Health => Response::Health(self.health()),
-                Request::Devices => Response::Devices(self.router.present().map(|d| d.status()).collect()),
-                Request::ActorTypes => Response::ActorTypes(self.router.actor_types()),
+                Request::Devices => Response::Devices(self.router.routes.present().map(|d| d.status()).collect()),
+                Request::ActorTypes => Response::ActorTypes(snapshot::actor_types(&self.router)),
                 Request::Inspect { type_id, key } => match self.actors.inspect(ActorId::new(type_id, key.into())).await
                 {
                     Ok(state) => Response::Inspected(state),
@@ -140,7 +140,7 @@ impl Requests for Admin {
                     self.drain_asked.notify_one();
                     Response::Draining
                 }
-                Request::Owners => Response::Owners(self.router.owners()),
+                Request::Owners => Response::Owners(self.router.cluster.owners()),
                 Request::Cluster(request) => match self.about_cluster(request).await {
                     Ok(response) => Response::Cluster(response),
                     Err(failed) => Response::Failed(failed),

@@ -258,12 +258,12 @@ impl Admin {
                 memory_bytes: status.memory_bytes,
                 shards: busier(
                     status.handled_per_s,
-                    &self.router.shards.owned_by(device.index),
+                    &self.router.shards().owned_by(device.index),
                     &device.gateway.lock().lately(),
                 ),
             }
         };
-        self.router.present().map(load).collect()
+        self.router.routes.present().map(load).collect()
     }
 }
 

@@ -134,11 +134,14 @@ impl Admin {
         // Without its lease, the node cannot know that its devices do not run elsewhere by now.
         let knows = self.is_alone() || router.cluster.lease().is_some_and(|lease| lease.holds());
         let all: ShardSet = (0..SHARDS).collect();
-        let waits = router.begins_devices()
-            || router.present().any(|device| has_failed(device, &state) || device.gateway.lock().has_deferred(&all));
+        let waits = router.routes.is_starting_devices()
+            || router
+                .routes
+                .present()
+                .any(|device| has_failed(device, &state) || device.gateway.lock().has_deferred(&all));
         let here = router.settle(Duration::ZERO, || false).await;
         match knows && !waits && here.settled && router.lanes.are_empty() && self.secure_sent(&state) {
-            true => Ok(router.present().map(|device| device.gateway.lock().totals().finished).sum()),
+            true => Ok(router.routes.present().map(|device| device.gateway.lock().totals().finished).sum()),
             false => Err(NotIdle { queued: here.queued }),
         }
     }
@@ -149,7 +152,7 @@ impl Admin {
         let others = state.devices.iter().filter(|(_, other)| has_shards(state, other.node)).map(|(number, _)| *number);
         let others: Vec<DeviceNumber> = others.collect();
         let mut is_secure = true;
-        for device in self.router.present() {
+        for device in self.router.routes.present() {
             let gateway = device.gateway.lock();
             if state.devices.keys().any(|from| gateway.covered_from(*from) < gateway.taken_from(*from)) {
                 device.hurry();

@@ -7,18 +7,19 @@ use ringhold_cluster::wire::{Failed, Latencies, Response, Status};
 use super::Admin;
 use crate::device::Device;
 use crate::runtime::logs::{self, Level};
+use crate::telemetry::snapshot;
 
 impl Admin {
     pub(crate) fn status(&self) -> Status {
-        self.router.status(self.started.elapsed())
+        snapshot::status(&self.router, self.started.elapsed())
     }
 
     pub(super) fn latencies(&self) -> Latencies {
-        let waits = self.router.present().map(|device| {
+        let waits = self.router.routes.present().map(|device| {
             let timings = device.gateway.lock().timings();
             (device.name.clone(), timings.waits.buckets.to_vec())
         });
-        let windows = self.router.present().filter_map(|device| {
+        let windows = self.router.routes.present().filter_map(|device| {
             let window = device.gateway.lock().flow().window()?;
             Some((device.name.clone(), window))
         });
@@ -62,8 +63,8 @@ impl Admin {
     }
 
     fn device_called(&self, name: &str) -> Result<&Arc<Device>, Failed> {
-        self.router.present().find(|device| device.name == name).ok_or_else(|| {
-            let names: Vec<&str> = self.router.present().map(|device| device.name.as_str()).collect();
+        self.router.routes.present().find(|device| device.name == name).ok_or_else(|| {
+            let names: Vec<&str> = self.router.routes.present().map(|device| device.name.as_str()).collect();
             Failed::text(format!("there is no device `{name}`: the node has {}", names.join(", ")))
         })
     }

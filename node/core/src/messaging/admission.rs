@@ -1,26 +1,21 @@
 //! What a node does with the messages of its clients.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
-use ringhold_cluster::control::Lease;
 use ringhold_cluster::frame::session_and_number;
 use ringhold_cluster::network::BoxFuture;
 use ringhold_cluster::wire::{Owners, TypeLayout};
-use ringhold_kernels::id::{ActorId, TypeId};
+use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::{Header, Kind, Reason, payload_bytes_max, split_first};
-use ringhold_kernels::tenant::Tenant;
 use tokio::time::{Instant, sleep};
 
-use super::clients::{Client, Gone, Remembered};
-use super::former::FormerTypes;
-use super::ingress::{About, Ingress};
+use super::ingress::{About, Home, Ingress};
 use super::load_shedder::LoadShedder;
 use super::session::Session;
 use super::shed_policy::Level;
-use super::{Router, SETTLE_EVERY, ingress, tenants};
-use crate::device::gateway::{Admitted, DeviceGateway, Sender, Undelivered};
+use super::{Router, SETTLE_EVERY};
+use crate::device::gateway::{Admitted, Sender};
 
 /// Identifies the client's message that a header belongs to.
 fn sender(session: &Session, header: &Header, at: Instant) -> Sender {
@@ -44,10 +39,10 @@ impl Ingress for Router {
         while let Some((first, _, _)) = split_first(rest)
             && !full
         {
-            let Some(number) = self.device_of(first.to()) else {
+            let Some(number) = self.routes.device_of(first.to()) else {
                 // Do not reject it if a node owns the shard. That may be this one, with a device that is about to take the shard
                 // over.
-                if self.owned(first.to()).is_some() {
+                if self.routes.is_owned_here(first.to()).is_some() {
                     break;
                 }
                 let Some((header, payload, after)) = split_first(rest) else { break };
@@ -55,11 +50,11 @@ impl Ingress for Router {
                 rest = after;
                 continue;
             };
-            let device = &self.devices[number];
+            let device = &self.devices()[number];
             let mut gateway = device.gateway.lock();
             let mut unknown = None;
             let is_plain = |header: &Header| {
-                self.device_of(header.to()) == Some(number)
+                self.routes.device_of(header.to()) == Some(number)
                     && tracer.is_none_or(|tracer| session.traces(header, tracer).is_none())
             };
             loop {
@@ -67,7 +62,7 @@ impl Ingress for Router {
                     rest = gateway.admit_tells(rest, &new, began, now, is_plain);
                 }
                 // There is none at all if the shard has just moved.
-                let next = split_first(rest).filter(|(header, ..)| self.device_of(header.to()) == Some(number));
+                let next = split_first(rest).filter(|(header, ..)| self.routes.device_of(header.to()) == Some(number));
                 let Some((mut header, payload, after)) = next else { break };
                 if header.is(Kind::Trace) {
                     session.note_trace(&header, payload);
@@ -141,32 +136,16 @@ impl Ingress for Router {
             device.look_for_early(&gateway);
             drop(gateway);
             if let Some(number) = unknown {
-                self.tell_again(session, number + 1, [number].into());
+                self.ledger.resend_answers(session, number + 1, [number].into());
             }
         }
-        self.keep("", letters);
+        self.settle_undelivered("", letters);
         self.sessions.observed().enqueue.record(began.elapsed());
         batch.len() - rest.len()
     }
 
-    fn lease(&self) -> Option<Lease> {
-        self.cluster.lease()
-    }
-
     fn room(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.room.notified())
-    }
-
-    fn dead_letters(&self, batch: &[u8], reason: Reason) {
-        let mut letters = Vec::new();
-        let mut rest = batch;
-        while let Some((header, payload, after)) = split_first(rest) {
-            if header.is(Kind::Tell) {
-                letters.push(Undelivered::new(&header, payload, reason));
-            }
-            rest = after;
-        }
-        self.keep("", letters);
     }
 
     fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64 {
@@ -178,56 +157,21 @@ impl Ingress for Router {
                 continue;
             }
             let sender = sender(session, &header, Instant::now());
-            let admitted = match self.gateway_of(header.to()) {
+            let admitted = match self.routes.gateway_of(header.to()) {
                 Some((_, mut gateway)) => gateway.turn_away(&header, sender, reason, self.now()),
                 None => Admitted::Refused(Reason::NoDevice),
             };
             match admitted {
                 Admitted::Taken | Admitted::Full => {}
-                Admitted::Unknown => self.tell_again(session, sender.number + 1, [sender.number].into()),
+                Admitted::Unknown => self.ledger.resend_answers(session, sender.number + 1, [sender.number].into()),
                 Admitted::Answered(answer) => session.answer(answer.0, &answer.1),
                 Admitted::Refused(reason) => self.turn_away(&header, payload, reason, None, &mut letters),
             }
             refused += 1;
             rest = after;
         }
-        self.keep("", letters);
+        self.settle_undelivered("", letters);
         refused
-    }
-
-    fn remembered(&self) -> Remembered {
-        let mut remembered = Remembered::default();
-        let mut clients: BTreeMap<u32, Client> = BTreeMap::new();
-        for device in &self.devices {
-            let mut gateway = device.gateway.lock();
-            remembered.forgotten = remembered.forgotten.max(gateway.clients().forgotten());
-            remembered.reserved.extend(gateway.awaited());
-            for client in gateway.clients().clients() {
-                let known = clients.entry(client.number).or_insert(client);
-                known.seen_us = known.seen_us.max(client.seen_us);
-            }
-        }
-        // A client that one device has forgotten is forgotten by the node.
-        let forgot = |gateway: &mut DeviceGateway, client: &Client| {
-            client.born <= gateway.clients().forgotten()
-                && !gateway.clients().clients().any(|known| known.number == client.number)
-        };
-        for client in clients.into_values() {
-            let forgotten = self.devices.iter().any(|device| forgot(&mut device.gateway.lock(), &client));
-            match forgotten {
-                true => self.forget(Gone { number: client.number, for_good: false }),
-                false => remembered.clients.push(client),
-            }
-        }
-        remembered
-    }
-
-    fn detach(&self, client: Client, connection: u64) {
-        self.devices.iter().for_each(|device| device.gateway.lock().clients().detach(client, connection));
-    }
-
-    fn attach(&self, session: &Arc<Session>, first: u64, waiting: &mut dyn Iterator<Item = u64>) {
-        self.tell_again(session, first, waiting.collect());
     }
 
     fn knows(&self, table: u64) -> BoxFuture<'_, ()> {
@@ -236,59 +180,14 @@ impl Ingress for Router {
             while self.cluster.control().state_at().0.unwrap_or(0) < table {
                 seen = self.cluster.changed(seen).await;
             }
-            while self.is_taking_over() {
+            while self.moving.arriving.is_taking_over(self.shards(), &self.cluster) {
                 sleep(SETTLE_EVERY).await;
             }
         })
     }
 
-    fn kept_asks(&self, client: u32) -> usize {
-        self.devices.iter().map(|device| device.gateway.lock().kept_asks(client)).sum()
-    }
-
-    fn release(&self, client: u32, number: u64) {
-        self.devices.iter().for_each(|device| device.gateway.lock().clients().release(client, number));
-    }
-
-    fn covered(&self, client: u32, taken: u64) -> u64 {
-        let uncovered = self.devices.iter().filter_map(|device| device.gateway.lock().uncovered(client));
-        uncovered.min().map_or(taken, |first| taken.min(first - 1))
-    }
-
-    fn hurry(&self) {
-        self.devices.iter().for_each(|device| device.hurry());
-    }
-
-    fn forget(&self, gone: Gone) {
-        self.devices.iter().for_each(|device| device.gateway.lock().clients().forget(gone.number, gone.for_good));
-    }
-
     fn is_revoked(&self, serial: &[u8]) -> bool {
         self.cluster.state().has_revoked(serial)
-    }
-
-    fn tenant(&self, name: &str) -> Result<Tenant, String> {
-        self.cluster.state().tenant_number(name).map(Tenant)
-    }
-
-    fn ids_for(&self, tenant: Tenant) -> Box<dyn Fn(TypeId) -> TypeId + Send + Sync> {
-        Box::new(tenants::ids_for(tenant, &self.registry, &self.shared_types))
-    }
-
-    fn names_of(&self, type_id: TypeId) -> Option<(String, String)> {
-        Some((self.registry.get(type_id)?.schema.name.clone(), self.tenant_of(type_id)?))
-    }
-
-    fn former_types(&self, client: &[TypeLayout]) -> FormerTypes {
-        FormerTypes::of(client.iter().map(|t| (t.name.as_str(), t.layout_hash)), &self.registry)
-    }
-
-    fn refuses_session(&self) -> Option<String> {
-        self.shedder.refuses_session()
-    }
-
-    fn home(&self) -> ingress::Home {
-        ingress::Home { id: self.cluster.id(), number: self.cluster.number() }
     }
 
     fn owners(&self) -> Owners {
@@ -296,12 +195,13 @@ impl Ingress for Router {
     }
 
     fn is_elsewhere(&self, to: ActorId) -> bool {
-        self.device_of(to).is_none() && self.owned(to) == Some(false)
+        self.routes.is_elsewhere(to)
     }
 
     fn about(&self) -> About {
         About {
             node: self.name.clone(),
+            home: Home { id: self.cluster.id(), number: self.cluster.number() },
             payload_bytes_max: payload_bytes_max(self.slot_bytes as usize) as u32,
             types: self.registry.types().iter().map(|t| TypeLayout::of(&t.schema)).collect(),
         }

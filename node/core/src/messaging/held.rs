@@ -1,7 +1,6 @@
 //! Messages that wait at a node while shards move: see [`crate::migration`].
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use parking_lot::Mutex;
 use ringhold_cluster::control::state::DeviceNumber;
@@ -9,9 +8,7 @@ use ringhold_cluster::peers::lane::Envelope;
 use ringhold_kernels::id::Key;
 use ringhold_kernels::message::Header;
 
-use super::Router;
-use crate::device::Device;
-use crate::membership::has;
+use super::arrivals::Arrivals;
 use crate::membership::shards::ShardSet;
 
 /// What a node has of shards that are about to move from another node, or between two others.
@@ -20,7 +17,14 @@ pub(crate) struct MovingShards {
     /// Messages for them.
     pub held: Mutex<HeldMessages>,
     /// Those that a device of this node is about to receive.
-    pub arriving: Mutex<Vec<Arriving>>,
+    pub arriving: Arrivals,
+}
+
+impl MovingShards {
+    /// Returns whether shards are about to move between this node and others, or messages are held for such shards.
+    pub fn is_under_way(&self) -> bool {
+        !self.held.lock().is_empty() || !self.arriving.is_empty()
+    }
 }
 
 /// A message from this node's actors, or in transit.
@@ -81,34 +85,6 @@ impl HeldMessages {
         let mut released = std::mem::take(&mut self.messages);
         released.retain(|(envelope, header, payload)| !self.takes(envelope, header, payload));
         released
-    }
-}
-
-/// Shards that a device of this node is about to receive.
-pub(crate) struct Arriving {
-    pub id: u64,
-    pub shards: ShardSet,
-    pub target: Arc<Device>,
-    pub adoption: u64,
-    pub bytes: Vec<u8>,
-    /// Whether all of it is durable.
-    pub whole: bool,
-}
-
-impl Router {
-    /// Returns whether shards are about to move between this node and others, or messages are held for such shards.
-    pub(crate) fn is_between(&self) -> bool {
-        !self.moving.held.lock().is_empty() || !self.moving.arriving.lock().is_empty()
-    }
-
-    /// Returns whether the cluster has agreed that a device of this node owns shards whose pending asks its gateway has yet to
-    /// take over.
-    pub(crate) fn is_taking_over(&self) -> bool {
-        let is_due = |Arriving { shards, target, .. }: &Arriving| {
-            let known_here = self.shards.owned_by(target.index);
-            !shards.without(&known_here).is_empty() && has(&self.cluster.state(), shards, target.number)
-        };
-        self.moving.arriving.lock().iter().any(is_due)
     }
 }
 

@@ -2,17 +2,14 @@
 
 use std::sync::Arc;
 
-use ringhold_cluster::control::Lease;
 use ringhold_cluster::frame::client_id;
 use ringhold_cluster::network::BoxFuture;
 use ringhold_cluster::wire::{NodeName, Owners, TypeLayout};
 use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, TypeId};
+use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::{self, Header, Kind, Reason};
-use ringhold_kernels::tenant::Tenant;
 
-use super::clients::{Client, Gone, Remembered};
-use super::former::FormerTypes;
+use super::clients::{Client, Gone};
 use super::session::Session;
 
 /// What is behind the server: the devices and the code that runs them.
@@ -26,44 +23,13 @@ pub trait Ingress: Send + Sync + 'static {
     /// [`Sessions`](crate::messaging::session::Sessions) or [`Session::answer`], addressed to that sender.
     fn admit(&self, session: &Arc<Session>, batch: &[u8]) -> usize;
 
-    /// Returns the lease under which the node runs its devices, if it uses one. While that lease is not held, the node admits
-    /// nothing from clients and sends them nothing.
-    fn lease(&self) -> Option<Lease> {
-        None
-    }
-
     /// Waits until `admit` may take something again; returns at once if there is room now. It may be wrong: the server also
     /// retries by itself after a moment, so a missed wake-up costs milliseconds.
     fn room(&self) -> BoxFuture<'_, ()>;
 
-    /// Stores tells that were not admitted in the dead-letter queue. `batch` may hold asks too: the server answers those, and
-    /// they do not go into the queue.
-    fn dead_letters(&self, batch: &[u8], reason: Reason);
-
     /// Rejects messages for which no time is left: asks are answered with the reason, tells become dead letters. Returns how many
     /// messages were rejected.
-    fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64 {
-        let mut rest = batch;
-        let mut refused = 0;
-        while let Some((header, _, after)) = message::split_first(rest) {
-            rest = after;
-            if header.is(Kind::Trace) {
-                continue;
-            }
-            if !header.is(Kind::Tell) {
-                session
-                    .answer(Header::new(Kind::Error, header.from(), header.to(), 0, Hlc(0)).with_reason(reason), &[]);
-            }
-            refused += 1;
-        }
-        self.dead_letters(batch, reason);
-        refused
-    }
-
-    /// Returns what is known of clients from before the node's start.
-    fn remembered(&self) -> Remembered {
-        Remembered::default()
-    }
+    fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64;
 
     /// Waits until the node knows which node owns which shard as of this [`Owners::version`]. Otherwise a client that connects
     /// because a device is here now would be told that its asks are unknown.
@@ -71,8 +37,29 @@ pub trait Ingress: Send + Sync + 'static {
         Box::pin(std::future::ready(()))
     }
 
+    /// Returns what a hello is compared with.
+    fn about(&self) -> About;
+
+    /// Returns which node owns which shard, as far as this one knows.
+    fn owners(&self) -> Owners {
+        Owners::default()
+    }
+
+    /// Returns whether an actor is on another node. `admit` takes no message for such an actor, and none behind it.
+    fn is_elsewhere(&self, _to: ActorId) -> bool {
+        false
+    }
+
+    /// Returns whether the certificate with this serial number, without leading zeros, was revoked.
+    fn is_revoked(&self, _serial: &[u8]) -> bool {
+        false
+    }
+}
+
+/// What the devices record of each client, so that it can resume on another connection. The defaults record nothing.
+pub trait ClientLedger: Send + Sync + 'static {
     /// Records that a client has a new connection. Whatever is still to come on an earlier one is resent on the new one, and so
-    /// are asks that [`Ingress::attach`] does not answer.
+    /// are asks that [`ClientLedger::attach`] does not answer.
     fn detach(&self, _client: Client, _connection: u64) {}
 
     /// Starts to send a session's client its answers. The asks in `waiting` came on an earlier connection and are unanswered:
@@ -103,58 +90,22 @@ pub trait Ingress: Send + Sync + 'static {
 
     /// Discards what is known of a client.
     fn forget(&self, _gone: Gone) {}
+}
 
-    /// Returns what a hello is compared with.
-    fn about(&self) -> About;
-
-    /// Returns the cluster that the node belongs to.
-    fn home(&self) -> Home {
-        Home { id: self.about().node.id, number: 0 }
+/// Answers the asks of a batch with an error. Returns how many messages the batch has, tells included.
+pub fn fail_asks(session: &Session, batch: &[u8], reason: Reason) -> u64 {
+    let (mut rest, mut messages) = (batch, 0);
+    while let Some((header, _, after)) = message::split_first(rest) {
+        rest = after;
+        if header.is(Kind::Trace) {
+            continue;
+        }
+        if !header.is(Kind::Tell) {
+            session.answer(Header::new(Kind::Error, header.from(), header.to(), 0, Hlc(0)).with_reason(reason), &[]);
+        }
+        messages += 1;
     }
-
-    /// Returns which node owns which shard, as far as this one knows.
-    fn owners(&self) -> Owners {
-        Owners::default()
-    }
-
-    /// Returns whether an actor is on another node. `admit` takes no message for such an actor, and none behind it.
-    fn is_elsewhere(&self, _to: ActorId) -> bool {
-        false
-    }
-
-    /// Returns whether the certificate with this serial number, without leading zeros, was revoked.
-    fn is_revoked(&self, _serial: &[u8]) -> bool {
-        false
-    }
-
-    /// Returns whose actors a client reaches, by the tenant that its certificate names.
-    ///
-    /// # Errors
-    /// There is no such tenant.
-    fn tenant(&self, _name: &str) -> Result<Tenant, String> {
-        Ok(Tenant::DEFAULT)
-    }
-
-    /// Returns what turns the type ids that clients of a tenant send into those of its actors.
-    fn ids_for(&self, _tenant: Tenant) -> Box<dyn Fn(TypeId) -> TypeId + Send + Sync> {
-        Box::new(|id| id)
-    }
-
-    /// Returns the names of the actor type and of the tenant whose actors have this id; `None` if there is no such type.
-    fn names_of(&self, _type_id: TypeId) -> Option<(String, String)> {
-        None
-    }
-
-    /// Returns of which actor types a client with these layouts knows a former version that is still understood.
-    fn former_types(&self, _client: &[TypeLayout]) -> FormerTypes {
-        FormerTypes::default()
-    }
-
-    /// Returns why no new session is admitted now, if none is. Call it only for a session that is then refused: it counts the
-    /// refusal.
-    fn refuses_session(&self) -> Option<String> {
-        None
-    }
+    messages
 }
 
 /// Returns the error that answers an ask whose real answer is lost.
@@ -164,7 +115,7 @@ pub fn lost(session: &Session, number: u64) -> Header {
 }
 
 /// The cluster that a node belongs to.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Home {
     /// The cluster's id.
     pub id: String,
@@ -176,6 +127,7 @@ pub struct Home {
 #[derive(Clone, Debug)]
 pub struct About {
     pub node: NodeName,
+    pub home: Home,
     /// [`payload_bytes_max`](ringhold_kernels::message::payload_bytes_max) of the devices' slots.
     pub payload_bytes_max: u32,
     pub types: Vec<TypeLayout>,

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Router;
 use super::shed_policy::{Level, Pressure, ShedPolicy, Signals};
+use crate::device::table::DeviceTable;
 use crate::runtime::memory::{self, Limit};
 
 /// How often the node measures its pressure.
@@ -65,44 +66,14 @@ impl LoadShedder {
         let why = self.now.lock().why.clone();
         text(self.level()).map(|what| format!("{what}: {why}"))
     }
-}
-
-impl Router {
-    /// Updates what is refused, for as long as the node runs.
-    pub async fn shed_load(self: Arc<Router>, memory_max: Option<Limit>) {
-        let (origin, mut shed, mut before) = (Instant::now(), ShedPolicy::default(), Level::Nothing);
-        loop {
-            let hosts = self.devices.iter().filter_map(|device| device.running_pid());
-            let memory = memory_max.map(|max| max.without_empty_node(memory::in_use(hosts)));
-            for device in self.present() {
-                if let Some(used_percent) = device.memory_percent() {
-                    device.gateway.lock().watch_memory(used_percent);
-                }
-            }
-            self.share_quotas();
-            let devices = self.present().map(|device| device.signals()).collect();
-            let (level, pressure) = shed.step(origin.elapsed(), &Signals { memory, devices });
-            if level != before {
-                match text(level) {
-                    Some(what) => tracing::warn!(percent = pressure.percent, "{what}: {}", pressure.why),
-                    None => tracing::info!(percent = pressure.percent, "load shedding has ended: nothing is refused"),
-                }
-                before = level;
-            }
-            *self.shedder.now.lock() = pressure;
-            self.shedder.level.store(level as u8, Relaxed);
-            sleep(LOOK_EVERY).await;
-        }
-    }
 
     /// Returns what is refused, for `status`.
-    pub fn shedding(&self) -> Shedding {
-        let LoadShedder { now, sessions, tells, asks, .. } = &self.shedder;
-        let (level, now) = (self.shedder.level(), now.lock().clone());
+    pub fn status(&self, devices: &DeviceTable) -> Shedding {
+        let LoadShedder { now, sessions, tells, asks, .. } = self;
+        let (level, now) = (self.level(), now.lock().clone());
         let (tells, asks) = (tells.load(Relaxed), asks.load(Relaxed));
         // Devices refuse messages that would create an actor. Subtract what the gateways refused to get their count.
-        let refused =
-            self.devices.iter().filter_map(|d| d.gateway.lock().unhandled().get(&Reason::Overloaded).copied());
+        let refused = devices.iter().filter_map(|d| d.gateway.lock().unhandled().get(&Reason::Overloaded).copied());
         let creations = refused.sum::<u64>().saturating_sub(tells + asks);
         Shedding {
             level: match level {
@@ -119,6 +90,34 @@ impl Router {
             tells,
             asks,
         }
+    }
+}
+
+/// Updates what is refused, for as long as the node runs.
+pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>) {
+    let (origin, mut shed, mut before) = (Instant::now(), ShedPolicy::default(), Level::Nothing);
+    loop {
+        let hosts = router.devices().iter().filter_map(|device| device.running_pid());
+        let memory = memory_max.map(|max| max.without_empty_node(memory::in_use(hosts)));
+        for device in router.routes.present() {
+            if let Some(used_percent) = device.memory_percent() {
+                device.gateway.lock().watch_memory(used_percent);
+            }
+        }
+        let agreed = router.cluster.state().tenants();
+        router.sessions.tenants().share_quotas(agreed, &router.routes);
+        let devices = router.routes.present().map(|device| device.signals()).collect();
+        let (level, pressure) = shed.step(origin.elapsed(), &Signals { memory, devices });
+        if level != before {
+            match text(level) {
+                Some(what) => tracing::warn!(percent = pressure.percent, "{what}: {}", pressure.why),
+                None => tracing::info!(percent = pressure.percent, "load shedding has ended: nothing is refused"),
+            }
+            before = level;
+        }
+        *router.shedder.now.lock() = pressure;
+        router.shedder.level.store(level as u8, Relaxed);
+        sleep(LOOK_EVERY).await;
     }
 }
 

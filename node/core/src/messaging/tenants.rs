@@ -2,23 +2,20 @@
 //!
 //! A quota is for the whole cluster. Each node enforces the part of it that belongs to the shards it owns: its devices refuse actors
 //! beyond theirs as they would make them, and after each frame of messages above the rate the node reads nothing from that tenant's
-//! clients for a while. Such messages wait in the network, behind those of everybody else.
+//! clients for a while. Such messages wait in the network, behind those of all other tenants.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::control::state::{self, Quota};
-use ringhold_cluster::tls::DEFAULT_TENANT;
 use ringhold_cluster::wire::TenantUse;
-use ringhold_kernels::id::TypeId;
 use ringhold_kernels::outbox::SHARDS;
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::segment::Segment;
 use ringhold_kernels::tenant::Tenant;
 use tokio::time::{Instant, sleep};
 
-use super::Router;
+use super::routes::Routes;
 
 /// How far ahead of its rate a tenant may be before it is slowed: the shortest waits are a millisecond, which many small frames would
 /// each take.
@@ -41,6 +38,36 @@ struct TenantState {
 }
 
 impl Tenants {
+    /// Shares out what tenants may use, by the shards that each device owns now.
+    pub(crate) fn share_quotas(&self, agreed: Vec<state::Tenant>, routes: &Routes) {
+        let mut known = self.0.lock();
+        if agreed.is_empty() && known.is_empty() {
+            return;
+        }
+        let (mut segments, mut shards) = (Vec::new(), 0);
+        for device in routes.present() {
+            let owned = routes.shards().owned_by(device.index).len();
+            shards += owned;
+            let mut gateway = device.gateway.lock();
+            let segment = gateway.link().segment();
+            for state::Tenant { number, quota, .. } in &agreed {
+                segment.limit_tenant(Tenant(*number), part(quota.actors, owned), part(quota.memory_bytes, owned));
+            }
+            segments.push(segment.clone());
+        }
+        let now = Instant::now();
+        *known = agreed
+            .into_iter()
+            .map(|state::Tenant { number, name, quota }| {
+                let before = known.iter_mut().find(|before| before.number == number);
+                let mut rate =
+                    before.map_or_else(|| Rate::new(now), |of| std::mem::replace(&mut of.rate, Rate::new(now)));
+                rate.per_s = quota.messages_per_s.map(|all| all as f64 * shards as f64 / SHARDS as f64);
+                TenantState { number, name, quota, rate, segments: segments.clone() }
+            })
+            .collect();
+    }
+
     /// Waits until a client of this tenant may send more. It has just sent so many messages.
     pub(crate) async fn pace(&self, tenant: Tenant, messages: u64) {
         let ahead = |messages| {
@@ -152,64 +179,6 @@ impl Rate {
 /// Returns the part of a quota that belongs to so many shards.
 fn part(quota: Option<u64>, shards: usize) -> u64 {
     quota.map_or(u64::MAX, |all| (u128::from(all) * shards as u128).div_ceil(SHARDS as u128) as u64)
-}
-
-/// Returns how the type ids that a tenant's clients send are written inside the cluster.
-pub(crate) fn ids_for(
-    tenant: Tenant,
-    registry: &Arc<Registry>,
-    shared: &[TypeId],
-) -> impl Fn(TypeId) -> TypeId + use<> {
-    let id = |of: TypeId| if shared.contains(&of) { of } else { of.of_tenant(tenant) };
-    let mut ids: Vec<_> = registry.types().iter().map(|of| (of.type_id, id(of.type_id))).collect();
-    ids.sort_unstable();
-    let registry = registry.clone();
-    move |sent| match ids.binary_search_by_key(&sent, |(sent, _)| *sent) {
-        Ok(at) => ids[at].1,
-        // That of another tenant's actors, or none at all: both are unknown.
-        Err(_) if registry.get(sent).is_some() => TypeId(!sent.0),
-        Err(_) => sent,
-    }
-}
-
-impl Router {
-    /// Returns the name of the tenant whose actors have this type id; `None` if there is no such type.
-    pub(crate) fn tenant_of(&self, type_id: TypeId) -> Option<String> {
-        let Tenant(number) = self.registry.tenant_of(type_id)?;
-        let named = self.cluster.state().tenants().into_iter().find(|tenant| tenant.number == number);
-        Some(named.map_or_else(|| DEFAULT_TENANT.into(), |tenant| tenant.name))
-    }
-
-    /// Shares out what tenants may use, by the shards that each device owns now.
-    pub(crate) fn share_quotas(&self) {
-        let agreed = self.cluster.state().tenants();
-        let mut known = self.sessions.tenants().0.lock();
-        if agreed.is_empty() && known.is_empty() {
-            return;
-        }
-        let (mut segments, mut shards) = (Vec::new(), 0);
-        for device in self.present() {
-            let owned = self.shards.owned_by(device.index).len();
-            shards += owned;
-            let mut gateway = device.gateway.lock();
-            let segment = gateway.link().segment();
-            for state::Tenant { number, quota, .. } in &agreed {
-                segment.limit_tenant(Tenant(*number), part(quota.actors, owned), part(quota.memory_bytes, owned));
-            }
-            segments.push(segment.clone());
-        }
-        let now = Instant::now();
-        *known = agreed
-            .into_iter()
-            .map(|state::Tenant { number, name, quota }| {
-                let before = known.iter_mut().find(|before| before.number == number);
-                let mut rate =
-                    before.map_or_else(|| Rate::new(now), |of| std::mem::replace(&mut of.rate, Rate::new(now)));
-                rate.per_s = quota.messages_per_s.map(|all| all as f64 * shards as f64 / SHARDS as f64);
-                TenantState { number, name, quota, rate, segments: segments.clone() }
-            })
-            .collect();
-    }
 }
 
 #[cfg(test)]

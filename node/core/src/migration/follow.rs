@@ -21,7 +21,7 @@ use crate::device::switch::{Carried, Switch};
 use crate::device::{Device, Outlet};
 use crate::membership::shards::ShardSet;
 use crate::membership::{MigrationRequest, MigrationResponse, Stage, has};
-use crate::messaging::held::Arriving;
+use crate::messaging::arrivals::Transfer;
 
 /// How long a node waits for other moves of the target, or for a backup, to end.
 const BUSY_LIMIT: Duration = Duration::from_secs(1);
@@ -69,9 +69,9 @@ impl Migrator {
                 });
                 holds.await.map_err(|_| "the node is stopping".to_string())?
             }
-            MigrationRequest::Carry { id, at, bytes, last } => self.take_part(from, id, at, bytes, last).await,
+            MigrationRequest::Carry { id, at, bytes, last } => self.receive_part(from, id, at, bytes, last).await,
             MigrationRequest::Arrive { id } => {
-                while self.router.moving.arriving.lock().iter().any(|arriving| arriving.id == id) {
+                while self.router.moving.arriving.contains(id) {
                     sleep(POLL_EVERY).await;
                 }
                 Ok(MigrationResponse::Arrived)
@@ -92,7 +92,7 @@ impl Migrator {
         from: DeviceNumber,
         to: DeviceNumber,
     ) -> Result<MigrationResponse, String> {
-        let target = self.router.place_of(to).map(|place| self.router.devices[place].clone());
+        let target = self.router.routes.place_of(to).map(|place| self.router.devices()[place].clone());
         if target.is_some() && !self.makes_checkpoints {
             return Err("it makes no checkpoints (checkpoints.enabled)".into());
         }
@@ -117,7 +117,7 @@ impl Migrator {
                 Ok(MigrationResponse::Holds { adoption })
             }
             Err(why) => {
-                self.let_go(&following).await;
+                self.release_held(&following).await;
                 Err(why)
             }
         }
@@ -127,7 +127,7 @@ impl Migrator {
     async fn begin(&self, following: &mut Following) -> Result<u64, String> {
         let Following { id, leader: (leader, run), shards, from, target, still, .. } = following;
         let is_target = |device: &Device| target.as_ref().is_some_and(|target| target.index == device.index);
-        self.defer(self.router.present().filter(|device| !is_target(device)), *id, shards, *from).await;
+        self.defer(self.router.routes.present().filter(|device| !is_target(device)), *id, shards, *from).await;
         // That may have waited for the source's node, which has restarted since: then this node would never learn the outcome.
         let until = Instant::now() + BUSY_LIMIT;
         while incarnation(&self.router.cluster.state(), *leader) != Some(*run) {
@@ -157,9 +157,7 @@ impl Migrator {
             gateway.defer(*id, shards);
             adoption = gateway.adopted().0 + 1;
             drop(gateway);
-            let (id, shards, target) = (*id, shards.clone(), target.clone());
-            let arriving = Arriving { id, shards, target, adoption, bytes: Vec::new(), whole: false };
-            self.router.moving.arriving.lock().push(arriving);
+            self.router.moving.arriving.begin(*id, shards.clone(), target.clone(), adoption);
         }
         self.router.moving.held.lock().begin(*id, shards.clone());
         let until = Instant::now() + HOLD_LIMIT;
@@ -183,7 +181,7 @@ impl Migrator {
                 return self.arrive_or_release(following, &state).await;
             }
             if !gives || !has(&state, shards, *from) || incarnation(&state, leader) != Some(run) {
-                return self.let_go(&following).await;
+                return self.release_held(&following).await;
             }
             tokio::select! {
                 biased;
@@ -193,7 +191,7 @@ impl Migrator {
             let looked = cluster.ask_moving(leader, MigrationRequest::Look { id: *id }, LOOK_EVERY * 5).await;
             ask_at = Instant::now() + LOOK_EVERY;
             match looked {
-                Ok(MigrationResponse::Stage(Stage::CalledOff)) => return self.let_go(&following).await,
+                Ok(MigrationResponse::Stage(Stage::CalledOff)) => return self.release_held(&following).await,
                 // This node is about to learn of the change.
                 Ok(MigrationResponse::Stage(Stage::UnderWay | Stage::Moved)) => reached = Instant::now(),
                 Ok(_) | Err(_) => {}
@@ -202,7 +200,7 @@ impl Migrator {
                 tracing::warn!(node = leader, "the node that moves shards here cannot be reached");
             }
             if reached.elapsed() >= LOST_LIMIT && following.target.is_none() {
-                return self.let_go(&following).await;
+                return self.release_held(&following).await;
             }
         }
     }
@@ -211,18 +209,14 @@ impl Migrator {
     async fn arrive_or_release(self: &Arc<Migrator>, mut following: Following, state: &State) {
         let Some(target) = following.target.clone() else {
             self.router.follow();
-            return self.let_go(&following).await;
+            return self.release_held(&following).await;
         };
         if following.still.is_none() {
             following.still = Some(target.hold_checkpoints().await);
         }
         let (id, shards) = (following.id, &following.shards);
-        let (adoption, bytes) = {
-            let mut arriving = self.router.moving.arriving.lock();
-            let arriving =
-                arriving.iter_mut().find(|arriving| arriving.id == id).expect("it stays until they are here");
-            (arriving.adoption, std::mem::take(&mut arriving.bytes))
-        };
+        let Transfer { adoption, bytes, .. } =
+            self.router.moving.arriving.take(id).expect("it stays until they are here");
         let arrived = table_with(&target, shards);
         let (mut letters, mut others) = (Vec::new(), Vec::new());
         loop {
@@ -265,7 +259,7 @@ impl Migrator {
         for (envelope, header, payload) in others {
             self.router.send_elsewhere(envelope, &header, &payload, &mut letters);
         }
-        self.router.keep(&target.name, letters);
+        self.router.settle_undelivered(&target.name, letters);
         let mut switch = Switch::new(arrived);
         (switch.arriving, switch.opens) = (bytes, true);
         if let Err(e) = target.switch(&*self.router, &mut switch).await {
@@ -279,19 +273,14 @@ impl Migrator {
         }
         self.decide(id);
         Outlet::room(&*self.router);
-        self.router.moving.arriving.lock().retain(|arriving| arriving.id != id);
+        self.router.moving.arriving.remove(id);
         tracing::info!(device = target.name, shards = shards.len(), "shards have arrived from another node");
     }
 
     /// Sends what was held to the owner of the shards, and discards what this node was to receive.
-    async fn let_go(&self, following: &Following) {
+    async fn release_held(&self, following: &Following) {
         let Following { id, shards, target, still, .. } = following;
-        let arriving = {
-            let mut arriving = self.router.moving.arriving.lock();
-            let at = arriving.iter().position(|arriving| arriving.id == *id);
-            at.map(|at| arriving.remove(at))
-        };
-        if let Some(Arriving { target, adoption, .. }) = arriving {
+        if let Some(Transfer { target, adoption, .. }) = self.router.moving.arriving.remove(*id) {
             let _ = target.on_store(move |store, name| store.forget_adoption(name, adoption)).await;
         }
         if let Some(target) = target {
@@ -314,41 +303,28 @@ impl Migrator {
                 self.router.send_now(envelope, &header, &payload, &mut letters);
             }
         }
-        self.router.keep("", letters);
+        self.router.settle_undelivered("", letters);
         self.decide(*id);
     }
 
     /// Receives a part of a transfer, and makes it durable once it is complete.
-    async fn take_part(
+    async fn receive_part(
         &self,
         from: NodeNumber,
         id: u64,
         at: u64,
-        mut part: Vec<u8>,
+        part: Vec<u8>,
         last: bool,
     ) -> Result<MigrationResponse, String> {
-        let (target, adoption, bytes) = {
-            let mut arriving = self.router.moving.arriving.lock();
-            let arriving =
-                arriving.iter_mut().find(|arriving| arriving.id == id).ok_or("it does not expect these shards")?;
-            if arriving.bytes.len() as u64 != at || arriving.whole {
-                return Err("a part of the transfer is missing".into());
-            }
-            arriving.bytes.append(&mut part);
-            if !last {
-                return Ok(MigrationResponse::Carried);
-            }
-            arriving.whole = true;
-            (arriving.target.clone(), arriving.adoption, std::mem::take(&mut arriving.bytes))
+        let Some(Transfer { target, adoption, bytes }) = self.router.moving.arriving.append(id, at, part, last)? else {
+            return Ok(MigrationResponse::Carried);
         };
         let carried = Carried(bytes).rebased(self.router.network.steady_us()).ok_or("the transfer is incomplete")?;
         let state = self.router.cluster.state();
         let types = state.nodes.get(&from).map(|leader| &leader.types).ok_or("its node is not a member")?;
         let former = Conversion::from_node(types, &self.router.registry);
         let bytes = carried.converted(&former).map_err(|e| e.to_string())?.0;
-        if let Some(arriving) = self.router.moving.arriving.lock().iter_mut().find(|arriving| arriving.id == id) {
-            arriving.bytes = bytes.clone();
-        }
+        self.router.moving.arriving.put_back(id, &bytes);
         target.keep_adoption(adoption, bytes).await.map_err(|e| e.to_string())?;
         Ok(MigrationResponse::Carried)
     }

@@ -12,16 +12,16 @@ use crate::messaging::SETTLE_EVERY;
 impl Migrator {
     /// Returns whether the node's devices can resume from checkpoints, so that they need not drain before it shuts down.
     pub fn hands_over(&self) -> bool {
-        self.router.present().all(|device| device.makes_checkpoints())
+        self.router.routes.present().all(|device| device.makes_checkpoints())
     }
 
     /// Makes the last checkpoint of each device, and waits until other nodes also have what its actors had sent them before.
     /// Returns false if a part of that was not possible within `limit`. The node must not admit anything any more.
     pub async fn hand_over(&self, limit: Duration) -> bool {
         self.router.lanes.finish_taking();
-        self.router.present().for_each(|device| device.hold_to_end());
+        self.router.routes.present().for_each(|device| device.hold_to_end());
         let mut ending = JoinSet::new();
-        for device in self.router.present().cloned() {
+        for device in self.router.routes.present().cloned() {
             ending.spawn(device.hand_over(self.router.clone(), limit));
         }
         let ended = async {
@@ -47,7 +47,7 @@ impl Migrator {
         };
         let unsent = self.router.lanes.unsent().into_iter();
         let mut parts: Vec<String> = unsent.map(|(node, bytes)| format!("{bytes} bytes for {}", name(node))).collect();
-        if self.router.is_between() {
+        if self.router.moving.is_under_way() {
             parts.push("messages held for shards that are migrating".into());
         }
         match parts.is_empty() {
@@ -58,7 +58,7 @@ impl Migrator {
 
     /// Waits until nothing is in flight to other nodes that can be reached, or held for shards that migrate there.
     async fn sent_all(&self) {
-        while self.router.is_between() || !self.router.lanes.are_quiet() {
+        while self.router.moving.is_under_way() || !self.router.lanes.are_quiet() {
             sleep(SETTLE_EVERY).await;
         }
     }

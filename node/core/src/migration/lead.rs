@@ -40,8 +40,8 @@ impl Migrator {
     /// # Errors
     /// The shards stay where they were.
     pub async fn migrate(self: &Arc<Migrator>, shards: ShardSet, to: &str) -> Result<Moved, Error> {
-        let Some(to) = self.router.devices.iter().find(|device| device.name == to) else {
-            let names: Vec<&str> = self.router.devices.iter().map(|device| device.name.as_str()).collect();
+        let Some(to) = self.router.devices().iter().find(|device| device.name == to) else {
+            let names: Vec<&str> = self.router.devices().iter().map(|device| device.name.as_str()).collect();
             return Err(Error::NoDevice(to.into(), names.join(", ")));
         };
         self.migrate_to(shards, to.number).await
@@ -119,7 +119,7 @@ impl Migrator {
     ) -> Result<(Arc<Device>, Option<Arc<Device>>, Vec<OwnedMutexGuard<()>>), Error> {
         loop {
             let source = self.source_of(shards)?;
-            let here = self.router.place_of(to).map(|place| self.router.devices[place].clone());
+            let here = self.router.routes.place_of(to).map(|place| self.router.devices()[place].clone());
             if source.number == to {
                 let first = shards.iter().next().expect("there is one at least");
                 return Err(Error::ThereAlready(first, source.name.clone(), to));
@@ -140,11 +140,11 @@ impl Migrator {
 
     /// Returns the one device that owns these shards.
     fn source_of(&self, shards: &ShardSet) -> Result<Arc<Device>, Error> {
-        let name = |shard| self.router.devices[usize::from(self.router.shards.of_shard(shard))].name.clone();
+        let name = |shard| self.router.devices()[usize::from(self.router.shards().of_shard(shard))].name.clone();
         let first = shards.iter().next().ok_or(Error::NoShards)?;
         // A device that is about to start on this node gives no shards away yet.
-        let of = |shard| match self.router.shards.of_shard(shard) {
-            place if usize::from(place) < self.router.devices.len() => place,
+        let of = |shard| match self.router.shards().of_shard(shard) {
+            place if usize::from(place) < self.router.devices().len() => place,
             _ => ELSEWHERE,
         };
         if let Some(elsewhere) = shards.iter().find(|shard| of(*shard) == ELSEWHERE) {
@@ -153,7 +153,7 @@ impl Migrator {
         if let Some(other) = shards.iter().find(|shard| of(*shard) != of(first)) {
             return Err(Error::NotOfOne(first, name(first), other, name(other)));
         }
-        Ok(self.router.devices[usize::from(of(first))].clone())
+        Ok(self.router.devices()[usize::from(of(first))].clone())
     }
 
     /// Records the stage of a move that this node leads, for nodes that ask.
@@ -276,7 +276,7 @@ impl Move<'_> {
         let hold =
             MigrationRequest::Hold { id: self.id, run: self.runs.0, shards, from: self.source.number, to: self.to };
         let others_here =
-            self.router.present().filter(|device| ![self.source.number, self.to].contains(&device.number));
+            self.router.routes.present().filter(|device| ![self.source.number, self.to].contains(&device.number));
         let ((), adoptions) = tokio::join!(
             biased;
             self.migrator.defer(others_here, self.id, &self.shards, self.source.number),
@@ -359,7 +359,7 @@ impl Move<'_> {
         for (header, payload) in answers {
             self.router.pass_on_one(Envelope::default(), &header, &payload, &mut letters);
         }
-        self.router.keep(&target.name, letters);
+        self.router.settle_undelivered(&target.name, letters);
         let mut switch = Switch::new(arrived);
         (switch.arriving, switch.opens) = (carried.0, true);
         let arrives = async {
@@ -396,14 +396,14 @@ impl Move<'_> {
         let (router, index) = (self.router, self.source.index);
         let leave = || self.source.gateway.lock().hand_over_elsewhere(index, self.to, gone.clone());
         // The target's node may have died since, and the target have started on another node, or on this one.
-        match router.place_of(self.to) {
+        match router.routes.place_of(self.to) {
             None => router.lanes.push_first(router.node_of(self.to).unwrap_or(self.node), leave),
             Some(_) => {
                 let mut letters = Vec::new();
                 for (header, payload) in leave() {
                     router.pass_on_one(Envelope::default(), &header, &payload, &mut letters);
                 }
-                router.keep(&self.source.name, letters);
+                router.settle_undelivered(&self.source.name, letters);
             }
         }
         self.migrator.decide(self.id);

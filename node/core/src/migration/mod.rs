@@ -147,7 +147,7 @@ impl Migrator {
 
     /// Returns whether shards move now, as far as this node takes part.
     pub(crate) fn is_moving(&self) -> bool {
-        self.router.is_between() || self.led.lock().values().any(|stage| *stage == Stage::UnderWay)
+        self.router.moving.is_under_way() || self.led.lock().values().any(|stage| *stage == Stage::UnderWay)
     }
 
     /// Runs a task that outlives its caller, and ends with the node.
@@ -170,7 +170,7 @@ impl Migrator {
 
     /// Has the devices number what they have for shards whose owner is known now.
     fn decide(&self, id: u64) {
-        for device in self.router.present() {
+        for device in self.router.routes.present() {
             let mut gateway = device.gateway.lock();
             gateway.decide(id);
             device.look_for_early(&gateway);

@@ -47,7 +47,7 @@ impl Migrator {
                 continue;
             }
             let (state, own) = (cluster.state(), cluster.number());
-            for device in self.router.present().filter(|device| device.stands_in()) {
+            for device in self.router.routes.present().filter(|device| device.stands_in()) {
                 match state.devices.get(&device.number) {
                     // The cluster agreed to retire it, but this node did not learn of that.
                     None if state.nodes.contains_key(&own) => go(device),
@@ -78,7 +78,7 @@ impl Migrator {
         if !device.has_nothing() {
             return left("it still has actors or unfinished messages");
         }
-        if self.router.begins_devices() {
+        if self.router.routes.is_starting_devices() {
             return left("another device is about to start here");
         }
         self.is_owed_nothing(device.number, None, ASK_LIMIT).await?;
@@ -152,10 +152,10 @@ impl Migrator {
         };
         timeout(ASK_LIMIT, known).await.map_err(|_| "it is behind the cluster's log")?;
         self.router.follow();
-        if self.router.begins_devices() {
+        if self.router.routes.is_starting_devices() {
             return Err("a device is about to start there".into());
         }
-        if self.router.is_between() {
+        if self.router.moving.is_under_way() {
             return Err("shards are migrating there".into());
         }
         Ok(MigrationResponse::Keeps { messages: self.keeps(device) })
@@ -163,6 +163,6 @@ impl Migrator {
 
     /// Returns how many messages devices of this node retain for a device.
     fn keeps(&self, device: DeviceNumber) -> u64 {
-        self.router.present().map(|own| own.gateway.lock().keeps_for(device) as u64).sum()
+        self.router.routes.present().map(|own| own.gateway.lock().keeps_for(device) as u64).sum()
     }
 }

@@ -71,19 +71,19 @@ impl DeviceAdopter {
                 Err(e) => tracing::error!(device = name, "the device was assigned to this node, but cannot start: {e}"),
             }
         }
-        router.fail_unresolved();
+        router.ledger.fail_unresolved();
     }
 
     /// Starts a device. Returns the epoch that it starts from.
     async fn begin(&self, number: DeviceNumber, given: &state::Device, shards: &ShardSet) -> Result<u64, node::Error> {
         let (Some(router), Some(tasks)) = (self.router.upgrade(), self.tasks.upgrade()) else { return Ok(0) };
         // Nothing else adds devices while the node runs, and nothing finds this one until it is in its place.
-        let place = router.devices.next()?;
+        let place = router.devices().next()?;
         self.cluster.runs(number, place);
-        router.shards.runs(number);
+        router.shards().runs(number);
         let state = self.cluster.state();
         let term = |shard: usize| state.shards.get(shard).map_or(0, |shard| shard.term as u32);
-        router.shards.take(shards, place, term);
+        router.shards().take(shards, place, term);
         let mut copying = None;
         let begun = async {
             self.cluster.close_copy(number, given.term).await?;
@@ -102,14 +102,14 @@ impl DeviceAdopter {
             if let Some(copying) = &copying {
                 copying.abort();
             }
-            router.shards.take(shards, ELSEWHERE, term);
-            router.shards.cancel_last();
+            router.shards().take(shards, ELSEWHERE, term);
+            router.shards().cancel_last();
             self.cluster.cancel_last(number);
         })?;
-        router.meet(&made.device);
+        introduce(&router, &made.device);
         let mut letters = Vec::new();
-        router.settle_in(&made.device, &mut letters)?;
-        router.keep(&made.device.name, letters);
+        router.add_device(&made.device, &mut letters)?;
+        router.settle_undelivered(&made.device.name, letters);
         made.device.release_taken_over(&*router);
         let outlet: Arc<dyn Outlet> = router.clone();
         let epoch = made.device.gateway.lock().epoch();
@@ -134,17 +134,15 @@ fn make(
     maker.make(factory::About { name, kept_as, index, number }, &planned[0])
 }
 
-impl Router {
-    /// Introduces a device and those that already run here to each other, and the connected clients to it.
-    fn meet(&self, device: &Device) {
-        for other in &self.devices {
-            for (from, to) in [(&**other, device), (device, &**other)] {
-                let taken = to.gateway.lock().taken_from(from.number);
-                from.gateway.lock().skip_away(to.number, taken);
-            }
+/// Introduces a device and those that already run here to each other, and the connected clients to it.
+fn introduce(router: &Router, device: &Device) {
+    for other in router.devices() {
+        for (from, to) in [(&**other, device), (device, &**other)] {
+            let taken = to.gateway.lock().taken_from(from.number);
+            from.gateway.lock().skip_away(to.number, taken);
         }
-        let mut gateway = device.gateway.lock();
-        let clients = gateway.clients();
-        self.sessions.remember(clients.clients(), clients.forgotten(), self.network.steady_us());
     }
+    let mut gateway = device.gateway.lock();
+    let clients = gateway.clients();
+    router.sessions.remember(clients.clients(), clients.forgotten(), router.network.steady_us());
 }

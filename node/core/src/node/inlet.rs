@@ -9,7 +9,7 @@ use ringhold_cluster::peers::lane::LaneStream;
 
 use crate::admin::backup::Backups;
 use crate::membership::{BackupRequest, BackupResponse, Inlet, MigrationRequest, MigrationResponse};
-use crate::messaging::Router;
+use crate::messaging::{Router, lanes};
 use crate::migration::Migrator;
 use crate::telemetry::health::{self, Pulse};
 
@@ -23,7 +23,7 @@ pub(super) struct PeerInlet {
 
 impl Inlet for PeerInlet {
     fn take_from(&self, node: NodeNumber, stream: LaneStream) -> BoxFuture<'_, Result<(), Fault>> {
-        Box::pin(self.router.take_from(node, stream))
+        Box::pin(lanes::receive(&self.router, node, stream))
     }
 
     fn moving(&self, node: NodeNumber, asked: MigrationRequest) -> BoxFuture<'_, Result<MigrationResponse, String>> {

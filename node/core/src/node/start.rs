@@ -25,12 +25,12 @@ use crate::device::host::{Planned, workers};
 use crate::device::{Outlet, emptied};
 use crate::membership::shards::Shards;
 use crate::membership::{self, Cluster, Inlet, LeftOut, ReplicaStore, Requests};
-use crate::messaging::ingress::Ingress;
 use crate::messaging::session::Sessions;
-use crate::messaging::{Parts, Router};
+use crate::messaging::{Parts, Router, lanes, load_shedder, traces};
 use crate::migration::Migrator;
 use crate::runtime::critical::CriticalTasks;
 use crate::runtime::memory::{Limit, SetBy};
+use crate::server::Services;
 use crate::server::{self, Server};
 use crate::telemetry::health::Pulse;
 use crate::telemetry::health::report::Reporter;
@@ -255,10 +255,17 @@ impl Node {
                 why = cluster.dismissed() => return Err(why.into()),
                 () = begun => {}
             }
-            let ingress: Arc<dyn Ingress> = router.clone();
             let requests: Arc<dyn Requests> = admin.clone();
             cluster.open(&requests, &inlet);
-            server.open(ingress, requests);
+            let services = Services {
+                ingress: router.clone(),
+                ledger: router.ledger.clone(),
+                requests,
+                catalog: router.catalog.clone(),
+                shedder: router.shedder.clone(),
+                lease: cluster.lease(),
+            };
+            server.open(services, router.ledger.remembered());
             let start_timeout =
                 config.devices.0.iter().map(|device| start_timeout(device.kind)).max().unwrap_or_default();
             // Before the devices start, so that health reports their progress.
@@ -267,7 +274,7 @@ impl Node {
             reporter.opened(Box::new(move || health::node::report(&looked_at, &beats)), read.clone());
             let telemetry = export::start(config, &router, read);
             if telemetry.is_some() || router.registry.types().iter().any(|actor| !actor.log_lines.is_empty()) {
-                tasks.spawn("follows traced messages", router.clone().follow_traces());
+                tasks.spawn("follows traced messages", traces::follow(router.clone()));
             }
             let memory_max = match config.limits.memory_bytes {
                 Some(bytes) => Some(Limit { bytes, set_by: SetBy::Configuration }),
@@ -280,9 +287,9 @@ impl Node {
                      `limits.memory_bytes` sets another limit"
                 );
             }
-            tasks.spawn("sheds load of the node", router.clone().shed_load(memory_max));
+            tasks.spawn("sheds load of the node", load_shedder::run(router.clone(), memory_max));
             tasks.spawn("tells whether the node lives", pulse.beat(storage.jobs.clone()));
-            tasks.spawn("carries messages to other nodes", router.clone().carry_between_nodes());
+            tasks.spawn("carries messages to other nodes", lanes::run(router.clone()));
             tasks.spawn("moves shards", moving);
             tasks.spawn("balances the cluster while the node leads it", admin.clone().balance());
             tasks.spawn("retires stand-in devices that are no longer needed", migrator.clone().retire_stand_ins());

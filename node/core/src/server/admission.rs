@@ -7,7 +7,7 @@ use ringhold_cluster::wire::{self, Close, Greeting, Hello, LayoutMismatch, Refus
 use ringhold_kernels::tenant::Tenant;
 use tokio::time::timeout;
 
-use super::Shared;
+use super::{Services, Shared};
 use crate::messaging::clients::{Arrival, Named, NumberTaken};
 use crate::messaging::session::REVOKED;
 
@@ -43,9 +43,11 @@ pub(super) fn admit_client(
             node_max: VERSION,
         });
     }
-    let (about, home) = (shared.ingress().about(), shared.ingress().home());
+    let Services { ingress, ledger, catalog, shedder, .. } = shared.services();
+    let about = ingress.about();
+    let home = about.home;
     let node_hash = |name: &str| about.types.iter().find(|t| t.name == name).map(|t| t.layout_hash);
-    let former = shared.ingress().former_types(&hello.types);
+    let former = catalog.former_types(&hello.types);
     let mut mismatches = Vec::new();
     let mut unknown_types = Vec::new();
     for t in &hello.types {
@@ -61,10 +63,10 @@ pub(super) fn admit_client(
         bump(&counters.refused_layout);
         return Err(Refused::Layout(mismatches));
     }
-    let tenant = shared.ingress().tenant(&principal.grant.tenant);
+    let tenant = catalog.tenant(&principal.grant.tenant);
     // A client that knows another cluster by this address learns of this one, whatever number the node had there.
     let is_of_this_cluster = hello.lane.before.as_ref().is_none_or(|before| before.home == home.id);
-    let refused = if shared.ingress().is_revoked(&principal.serial) {
+    let refused = if ingress.is_revoked(&principal.serial) {
         Some(not_accepted(hello, REVOKED.into()))
     } else if let Err(why) = &tenant {
         Some(not_accepted(hello, why.clone()))
@@ -87,7 +89,7 @@ pub(super) fn admit_client(
     } else if hello.lane.node != 0 && hello.lane.node != home.number && is_of_this_cluster {
         Some(Refused::OtherNode { wanted: hello.lane.node, actual: home.number })
     } else {
-        shared.ingress().refuses_session().map(Refused::Overloaded)
+        shedder.refuses_session().map(Refused::Overloaded)
     };
     if let Some(refused) = refused {
         bump(&counters.refused_hello);
@@ -97,7 +99,7 @@ pub(super) fn admit_client(
     let named = before.map(|before| Named { number: before.session, born: before.born });
     let mut gone = Vec::new();
     let arrival = shared.sessions.clients.lock().arrive(&hello.lane, named, shared.network.steady_us(), &mut gone);
-    gone.into_iter().for_each(|gone| shared.ingress().forget(gone));
+    gone.into_iter().for_each(|gone| ledger.forget(gone));
     let arrival = arrival.map_err(|NumberTaken| {
         bump(&counters.refused_hello);
         Refused::NumberTaken(named.map_or(0, |named| named.number))
@@ -107,7 +109,7 @@ pub(super) fn admit_client(
         node: about.node,
         home: home.id,
         number: home.number,
-        owners: shared.ingress().owners(),
+        owners: ingress.owners(),
         session: arrival.client.number,
         born: arrival.client.born,
         resumed: arrival.resumed,

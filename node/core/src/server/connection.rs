@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use super::admission::{admit_client, principal, refuse};
 use super::request::request;
-use super::{STOPPING, Shared, lane};
+use super::{STOPPING, Services, Shared, lane};
 use crate::messaging::clients::Arrival;
 use crate::messaging::session::Session;
 use crate::runtime::critical::panic_text;
@@ -189,7 +189,7 @@ async fn client(
     let opened = timeout(OPENING_LIMIT, shared.opened.wait()).await.is_ok();
     if opened {
         // Do not wait long for a table that will not come, such as that of another cluster at this address.
-        let _ = timeout(TABLE_LIMIT, shared.ingress().knows(hello.lane.table)).await;
+        let _ = timeout(TABLE_LIMIT, shared.services().ingress.knows(hello.lane.table)).await;
     }
     let admitted = match opened {
         true => {
@@ -198,7 +198,7 @@ async fn client(
                 let from = (connection.remote_address(), principal, tenant);
                 let session = begin_session(&welcome, arrival, &hello, from, shared);
                 // Read again: devices of shards that arrive from here on know that the client already had this connection.
-                welcome.owners = shared.ingress().owners();
+                welcome.owners = shared.services().ingress.owners();
                 (welcome, arrival, session)
             })
         }
@@ -216,7 +216,7 @@ async fn client(
             shared.sessions.remove(&session);
             let done = connection.close_reason().is_some_and(|reason| is_done(&reason));
             let gone = shared.sessions.clients.lock().leave(&arrival, done, shared.network.steady_us());
-            gone.into_iter().for_each(|gone| shared.ingress().forget(gone));
+            gone.into_iter().for_each(|gone| shared.services().ledger.forget(gone));
             shared.progress.notify_one();
             match &served {
                 Ok(_) => bump(&counters.sessions_closed),
@@ -253,32 +253,25 @@ fn begin_session(
     from: (SocketAddr, Principal, Tenant),
     shared: &Shared,
 ) -> Arc<Session> {
-    let session = Arc::new(Session::new(
-        welcome,
-        arrival,
-        hello,
-        from,
-        shared.ingress().former_types(&hello.types),
-        &shared.sessions,
-    ));
-    shared.ingress().detach(arrival.client, arrival.connection);
+    let Services { ingress, ledger, catalog, .. } = shared.services();
+    let session =
+        Arc::new(Session::new(welcome, arrival, hello, from, catalog.former_types(&hello.types), &shared.sessions));
+    ledger.detach(arrival.client, arrival.connection);
     if let Some(followed) = shared.sessions.insert(session.clone()) {
         followed.replace();
     }
     // If the certificate was revoked since the client was admitted, or got another meaning, only the sessions that existed by then
     // were ended.
     let principal = session.principal();
-    if shared.ingress().is_revoked(&principal.serial)
-        || shared.ingress().tenant(&principal.grant.tenant) != Ok(session.tenant())
-    {
+    if ingress.is_revoked(&principal.serial) || catalog.tenant(&principal.grant.tenant) != Ok(session.tenant()) {
         session.dismiss(Fault::new(Close::Again, ringhold_cluster::wire::RIGHTS_CHANGED));
     }
     // Again, for a device that has started here meanwhile and knows the client's earlier connection.
-    shared.ingress().detach(arrival.client, arrival.connection);
+    ledger.detach(arrival.client, arrival.connection);
     // The node has no answers for a client that it has forgotten, and the client knows that.
     if arrival.resumed == Resumed::Known {
         session.expect_answers(hello.lane.waiting.len() as u32);
-        shared.ingress().attach(&session, hello.lane.first, &mut hello.lane.waiting());
+        ledger.attach(&session, hello.lane.first, &mut hello.lane.waiting());
     }
     session
 }

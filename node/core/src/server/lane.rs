@@ -76,7 +76,7 @@ async fn read(
     let (mut reader, mut messages) = (FrameReader::default(), Vec::new());
     let mut received = session.taken();
     let mut released = 0;
-    let ids = shared.ingress().ids_for(session.tenant());
+    let ids = shared.services().catalog.ids_for(session.tenant());
     loop {
         session.may_read().await;
         let Some((header, body)) = reader.next(&mut recv).await? else { return Ok(()) };
@@ -99,7 +99,7 @@ async fn read(
         }
         if header.release > released {
             released = header.release;
-            shared.ingress().release(session.number(), released);
+            shared.services().ledger.release(session.number(), released);
         }
         session.receive(header.mark, header.count);
         session.hear(checked.heard);
@@ -107,7 +107,7 @@ async fn read(
         counters.frames_in.fetch_add(1, Relaxed);
         counters.bytes_in.fetch_add((body.len() + FRAME_HEADER_BYTES) as u64, Relaxed);
         session.expect_answers(checked.asks);
-        held(shared).await;
+        wait_for_lease(shared).await;
         let AdmittedFrame { refused, left } = admit(&messages, session, shared).await;
         session.wait_for_room(false);
         let left = (left > 0).then(|| split(&messages, messages.len() - left, header.mark));
@@ -116,7 +116,7 @@ async fn read(
         counters.messages_in.fetch_add(u64::from(taken) - refused, Relaxed);
         counters.asks_in.fetch_add(u64::from(checked.asks - left.as_ref().map_or(0, |left| left.asks)), Relaxed);
         session.taken.store(received, Release);
-        session.cover(shared.ingress().covered(session.number(), received));
+        session.cover(shared.services().ledger.covered(session.number(), received));
         if let Some(left) = left {
             bump(&counters.moved_on);
             session.expect_fewer(left.asks);
@@ -124,7 +124,7 @@ async fn read(
             return Ok(());
         }
         if header.flags & FLAG_HURRY != 0 {
-            shared.ingress().hurry();
+            shared.services().ledger.hurry();
         }
         // The answers to asks carry the mark; nothing else acknowledges tells.
         if checked.asks < header.count {
@@ -139,8 +139,8 @@ async fn read(
 }
 
 /// Waits while the node does not hold its lease.
-async fn held(shared: &Shared) {
-    if let Some(lease) = shared.ingress().lease() {
+async fn wait_for_lease(shared: &Shared) {
+    if let Some(lease) = &shared.services().lease {
         lease.held().await;
     }
 }
@@ -175,10 +175,10 @@ fn split(body: &[u8], taken: usize, mark: u64) -> FrameRest {
 }
 
 /// Returns how many bytes at the front of a batch are for this node's actors.
-fn own(batch: &[u8], shared: &Shared) -> usize {
+fn local_bytes(batch: &[u8], shared: &Shared) -> usize {
     let mut rest = batch;
     while let Some((header, _, after)) = message::split_first(rest)
-        && !shared.ingress().is_elsewhere(header.to())
+        && !shared.services().ingress.is_elsewhere(header.to())
     {
         rest = after;
     }
@@ -192,15 +192,15 @@ async fn admit(body: &[u8], session: &Arc<Session>, shared: &Shared) -> Admitted
         if shared.refusing.is_set() {
             // Without its lease a node takes nothing, and a refusal counts as taking: another node may have the devices by now,
             // and handle what the client then sends to it.
-            held(shared).await;
-            let own = own(rest, shared);
+            wait_for_lease(shared).await;
+            let own = local_bytes(rest, shared);
             return AdmittedFrame { refused: refuse(&rest[..own], session, shared), left: rest.len() - own };
         }
-        let taken = shared.ingress().admit(session, rest);
+        let taken = shared.services().ingress.admit(session, rest);
         debug_assert!(taken <= rest.len() && taken.is_multiple_of(8));
         rest = &rest[taken..];
         let Some((next, _, _)) = message::split_first(rest) else { return AdmittedFrame { refused: 0, left: 0 } };
-        if shared.ingress().is_elsewhere(next.to()) {
+        if shared.services().ingress.is_elsewhere(next.to()) {
             return AdmittedFrame { refused: 0, left: rest.len() };
         }
         bump(&shared.counters.held_back_room);
@@ -209,7 +209,7 @@ async fn admit(body: &[u8], session: &Arc<Session>, shared: &Shared) -> Admitted
         tokio::select! {
             biased;
             () = shared.refusing.wait() => {}
-            () = shared.ingress().room() => {}
+            () = shared.services().ingress.room() => {}
             () = tokio::time::sleep(ROOM_RETRY) => {}
         }
         session.held_back.store(false, SeqCst);
@@ -218,7 +218,7 @@ async fn admit(body: &[u8], session: &Arc<Session>, shared: &Shared) -> Admitted
 
 /// Rejects messages that reach a stopping node.
 fn refuse(batch: &[u8], session: &Arc<Session>, shared: &Shared) -> u64 {
-    let refused = shared.ingress().refuse(session, batch, Reason::Stopping);
+    let refused = shared.services().ingress.refuse(session, batch, Reason::Stopping);
     shared.counters.refused_stopping.fetch_add(refused, Relaxed);
     refused
 }
@@ -267,7 +267,7 @@ async fn write(
         answers_by = None;
         // Checked after everything to be sent was taken from the buffer. What was produced while no other node could run the
         // devices may go out however late; what was produced later may not, whatever delays this task.
-        held(shared).await;
+        wait_for_lease(shared).await;
         buffer.seal_answers(now.0, now.1, now.2);
         send.write_all(buffer.bytes()).await?;
         sent = now;

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::Endpoint;
+use ringhold_cluster::control::Lease;
 use ringhold_cluster::counters::{Counters, bump};
 use ringhold_cluster::network::Network;
 use ringhold_cluster::peers::Peers;
@@ -31,8 +32,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::admin::audit;
 use crate::membership::Requests;
-use crate::messaging::clients::Numbers;
-use crate::messaging::ingress::Ingress;
+use crate::messaging::catalog::Catalog;
+use crate::messaging::clients::{Numbers, Remembered};
+use crate::messaging::ingress::{ClientLedger, Ingress};
+use crate::messaging::load_shedder::LoadShedder;
 use crate::messaging::session::{Session, Sessions};
 use crate::runtime::critical::caught;
 use crate::runtime::signal::{Signal, WaitsFor};
@@ -53,6 +56,18 @@ pub struct Options {
     pub waits_for: WaitsFor,
 }
 
+/// The parts of a node that an open server uses.
+pub(crate) struct Services {
+    pub ingress: Arc<dyn Ingress>,
+    pub ledger: Arc<dyn ClientLedger>,
+    pub requests: Arc<dyn Requests>,
+    pub catalog: Arc<Catalog>,
+    pub shedder: Arc<LoadShedder>,
+    /// The lease under which the node runs its devices, if it uses one. While that lease is not held, the node admits nothing from
+    /// clients and sends them nothing.
+    pub lease: Option<Lease>,
+}
+
 /// How often a session that is held back asks the ingress for room again without having been woken.
 const ROOM_RETRY: Duration = Duration::from_millis(20);
 /// How long a drain waits for clients to finish their lanes before it refuses what still arrives.
@@ -70,8 +85,7 @@ pub struct Server {
 
 struct Shared {
     /// Empty until [`Server::open`].
-    ingress: OnceLock<Arc<dyn Ingress>>,
-    requests: OnceLock<Arc<dyn Requests>>,
+    services: OnceLock<Services>,
     opened: Signal,
     waits_for: WaitsFor,
     sessions: Arc<Sessions>,
@@ -107,18 +121,26 @@ pub struct Drained {
 }
 
 impl Server {
-    /// Listens, and serves until [`Server::drain`].
-    pub fn start<D: Ingress + Requests>(
+    /// Listens, and serves until [`Server::drain`]: without a lease, tenants or load shedding, and with no clients from before.
+    pub fn start<D: Ingress + ClientLedger + Requests>(
         options: Options,
         sessions: Arc<Sessions>,
         ingress: Arc<D>,
     ) -> Result<Server, transport::Error> {
         let server = Server::listen(options, sessions)?;
-        server.open(ingress.clone(), ingress);
+        let services = Services {
+            ingress: ingress.clone(),
+            ledger: ingress.clone(),
+            requests: ingress,
+            catalog: Arc::default(),
+            shedder: Arc::default(),
+            lease: None,
+        };
+        server.open(services, Remembered::default());
         Ok(server)
     }
 
-    /// Listens. Clients wait until [`Server::open`]; those that have waited for too long are refused, and told what the node
+    /// Listens. Clients wait until the server is opened; those that have waited for too long are refused, and told what the node
     /// waits for.
     pub fn listen(options: Options, sessions: Arc<Sessions>) -> Result<Server, transport::Error> {
         let counters = sessions.counters().clone();
@@ -126,8 +148,7 @@ impl Server {
         let address =
             endpoint.local_addr().map_err(|source| transport::Error::Bind { address: options.listen, source })?;
         let shared = Arc::new(Shared {
-            ingress: OnceLock::new(),
-            requests: OnceLock::new(),
+            services: OnceLock::new(),
             opened: Signal::default(),
             waits_for: options.waits_for,
             sessions,
@@ -165,15 +186,15 @@ impl Server {
         Ok(Server { endpoint, shared })
     }
 
-    /// Starts to admit clients and to serve them through `ingress` and `requests`. Call it once.
-    pub fn open(&self, ingress: Arc<dyn Ingress>, requests: Arc<dyn Requests>) {
+    /// Starts to admit clients and to serve them. `remembered` is what is known of clients from before the node's start. Call it
+    /// once.
+    pub(crate) fn open(&self, services: Services, remembered: Remembered) {
         let shared = &self.shared;
         let mut random = [0; 4];
         shared.network.random(&mut random);
-        let numbers = Numbers::new(ingress.home().number, u32::from_le_bytes(random));
-        shared.sessions.clients.lock().begin(ingress.remembered(), numbers, shared.network.steady_us());
-        assert!(shared.ingress.set(ingress).is_ok(), "a server is opened once");
-        let _ = shared.requests.set(requests);
+        let numbers = Numbers::new(services.ingress.about().home.number, u32::from_le_bytes(random));
+        shared.sessions.clients.lock().begin(remembered, numbers, shared.network.steady_us());
+        assert!(shared.services.set(services).is_ok(), "a server is opened once");
         shared.opened.set();
     }
 
@@ -224,7 +245,7 @@ impl Server {
         if !complete {
             shared.refusing.set();
             // Without its lease the node tells clients nothing, not even that it is stopping.
-            if shared.ingress().lease().is_none_or(|lease| lease.holds()) {
+            if shared.services().lease.as_ref().is_none_or(|lease| lease.holds()) {
                 complete = timeout_at(started + limit, shared.until(Sessions::all_finished)).await.is_ok();
             }
         }
@@ -253,21 +274,15 @@ impl Drop for Server {
 impl Shared {
     /// # Panics
     /// If the server is not open yet. No client gets past its greeting before that.
-    fn ingress(&self) -> &Arc<dyn Ingress> {
-        self.ingress.get().expect("clients are let in once the server is open")
-    }
-
-    /// # Panics
-    /// As [`Shared::ingress`].
-    fn requests(&self) -> &Arc<dyn Requests> {
-        self.requests.get().expect("clients are let in once the server is open")
+    fn services(&self) -> &Services {
+        self.services.get().expect("clients are let in once the server is open")
     }
 
     /// Returns how many asks of a session the node still has to answer before it stops.
     fn unanswered(&self, session: &Session) -> usize {
         match session.asks_waiting() {
             0 => 0,
-            waiting => waiting.saturating_sub(self.ingress().kept_asks(session.number())),
+            waiting => waiting.saturating_sub(self.services().ledger.kept_asks(session.number())),
         }
     }
 

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::Shared;
 use super::connection::too_slow;
 use crate::admin::audit::{By, Change};
-use crate::messaging::ingress::Ingress;
+use crate::messaging::catalog::Catalog;
 use crate::messaging::session::Session;
 
 /// How many admin requests, of all sessions, may wait for something at a time.
@@ -51,8 +51,8 @@ pub(super) async fn request(
         answer(&mut send, &Response::Failed(wire::Failed::text(denied.to_string()))).await;
         return Ok(());
     }
-    let (request, actor) = match meant(request, session, &**shared.ingress()) {
-        Ok(meant) => meant,
+    let (request, actor) = match resolve_tenant(request, session, &shared.services().catalog) {
+        Ok(resolved) => resolved,
         Err(why) => {
             tracing::debug!(address = %session.address(), "refused: {why}");
             answer(&mut send, &Response::Failed(wire::Failed::text(why))).await;
@@ -69,11 +69,11 @@ pub(super) async fn request(
     let mut response = match request {
         // These wait for nothing, so they can show what is wrong when other requests do not get their turn.
         Request::Status | Request::Devices | Request::Health | Request::ActorTypes => {
-            shared.requests().request(request).await
+            shared.services().requests.request(request).await
         }
-        Request::Owners => Response::Owners(shared.ingress().owners()),
+        Request::Owners => Response::Owners(shared.services().ingress.owners()),
         request => match timeout(REQUEST_TURN_LIMIT, shared.waiting_requests.acquire()).await {
-            Ok(_turn) => shared.requests().request(request).await,
+            Ok(_turn) => shared.services().requests.request(request).await,
             Err(_) => Response::Failed(wire::Failed::new(
                 Reason::Overloaded,
                 format!("the node has {WAITING_REQUESTS_MAX} admin requests under way already: try again"),
@@ -111,7 +111,7 @@ pub(super) async fn request(
 ///
 /// # Errors
 /// The client may not ask that.
-fn meant(request: Request, session: &Session, ingress: &dyn Ingress) -> Result<(Request, Option<Value>), String> {
+fn resolve_tenant(request: Request, session: &Session, catalog: &Catalog) -> Result<(Request, Option<Value>), String> {
     let own = &session.principal().grant.tenant;
     let (request, typed, named) = match request {
         Request::OfActor { actor, request } => (actor.by_id(request), Some(actor.typed), actor.tenant),
@@ -122,7 +122,7 @@ fn meant(request: Request, session: &Session, ingress: &dyn Ingress) -> Result<(
         Some(_) if session.tenant() != Tenant::DEFAULT => {
             return Err(format!("only clients of the tenant `{DEFAULT_TENANT}` may name actors of another tenant"));
         }
-        Some(named) => match ingress.tenant(&named)? {
+        Some(named) => match catalog.tenant(&named)? {
             // Every certificate's tenant counts as the default one there, but a name that was typed is a mistake.
             Tenant::DEFAULT if named != DEFAULT_TENANT => {
                 return Err(format!("there is no tenant `{named}`: the clients of this cluster share all actors"));
@@ -130,16 +130,16 @@ fn meant(request: Request, session: &Session, ingress: &dyn Ingress) -> Result<(
             tenant => tenant,
         },
     };
-    let request = request.for_tenant(tenant, own, ingress.ids_for(tenant))?;
-    let actor = names(&request, typed, ingress);
+    let request = request.for_tenant(tenant, own, catalog.ids_for(tenant))?;
+    let actor = names(&request, typed, catalog);
     Ok((request, actor))
 }
 
 /// Returns what people call the actor, or the actors, that a request is to change.
-fn names(request: &Request, typed: Option<String>, ingress: &dyn Ingress) -> Option<Value> {
+fn names(request: &Request, typed: Option<String>, catalog: &Catalog) -> Option<Value> {
     match request {
         Request::StopActor { type_id, key, .. } => {
-            let (type_name, tenant) = ingress.names_of(*type_id)?;
+            let (type_name, tenant) = catalog.names_of(*type_id)?;
             let key: String = match typed {
                 Some(typed) => typed.chars().take(KEY_CHARS_MAX).collect(),
                 None => Key::from(*key).to_string(),
@@ -147,9 +147,9 @@ fn names(request: &Request, typed: Option<String>, ingress: &dyn Ingress) -> Opt
             Some(json!({"type": type_name, "key": key, "tenant": tenant}))
         }
         Request::RetryDeadLetters { filter, .. } | Request::DropDeadLetters { filter } => {
-            Some(json!({"type": ingress.names_of(filter.to_type?)?.0}))
+            Some(json!({"type": catalog.names_of(filter.to_type?)?.0}))
         }
-        Request::DeadLettersOf { request, .. } => names(&request.clone().into(), typed, ingress),
+        Request::DeadLettersOf { request, .. } => names(&request.clone().into(), typed, catalog),
         _ => None,
     }
 }

@@ -4,4 +4,4 @@ pub mod health;
 pub mod metrics;
 #[cfg(feature = "otlp")]
 pub mod otlp;
-mod snapshot;
+pub(crate) mod snapshot;

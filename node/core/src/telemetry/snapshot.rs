@@ -10,62 +10,60 @@ use ringhold_kernels::table::Slot;
 
 use crate::messaging::Router;
 
-impl Router {
-    /// Returns the node's status, `uptime` after its start. The server fills in its address.
-    pub fn status(&self, uptime: Duration) -> Status {
-        let running = self.present().all(|d| d.is_running() && !d.has_fallen_back());
-        let lost = self.letters_lost.load(SeqCst);
-        Status {
-            node: self.name.clone(),
-            state: match (self.draining.load(SeqCst), running) {
-                (true, _) => NodeState::Draining,
-                (false, true) => NodeState::Running,
-                (false, false) => NodeState::Degraded,
-            },
-            pid: self.network.process_id(),
-            at_us: self.network.wall_us(),
-            uptime_ms: uptime.as_millis() as u64,
-            slot_bytes: self.slot_bytes,
-            payload_bytes_max: payload_bytes_max(self.slot_bytes as usize) as u32,
-            actor_types: self.registry.types().len() as u32,
-            devices: self.present().map(|d| d.status()).collect(),
-            dead_letters_kept: self.letters.count(),
-            dead_letters: self.letters.totals().appended() + lost,
-            dead_letters_lost: lost,
-            dead_letters_failed: self.letters.failed(),
-            shedding: self.shedding(),
-            sessions: self.sessions.status(),
-            transport: self.sessions.counters().snapshot(),
-            peers: self.cluster.peer_status(),
-            ..Status::default()
-        }
+/// Returns the node's status, `uptime` after its start. The server fills in its address.
+pub fn status(router: &Router, uptime: Duration) -> Status {
+    let running = router.routes.present().all(|d| d.is_running() && !d.has_fallen_back());
+    let lost = router.letters.lost();
+    Status {
+        node: router.name.clone(),
+        state: match (router.draining.load(SeqCst), running) {
+            (true, _) => NodeState::Draining,
+            (false, true) => NodeState::Running,
+            (false, false) => NodeState::Degraded,
+        },
+        pid: router.network.process_id(),
+        at_us: router.network.wall_us(),
+        uptime_ms: uptime.as_millis() as u64,
+        slot_bytes: router.slot_bytes,
+        payload_bytes_max: payload_bytes_max(router.slot_bytes as usize) as u32,
+        actor_types: router.registry.types().len() as u32,
+        devices: router.routes.present().map(|d| d.status()).collect(),
+        dead_letters_kept: router.letters.store().count(),
+        dead_letters: router.letters.store().totals().appended() + lost,
+        dead_letters_lost: lost,
+        dead_letters_failed: router.letters.store().failed(),
+        shedding: router.shedder.status(router.devices()),
+        sessions: router.sessions.status(),
+        transport: router.sessions.counters().snapshot(),
+        peers: router.cluster.peer_status(),
+        ..Status::default()
     }
+}
 
-    /// Returns the node's actor types, with the counts of all its devices.
-    pub fn actor_types(&self) -> Vec<ActorType> {
-        self.type_figures().into_iter().map(|(about, ..)| about).collect()
-    }
+/// Returns the node's actor types, with the counts of all its devices.
+pub fn actor_types(router: &Router) -> Vec<ActorType> {
+    type_figures(router).into_iter().map(|(about, ..)| about).collect()
+}
 
-    /// Returns the same with all that the devices have counted, and the memory that an actor of the type takes.
-    pub(super) fn type_figures(&self) -> Vec<(ActorType, TypeFigures, u64)> {
-        let mut figures = vec![TypeFigures::default(); self.registry.types().len()];
-        for device in &self.devices {
-            let counts = device.gateway.lock().type_counts();
-            figures.iter_mut().zip(&counts).for_each(|(sum, counts)| sum.add(counts));
-        }
-        let types = self.registry.types().iter().zip(figures);
-        types
-            .map(|(t, figures)| {
-                let about = ActorType {
-                    type_id: t.type_id,
-                    layout_hash: t.layout_hash,
-                    schema: t.schema.clone(),
-                    actors: figures.actors,
-                    handled: figures.handled,
-                    faults: figures.faults,
-                };
-                (about, figures, (size_of::<Slot>() + t.state_bytes.next_multiple_of(8)) as u64)
-            })
-            .collect()
+/// Returns the same with all that the devices have counted, and the memory that an actor of the type takes.
+pub(super) fn type_figures(router: &Router) -> Vec<(ActorType, TypeFigures, u64)> {
+    let mut figures = vec![TypeFigures::default(); router.registry.types().len()];
+    for device in router.devices() {
+        let counts = device.gateway.lock().type_counts();
+        figures.iter_mut().zip(&counts).for_each(|(sum, counts)| sum.add(counts));
     }
+    let types = router.registry.types().iter().zip(figures);
+    types
+        .map(|(t, figures)| {
+            let about = ActorType {
+                type_id: t.type_id,
+                layout_hash: t.layout_hash,
+                schema: t.schema.clone(),
+                actors: figures.actors,
+                handled: figures.handled,
+                faults: figures.faults,
+            };
+            (about, figures, (size_of::<Slot>() + t.state_bytes.next_multiple_of(8)) as u64)
+        })
+        .collect()
 }

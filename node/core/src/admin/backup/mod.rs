@@ -201,10 +201,13 @@ impl Backups {
             BackupRequest::Release { id } => Ok(BackupResponse::Released(self.sessions.release(id))),
             BackupRequest::Part { id, device, number } => {
                 let mut reading = self.sessions.reading(id, device)?.lock_owned().await;
-                let place =
-                    self.router.place_of(device).ok_or_else(|| format!("device {device} no longer runs there"))?;
+                let place = self
+                    .router
+                    .routes
+                    .place_of(device)
+                    .ok_or_else(|| format!("device {device} no longer runs there"))?;
                 // The read finishes even if nothing waits for it any more.
-                self.router.devices[place].on_store(move |_, _| reading.item(number)).await.map(BackupResponse::Part)
+                self.router.devices()[place].on_store(move |_, _| reading.item(number)).await.map(BackupResponse::Part)
             }
             BackupRequest::End { id } => {
                 self.sessions.end(id);
@@ -220,11 +223,11 @@ impl Backups {
         let until = Instant::now() + STILL_LIMIT;
         let moving = || format!("{MOVES}: try again");
         let alone = timeout_at(until, self.migrator.moves.clone().write_owned()).await.map_err(|_| moving())?;
-        if self.router.is_between() {
+        if self.router.moving.is_under_way() {
             return Err(moving());
         }
         let (mut guards, mut devices): (Vec<Box<dyn Send>>, _) = (vec![Box::new(alone)], Vec::new());
-        for device in self.router.present() {
+        for device in self.router.routes.present() {
             let still = timeout_at(until, device.hold_checkpoints()).await;
             let why = || format!("device `{}` was still making a checkpoint after 2 s: try again", device.name);
             guards.push(Box::new(still.map_err(|_| why())?));
@@ -240,9 +243,12 @@ impl Backups {
         let (mut pins, mut pinned) = (BTreeMap::new(), Vec::new());
         for device in self.sessions.held(id)? {
             let term = cluster.state().devices.get(&device).map_or(0, |device| device.term);
-            let place = self.router.place_of(device).ok_or_else(|| format!("device {device} no longer runs there"))?;
-            let pin =
-                self.router.devices[place].on_store(|store, name| store.pin(name)).await.map_err(|e| e.to_string())?;
+            let place =
+                self.router.routes.place_of(device).ok_or_else(|| format!("device {device} no longer runs there"))?;
+            let pin = self.router.devices()[place]
+                .on_store(|store, name| store.pin(name))
+                .await
+                .map_err(|e| e.to_string())?;
             let checkpoint = pin.mark().map(|mark| (mark.epoch, mark.at_us));
             pinned.push(PinnedDevice { device, term, checkpoint, bytes: pin.bytes() });
             pins.insert(device, pin);

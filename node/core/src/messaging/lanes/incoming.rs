@@ -8,7 +8,7 @@ use ringhold_cluster::fault::Fault;
 use ringhold_cluster::frame::{FrameHeader, LaneError};
 use ringhold_cluster::peers::lane::{DeviceMark, Envelope, LaneReader, LaneStream, LaneWriter, Messages, Taken, Wrong};
 use ringhold_cluster::wire::Close;
-use ringhold_kernels::message::{Header, append, split_first};
+use ringhold_kernels::message::append;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -27,20 +27,55 @@ enum Batch {
     Over,
 }
 
-impl Router {
+/// Takes what actors of another node send on a stream, until it ends.
+pub(crate) async fn receive(router: &Router, node: NodeNumber, stream: LaneStream) -> Result<(), Fault> {
+    let since = Instant::now();
+    let former = loop {
+        match router.former_types_of(node, stream.node.incarnation) {
+            Some(former) => break former,
+            None if since.elapsed() < BEGIN_LIMIT => sleep(LOOK_EVERY).await,
+            // It opens another one.
+            None => return Ok(()),
+        }
+    };
+    let lane = router.lanes.from(node);
+    let number = lane.inbound.lock().begins(stream.node.incarnation);
+    let tell = Arc::new(Notify::new());
+    *lane.tell.lock() = tell.clone();
+    let receiver = LaneReceiver { router, node, lane, number, former, tell };
+    tokio::select! {
+        biased;
+        ended = receiver.read_batches(stream.reader) => ended,
+        ended = receiver.write_acks(stream.writer) => ended,
+    }
+}
+
+/// One stream of a lane from another node.
+struct LaneReceiver<'a> {
+    router: &'a Router,
+    node: NodeNumber,
+    lane: Arc<IncomingLane>,
+    /// The stream's number in its lane. Only the newest stream delivers.
+    number: u64,
+    /// The types of which the other node has a former version.
+    former: FormerTypes,
+    /// Signals that there is more to acknowledge.
+    tell: Arc<Notify>,
+}
+
+impl LaneReceiver<'_> {
     /// Takes a batch of messages from another node's actors. The batch waits if some of them are numbered for a device that is
     /// not here and may be about to start; without `patience`, only if that device is assigned to this node.
     fn take_batch(
         &self,
-        lane: &IncomingLane,
-        stream: u64,
-        (header, body): (&FrameHeader, &[u8]),
+        header: &FrameHeader,
+        body: &[u8],
         patience: bool,
-        former: &FormerTypes,
         plain: &mut Vec<u8>,
     ) -> Result<Batch, Wrong> {
-        let misses = |envelope: &Envelope| envelope.numbered.is_some_and(|n| self.place_of(n.to).is_none());
-        let begins = |envelope: &Envelope| envelope.numbered.is_some_and(|n| self.is_to_run(n.to));
+        let misses =
+            |envelope: &Envelope| envelope.numbered.is_some_and(|n| self.router.routes.place_of(n.to).is_none());
+        let begins = |envelope: &Envelope| envelope.numbered.is_some_and(|n| self.router.routes.is_to_run(n.to));
         let waits = |envelope: &Envelope| misses(envelope) && (patience || begins(envelope));
         let with_envelopes = match Messages::unpack(body, header.count, plain)? {
             true => None,
@@ -52,120 +87,59 @@ impl Router {
             return Ok(Batch::Waits);
         }
         // Locked until the messages are at their gateways: what is taken is acknowledged.
-        let mut inbound = lane.inbound.lock();
+        let mut inbound = self.lane.inbound.lock();
         // The cluster may be closed before this stream's task is woken to end.
-        if self.cluster.is_closed() {
+        if self.router.cluster.is_closed() {
             return Ok(Batch::Over);
         }
-        match inbound.takes(stream, header)? {
+        match inbound.takes(self.number, header)? {
             Taken::New => {}
             Taken::Before => return Ok(Batch::Taken),
             Taken::Over => return Ok(Batch::Over),
         }
         let mut letters = Vec::new();
         match with_envelopes {
-            Some((messages, _)) => self.take_each(messages, former, plain, &mut letters),
+            Some((messages, _)) => self.take_each(messages, plain, &mut letters),
             None => {
-                stamps::correct(plain, self.now().us());
-                if !former.is_empty() {
-                    former.update(plain);
+                stamps::correct(plain, self.router.now().us());
+                if !self.former.is_empty() {
+                    self.former.update(plain);
                 }
-                self.take_plain(plain, &mut letters);
+                self.router.take_plain(plain, &mut letters);
             }
         }
-        self.keep("", letters);
+        self.router.settle_undelivered("", letters);
         Ok(Batch::Taken)
     }
 
-    fn take_plain(&self, batch: &[u8], letters: &mut Vec<Undelivered>) {
-        let mut rest = batch;
-        while let Some((header, payload, after)) = split_first(rest) {
-            rest = match self.device_of(header.to()) {
-                Some(place) => self.take_run(place, rest, letters),
-                None => {
-                    self.pass_on_one(Envelope::default(), &header, payload, letters);
-                    after
-                }
-            };
-        }
-    }
-
     /// Takes messages of which some have envelopes. Those between them are gathered in `plain`, and taken together.
-    fn take_each(
-        &self,
-        messages: Messages<'_>,
-        former: &FormerTypes,
-        plain: &mut Vec<u8>,
-        letters: &mut Vec<Undelivered>,
-    ) {
+    fn take_each(&self, messages: Messages<'_>, plain: &mut Vec<u8>, letters: &mut Vec<Undelivered>) {
         plain.clear();
-        let now_us = self.now().us();
+        let now_us = self.router.now().us();
         for (envelope, header, payload) in messages {
             let mut header = stamps::corrected(header, now_us);
             if let Some(cause) = envelope.trace {
-                match self.tracer().continues(cause) {
-                    true => self.tracer().follow(header.span(), cause),
+                match self.router.tracer().continues(cause) {
+                    true => self.router.tracer().follow(header.span(), cause),
                     false => header = header.without_reason(),
                 }
             }
-            let converted = if former.is_empty() { None } else { former.message(&header, payload) };
+            let converted = if self.former.is_empty() { None } else { self.former.message(&header, payload) };
             let payload = converted.as_deref().unwrap_or(payload);
             header.len = payload.len() as u16;
-            if envelope.numbered.is_none() && self.device_of(header.to()).is_some() {
+            if envelope.numbered.is_none() && self.router.routes.device_of(header.to()).is_some() {
                 append(plain, &header, payload);
                 continue;
             }
-            self.take_plain(plain, letters);
+            self.router.take_plain(plain, letters);
             plain.clear();
-            self.take_one(envelope, &header, payload, letters);
+            self.router.take_one(envelope, &header, payload, letters);
         }
-        self.take_plain(plain, letters);
+        self.router.take_plain(plain, letters);
     }
 
-    /// Takes a message that has arrived at this node.
-    pub(super) fn take_one(&self, envelope: Envelope, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) {
-        match envelope.numbered.and_then(|numbered| Some((self.place_of(numbered.to)?, numbered))) {
-            Some((place, numbered)) => self.take_numbered(place, numbered, envelope.hops, header, payload, letters),
-            // Another node runs the device by now. The device that numbered the message retains it, and sends it to that node
-            // too: the number ensures that it is taken only once.
-            None if envelope.numbered.is_some_and(|numbered| self.node_of(numbered.to).is_some()) => {
-                self.send_elsewhere(Envelope { hops: envelope.hops + 1, ..envelope }, header, payload, letters);
-            }
-            None => self.pass_on_one(Envelope { numbered: None, ..envelope }, header, payload, letters),
-        }
-    }
-
-    /// Takes what actors of another node send on a stream, until it ends.
-    pub async fn take_from(&self, node: NodeNumber, stream: LaneStream) -> Result<(), Fault> {
-        let since = Instant::now();
-        let former = loop {
-            match self.former_types_of(node, stream.node.incarnation) {
-                Some(former) => break former,
-                None if since.elapsed() < BEGIN_LIMIT => sleep(LOOK_EVERY).await,
-                // It opens another one.
-                None => return Ok(()),
-            }
-        };
-        let lane = self.lanes.from(node);
-        let number = lane.inbound.lock().begins(stream.node.incarnation);
-        let tell = Arc::new(Notify::new());
-        *lane.tell.lock() = tell.clone();
-        tokio::select! {
-            biased;
-            ended = self.take_from_stream(&lane, number, &former, &tell, stream.reader) => ended,
-            ended = self.tell(node, &lane, &tell, stream.writer) => ended,
-        }
-    }
-
-    /// Takes the batches that arrive on another node's stream, until it ends.
-    async fn take_from_stream(
-        &self,
-        lane: &IncomingLane,
-        number: u64,
-        former: &FormerTypes,
-        tell: &Notify,
-        mut reader: LaneReader,
-    ) -> Result<(), Fault> {
+    /// Takes the batches that arrive on the stream, until it ends.
+    async fn read_batches(&self, mut reader: LaneReader) -> Result<(), Fault> {
         let mut plain = Vec::new();
         loop {
             match reader.next().await {
@@ -173,8 +147,8 @@ impl Router {
                     let since = Instant::now();
                     loop {
                         let patience = since.elapsed() < BEGIN_LIMIT;
-                        match self.take_batch(lane, number, (&header, body), patience, former, &mut plain) {
-                            Ok(Batch::Taken) => break tell.notify_one(),
+                        match self.take_batch(&header, body, patience, &mut plain) {
+                            Ok(Batch::Taken) => break self.tell.notify_one(),
                             Ok(Batch::Waits) => sleep(LOOK_EVERY).await,
                             Ok(Batch::Over) => return Ok(()),
                             Err(e) => return Err(Fault::new(Close::Frame, e.to_string())),
@@ -185,24 +159,18 @@ impl Router {
                 Ok(None) | Err(_) => return Ok(()),
             }
             // If a device does not keep up, stop reading: the other node retains what it has.
-            while self.devices.iter().any(|device| device.gateway.lock().waits() > WAITING_MAX) {
+            while self.router.devices().iter().any(|device| device.gateway.lock().waits() > WAITING_MAX) {
                 sleep(LOOK_EVERY).await;
             }
         }
     }
 
-    /// Tells another node which of its messages were taken, and which it need not retain any longer.
-    pub(super) async fn tell(
-        &self,
-        node: NodeNumber,
-        lane: &IncomingLane,
-        tell: &Notify,
-        mut writer: LaneWriter,
-    ) -> Result<(), Fault> {
+    /// Tells the other node which of its messages were taken, and which it need not retain any longer.
+    async fn write_acks(&self, mut writer: LaneWriter) -> Result<(), Fault> {
         let (mut told, mut told_taken) = (BTreeMap::new(), None);
         loop {
-            let mark = lane.inbound.lock().taken();
-            let (mut body, mut marks) = (Vec::new(), self.marks_for(node));
+            let mark = self.lane.inbound.lock().taken();
+            let (mut body, mut marks) = (Vec::new(), self.marks());
             marks.retain(|mark| told.insert((mark.from, mark.to), *mark) != Some(*mark));
             marks.iter().for_each(|mark| mark.push(&mut body));
             if told_taken != Some(mark) || !body.is_empty() {
@@ -212,15 +180,15 @@ impl Router {
                 }
                 told_taken = Some(mark);
             }
-            tell.notified().await;
+            self.tell.notified().await;
         }
     }
 
-    /// Returns how far this node's devices have taken and covered the messages of another node's devices.
-    fn marks_for(&self, node: NodeNumber) -> Vec<DeviceMark> {
+    /// Returns how far this node's devices have taken and covered the messages of the other node's devices.
+    fn marks(&self) -> Vec<DeviceMark> {
         let mut marks = Vec::new();
-        for (from, _) in self.cluster.state().devices_of(node) {
-            for device in &self.devices {
+        for (from, _) in self.router.cluster.state().devices_of(self.node) {
+            for device in self.router.devices() {
                 let gateway = device.gateway.lock();
                 let (taken, covered) = (gateway.taken_from(from), gateway.covered_from(from));
                 marks.push(DeviceMark { from, to: device.number, taken, covered: covered.min(taken) });

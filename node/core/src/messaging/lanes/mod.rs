@@ -20,6 +20,9 @@
 mod incoming;
 mod outgoing;
 
+pub(crate) use incoming::receive;
+pub(crate) use outgoing::run;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -34,8 +37,9 @@ use ringhold_kernels::registry::Registry;
 use ringhold_kernels::schema::Type;
 use tokio::sync::Notify;
 
+use super::Router;
 use super::former::FormerTypes;
-use super::{Router, UnresolvedAsks, find_asks};
+use super::traces::traced;
 use crate::device::Device;
 use crate::device::gateway::{DeviceGateway, Undelivered};
 use crate::device::lanes::Away;
@@ -206,6 +210,16 @@ impl Lanes {
             );
         }
     }
+
+    /// Stops counting a lane as crowded once it is within its bound again. Returns whether that has just happened.
+    fn end_crowding(&self, lane: &OutgoingLane) -> bool {
+        let ends = lane.crowded.load(SeqCst) && lane.out.lock().bytes() <= LANE_BYTES_MAX;
+        if ends {
+            lane.crowded.store(false, SeqCst);
+            self.crowded.fetch_sub(1, SeqCst);
+        }
+        ends
+    }
 }
 
 impl Router {
@@ -217,11 +231,6 @@ impl Router {
         let state = self.cluster.state();
         let member = state.nodes.get(&node).filter(|member| member.incarnation == run)?;
         Some(FormerTypes::of(member.types().map(|(name, hash)| (name.as_str(), *hash)), &self.registry))
-    }
-
-    /// Returns the table index of the device with this number, if this node runs it.
-    pub(crate) fn place_of(&self, number: u16) -> Option<usize> {
-        self.devices.iter().position(|device| device.number == number)
     }
 
     /// Sends a message to the node that owns its actor's shard. Rejects it if no such node is known.
@@ -248,11 +257,11 @@ impl Router {
         // The node of the last message's device: the next message is often for the same device.
         let mut last = (None, None);
         let mut node_of = |header: &Header| {
-            let device = Some(self.shards.number_of(header.to().key));
+            let device = Some(self.shards().number_of(header.to().key));
             if last.0 != device {
                 last = (device, device.and_then(|device| nodes.get(&device).copied()).filter(|node| *node != this));
             }
-            last.1.filter(|_| self.device_of(header.to()).is_none() && !held.waits(header.to().key))
+            last.1.filter(|_| self.routes.device_of(header.to()).is_none() && !held.waits(header.to().key))
         };
         if let Some(to) = split_first(batch).and_then(|(header, ..)| node_of(&header)) {
             let mut rest = batch;
@@ -260,7 +269,7 @@ impl Router {
                 while let Some((header, payload, after)) = split_first(rest)
                     && node_of(&header) == Some(to)
                 {
-                    out.push(self.traced(Envelope::default(), &header), &header, payload);
+                    out.push(traced(self, Envelope::default(), &header), &header, payload);
                     rest = after;
                 }
             });
@@ -275,14 +284,14 @@ impl Router {
 
     /// As [`Router::send_elsewhere`], even if the shard is about to move.
     pub(crate) fn send_now(&self, envelope: Envelope, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) {
-        let device = self.bound_for(&envelope, header);
+        let device = self.routes.bound_for(&envelope, header);
         let nodes = self.lanes.nodes.read();
         match nodes.get(&device).copied().filter(|_| envelope.hops <= HOPS_MAX) {
-            Some(node) if !self.is_this(node) => {
-                self.lanes.push(node, |out| out.push(self.traced(envelope, header), header, payload));
+            Some(node) if !self.routes.is_this(node) => {
+                self.lanes.push(node, |out| out.push(traced(self, envelope, header), header, payload));
             }
             // The device has just started here.
-            Some(_) if self.place_of(device).is_some() => {
+            Some(_) if self.routes.place_of(device).is_some() => {
                 drop(nodes);
                 self.take_now(envelope, header, payload, letters);
             }
@@ -290,31 +299,10 @@ impl Router {
         }
     }
 
-    /// Adds the span that a traced message was sent in.
-    #[inline(always)]
-    fn traced(&self, envelope: Envelope, header: &Header) -> Envelope {
-        if header.hops().is_none() { envelope } else { self.with_cause(envelope, header) }
-    }
-
-    #[cold]
-    fn with_cause(&self, envelope: Envelope, header: &Header) -> Envelope {
-        let tracer = self.tracer();
-        if !tracer.is_on() {
-            return envelope;
-        }
-        let cause = || tracer.cause_of(header.span());
-        // The device has said it before it sent the message, and it may not have been read yet.
-        let trace = cause().or_else(|| {
-            self.devices.iter().for_each(|device| device.read_traces(tracer));
-            cause()
-        });
-        Envelope { trace, ..envelope }
-    }
-
     /// As [`Router::take_one`], for a message that must not be held any longer.
     fn take_now(&self, envelope: Envelope, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) {
-        if let Some((place, numbered)) = envelope.numbered.and_then(|n| Some((self.place_of(n.to)?, n))) {
-            let device = &self.devices[place];
+        if let Some((place, numbered)) = envelope.numbered.and_then(|n| Some((self.routes.place_of(n.to)?, n))) {
+            let device = &self.devices()[place];
             if self.let_in_numbered(device, &mut device.gateway.lock(), numbered, header, payload, letters) {
                 return;
             }
@@ -339,7 +327,7 @@ impl Router {
         if !gateway.takes(numbered.from, numbered.number) {
             return true;
         }
-        match self.device_of(header.to()) {
+        match self.routes.device_of(header.to()) {
             Some(now) if now == usize::from(device.index) => gateway.pass_on(header, payload, letters),
             // Its shard has moved since it was numbered.
             None if gateway.forwards(header, payload) => device.look_for_early(gateway),
@@ -351,8 +339,8 @@ impl Router {
     /// Delivers the messages at the front of a batch that are for the device with this index, if it owns their shards. Returns the
     /// rest.
     pub(crate) fn take_run<'a>(&self, place: usize, batch: &'a [u8], letters: &mut Vec<Undelivered>) -> &'a [u8] {
-        let is_here = |header: &Header| self.device_of(header.to()) == Some(place);
-        let mut gateway = self.devices[place].gateway.lock();
+        let is_here = |header: &Header| self.routes.device_of(header.to()) == Some(place);
+        let mut gateway = self.devices()[place].gateway.lock();
         let mut rest = batch;
         loop {
             rest = gateway.accept_tells(rest, is_here);
@@ -369,31 +357,17 @@ impl Router {
 
     /// Delivers a message to the device of this node that owns its actor's shard. Returns false if there is none.
     fn let_in(&self, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) -> bool {
-        match self.gateway_of(header.to()) {
+        match self.routes.gateway_of(header.to()) {
             Some((_, mut gateway)) => gateway.pass_on(header, payload, letters),
             None => return false,
         }
         true
     }
 
-    /// Returns whether the cluster has assigned the device with this number to this node. It may not have started yet.
-    fn is_to_run(&self, number: u16) -> bool {
-        self.cluster.state().devices.get(&number).is_some_and(|device| self.is_this(device.node))
-    }
-
-    /// Returns the number of the device that a message goes to.
-    fn bound_for(&self, envelope: &Envelope, header: &Header) -> u16 {
-        envelope.numbered.map_or_else(|| self.shards.number_of(header.to().key), |numbered| numbered.to)
-    }
-
-    fn is_this(&self, node: NodeNumber) -> bool {
-        self.cluster.number() == node
-    }
-
     /// Returns the node that runs the device with this number, if it is another node.
     pub(crate) fn node_of(&self, number: u16) -> Option<NodeNumber> {
         let node = *self.lanes.nodes.read().get(&number)?;
-        (!self.is_this(node)).then_some(node)
+        (!self.routes.is_this(node)).then_some(node)
     }
 
     /// Forwards the messages that a device has numbered.
@@ -403,7 +377,7 @@ impl Router {
             let numbered = Numbered { from: from.number, to: away.device, number: away.number };
             // Look up the node first: a device that starts here meanwhile is in the table before it stops being another node's.
             let node = self.node_of(away.device);
-            match (self.place_of(away.device), node) {
+            match (self.routes.place_of(away.device), node) {
                 (Some(place), _) => {
                     self.take_numbered(place, numbered, 0, &away.header, &away.payload, &mut letters);
                 }
@@ -412,7 +386,7 @@ impl Router {
                     self.send_elsewhere(envelope, &away.header, &away.payload, &mut letters);
                 }
                 // The device gets whatever is retained for it when it starts here.
-                (None, None) if self.is_to_run(away.device) => {}
+                (None, None) if self.routes.is_to_run(away.device) => {}
                 // The device no longer exists, so no node will ever acknowledge the message.
                 (None, None) => {
                     from.gateway.lock().cover_away(away.device, away.number);
@@ -420,7 +394,34 @@ impl Router {
                 }
             }
         }
-        self.keep("", letters);
+        self.settle_undelivered("", letters);
+    }
+
+    /// Takes messages without envelopes that have arrived at this node.
+    fn take_plain(&self, batch: &[u8], letters: &mut Vec<Undelivered>) {
+        let mut rest = batch;
+        while let Some((header, payload, after)) = split_first(rest) {
+            rest = match self.routes.device_of(header.to()) {
+                Some(place) => self.take_run(place, rest, letters),
+                None => {
+                    self.pass_on_one(Envelope::default(), &header, payload, letters);
+                    after
+                }
+            };
+        }
+    }
+
+    /// Takes a message that has arrived at this node.
+    fn take_one(&self, envelope: Envelope, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) {
+        match envelope.numbered.and_then(|numbered| Some((self.routes.place_of(numbered.to)?, numbered))) {
+            Some((place, numbered)) => self.take_numbered(place, numbered, envelope.hops, header, payload, letters),
+            // Another node runs the device by now. The device that numbered the message retains it, and sends it to that node
+            // too: the number ensures that it is taken only once.
+            None if envelope.numbered.is_some_and(|numbered| self.node_of(numbered.to).is_some()) => {
+                self.send_elsewhere(Envelope { hops: envelope.hops + 1, ..envelope }, header, payload, letters);
+            }
+            None => self.pass_on_one(Envelope { numbered: None, ..envelope }, header, payload, letters),
+        }
     }
 
     /// Delivers a message to the device at this index, for which it was numbered, unless it is a duplicate.
@@ -438,7 +439,7 @@ impl Router {
         if self.moving.held.lock().takes(&envelope, header, payload) {
             return;
         }
-        let device = &self.devices[place];
+        let device = &self.devices()[place];
         if !self.let_in_numbered(device, &mut device.gateway.lock(), numbered, header, payload, letters) {
             self.pass_on_one(Envelope { hops, ..Envelope::default() }, header, payload, letters);
         }
@@ -464,18 +465,18 @@ impl Router {
         let state = &*self.cluster.state();
         self.follow_devices(state);
         for (number, shard) in state.shards.iter().enumerate() {
-            self.shards.has_elsewhere(number, shard.owner, shard.term as u32);
+            self.shards().has_elsewhere(number, shard.owner, shard.term as u32);
         }
     }
 
     /// Updates which node runs which device. Messages in flight to a device's previous node are queued for its new one, ahead of
-    /// whatever is sent from now on. A device that is to run here is handled when it starts: see [`Router::settle_in`].
+    /// whatever is sent from now on. A device that is to run here is handled when it starts: see [`Router::add_device`].
     fn follow_devices(&self, state: &State) {
         let is_new = |nodes: &BTreeMap<u16, NodeNumber>| {
-            let here = |number| self.place_of(number).is_some();
+            let here = |number| self.routes.place_of(number).is_some();
             let moved = state.devices.iter().filter(|(number, device)| {
                 // For a device that runs here, the table is newer than a state in which it does not.
-                nodes.get(number) != Some(&device.node) && self.is_this(device.node) == here(**number)
+                nodes.get(number) != Some(&device.node) && self.routes.is_this(device.node) == here(**number)
             });
             moved.map(|(number, device)| (*number, device.node)).collect::<Vec<_>>()
         };
@@ -484,13 +485,13 @@ impl Router {
         }
         let mut nodes = self.lanes.nodes.write();
         for (number, node) in is_new(&nodes) {
-            let before = nodes.insert(number, node).filter(|_| !self.is_this(node));
+            let before = nodes.insert(number, node).filter(|_| !self.routes.is_this(node));
             let Some(before) = before else { continue };
             let plain = self.taken_back(before, number);
             let lane = self.lanes.to(node);
             {
                 let mut out = lane.out.lock();
-                for device in &self.devices {
+                for device in self.devices() {
                     for away in device.gateway.lock().kept_after(number, 0) {
                         let numbered = Some(Numbered { from: device.number, to: number, number: away.number });
                         out.push(Envelope { numbered, ..Envelope::default() }, &away.header, &away.payload);
@@ -506,9 +507,9 @@ impl Router {
     /// their sender retains.
     fn taken_back(&self, node: NodeNumber, device: u16) -> Vec<(Envelope, Header, Vec<u8>)> {
         let mut plain = Vec::new();
-        if !self.is_this(node) {
+        if !self.routes.is_this(node) {
             self.lanes.to(node).out.lock().take_back(|envelope, header, payload| {
-                let goes = self.bound_for(envelope, header) == device;
+                let goes = self.routes.bound_for(envelope, header) == device;
                 if goes && envelope.numbered.is_none() {
                     plain.push((*envelope, *header, payload.to_vec()));
                 }
@@ -520,17 +521,17 @@ impl Router {
 
     /// Adds a device that starts here to the table, after delivering what this node's devices retain for it and what was in
     /// flight to its previous node.
-    pub(crate) fn settle_in(&self, device: &Arc<Device>, letters: &mut Vec<Undelivered>) -> Result<(), TableFull> {
+    pub(crate) fn add_device(&self, device: &Arc<Device>, letters: &mut Vec<Undelivered>) -> Result<(), TableFull> {
         let mut elsewhere = Vec::new();
         let mut nodes = self.lanes.nodes.write();
-        for other in &self.devices {
+        for other in self.devices() {
             let kept: Vec<Away> = other.gateway.lock().kept_after(device.number, 0).cloned().collect();
             let mut gateway = device.gateway.lock();
             for Away { number, header, payload, .. } in kept {
                 if !gateway.takes(other.number, number) {
                     continue;
                 }
-                match self.shards.of(header.to().key) == device.index {
+                match self.shards().of(header.to().key) == device.index {
                     true => gateway.pass_on(&header, &payload, letters),
                     // Its shard belongs to another device by now.
                     false if gateway.forwards(&header, &payload) => {}
@@ -540,24 +541,12 @@ impl Router {
         }
         let before = nodes.get(&device.number).copied();
         for (envelope, header, payload) in before.map(|b| self.taken_back(b, device.number)).unwrap_or_default() {
-            match self.shards.of(header.to().key) == device.index {
+            match self.shards().of(header.to().key) == device.index {
                 true => device.gateway.lock().pass_on(&header, &payload, letters),
                 false => elsewhere.push((envelope, header, payload)),
             }
         }
-        {
-            // A client that connects meanwhile waits for the gateway, and is attached to it either way.
-            let mut unresolved = self.unresolved.lock();
-            let mut gateway = device.gateway.lock();
-            self.devices.add(device.clone())?;
-            for session in self.sessions.all() {
-                gateway.clients().detach(session.client(), session.connection());
-                gateway.clients().attach(session.number(), session.taken() + 1);
-                let mine = |doubt: &&mut UnresolvedAsks| Arc::ptr_eq(&doubt.session, &session);
-                unresolved.iter_mut().filter(mine).for_each(|doubt| find_asks(&mut gateway, &session, &mut doubt.asks));
-            }
-            gateway.clients().begin_here(&self.shards.owned_by(device.index));
-        }
+        self.ledger.add_device(device)?;
         nodes.insert(device.number, self.cluster.number());
         drop(nodes);
         for (envelope, header, payload) in elsewhere {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use ringhold_cluster::control::Lease;
 use ringhold_cluster::frame::{FrameHeader, LaneError, PACKED_SINCE};
 use ringhold_cluster::peers::lane::{
-    DeviceMark, Envelope, LANE_BYTES_MAX, LaneReader, LaneStream, LaneWriter, Numbered, Wrong, with_payloads,
+    DeviceMark, Envelope, LaneReader, LaneStream, LaneWriter, Numbered, Wrong, with_payloads,
 };
 use ringhold_kernels::message::{Header, Reason};
 use tokio::task::JoinSet;
@@ -49,7 +49,7 @@ impl Waiting {
 }
 
 /// Writes the messages queued in a lane, until its stream ends.
-pub(super) async fn write(
+async fn write(
     lane: &OutgoingLane,
     mut writer: LaneWriter,
     lease: Option<Lease>,
@@ -87,88 +87,94 @@ pub(super) async fn write(
     }
 }
 
-impl Router {
-    /// Carries messages to other nodes and follows where shards are, for as long as the node runs.
-    pub async fn carry_between_nodes(self: Arc<Router>) {
-        let (mut carrying, mut carried) = (JoinSet::new(), BTreeSet::new());
-        let mut seen = self.cluster.changes();
-        loop {
-            self.follow();
-            for lane in self.lanes.all() {
-                if carried.insert(lane.node) {
-                    carrying.spawn(self.clone().carry_to(lane));
-                }
-            }
-            tokio::select! {
-                biased;
-                () = self.lanes.begun.notified() => {}
-                now = self.cluster.changed(seen) => {
-                    seen = now;
-                    // A client may be waiting here with messages that are for another node by now.
-                    Outlet::room(&*self);
-                }
-                Some(Err(ended)) = carrying.join_next() => std::panic::resume_unwind(ended.into_panic()),
+/// Carries messages to other nodes and follows where shards are, for as long as the node runs.
+pub(crate) async fn run(router: Arc<Router>) {
+    let (mut carrying, mut carried) = (JoinSet::new(), BTreeSet::new());
+    let mut seen = router.cluster.changes();
+    loop {
+        router.follow();
+        for lane in router.lanes.all() {
+            if carried.insert(lane.node) {
+                carrying.spawn(LaneSender { router: router.clone(), lane, waiting: Waiting::default() }.run());
             }
         }
+        tokio::select! {
+            biased;
+            () = router.lanes.begun.notified() => {}
+            now = router.cluster.changed(seen) => {
+                seen = now;
+                // A client may be waiting here with messages that are for another node by now.
+                Outlet::room(&*router);
+            }
+            Some(Err(ended)) = carrying.join_next() => std::panic::resume_unwind(ended.into_panic()),
+        }
     }
+}
 
+/// The task that serves the lane to one node, on one stream after another.
+struct LaneSender {
+    router: Arc<Router>,
+    lane: Arc<OutgoingLane>,
+    waiting: Waiting,
+}
+
+impl LaneSender {
     /// Keeps a stream to a node open, even an idle one: the stream is how this node notices that the other has restarted.
-    async fn carry_to(self: Arc<Router>, lane: Arc<OutgoingLane>) {
-        let mut waiting = Waiting::default();
+    async fn run(mut self) {
         loop {
-            let Err(why) = self.carry_on_a_stream(&lane, &mut waiting).await;
+            let Err(why) = self.use_stream().await;
+            let lane = &*self.lane;
             lane.flows.store(false, SeqCst);
             let queued = || lane.out.lock().close_batch();
-            let expired = match self.cluster.state().nodes.contains_key(&lane.node) {
-                true => waiting.expired(Instant::now(), queued),
+            let expired = match self.router.cluster.state().nodes.contains_key(&lane.node) {
+                true => self.waiting.expired(Instant::now(), queued),
                 false => Some(queued()),
             };
             if let Some(until) = expired {
-                self.give_up(&lane, until, Reason::Unreachable, &why);
+                self.router.give_up(lane, until, Reason::Unreachable, &why);
             }
             sleep(REOPEN_PAUSE).await;
         }
     }
 
     /// Opens a stream and uses it until it ends. Returns why it ended.
-    async fn carry_on_a_stream(
-        &self,
-        lane: &OutgoingLane,
-        waiting: &mut Waiting,
-    ) -> Result<std::convert::Infallible, String> {
-        let state = self.cluster.state();
+    async fn use_stream(&mut self) -> Result<std::convert::Infallible, String> {
+        let lane = &*self.lane;
+        let state = self.router.cluster.state();
         let member = state.nodes.get(&lane.node).ok_or("it was removed from the cluster")?;
-        let address = self.cluster.control().address_of(lane.node.into(), &member.address);
-        let opened = self.cluster.peers().open_lane(&address, member.id, OPEN_LIMIT).await;
+        let address = self.router.cluster.control().address_of(lane.node.into(), &member.address);
+        let opened = self.router.cluster.peers().open_lane(&address, member.id, OPEN_LIMIT).await;
         let LaneStream { node, version, writer, mut reader } = opened.map_err(|e| e.to_string())?;
-        let former = self.former_types_of(lane.node, node.incarnation).ok_or("it has just started")?;
+        let former = self.router.former_types_of(lane.node, node.incarnation).ok_or("it has just started")?;
         let first = timeout(OPEN_LIMIT, reader.next()).await.map_err(|_| "it did not report what it has received")?;
         match first.map_err(|e| e.to_string())? {
             Some((header, body)) => {
                 lane.out.lock().traces = version >= PACKED_SINCE;
-                self.welcomed(lane, node.incarnation, &header, body)
+                self.resume(node.incarnation, &header, body)
             }
             None => return Err("it takes no messages now".into()),
         }
         .map_err(|e| e.to_string())?;
-        waiting.0.clear();
+        self.waiting.0.clear();
         lane.flows.store(true, SeqCst);
+        let refused = |letters| self.router.settle_undelivered("", letters);
         tokio::select! {
             biased;
-            ended = self.hear(lane, reader) => ended,
-            ended = write(lane, writer, self.cluster.lease(), &former, |letters| self.keep("", letters)) => ended.map_err(|e| e.to_string()),
+            ended = self.read_acks(reader) => ended,
+            ended = write(lane, writer, self.router.cluster.lease(), &former, refused) => ended.map_err(|e| e.to_string()),
         }
     }
 
     /// Processes what another node reports at the start of a stream, and queues again what that node may lack.
-    fn welcomed(&self, lane: &OutgoingLane, run: u64, header: &FrameHeader, body: &[u8]) -> Result<(), Wrong> {
+    fn resume(&self, run: u64, header: &FrameHeader, body: &[u8]) -> Result<(), Wrong> {
+        let lane = &*self.lane;
         let marks = DeviceMark::read(body)?;
         // Only for devices that run on that node now, which may be fewer than when the stream was requested.
-        let nodes = self.lanes.nodes.read();
+        let nodes = self.router.lanes.nodes.read();
         let mut out = lane.out.lock();
         let again = out.welcomed(run, header.mark)?;
         self.cover(&marks);
-        for device in self.devices.iter().filter(|_| again) {
+        for device in self.router.devices().iter().filter(|_| again) {
             let gateway = device.gateway.lock();
             for to in nodes.iter().filter(|(_, node)| **node == lane.node).map(|(to, _)| *to) {
                 let taken = marks.iter().find(|mark| (mark.from, mark.to) == (device.number, to));
@@ -179,15 +185,15 @@ impl Router {
             }
         }
         drop((out, nodes));
-        self.look_for_room(lane);
+        self.router.look_for_room(lane);
         Ok(())
     }
 
     /// Releases the messages that this node's devices retain and that those of another node have covered.
     fn cover(&self, marks: &[DeviceMark]) {
         for mark in marks {
-            if let Some(place) = self.place_of(mark.from) {
-                let mut gateway = self.devices[place].gateway.lock();
+            if let Some(place) = self.router.routes.place_of(mark.from) {
+                let mut gateway = self.router.devices()[place].gateway.lock();
                 gateway.skip_away(mark.to, mark.taken);
                 gateway.cover_away(mark.to, mark.covered);
             }
@@ -195,20 +201,22 @@ impl Router {
     }
 
     /// Processes the acknowledgements of another node until its stream ends.
-    async fn hear(&self, lane: &OutgoingLane, mut reader: LaneReader) -> Result<std::convert::Infallible, String> {
+    async fn read_acks(&self, mut reader: LaneReader) -> Result<std::convert::Infallible, String> {
+        let lane = &*self.lane;
         while let Some((header, body)) = reader.next().await.map_err(|e| e.to_string())? {
             let marks = DeviceMark::read(body).map_err(|e| e.to_string())?;
             lane.out.lock().acked(header.mark).map_err(|e| e.to_string())?;
             self.cover(&marks);
-            self.look_for_room(lane);
+            self.router.look_for_room(lane);
         }
         Err("it ended the stream".into())
     }
+}
 
+impl Router {
+    /// Wakes the clients that wait for room if a lane is within its bound again.
     fn look_for_room(&self, lane: &OutgoingLane) {
-        if lane.crowded.load(SeqCst) && lane.out.lock().bytes() <= LANE_BYTES_MAX {
-            lane.crowded.store(false, SeqCst);
-            self.lanes.crowded.fetch_sub(1, SeqCst);
+        if self.lanes.end_crowding(lane) {
             Outlet::room(self);
         }
     }
@@ -227,8 +235,8 @@ impl Router {
         }
         let mut letters = Vec::new();
         for (envelope, header, payload) in given_up {
-            let is_there = self.node_of(self.shards.number_of(header.to().key)).is_none_or(|now| now == lane.node);
-            match self.device_of(header.to()).is_none() && is_there {
+            let is_there = self.node_of(self.shards().number_of(header.to().key)).is_none_or(|now| now == lane.node);
+            match self.routes.device_of(header.to()).is_none() && is_there {
                 true => letters.push(Undelivered::new(&header, &payload, reason)),
                 false => self.pass_on_one(envelope, &header, &payload, &mut letters),
             }
@@ -238,7 +246,7 @@ impl Router {
             letters = letters.len(),
             "gave up on messages for another node and stored them as dead letters: {why}"
         );
-        self.keep("", letters);
+        self.settle_undelivered("", letters);
     }
 
     /// Gives up whatever no other node has received when this node stops.

@@ -9,7 +9,7 @@ use crate::messaging::Router;
 
 /// Reports the node's health, and whether it serves clients.
 pub fn report(router: &Router, pulse: &Pulse) -> Report {
-    let devices: Vec<_> = router.present().map(|device| device.status()).collect();
+    let devices: Vec<_> = router.routes.present().map(|device| device.status()).collect();
     let makes_checkpoints = devices.iter().any(|device| device.checkpoints.is_some());
     let cluster = &router.cluster;
     super::report(Facts {
@@ -17,10 +17,10 @@ pub fn report(router: &Router, pulse: &Pulse) -> Report {
         no_lease: cluster.lease().is_some_and(|lease| !lease.holds()),
         loop_age: pulse.loop_age(),
         storage_age: pulse.storage_age(),
-        memory: router.present().filter_map(|d| Some((d.name.clone(), d.memory_percent()?))).collect(),
+        memory: router.routes.present().filter_map(|d| Some((d.name.clone(), d.memory_percent()?))).collect(),
         devices,
         shedding: router.shedder.describe(),
-        letters_failed: router.letters.failed(),
+        letters_failed: router.letters.store().failed(),
         copies_missing: if makes_checkpoints {
             missing(&cluster.state(), cluster.number())
         } else {

@@ -26,6 +26,7 @@ use super::health::report::Report;
 use crate::device::{DeviceFigures, START_REASONS};
 use crate::messaging::Router;
 use crate::messaging::observed::TimeCounts;
+use crate::telemetry::snapshot::type_figures;
 
 /// One moment of a node.
 #[derive(Clone, Debug)]
@@ -124,7 +125,7 @@ pub fn read(router: &Router, status: Status, health: Report) -> Snapshot {
             failing: balancing.failed.len(),
         }),
     };
-    let types = router.type_figures().into_iter().map(|(about, figures, actor_bytes)| TypeSnapshot {
+    let types = type_figures(router).into_iter().map(|(about, figures, actor_bytes)| TypeSnapshot {
         busy_ns: figures.busy_ns,
         memory_bytes: about.actors * actor_bytes,
         about,
@@ -133,7 +134,7 @@ pub fn read(router: &Router, status: Status, health: Report) -> Snapshot {
     let mut unhandled: BTreeMap<Reason, u64> = Reason::ALL.iter().map(|reason| (*reason, 0)).collect();
     let mut starts: BTreeMap<&str, u64> = START_REASONS.iter().map(|reason| (*reason, 0)).collect();
     let mut devices = Vec::new();
-    for device in &router.devices {
+    for device in router.devices() {
         let figures = device.figures();
         figures.unhandled.iter().for_each(|(reason, count)| *unhandled.entry(*reason).or_default() += count);
         figures.starts.iter().for_each(|(reason, count)| *starts.entry(reason).or_default() += u64::from(*count));

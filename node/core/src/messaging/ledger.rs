@@ -1,0 +1,175 @@
+//! What the gateways of a node know of each client: its connection, its asks, and how much of what it has sent is durable.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::clients::{Client, Gone, Remembered};
+use super::ingress::{self, ClientLedger};
+use super::routes::Routes;
+use super::session::{Session, Sessions};
+use crate::device::Device;
+use crate::device::gateway::{AskState, DeviceGateway};
+use crate::device::table::TableFull;
+
+/// The records of clients at all gateways of a node, as one.
+///
+/// Each ask that a client still waits for is answered once: by the device that knows it, or as lost once no device can.
+pub(crate) struct GatewayLedger {
+    routes: Arc<Routes>,
+    sessions: Arc<Sessions>,
+    /// Asks that no device here knows, while another device that may know them is starting. Locked before any gateway.
+    unresolved: Mutex<Vec<UnresolvedAsks>>,
+}
+
+/// Unanswered asks of a client, to which its session still owes the answers.
+struct UnresolvedAsks {
+    session: Arc<Session>,
+    asks: BTreeSet<u64>,
+}
+
+impl GatewayLedger {
+    pub fn new(routes: Arc<Routes>, sessions: Arc<Sessions>) -> GatewayLedger {
+        GatewayLedger { routes, sessions, unresolved: Mutex::default() }
+    }
+
+    /// Sends a client the answers to asks that it sent earlier; those still pending are answered once they are done. `first` is
+    /// the first message that has yet to arrive on the session's connection, or an earlier one.
+    pub fn resend_answers(&self, session: &Arc<Session>, first: u64, mut asks: BTreeSet<u64>) {
+        // Lock this before the gateways: a device that starts meanwhile then finds the asks that no device here knows.
+        let mut unresolved = self.unresolved.lock();
+        let begins = self.routes.is_starting_devices();
+        // Lock all of them, in order: an ask that moves is then seen at one of its two devices, and is answered here or later.
+        let mut gateways: Vec<MutexGuard<'_, DeviceGateway>> =
+            self.routes.devices().iter().map(|device| device.gateway.lock()).collect();
+        for gateway in &mut gateways {
+            gateway.clients().attach(session.number(), first);
+            find_asks(gateway, session, &mut asks);
+        }
+        match begins && !asks.is_empty() {
+            true => unresolved.push(UnresolvedAsks { session: session.clone(), asks }),
+            false => asks.into_iter().for_each(|number| session.answer(ingress::lost(session, number), &[])),
+        }
+    }
+
+    /// Fails the asks that no device here knows, once no other device is starting.
+    pub fn fail_unresolved(&self) {
+        let mut unresolved = self.unresolved.lock();
+        if self.routes.is_starting_devices() {
+            return;
+        }
+        for UnresolvedAsks { session, asks } in unresolved.drain(..) {
+            asks.into_iter().for_each(|number| session.answer(ingress::lost(&session, number), &[]));
+        }
+    }
+
+    /// Tells the clients that wait for it how much of what they have sent is durable. Each device is locked once.
+    pub fn cover_sessions(&self) {
+        // Read first: messages taken meanwhile are not checked.
+        let sessions = self.sessions.all().into_iter().map(|session| (session.taken(), session));
+        let mut waiting: Vec<_> = sessions.filter(|(taken, session)| session.covered() < *taken).collect();
+        for device in self.routes.devices() {
+            let gateway = device.gateway.lock();
+            for (covered, session) in &mut waiting {
+                let uncovered = gateway.uncovered(session.number());
+                *covered = uncovered.map_or(*covered, |first| (first - 1).min(*covered));
+            }
+        }
+        waiting.into_iter().for_each(|(covered, session)| session.cover(covered));
+    }
+
+    /// Returns what the checkpoints know of clients from before the node's start, and forgets those that any device has forgotten.
+    pub fn remembered(&self) -> Remembered {
+        let mut remembered = Remembered::default();
+        let mut clients: BTreeMap<u32, Client> = BTreeMap::new();
+        for device in self.routes.devices() {
+            let mut gateway = device.gateway.lock();
+            remembered.forgotten = remembered.forgotten.max(gateway.clients().forgotten());
+            remembered.reserved.extend(gateway.awaited());
+            for client in gateway.clients().clients() {
+                let known = clients.entry(client.number).or_insert(client);
+                known.seen_us = known.seen_us.max(client.seen_us);
+            }
+        }
+        // A client that one device has forgotten is forgotten by the node.
+        let forgot = |gateway: &mut DeviceGateway, client: &Client| {
+            client.born <= gateway.clients().forgotten()
+                && !gateway.clients().clients().any(|known| known.number == client.number)
+        };
+        for client in clients.into_values() {
+            let forgotten = self.routes.devices().iter().any(|device| forgot(&mut device.gateway.lock(), &client));
+            match forgotten {
+                true => self.forget(Gone { number: client.number, for_good: false }),
+                false => remembered.clients.push(client),
+            }
+        }
+        remembered
+    }
+
+    /// Adds a device to the node's table, attaches the connected clients to it, and looks up the unresolved asks there.
+    pub fn add_device(&self, device: &Arc<Device>) -> Result<(), TableFull> {
+        // A client that connects meanwhile waits for the gateway, and is attached to it either way.
+        let mut unresolved = self.unresolved.lock();
+        let mut gateway = device.gateway.lock();
+        self.routes.devices().add(device.clone())?;
+        for session in self.sessions.all() {
+            gateway.clients().detach(session.client(), session.connection());
+            gateway.clients().attach(session.number(), session.taken() + 1);
+            let mine = |of: &&mut UnresolvedAsks| Arc::ptr_eq(&of.session, &session);
+            unresolved.iter_mut().filter(mine).for_each(|of| find_asks(&mut gateway, &session, &mut of.asks));
+        }
+        gateway.clients().begin_here(&self.routes.shards().owned_by(device.index));
+        Ok(())
+    }
+}
+
+impl ClientLedger for GatewayLedger {
+    fn detach(&self, client: Client, connection: u64) {
+        self.routes.devices().iter().for_each(|device| device.gateway.lock().clients().detach(client, connection));
+    }
+
+    fn attach(&self, session: &Arc<Session>, first: u64, waiting: &mut dyn Iterator<Item = u64>) {
+        self.resend_answers(session, first, waiting.collect());
+    }
+
+    fn kept_asks(&self, client: u32) -> usize {
+        self.routes.devices().iter().map(|device| device.gateway.lock().kept_asks(client)).sum()
+    }
+
+    fn release(&self, client: u32, number: u64) {
+        self.routes.devices().iter().for_each(|device| device.gateway.lock().clients().release(client, number));
+    }
+
+    fn covered(&self, client: u32, taken: u64) -> u64 {
+        let uncovered = self.routes.devices().iter().filter_map(|device| device.gateway.lock().uncovered(client));
+        uncovered.min().map_or(taken, |first| taken.min(first - 1))
+    }
+
+    fn hurry(&self) {
+        self.routes.devices().iter().for_each(|device| device.hurry());
+    }
+
+    fn forget(&self, gone: Gone) {
+        self.routes
+            .devices()
+            .iter()
+            .for_each(|device| device.gateway.lock().clients().forget(gone.number, gone.for_good));
+    }
+}
+
+/// Looks up a client's asks at a device. Sends the answers that the device has, and registers the client for those still pending.
+/// Asks that the device does not know stay in `asks`.
+fn find_asks(gateway: &mut DeviceGateway, session: &Session, asks: &mut BTreeSet<u64>) {
+    asks.retain(|number| match gateway.known(session.number(), *number) {
+        AskState::Waits => {
+            gateway.clients().wait_for(session.number(), *number);
+            false
+        }
+        AskState::Answered(answer, payload) => {
+            session.answer(answer, &payload);
+            false
+        }
+        AskState::Nothing => true,
+    });
+}

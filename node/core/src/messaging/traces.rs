@@ -1,0 +1,45 @@
+//! Follows traced messages through devices and on to other nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringhold_cluster::peers::lane::Envelope;
+use ringhold_kernels::message::Header;
+use tokio::time::sleep;
+
+use super::Router;
+
+/// How often the devices' records of traced messages are read. A busy device keeps them for about as long.
+const TRACES_EVERY: Duration = Duration::from_millis(50);
+
+/// Reads what the devices say of traced messages, and what handlers log, for as long as the node runs.
+pub(crate) async fn follow(router: Arc<Router>) {
+    loop {
+        for device in router.devices() {
+            device.follow_traces();
+            device.read_traces(router.tracer());
+        }
+        sleep(TRACES_EVERY).await;
+    }
+}
+
+/// Adds the span that a traced message was sent in.
+#[inline(always)]
+pub(super) fn traced(router: &Router, envelope: Envelope, header: &Header) -> Envelope {
+    if header.hops().is_none() { envelope } else { with_cause(router, envelope, header) }
+}
+
+#[cold]
+fn with_cause(router: &Router, envelope: Envelope, header: &Header) -> Envelope {
+    let tracer = router.tracer();
+    if !tracer.is_on() {
+        return envelope;
+    }
+    let cause = || tracer.cause_of(header.span());
+    // The device has said it before it sent the message, and it may not have been read yet.
+    let trace = cause().or_else(|| {
+        router.devices().iter().for_each(|device| device.read_traces(tracer));
+        cause()
+    });
+    Envelope { trace, ..envelope }
+}
