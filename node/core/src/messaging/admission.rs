@@ -55,7 +55,7 @@ impl Ingress for Router {
             let mut unknown = None;
             let is_plain = |header: &Header| {
                 self.routes.device_of(header.to()) == Some(number)
-                    && tracer.is_none_or(|tracer| session.traces(header, tracer).is_none())
+                    && tracer.is_none_or(|tracer| session.traces.origin(header, tracer).is_none())
             };
             loop {
                 if shed == Level::Nothing {
@@ -65,7 +65,7 @@ impl Ingress for Router {
                 let next = split_first(rest).filter(|(header, ..)| self.routes.device_of(header.to()) == Some(number));
                 let Some((mut header, payload, after)) = next else { break };
                 if header.is(Kind::Trace) {
-                    session.note_trace(&header, payload);
+                    session.traces.note(&header, payload);
                     rest = after;
                     continue;
                 }
@@ -73,7 +73,7 @@ impl Ingress for Router {
                     session.time_ask(&header);
                 }
                 let sender = sender(session, &header, began);
-                let traced = tracer.and_then(|tracer| session.traces(&header, tracer));
+                let traced = tracer.and_then(|tracer| session.traces.origin(&header, tracer));
                 if traced.is_some() {
                     header = header.traced(0);
                 }

@@ -1,24 +1,24 @@
 //! A client's session as the node sees it.
 
+mod clock;
 mod table;
+mod timed_ask;
+mod traces;
 
 pub use table::Sessions;
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{
     AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Acquire, Ordering::Relaxed, Ordering::Release,
     Ordering::SeqCst,
 };
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::counters::{Counters, bump};
 use ringhold_cluster::fault::Fault;
 use ringhold_cluster::frame::{FrameBuffer, session_and_number, whole_number};
 use ringhold_cluster::tls::Principal;
-use ringhold_cluster::trace::TraceContext;
 use ringhold_cluster::wire::{ANSWER_BYTES_MAX, Close, Hello, SessionStatus, Welcome};
 use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
 use ringhold_kernels::hlc::Hlc;
@@ -33,19 +33,16 @@ use super::observed::Observed;
 use super::tenants::Tenants;
 use crate::device::gateway::NewMessages;
 use crate::runtime::signal::Signal;
-use crate::runtime::tracer::{Caller, Origin, Tracer};
+use crate::runtime::tracer::Origin;
+use clock::ClientClock;
+use timed_ask::TimedAsk;
+use traces::Traces;
 
 /// Why the node no longer serves a client whose certificate was revoked.
 pub(crate) const REVOKED: &str = "the client's certificate was revoked: have an operator issue another";
 
-/// How long the answer to a timed ask is waited for. It may never come here: the ask's shard may have moved to another node.
-const TIMED_MAX: Duration = Duration::from_secs(60);
-
 /// The first version whose clients know [`Reason::OverQuota`].
 const OVER_QUOTA_SINCE: u16 = 7;
-
-/// How many traced asks of a client may wait for their answers. The traces of older ones lack the span of the ask.
-const TRACED_ASKS_MAX: usize = 64;
 
 /// One session of a client, from a hello to the next one on its connection, or to the connection's end.
 pub struct Session {
@@ -56,10 +53,7 @@ pub struct Session {
     messages_in: AtomicU64,
     /// The number before the first message of the current frame.
     near: AtomicU64,
-    /// The latest timestamp that the client reports to have seen.
-    heard: AtomicU64,
-    /// Whether an implausible timestamp was logged.
-    doubted: AtomicBool,
+    pub(crate) clock: ClientClock,
     /// The next message is for an actor of another node.
     pub(crate) moved: AtomicBool,
     address: SocketAddr,
@@ -84,9 +78,8 @@ pub struct Session {
     pub(crate) reader: Notify,
     /// Asks admitted and not yet answered. Below zero for a moment when an answer overtakes the count.
     asks_waiting: AtomicI64,
-    /// The ask whose answer is timed, one at a time.
     timed: TimedAsk,
-    traces: Traces,
+    pub(crate) traces: Traces,
     observed: Arc<Observed>,
     /// The last message of the client that the node has taken.
     pub(crate) taken: AtomicU64,
@@ -106,29 +99,6 @@ pub struct Session {
     /// The lane has ended in good order and the client has every answer.
     pub(crate) lane_finished: AtomicBool,
     requests_open: AtomicU32,
-}
-
-/// What is traced of the client's messages.
-#[derive(Default)]
-struct Traces {
-    decides: AtomicBool,
-    /// It has sent such a span before.
-    any_noted: AtomicBool,
-    /// The low half of a message's number, and the span that the client sends it in.
-    noted: Mutex<Option<(u32, TraceContext)>>,
-    /// Traced asks without an answer: the low half of the number, and the span. The newest first.
-    waiting: Mutex<VecDeque<(u32, u64)>>,
-    any_waits: AtomicBool,
-}
-
-#[derive(Default)]
-struct TimedAsk {
-    /// The low half of its number plus one; zero while there is none.
-    number: AtomicU64,
-    /// When it came, in nanoseconds since the session's start.
-    at_ns: AtomicU64,
-    /// The latest timestamp that the client had seen when it asked, as far as this node believes it.
-    heard: AtomicU64,
 }
 
 #[derive(Default)]
@@ -152,8 +122,7 @@ impl Session {
             again: hello.lane.again,
             messages_in: AtomicU64::new(0),
             near: AtomicU64::new(before),
-            heard: AtomicU64::new(0),
-            doubted: AtomicBool::new(false),
+            clock: ClientClock::default(),
             moved: AtomicBool::new(false),
             address,
             client: hello.client.clone(),
@@ -214,19 +183,11 @@ impl Session {
         self.messages_in.fetch_add(u64::from(messages), Relaxed);
     }
 
-    /// Records the latest timestamp that the client reports to have seen.
-    pub(crate) fn hear(&self, heard: Hlc) {
-        self.heard.fetch_max(heard.0, Relaxed);
-    }
-
     /// Returns the time with which to stamp what the client sends, given this node's time `now`. As far as possible it is later
     /// than every answer that the client has received, from whichever node.
     pub fn time(&self, now: Hlc) -> Hlc {
-        let heard = Hlc(self.heard.load(Relaxed));
-        later_than(heard, now).unwrap_or_else(|| {
-            if !self.doubted.swap(true, Relaxed)
-                && let Some(left_out) = self.counters.lines.clocks.admit(self.address.ip())
-            {
+        self.clock.time(now, |heard| {
+            if let Some(left_out) = self.counters.lines.clocks.admit(self.address.ip()) {
                 tracing::warn!(
                     client = self.client,
                     address = %self.address,
@@ -236,7 +197,6 @@ impl Session {
                      Check the clocks of the cluster's machines"
                 );
             }
-            now
         })
     }
 
@@ -330,46 +290,9 @@ impl Session {
         &self.client
     }
 
-    /// Returns the client's address.
-    pub fn client_address(&self) -> SocketAddr {
-        self.address
-    }
-
     /// Times the answer to an ask that has just come, unless another one is being timed.
     pub(crate) fn time_ask(&self, header: &Header) {
-        let TimedAsk { number, at_ns, heard } = &self.timed;
-        let now = self.opened.elapsed().as_nanos() as u64;
-        let came = Duration::from_nanos(now.saturating_sub(at_ns.load(Relaxed)));
-        if number.load(Relaxed) == 0 || came >= TIMED_MAX {
-            at_ns.store(now, Relaxed);
-            heard.store(if self.doubted.load(Relaxed) { 0 } else { self.heard.load(Relaxed) }, Relaxed);
-            number.store(u64::from(session_and_number(header.from()).1) + 1, Release);
-        }
-    }
-
-    /// Records whether the client decides which of its messages are traced.
-    pub(crate) fn decides_on_traces(&self, decides: bool) {
-        self.traces.decides.store(decides, Relaxed);
-    }
-
-    /// Notes the span in which the client sends its next message.
-    pub(crate) fn note_trace(&self, header: &Header, context: &[u8]) {
-        let next = session_and_number(header.from()).1.wrapping_add(1);
-        self.traces.any_noted.store(true, Relaxed);
-        *self.traces.noted.lock() = TraceContext::from_bytes(context).map(|context| (next, context));
-    }
-
-    /// Returns to which trace a message belongs, if it is to be traced.
-    pub(crate) fn traces(&self, header: &Header, tracer: &Tracer) -> Option<Origin> {
-        let (_, number) = session_and_number(header.from());
-        if self.traces.any_noted.load(Relaxed)
-            && let Some((noted, context)) = *self.traces.noted.lock()
-            && noted == number
-        {
-            return tracer.samples(header.span(), Caller::Recorded(context));
-        }
-        let caller = if self.traces.decides.load(Relaxed) { Caller::NotRecorded } else { Caller::InNoTrace };
-        tracer.samples(header.span(), caller).filter(|_| !header.is(Kind::Inspect))
+        self.timed.begin(header, self.opened, &self.clock);
     }
 
     /// Follows a traced message that was admitted with this timestamp.
@@ -384,36 +307,7 @@ impl Session {
         };
         self.observed.tracer.follow_client(span, origin, asked.then_some(now_ns), held_ns);
         if asked {
-            let (_, number) = session_and_number(header.from());
-            let mut waiting = self.traces.waiting.lock();
-            waiting.truncate(TRACED_ASKS_MAX - 1);
-            waiting.push_front((number, span));
-            self.traces.any_waits.store(true, Release);
-        }
-    }
-
-    /// Ends the span of an ask if it is traced.
-    fn end_trace(&self, answer: &Header) {
-        let (_, number) = session_and_number(answer.to());
-        let mut waiting = self.traces.waiting.lock();
-        if let Some(at) = waiting.iter().position(|(waits, _)| *waits == number) {
-            let (_, span) = waiting.remove(at).expect("it was just found");
-            self.traces.any_waits.store(!waiting.is_empty(), Release);
-            let now_ns = MonotonicClock::of_this_process().now_ns();
-            self.observed.tracer.answered(span, answer.from(), answer.is(Kind::Error), now_ns);
-        }
-    }
-
-    /// Records the time of the answer to an ask if it is the one that is timed.
-    fn time_answer(&self, answer: &Header) {
-        let TimedAsk { number, at_ns, heard } = &self.timed;
-        if number.load(Acquire) == u64::from(session_and_number(answer.to()).1) + 1 {
-            let came = Duration::from_nanos(at_ns.load(Relaxed));
-            self.observed.asks.record(self.opened.elapsed().saturating_sub(came));
-            // The node's own refusals say nothing of what an actor has seen.
-            let is_acausal = answer.is(Kind::Reply) && answer.hlc <= heard.load(Relaxed);
-            self.observed.acausal.fetch_add(u64::from(is_acausal), Relaxed);
-            number.store(0, Relaxed);
+            self.traces.begin_ask(header, span);
         }
     }
 
@@ -432,10 +326,8 @@ impl Session {
             for (mut header, payload) in answers {
                 debug_assert_eq!(session_and_number(header.to()).0, self.number());
                 sent += 1;
-                self.time_answer(&header);
-                if self.traces.any_waits.load(Acquire) {
-                    self.end_trace(&header);
-                }
+                self.timed.end(&header, self.opened, &self.observed);
+                self.traces.end_ask(&header, &self.observed.tracer);
                 if closed {
                     bump(&self.counters.answers_dropped);
                 } else {
@@ -575,35 +467,5 @@ impl std::fmt::Debug for Session {
             .field("number", &self.number())
             .field("address", &self.address)
             .finish_non_exhaustive()
-    }
-}
-
-/// How far ahead of its own clock a node accepts a timestamp that a client reports to have seen. Clocks that any time service
-/// sets are far closer. A client that lies, or that a node with a wrong clock has answered, can move others' timestamps no
-/// further.
-const AHEAD_MAX: Duration = Duration::from_secs(10);
-
-/// Returns `now`, or the time just after `heard` if that is ahead; `None` if it is implausibly far ahead.
-fn later_than(heard: Hlc, now: Hlc) -> Option<Hlc> {
-    // Compare with the node's own time, not with a clock that has followed others: that one could be moved ahead step by step.
-    (heard.us() <= now.us() + AHEAD_MAX.as_micros() as u64).then(|| Hlc(heard.0 + 1).max(now))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_client_takes_a_nodes_clock_along_as_far_as_clocks_may_differ() {
-        let (now, ahead_max) = (Hlc::at_us(1_000_000_000), AHEAD_MAX.as_micros() as u64);
-        assert_eq!(later_than(Hlc(0), now), Some(now));
-        assert_eq!(later_than(Hlc::at_us(now.us() - 5), now), Some(now));
-        for ahead in [0, 2_000_000, ahead_max] {
-            let heard = Hlc(Hlc::at_us(now.us() + ahead).0 + 7);
-            assert!(later_than(heard, now).is_some_and(|time| time > heard), "{ahead} µs ahead");
-        }
-        for wild in [Hlc::at_us(now.us() + ahead_max + 1), Hlc(u64::MAX)] {
-            assert_eq!(later_than(wild, now), None, "{wild:?}");
-        }
     }
 }

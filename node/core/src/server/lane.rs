@@ -102,8 +102,8 @@ async fn read(
             shared.services().ledger.release(session.number(), released);
         }
         session.receive(header.mark, header.count);
-        session.hear(checked.heard);
-        session.decides_on_traces(header.flags & FLAG_TRACES != 0);
+        session.clock.observe(checked.heard);
+        session.traces.set_client_decides(header.flags & FLAG_TRACES != 0);
         counters.frames_in.fetch_add(1, Relaxed);
         counters.bytes_in.fetch_add((body.len() + FRAME_HEADER_BYTES) as u64, Relaxed);
         session.expect_answers(checked.asks);

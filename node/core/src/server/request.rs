@@ -59,7 +59,7 @@ pub(super) async fn request(
             return Ok(());
         }
     };
-    let by = By::Client { principal: session.principal(), name: session.client_name(), from: session.client_address() };
+    let by = By::Client { principal: session.principal(), name: session.client_name(), from: session.address() };
     let change = rule.is_audited.then(|| {
         let what = serde_json::to_value(&request).unwrap_or_else(|_| rule.what.into());
         let mut change = Change::begin(shared.audit.get().cloned(), shared.network.wall_us(), &by, what);

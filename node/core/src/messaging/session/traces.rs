@@ -1,0 +1,83 @@
+//! Which messages of a client are traced, and which of its traced asks have no answer yet.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering::Acquire, Ordering::Relaxed, Ordering::Release};
+
+use parking_lot::Mutex;
+use ringhold_cluster::frame::session_and_number;
+use ringhold_cluster::trace::TraceContext;
+use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
+use ringhold_kernels::message::{Header, Kind};
+
+use crate::runtime::tracer::{Caller, Origin, Tracer};
+
+/// How many traced asks of a client may wait for their answers. The traces of older ones lack the span of the ask.
+const TRACED_ASKS_MAX: usize = 64;
+
+/// What is traced of the client's messages.
+#[derive(Default)]
+pub(crate) struct Traces {
+    decides: AtomicBool,
+    /// It has sent such a span before.
+    any_noted: AtomicBool,
+    /// The low half of a message's number, and the span that the client sends it in.
+    noted: Mutex<Option<(u32, TraceContext)>>,
+    /// Traced asks without an answer: the low half of the number, and the span. The newest first.
+    waiting: Mutex<VecDeque<(u32, u64)>>,
+    any_waits: AtomicBool,
+}
+
+impl Traces {
+    /// Records whether the client decides which of its messages are traced.
+    pub fn set_client_decides(&self, decides: bool) {
+        self.decides.store(decides, Relaxed);
+    }
+
+    /// Notes the span in which the client sends its next message.
+    pub fn note(&self, header: &Header, context: &[u8]) {
+        let next = session_and_number(header.from()).1.wrapping_add(1);
+        self.any_noted.store(true, Relaxed);
+        *self.noted.lock() = TraceContext::from_bytes(context).map(|context| (next, context));
+    }
+
+    /// Returns to which trace a message belongs, if it is to be traced.
+    pub fn origin(&self, header: &Header, tracer: &Tracer) -> Option<Origin> {
+        let (_, number) = session_and_number(header.from());
+        if self.any_noted.load(Relaxed)
+            && let Some((noted, context)) = *self.noted.lock()
+            && noted == number
+        {
+            return tracer.samples(header.span(), Caller::Recorded(context));
+        }
+        let caller = if self.decides.load(Relaxed) { Caller::NotRecorded } else { Caller::InNoTrace };
+        tracer.samples(header.span(), caller).filter(|_| !header.is(Kind::Inspect))
+    }
+
+    /// Remembers the span of a traced ask until its answer.
+    pub(super) fn begin_ask(&self, header: &Header, span: u64) {
+        let (_, number) = session_and_number(header.from());
+        let mut waiting = self.waiting.lock();
+        waiting.truncate(TRACED_ASKS_MAX - 1);
+        waiting.push_front((number, span));
+        self.any_waits.store(true, Release);
+    }
+
+    /// Ends the span of an ask if it is traced.
+    #[inline]
+    pub(super) fn end_ask(&self, answer: &Header, tracer: &Tracer) {
+        if self.any_waits.load(Acquire) {
+            self.end_waiting(answer, tracer);
+        }
+    }
+
+    fn end_waiting(&self, answer: &Header, tracer: &Tracer) {
+        let (_, number) = session_and_number(answer.to());
+        let mut waiting = self.waiting.lock();
+        if let Some(at) = waiting.iter().position(|(waits, _)| *waits == number) {
+            let (_, span) = waiting.remove(at).expect("it was just found");
+            self.any_waits.store(!waiting.is_empty(), Release);
+            let now_ns = MonotonicClock::of_this_process().now_ns();
+            tracer.answered(span, answer.from(), answer.is(Kind::Error), now_ns);
+        }
+    }
+}
