@@ -17,7 +17,8 @@ use super::cluster::{another_answer, change};
 use super::connect::{self, Connection};
 use super::exit::{self, Failure};
 use super::output::{Output, Table};
-use super::{Globals, config, path, time};
+use super::values::{path, time};
+use super::{Globals, config};
 use crate::config::Config;
 use crate::runtime::time::utc;
 

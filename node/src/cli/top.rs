@@ -21,7 +21,7 @@ use crate::runtime::time::utc;
 #[derive(clap::Args)]
 pub struct Options {
     /// The time between updates
-    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = super::time)]
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = super::values::time)]
     every: Duration,
 
     /// How many updates; without it, until it is interrupted
