@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ringhold::client::{Client, Error, Options as ClientOptions};
 use ringhold::membership::Requests;
-use ringhold::messaging::ingress::{About, Ingress};
+use ringhold::messaging::ingress::{self, About, ClientLedger, Home, Ingress};
 use ringhold::messaging::session::{Session, Sessions};
 use ringhold::server::{Options, Server};
 use ringhold_cluster::network::{BoxFuture, RealNetwork};
@@ -26,12 +26,16 @@ impl Ingress for Restless {
         Box::pin(std::future::ready(()))
     }
 
-    fn dead_letters(&self, _: &[u8], _: Reason) {}
+    fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64 {
+        ingress::fail_asks(session, batch, reason)
+    }
 
     fn about(&self) -> About {
-        About { node: NodeName::default(), payload_bytes_max: 60, types: vec![] }
+        About { home: Home::default(), node: NodeName::default(), payload_bytes_max: 60, types: vec![] }
     }
 }
+
+impl ClientLedger for Restless {}
 
 impl Requests for Restless {
     fn request(&self, request: Request) -> BoxFuture<'_, Response> {

@@ -11,7 +11,7 @@ use quinn::{Connection, RecvStream, SendStream};
 use ringhold::client::{Client, Options};
 use ringhold::membership::Requests;
 use ringhold::messaging::clients::Gone;
-use ringhold::messaging::ingress::{self, About, Home, Ingress};
+use ringhold::messaging::ingress::{self, About, ClientLedger, Home, Ingress};
 use ringhold::messaging::session::{Session, Sessions};
 use ringhold::server;
 use ringhold::server::Server;
@@ -246,10 +246,6 @@ fn reply_to(ask: &Header) -> Header {
 }
 
 impl Ingress for EchoIngress {
-    fn forget(&self, gone: Gone) {
-        self.marks.lock().retain(|(client, _), _| *client != gone.number);
-    }
-
     fn admit(&self, session: &Arc<Session>, batch: &[u8]) -> usize {
         let mut slots = self.slots.load(SeqCst);
         let mut rest = batch;
@@ -300,7 +296,8 @@ impl Ingress for EchoIngress {
         })
     }
 
-    fn dead_letters(&self, batch: &[u8], reason: Reason) {
+    fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64 {
+        let refused = ingress::fail_asks(session, batch, reason);
         let mut rest = batch;
         while let Some((header, payload, after)) = message::split_first(rest) {
             if header.kind() == Some(Kind::Tell) {
@@ -308,22 +305,7 @@ impl Ingress for EchoIngress {
             }
             rest = after;
         }
-    }
-
-    fn attach(&self, session: &Arc<Session>, _: u64, waiting: &mut dyn Iterator<Item = u64>) {
-        for number in waiting {
-            match &*self.home.lock() {
-                Some((shared, _)) => self.tell(shared, session, number),
-                None => session.answer(ingress::lost(session, number), &[]),
-            }
-        }
-    }
-
-    fn home(&self) -> Home {
-        match &*self.home.lock() {
-            Some((_, number)) => Home { id: "cluster".into(), number: *number },
-            None => Home { id: self.id.lock().clone(), number: 0 },
-        }
+        refused
     }
 
     fn owners(&self) -> wire::Owners {
@@ -339,16 +321,13 @@ impl Ingress for EchoIngress {
         self.revoked.lock().as_deref() == Some(serial)
     }
 
-    fn covered(&self, _: u32, taken: u64) -> u64 {
-        taken.min(self.durable.load(SeqCst))
-    }
-
-    fn hurry(&self) {
-        self.hurried.fetch_add(1, SeqCst);
-    }
-
     fn about(&self) -> About {
+        let home = match &*self.home.lock() {
+            Some((_, number)) => Home { id: "cluster".into(), number: *number },
+            None => Home { id: self.id.lock().clone(), number: 0 },
+        };
         About {
+            home,
             node: NodeName {
                 id: self.id.lock().clone(),
                 name: "echo".into(),
@@ -358,6 +337,29 @@ impl Ingress for EchoIngress {
             payload_bytes_max: PAYLOAD_BYTES_MAX,
             types: self.types.lock().clone(),
         }
+    }
+}
+
+impl ClientLedger for EchoIngress {
+    fn forget(&self, gone: Gone) {
+        self.marks.lock().retain(|(client, _), _| *client != gone.number);
+    }
+
+    fn attach(&self, session: &Arc<Session>, _: u64, waiting: &mut dyn Iterator<Item = u64>) {
+        for number in waiting {
+            match &*self.home.lock() {
+                Some((shared, _)) => self.tell(shared, session, number),
+                None => session.answer(ingress::lost(session, number), &[]),
+            }
+        }
+    }
+
+    fn covered(&self, _: u32, taken: u64) -> u64 {
+        taken.min(self.durable.load(SeqCst))
+    }
+
+    fn hurry(&self) {
+        self.hurried.fetch_add(1, SeqCst);
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use quinn::{Connection, Endpoint, RecvStream, SendStream};
 use ringhold::client::Client;
 use ringhold::membership::Requests;
-use ringhold::messaging::ingress::{About, Ingress};
+use ringhold::messaging::ingress::{self, About, ClientLedger, Home, Ingress};
 use ringhold::messaging::session::{Session, Sessions};
 use ringhold::server;
 use ringhold::server::Server;
@@ -56,12 +56,21 @@ impl Ingress for Counting {
         Box::pin(async {})
     }
 
-    fn dead_letters(&self, _: &[u8], _: Reason) {}
+    fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64 {
+        ingress::fail_asks(session, batch, reason)
+    }
 
     fn about(&self) -> About {
-        About { node: NodeName::default(), payload_bytes_max: 156, types: vec![TypeLayout::of(&Echo::schema())] }
+        About {
+            home: Home::default(),
+            node: NodeName::default(),
+            payload_bytes_max: 156,
+            types: vec![TypeLayout::of(&Echo::schema())],
+        }
     }
 }
+
+impl ClientLedger for Counting {}
 
 impl Requests for Counting {
     fn request(&self, _: Request) -> BoxFuture<'_, Response> {

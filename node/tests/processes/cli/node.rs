@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 
 use ringhold::membership::Requests;
-use ringhold::messaging::ingress::{About, Ingress};
+use ringhold::messaging::ingress::{self, About, ClientLedger, Home, Ingress};
 use ringhold::messaging::session::{Session, Sessions};
 use ringhold::server::{Options, Server};
 use ringhold_cluster::network::{BoxFuture, RealNetwork};
@@ -119,16 +119,21 @@ impl Ingress for Script {
         Box::pin(std::future::ready(()))
     }
 
-    fn dead_letters(&self, _: &[u8], _: Reason) {}
+    fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64 {
+        ingress::fail_asks(session, batch, reason)
+    }
 
     fn about(&self) -> About {
         About {
+            home: Home { id: "id".into(), number: 0 },
             node: NodeName { id: "id".into(), name: "node-1".into(), cluster: "c".into(), version: "0.1.0".into() },
             payload_bytes_max: PAYLOAD_BYTES_MAX,
             types: schemas().iter().map(TypeLayout::of).collect(),
         }
     }
 }
+
+impl ClientLedger for Script {}
 
 impl Requests for Script {
     fn request(&self, request: Request) -> BoxFuture<'_, Response> {
