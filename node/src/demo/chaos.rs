@@ -100,7 +100,7 @@ async fn strike(device: Arc<Device>, mut blow: Blow) -> Result<Recovery, Error> 
     let old = runs(&device, None).await?;
     if blow == Blow::KillInCheckpoint {
         let begun = async {
-            while !device.is_making_checkpoint() {
+            while !device.checkpointing.is_busy() {
                 sleep(LOOK_EVERY).await;
             }
         };

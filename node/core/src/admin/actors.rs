@@ -212,7 +212,7 @@ impl Actors {
             frees,
             "an operator has stopped an actor: the messages it had sent itself are kept as dead letters"
         );
-        if device.makes_checkpoints()
+        if device.checkpointing.is_on()
             && let Err(why) = self.make_checkpoint(device).await
         {
             return Err(Failed::text(format!(

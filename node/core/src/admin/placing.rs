@@ -259,7 +259,7 @@ impl Admin {
                 shards: busier(
                     status.handled_per_s,
                     &self.router.shards().owned_by(device.index),
-                    &device.gateway.lock().lately(),
+                    &device.gateway.lock().journal.recent_by_shard(),
                 ),
             }
         };

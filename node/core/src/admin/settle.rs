@@ -135,10 +135,9 @@ impl Admin {
         let knows = self.is_alone() || router.cluster.lease().is_some_and(|lease| lease.holds());
         let all: ShardSet = (0..SHARDS).collect();
         let waits = router.routes.is_starting_devices()
-            || router
-                .routes
-                .present()
-                .any(|device| has_failed(device, &state) || device.gateway.lock().has_deferred(&all));
+            || router.routes.present().any(|device| {
+                has_failed(device, &state) || device.gateway.lock().journal.unnumbered.has_deferred(&all)
+            });
         let here = router.settle(Duration::ZERO, || false).await;
         match knows && !waits && here.settled && router.lanes.are_empty() && self.secure_sent(&state) {
             true => Ok(router.routes.present().map(|device| device.gateway.lock().totals().finished).sum()),
@@ -154,10 +153,10 @@ impl Admin {
         let mut is_secure = true;
         for device in self.router.routes.present() {
             let gateway = device.gateway.lock();
-            if state.devices.keys().any(|from| gateway.covered_from(*from) < gateway.taken_from(*from)) {
-                device.hurry();
+            if state.devices.keys().any(|from| gateway.covered_from(*from) < gateway.lanes.taken(*from)) {
+                device.checkpointing.hurry();
             }
-            is_secure &= others.iter().all(|to| gateway.kept_after(*to, 0).next().is_none());
+            is_secure &= others.iter().all(|to| gateway.lanes.kept_after(*to, 0).next().is_none());
         }
         is_secure
     }

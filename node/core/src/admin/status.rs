@@ -20,7 +20,7 @@ impl Admin {
             (device.name.clone(), timings.waits.buckets.to_vec())
         });
         let windows = self.router.routes.present().filter_map(|device| {
-            let window = device.gateway.lock().flow().window()?;
+            let window = device.gateway.lock().queues.flow().window()?;
             Some((device.name.clone(), window))
         });
         Latencies {

@@ -43,7 +43,7 @@ pub const PROBE: &str = "gpu-probe";
 const PROBE_LIMIT: Duration = Duration::from_secs(20);
 const PROBE_LIMIT_OF_GPU: Duration = Duration::from_secs(4);
 
-/// Blocks of a ring kernel that are not workers: one for control, and two for each of four lanes.
+/// Blocks of a ring kernel that are not workers: one for control, and two for each of four ring pairs.
 const BLOCKS_BESIDE: u32 = 9;
 
 /// How long a GPU has to report the cause of a driver error.

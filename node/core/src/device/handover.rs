@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::checkpointer::Error;
+use super::checkpointer::{Checkpointer, Error};
 use super::{Device, Outlet};
 use crate::membership::NotReplicated;
 
@@ -22,44 +22,25 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 impl Device {
-    /// Whether it makes checkpoints.
-    pub fn makes_checkpoints(&self) -> bool {
-        self.checkpointer.is_some()
-    }
-
-    /// Whether its last checkpoint has been made, and its host may end at any moment.
-    pub(super) fn is_handed_over(&self) -> bool {
-        self.handed_over.load(SeqCst)
-    }
-
     /// Prepares for the end of the node: workers take what clients have asked even if their queues are long, because these may
     /// never get shorter; and copies are not waited for any more if the node has no lease.
     pub fn will_end(&self) {
         self.gateway.lock().link().segment().node().asks.fetch_add(1, SeqCst);
-        if let Some(copies) = self.checkpointer.as_ref().and_then(|checkpointer| checkpointer.options.copies.as_ref()) {
+        if let Some(copies) = self.checkpointing.replicator() {
             copies.end();
-        }
-    }
-
-    /// Stops copying: a checkpoint that is still in progress does not wait for its copies.
-    pub fn copies_no_more(&self) {
-        if let Some(copies) = self.checkpointer.as_ref().and_then(|checkpointer| checkpointer.options.copies.as_ref()) {
-            copies.retire();
         }
     }
 
     /// Holds all output from now on. Earlier output has been delivered once this returns.
     pub fn hold_to_end(&self) {
-        let _carry = self.carry.lock();
-        self.gateway.lock().hold_to_end();
+        let _carry = self.pump.hold();
+        self.gateway.lock().journal.hold_to_end();
     }
 
     /// Makes the last checkpoint, after [`Device::hold_to_end`]. If the host has just ended, the checkpoint is made with the next
     /// one. Returns false, and logs why, if that was not possible within `limit`.
     pub async fn hand_over(self: Arc<Device>, outlet: Arc<dyn Outlet>, limit: Duration) -> bool {
-        if !self.makes_checkpoints() {
-            return false;
-        }
+        let Some(checkpointer) = self.checkpointing.get() else { return false };
         let mut why = String::from("its host was not up");
         let made = timeout(limit, async {
             // A device that was given up has nothing newer than its last checkpoint.
@@ -69,7 +50,7 @@ impl Device {
                     continue;
                 }
                 // In a task of its own: once begun, it must run to its end, even if the time is up.
-                let last = tokio::spawn(self.clone().make_last(outlet.clone()));
+                let last = tokio::spawn(self.clone().make_last(checkpointer.clone(), outlet.clone()));
                 match last.await.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic())) {
                     Ok(()) => return,
                     Err(failed) => why = failed.to_string(),
@@ -87,23 +68,26 @@ impl Device {
         made
     }
 
-    async fn make_last(self: Arc<Device>, outlet: Arc<dyn Outlet>) -> Result<(), Error> {
-        let checkpointer = self.checkpointer();
+    async fn make_last(
+        self: Arc<Device>,
+        checkpointer: Arc<Checkpointer>,
+        outlet: Arc<dyn Outlet>,
+    ) -> Result<(), Error> {
         let _one = checkpointer.one.lock().await;
-        self.gateway.lock().set_last(true);
-        match self.checkpoint_alone(checkpointer, &*outlet, None).await {
+        self.gateway.lock().journal.set_last(true);
+        match checkpointer.checkpoint(&self, &*outlet, None).await {
             Ok(()) => {}
             // The next start resumes from it all the same.
             Err(alone @ Error::Replicator(NotReplicated::Alone(_))) => {
                 tracing::warn!(device = self.name, "the last checkpoint: {alone}");
             }
             Err(failed) => {
-                self.gateway.lock().set_last(false);
+                self.gateway.lock().journal.set_last(false);
                 return Err(failed);
             }
         }
         // Before another checkpoint can start.
-        self.handed_over.store(true, SeqCst);
+        self.lifecycle.mark_handed_over();
         Ok(())
     }
 }

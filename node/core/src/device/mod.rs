@@ -3,6 +3,7 @@
 
 pub mod breaker;
 pub mod checkpointer;
+mod checkpointing;
 pub mod cuda;
 pub mod emptied;
 pub mod exit_reason;
@@ -13,10 +14,12 @@ mod gpu_monitor;
 mod handover;
 pub mod host;
 pub mod lanes;
+mod lifecycle;
 pub mod machine;
 pub mod observed_time;
 mod pending_asks;
 mod poison;
+mod pump;
 pub(crate) mod quiesce;
 mod rate;
 mod restore;
@@ -31,7 +34,6 @@ pub mod topology;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -45,16 +47,21 @@ use ringhold_kernels::outbox::Owners;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::segment::{self, Segment};
 use ringhold_kernels::trace;
-use ringhold_storage::checkpoints::{Checkpoints, replica_name};
-use tokio::sync::{Notify, OwnedMutexGuard};
-use tokio::time::{Instant, timeout};
+use ringhold_storage::checkpoints::replica_name;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::Instant;
 
 use checkpointer::Checkpointer;
+pub use checkpointing::Checkpointing;
 use faults::FaultLog;
-use gateway::{DeviceGateway, Keeping, Outcome, flow_control};
+use gateway::{DeviceGateway, Outcome, Retention, flow_control};
 use host::NodeBell;
+use lifecycle::{Lifecycle, Request};
+pub use pump::Batches;
+use pump::Pump;
 use quiesce::Quiescence;
 use rate::Rate;
+pub use status::{DeviceFigures, DeviceSignals};
 use supervise::Backend;
 
 use crate::config;
@@ -64,13 +71,12 @@ use crate::runtime::tracer::{OfDevice, Tracer};
 
 /// Lines of handlers that are logged at a time, of each device: in a second, 20 times as many.
 const LINES_AT_ONCE: usize = 25;
-pub use status::{DeviceFigures, DeviceSignals};
 
 /// A device of this node. Shared by its tasks and the router.
 pub struct Device {
     pub name: String,
-    /// The name under which its checkpoints are stored.
-    kept_as: String,
+    /// It failed over to this node.
+    stands_in: bool,
     /// Its index among the devices of the node.
     pub index: u16,
     /// Its number in lanes between devices: the one that its cluster assigned, or else its index.
@@ -78,41 +84,22 @@ pub struct Device {
     pub gateway: Mutex<DeviceGateway>,
     /// Which device owns which shards.
     shards: Arc<Shards>,
-    /// Held from taking messages out of the gateway until they have been delivered.
-    pub(crate) carry: Mutex<()>,
+    pub checkpointing: Checkpointing,
+    pub(crate) pump: Pump,
+    lifecycle: Lifecycle,
+    /// Lock the gateway first where both are needed.
+    quiescence: Quiescence,
     serving: Mutex<Serving>,
     registry: Arc<Registry>,
     network: Arc<dyn Network>,
-    /// What the supervisor last reported, for `status`.
-    known: Mutex<Known>,
+    report: Mutex<Report>,
     /// When the device was created: the rate's times count from here.
     origin: Instant,
     /// The rate of messages handled.
     rate: Mutex<Rate>,
-    /// The pump has taken, or is about to take, messages out of the gateway that are not delivered yet.
-    carrying: AtomicBool,
-    /// A sender waits for room at this gateway.
-    pub wants_room: AtomicBool,
-    batches: Batches,
     fault_log: FaultLog,
-    /// `Some` if the device makes checkpoints.
-    checkpointer: Option<Checkpointer>,
-    /// Output that was held for the checkpoint that the device starts from, until it is released.
-    taken_up: Mutex<Outcome>,
-    stop: Notify,
-    /// An operator asked for a retry.
-    retry: Notify,
-    leave_backend: Notify,
-    /// The last checkpoint before the node stops has been made.
-    handed_over: AtomicBool,
-    /// Whether the device is quiesced while its shards move. Lock the gateway first where both are needed.
-    still: Mutex<Quiescence>,
-    still_changed: Notify,
     /// Locked while the device gives or takes shards.
     moves: Arc<tokio::sync::Mutex<()>>,
-    ended: AtomicBool,
-    retired: AtomicBool,
-    over: Notify,
     /// Where the device's records of traced messages are read, and how far.
     traces: Mutex<Option<(Arc<Segment>, trace::Reader)>>,
 }
@@ -127,7 +114,8 @@ struct Serving {
     bell: Arc<dyn NodeBell>,
 }
 
-struct Known {
+/// What the supervision last reported.
+struct Report {
     state: DeviceState,
     backends: Vec<BackendStatus>,
     detail: String,
@@ -138,6 +126,14 @@ struct Known {
     start: Duration,
     /// Hosts started, by what made it necessary.
     starts: BTreeMap<&'static str, u32>,
+}
+
+impl Report {
+    /// Records that a host has been started, for one of the [`START_REASONS`].
+    fn host_started(&mut self, pid: Option<u32>, reason: &'static str) {
+        (self.pid, self.started) = (pid, Instant::now());
+        *self.starts.entry(reason).or_default() += 1;
+    }
 }
 
 /// Delivers the output of devices.
@@ -181,16 +177,10 @@ pub enum Error {
     Checkpoint(String, checkpointer::Error),
 }
 
-/// When a batch of messages leaves a device: once there are so many, or after this time.
-#[derive(Clone, Copy, Debug)]
-pub struct Batches {
-    pub messages: u32,
-    pub delay: Duration,
-}
-
 /// The configuration of a device.
 pub struct About {
     pub name: String,
+    /// The name under which its checkpoints are stored.
     pub kept_as: String,
     pub index: u16,
     pub number: u16,
@@ -198,7 +188,7 @@ pub struct About {
     pub flow: flow_control::Policy,
     pub batches: Batches,
     /// `Some` if the device makes checkpoints: how it makes them, and what the gateway retains for them.
-    pub keeps: Option<(checkpointer::Options, Keeping)>,
+    pub keeps: Option<(checkpointer::Options, Retention)>,
     /// Which device owns which shards.
     pub shards: Arc<Shards>,
 }
@@ -211,30 +201,33 @@ impl Device {
         registry: &Arc<Registry>,
         network: Arc<dyn Network>,
     ) -> Result<Arc<Device>, Error> {
-        let (options, keeping) = keeps.unzip();
-        let epoch = keeping.as_ref().map_or(0, |keeping: &Keeping| keeping.epoch);
+        let (options, retention) = keeps.unzip();
+        let epoch = retention.as_ref().map_or(0, |retention: &Retention| retention.epoch);
         let owners = shards.deal(index, backend.shape.workers as usize);
         let types = registry.types().iter().map(|of| of.type_id);
-        let mut gateway = DeviceGateway::new(backend.link(&name, registry, &owners)?, flow, keeping, types);
-        let taken_up = match &options {
+        let mut gateway =
+            DeviceGateway::new(backend.link(&name, registry, &owners)?, flow, retention, shards.clone(), types);
+        let restored = match &options {
             Some(options) if epoch > 0 => {
                 let (own, now_us) = (shards.owned_by(index), network.steady_us());
-                restore::take_up(options, &kept_as, epoch, registry, &own, &mut gateway, now_us)
+                restore::restore_gateway(options, &kept_as, epoch, registry, &own, &mut gateway, now_us)
             }
-            _ => Ok(Outcome::default()),
+            _ => Ok(Default::default()),
         };
-        let taken_up = taken_up.map_err(|e| Error::Checkpoint(name.clone(), e))?;
-        let stale = gateway.has_passed_over();
+        let (restored, stale) = restored.map_err(|e| Error::Checkpoint(name.clone(), e))?;
         let device = Device {
-            checkpointer: options.map(|options| Checkpointer::new(options, stale)),
-            taken_up: Mutex::new(taken_up),
+            checkpointing: Checkpointing::new(
+                options.map(|options| Checkpointer::new(options, kept_as.clone(), stale)),
+            ),
+            pump: Pump::new(batches, restored),
+            lifecycle: Lifecycle::default(),
+            quiescence: Quiescence::default(),
             name,
-            kept_as,
+            stands_in: kept_as == replica_name(number),
             index,
             number,
             shards,
             gateway: Mutex::new(gateway),
-            carry: Mutex::default(),
             serving: Mutex::new(Serving {
                 name: backend.name.clone(),
                 kind: backend.kind,
@@ -243,7 +236,7 @@ impl Device {
             }),
             registry: registry.clone(),
             network,
-            known: Mutex::new(Known {
+            report: Mutex::new(Report {
                 state: DeviceState::Starting,
                 backends: Vec::new(),
                 detail: String::new(),
@@ -255,40 +248,11 @@ impl Device {
             }),
             origin: Instant::now(),
             rate: Mutex::default(),
-            carrying: AtomicBool::new(false),
-            wants_room: AtomicBool::new(false),
-            batches,
             fault_log: FaultLog::new(),
-            stop: Notify::new(),
-            retry: Notify::new(),
-            leave_backend: Notify::new(),
-            handed_over: AtomicBool::new(false),
-            still: Mutex::default(),
-            still_changed: Notify::new(),
             moves: Arc::default(),
-            ended: AtomicBool::new(false),
-            retired: AtomicBool::new(false),
-            over: Notify::new(),
             traces: Mutex::default(),
         };
         Ok(Arc::new(device))
-    }
-
-    /// Waits until the checkpoint that the device starts from is on every in-sync replica. Calls `say` with what it waits for, if
-    /// that takes long.
-    ///
-    /// # Errors
-    /// If the checkpoint cannot be read.
-    pub async fn begins_committed(&self, say: impl Fn(String)) -> Result<(), checkpointer::Error> {
-        match self.checkpointer.as_ref().and_then(|checkpointer| checkpointer.options.copies.as_ref()) {
-            Some(copies) => Ok(copies.copied(say).await?),
-            None => Ok(()),
-        }
-    }
-
-    /// Releases the output that was held for the checkpoint that the device starts from. Call it once, before the device starts.
-    pub fn release_taken_over(&self, outlet: &dyn Outlet) {
-        outlet.carry(self, &mut self.taken_up.lock());
     }
 
     /// Distributes the device's shards among this many workers.
@@ -298,7 +262,7 @@ impl Device {
 
     /// Asks the device to finish its work and stop.
     pub fn stop(&self) {
-        self.stop.notify_one();
+        self.lifecycle.request(Request::Stop);
     }
 
     /// Asks the device to stop at once, with messages in hand, before its host is killed: that could leave a GPU in disorder.
@@ -313,109 +277,36 @@ impl Device {
 
     /// Whether this device failed over to this node.
     pub fn stands_in(&self) -> bool {
-        self.kept_as == replica_name(self.number)
+        self.stands_in
     }
 
     /// Removes the device, which has nothing left: its host exits.
     pub fn retire(&self) {
-        self.retired.store(true, SeqCst);
-        if let Some(copies) = self.checkpointer.as_ref().and_then(|checkpointer| checkpointer.options.copies.as_ref()) {
-            copies.retire();
-        }
+        self.lifecycle.mark_retired();
+        self.checkpointing.stop_replicating();
         self.stop();
     }
 
     pub fn is_retired(&self) -> bool {
-        self.retired.load(SeqCst)
+        self.lifecycle.is_retired()
     }
 
     /// Whether the device has no actors, and no unfinished messages to or from it.
     pub fn has_nothing(&self) -> bool {
         let mut gateway = self.gateway.lock();
-        !self.carrying.load(SeqCst) && gateway.is_quiet() && gateway.has_nothing()
+        !self.pump.is_carrying() && gateway.is_quiet() && gateway.has_nothing()
     }
 
     /// Resolves once the device has no host any more, after [`Device::stop`].
     pub async fn ended(&self) {
-        while !self.ended.load(SeqCst) {
-            self.over.notified().await;
-        }
-        self.over.notify_one();
-    }
-
-    /// Delivers the device's output to `outlet`, for as long as the node runs.
-    pub async fn pump(self: Arc<Device>, outlet: Arc<dyn Outlet>) {
-        let mut out = Outcome::default();
-        loop {
-            self.carrying.store(true, SeqCst);
-            let carry = self.carry.lock();
-            let (collected, room) = {
-                let mut gateway = self.gateway.lock();
-                let collected = gateway.collect(&mut out);
-                gateway.let_in();
-                if let Some(checkpointer) = &self.checkpointer {
-                    // The bell that woke this task may have rung for its records.
-                    checkpointer.staged.notify_one();
-                }
-                self.look_for_early(&gateway);
-                (collected, self.wants_room.swap(false, SeqCst))
-            };
-            if collected > 0 {
-                outlet.carry(&self, &mut out);
-            }
-            drop(carry);
-            self.carrying.store(false, SeqCst);
-            if room {
-                outlet.room();
-            }
-            if collected > 0 {
-                // Others have work too: a busy device must not starve the runtime's other tasks.
-                tokio::task::yield_now().await;
-            } else if let Some(bell) = self.parked(1) {
-                bell.rung().await;
-                self.gather().await;
-            }
-        }
-    }
-
-    /// Lets a batch of what the device sends get fuller, if the configuration wants that.
-    async fn gather(&self) {
-        let Batches { messages, delay } = self.batches;
-        if !delay.is_zero()
-            && let Some(bell) = self.parked(messages)
-        {
-            let _ = timeout(delay, bell.rung()).await;
-        }
-    }
-
-    /// Returns the bell to wait for, if fewer messages of a worker than these are there.
-    fn parked(&self, messages: u32) -> Option<Arc<dyn NodeBell>> {
-        let mut gateway = self.gateway.lock();
-        // Both are of one segment: the segment is replaced under this lock, and then the old bell rings.
-        gateway.link().park(messages).then(|| self.serving.lock().bell.clone())
-    }
-
-    /// Requests a checkpoint now if one should not wait.
-    pub fn look_for_early(&self, gateway: &DeviceGateway) {
-        if let Some(checkpointer) = &self.checkpointer
-            && gateway.wants_checkpoint()
-        {
-            checkpointer.early.notify_one();
-        }
-    }
-
-    /// Requests a checkpoint now, if the device makes any, because something waits for it.
-    pub fn hurry(&self) {
-        if let Some(checkpointer) = &self.checkpointer {
-            checkpointer.early.notify_one();
-        }
+        self.lifecycle.ended().await;
     }
 
     /// Returns the number of messages handled so far, if there is nothing to do in the device or in flight from it.
     pub fn quiet(&self) -> Option<u64> {
         let mut gateway = self.gateway.lock();
-        let releases = self.checkpointer.as_ref().is_some_and(|checkpointer| checkpointer.releasing.load(SeqCst));
-        let has_output = self.carrying.load(SeqCst) || releases || gateway.closes_output();
+        let releases = self.checkpointing.is_releasing();
+        let has_output = self.pump.is_carrying() || releases || gateway.journal.closes_output();
         (!has_output && gateway.is_quiet()).then(|| gateway.totals().finished)
     }
 
@@ -464,19 +355,19 @@ impl Device {
     }
 
     pub fn is_running(&self) -> bool {
-        self.known.lock().state == DeviceState::Running
+        self.report.lock().state == DeviceState::Running
     }
 
     /// Whether it runs on a fallback instead of its own backend.
     pub fn has_fallen_back(&self) -> bool {
-        self.known.lock().backends.first().is_some_and(|own| own.breaker != BreakerState::Closed)
+        self.report.lock().backends.first().is_some_and(|own| own.breaker != BreakerState::Closed)
     }
 
     /// Retries backends that were given up, because an operator has fixed them. Returns their names.
     pub fn try_again(&self) -> Vec<String> {
-        self.retry.notify_one();
-        let known = self.known.lock();
-        let left = known.backends.iter().filter(|backend| backend.breaker != BreakerState::Closed);
+        self.lifecycle.request(Request::Retry);
+        let report = self.report.lock();
+        let left = report.backends.iter().filter(|backend| backend.breaker != BreakerState::Closed);
         left.map(|backend| backend.name.clone()).collect()
     }
 
@@ -487,21 +378,21 @@ impl Device {
     /// If there is no other backend, or the device cannot move: why, and what to do.
     pub fn leave_backend(&self) -> Result<String, String> {
         let name = &self.name;
-        if self.checkpointer.is_none() {
+        if !self.checkpointing.is_on() {
             return Err(format!(
                 "device `{name}` makes no checkpoints (checkpoints.enabled), and cannot move to another backend"
             ));
         }
-        let known = self.known.lock();
+        let report = self.report.lock();
         let serving = self.serving.lock().name.clone();
-        if known.state != DeviceState::Running {
+        if report.state != DeviceState::Running {
             return Err(format!(
                 "device `{name}` does not run on {serving} now: try again once `ringhold status` says that it runs"
             ));
         }
-        let mut others = known.backends.iter().filter(|backend| backend.name != serving);
+        let mut others = report.backends.iter().filter(|backend| backend.name != serving);
         let Some(other) = others.find(|backend| backend.breaker == BreakerState::Closed) else {
-            return Err(match known.backends.len() {
+            return Err(match report.backends.len() {
                 1 => format!(
                     "device `{name}` runs on {serving} and has nothing to fall back to: give it `fallback = \"cpu\"` and restart \
                      the node, or move its shards to another device"
@@ -511,54 +402,13 @@ impl Device {
                 ),
             });
         };
-        self.leave_backend.notify_one();
+        self.lifecycle.request(Request::LeaveBackend);
         Ok(other.name.clone())
     }
 
     /// Waits until the device neither gives nor takes shards, and keeps other moves from using it until the guard is dropped.
     pub(crate) async fn moves_alone(&self) -> OwnedMutexGuard<()> {
         self.moves.clone().lock_owned().await
-    }
-
-    /// Prevents checkpoints and host starts until the guard is dropped. Waits for one that is in progress.
-    ///
-    /// # Panics
-    /// If the device makes no checkpoints.
-    pub(crate) async fn hold_checkpoints(&self) -> OwnedMutexGuard<()> {
-        self.checkpointer().one.clone().lock_owned().await
-    }
-
-    /// Runs a blocking job on the checkpoint store, with the name that the device has there.
-    pub(crate) async fn on_store<T: Send + 'static>(
-        &self,
-        job: impl FnOnce(&Checkpoints, &str) -> T + Send + 'static,
-    ) -> T {
-        let (store, name) = (self.checkpointer().options.store.clone(), self.kept_as.clone());
-        self.checkpointer().run(move || job(&store, &name)).await
-    }
-
-    /// Stores an adoption, the state that the device is about to take over. Once this has returned, it is durable here and on
-    /// every in-sync replica.
-    pub(crate) async fn keep_adoption(&self, number: u64, bytes: Vec<u8>) -> Result<(), checkpointer::Error> {
-        let bytes = Arc::new(bytes);
-        let put = {
-            let bytes = bytes.clone();
-            self.on_store(move |store, name| store.put_adoption(name, number, &bytes))
-        };
-        let copy = async {
-            match &self.checkpointer().options.copies {
-                Some(copies) => copies.copy_adoption(number, &bytes).await,
-                None => Ok(()),
-            }
-        };
-        // Wait for both even if one fails: after an error, nothing may be in flight any more.
-        let (put, copied) = tokio::join!(biased; put, copy);
-        put?;
-        Ok(copied?)
-    }
-
-    fn checkpointer(&self) -> &Checkpointer {
-        self.checkpointer.as_ref().expect("only devices with checkpoints give and take shards")
     }
 
     /// Whether its host is up and not known to have exited.
@@ -569,24 +419,14 @@ impl Device {
 
     /// Returns the process that the device runs in, while it runs in one.
     pub fn running_pid(&self) -> Option<u32> {
-        let known = self.known.lock();
-        known.pid.filter(|_| known.state == DeviceState::Running)
-    }
-
-    /// Returns a counter that grows while a host's initial state is read and sent to it.
-    pub fn restored(&self) -> u64 {
-        self.checkpointer.as_ref().map_or(0, |checkpointer| checkpointer.restored.load(SeqCst))
-    }
-
-    /// Whether a checkpoint is in progress.
-    pub fn is_making_checkpoint(&self) -> bool {
-        self.checkpointer.as_ref().is_some_and(|checkpointer| checkpointer.one.try_lock().is_err())
+        let report = self.report.lock();
+        report.pid.filter(|_| report.state == DeviceState::Running)
     }
 
     /// Returns why the device was given up, if it was.
     pub fn given_up(&self) -> Option<String> {
-        let known = self.known.lock();
-        (known.state == DeviceState::Failed).then(|| known.detail.clone())
+        let report = self.report.lock();
+        (report.state == DeviceState::Failed).then(|| report.detail.clone())
     }
 }
 

@@ -45,9 +45,23 @@ pub(super) fn later_record(key: u64, shard: u16) -> [u8; 16] {
     ask
 }
 
+/// Whether the sender waits for an answer.
+pub(super) fn is_ask(header: &Header) -> bool {
+    header.is(Kind::Ask) || header.is(Kind::Inspect)
+}
+
 impl PendingAsks {
     pub fn count(&mut self, reason: Reason) {
         *self.unhandled.entry(reason).or_default() += 1;
+    }
+
+    /// Counts an admitted message that will not be handled, stops waiting for its answer, and returns its dead letter.
+    pub fn abandon(&mut self, header: &Header, payload: &[u8], reason: Reason) -> Undelivered {
+        self.count(reason);
+        if is_ask(header) {
+            self.asks.remove(&header.from().key.0);
+        }
+        Undelivered::new(header, payload, reason)
     }
 
     /// Sorts a device's output by where it goes.

@@ -8,34 +8,92 @@
 //! Nothing is parked in such workers: what they had sent to the shards, and had not left them, is in the checkpoint, and comes
 //! back behind what arrives (`read` in `restore.rs`).
 //!
-//! A migration prevents other checkpoints while it lasts (`hold_checkpoints`). A device that is still quiesced after that resumes
-//! by itself, so it is never quiesced for ever.
+//! A migration prevents other checkpoints while it lasts (`Checkpointing::hold`). A device that is still quiesced after that
+//! resumes by itself, so it is never quiesced for ever.
 
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use ringhold_kernels::outbox::PARKED;
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::{Instant, sleep};
 
 use super::checkpointer::{Checkpointer, Error};
 use super::gateway::{DeviceGateway, Outcome};
+use super::supervisor::State;
 use super::switch::Switch;
 use super::{Device, Outlet};
 
 /// How often to check whether the device is quiesced, or runs again.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-/// Whether a device is quiesced while its shards move.
+/// Whether a device is quiesced while its shards move. A migration asks for each change, and the supervision carries it out.
+#[derive(Default)]
+pub(super) struct Quiescence {
+    phase: Mutex<Phase>,
+    changed: Notify,
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Quiescence {
+enum Phase {
     #[default]
     No,
     /// Its host must end: there is a durable checkpoint, and the output after its cut is held.
-    Wanted,
+    Requested,
     /// It has no host, and none starts.
-    Stands,
+    Quiesced,
     /// The next host must start, or has started and is not up yet.
-    GoesOn,
+    Resuming,
+}
+
+/// What the supervision has to do for a migration.
+pub(super) enum Step {
+    Quiesce,
+    Resume,
+}
+
+impl Quiescence {
+    /// Resolves when a migration has asked for a change.
+    pub fn changed(&self) -> Notified<'_> {
+        self.changed.notified()
+    }
+
+    /// Returns what the supervision has to do in this state. `is_held` says whether a migration still holds the checkpoints.
+    pub fn next_step(&self, supervisor: &State, is_held: impl FnOnce() -> bool) -> Option<Step> {
+        let mut phase = self.phase.lock();
+        match (*phase, supervisor) {
+            (Phase::Requested, State::Running { .. } | State::Starting { .. }) => Some(Step::Quiesce),
+            (Phase::Resuming, State::Quiescence) => Some(Step::Resume),
+            // The migration has released the device without saying so.
+            (Phase::Quiesced, State::Quiescence) if !is_held() => {
+                *phase = Phase::Resuming;
+                Some(Step::Resume)
+            }
+            _ => None,
+        }
+    }
+
+    /// Records that the host has ended as requested. The caller has locked the gateway.
+    pub fn mark_quiesced(&self) {
+        *self.phase.lock() = Phase::Quiesced;
+    }
+
+    /// Ends the quiescence if the device runs again, or if its new host ended before it was up.
+    pub fn end_quiescence(&self, supervisor: &State) {
+        let mut phase = self.phase.lock();
+        let begins = matches!(
+            supervisor,
+            State::Quiescence | State::Starting { .. } | State::Leaving { .. } | State::Killed { .. }
+        );
+        if *phase == Phase::Resuming && !begins {
+            *phase = Phase::No;
+        }
+    }
+
+    fn is_resuming(&self) -> bool {
+        *self.phase.lock() == Phase::Resuming
+    }
 }
 
 /// Holds the output of the device until this is dropped.
@@ -51,35 +109,35 @@ impl Drop for Holding<'_> {
 }
 
 impl Device {
-    /// Releases what [`DeviceGateway::hold_all`] has held, unless something else holds it.
+    /// Releases what [`Journal::hold_all`](super::gateway::Journal::hold_all) has held, unless something else holds it.
     pub(super) fn release_held(&self, outlet: &dyn Outlet) {
         let mut out = Outcome::default();
         // This goes behind what the pump has in hand.
-        let _carry = self.carry.lock();
+        let _carry = self.pump.hold();
         self.gateway.lock().release_held(&mut out);
         outlet.carry(self, &mut out);
     }
 
     /// Whether the device has no host, or one that is not up yet, only because its shards move.
     pub(crate) fn is_quiesced(&self) -> bool {
-        matches!(*self.still.lock(), Quiescence::Stands | Quiescence::GoesOn)
+        matches!(*self.quiescence.phase.lock(), Phase::Quiesced | Phase::Resuming)
     }
 
     /// Whether a host is starting that has read its table and is not up yet. The caller has locked the gateway.
     pub(crate) fn is_beginning(&self, gateway: &mut DeviceGateway) -> bool {
-        let begins = gateway.has_host() && !gateway.link().is_running() || *self.still.lock() == Quiescence::GoesOn;
-        begins && !self.ended.load(SeqCst)
+        let begins = gateway.has_host() && !gateway.link().is_running() || self.quiescence.is_resuming();
+        begins && !self.lifecycle.has_ended()
     }
 
     /// Carries out a switch on a device whose workers cannot: one that parks shards quiesces the device, any other resumes it.
-    pub(super) async fn switch_still(
+    pub(super) async fn switch_by_quiescing(
         &self,
         checkpointer: &Checkpointer,
         outlet: &dyn Outlet,
         switch: &mut Switch,
     ) -> Result<(), Error> {
         // A device that resumes by itself does so with the previous table.
-        while *self.still.lock() == Quiescence::GoesOn && !self.ended.load(SeqCst) {
+        while self.quiescence.is_resuming() && !self.lifecycle.has_ended() {
             sleep(LOOK_EVERY).await;
         }
         let parks = switch.owners.iter().any(|owner| owner == PARKED);
@@ -109,27 +167,27 @@ impl Device {
         outlet: &dyn Outlet,
         switch: &mut Switch,
     ) -> Result<(), Error> {
-        self.gateway.lock().hold_all();
+        self.gateway.lock().journal.hold_all();
         let holding = Holding { device: self, outlet };
         let mut cut = Switch::new(switch.owners.clone());
         cut.leaving = switch.leaving.take();
-        self.checkpoint_alone(checkpointer, outlet, Some(&mut cut)).await?;
-        *self.still.lock() = Quiescence::Wanted;
-        self.still_changed.notify_one();
+        checkpointer.checkpoint(self, outlet, Some(&mut cut)).await?;
+        *self.quiescence.phase.lock() = Phase::Requested;
+        self.quiescence.changed.notify_one();
         loop {
             {
                 let gateway = self.gateway.lock();
-                let mut still = self.still.lock();
-                if *still == Quiescence::Stands {
+                let mut phase = self.quiescence.phase.lock();
+                if *phase == Phase::Quiesced {
                     break;
                 }
-                if self.ended.load(SeqCst) {
-                    *still = Quiescence::No;
+                if self.lifecycle.has_ended() {
+                    *phase = Phase::No;
                     return Err(Error::HostEnded);
                 }
                 if !gateway.has_host() {
                     // It has ended by itself. The next one starts from this checkpoint, once the migration is over.
-                    *still = Quiescence::No;
+                    *phase = Phase::No;
                     break;
                 }
             }
@@ -148,13 +206,13 @@ impl Device {
         {
             let mut gateway = self.gateway.lock();
             gateway.link().set_owners(switch.owners.clone());
-            let mut still = self.still.lock();
-            if *still == Quiescence::Stands {
-                *still = Quiescence::GoesOn;
+            let mut phase = self.quiescence.phase.lock();
+            if *phase == Phase::Quiesced {
+                *phase = Phase::Resuming;
             }
         }
-        self.still_changed.notify_one();
-        while self.is_quiesced() && !self.ended.load(SeqCst) {
+        self.quiescence.changed.notify_one();
+        while self.is_quiesced() && !self.lifecycle.has_ended() {
             sleep(LOOK_EVERY).await;
         }
         if !self.has_running_host() {

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::Device;
-use super::checkpointer::{self, Error};
+use super::checkpointer::{self, Checkpointer, Error};
 use super::former::Conversion;
 use super::gateway::{DeviceGateway, Outcome};
 use super::switch::Carried;
@@ -24,23 +24,23 @@ use crate::membership::clocks::APART_MAX;
 use crate::membership::shards::ShardSet;
 use crate::runtime::failpoint::Failpoint;
 
-/// How many bytes of a lane's initial state are passed on at a time.
+/// How many bytes of a ring pair's initial state are passed on at a time.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// What a host accepts: this many lanes, and payloads of up to this many bytes.
-struct Takes {
-    lanes: usize,
+/// What a host accepts: this many ring pairs, and payloads of up to this many bytes.
+struct HostLimits {
+    ring_pairs: usize,
     payload_bytes_max: usize,
 }
 
-/// Reads a checkpoint for a host. `lane_of` returns the host's lane for each record. The state of each lane is passed on in
-/// order, as it is read, and ends with a cut's record.
+/// Reads a checkpoint for a host. `ring_pair_of` returns the host's ring pair for each record. The state of each ring pair is
+/// passed on in order, as it is read, and ends with a cut's record.
 ///
 /// Behind the checkpoint's state comes that of the `adoptions`. Last come the messages that the device's actors had sent to
 /// actors of another device which belong to this device now: earlier messages of the same senders may be in an adoption. A
 /// message that is too large for the host's slots leaves it as a dead letter.
 ///
-/// Returns how many actors there are, and whether the checkpoint has others, for which there is no lane.
+/// Returns how many actors there are, and whether the checkpoint has others, for which there is no ring pair.
 ///
 /// # Errors
 /// If the checkpoint cannot be read, or `pass_on` fails because the host has ended.
@@ -52,24 +52,24 @@ fn read(
     former: &Conversion,
     adoptions: &[Carried],
     now_us: u64,
-    Takes { lanes, payload_bytes_max }: Takes,
-    lane_of: impl Fn(&Record<'_>) -> Option<usize>,
+    HostLimits { ring_pairs, payload_bytes_max }: HostLimits,
+    ring_pair_of: impl Fn(&Record<'_>) -> Option<usize>,
     pass_on: impl Fn(usize, Vec<u8>) -> Result<(), Error>,
 ) -> Result<(u64, bool), Error> {
-    let (mut first, mut then) = (vec![Vec::new(); lanes], vec![Vec::new(); lanes]);
-    let mut last = vec![Vec::new(); lanes];
-    let replaced = |record: &Record<'_>, lanes: &mut [Vec<u8>]| {
+    let (mut first, mut then) = (vec![Vec::new(); ring_pairs], vec![Vec::new(); ring_pairs]);
+    let mut last = vec![Vec::new(); ring_pairs];
+    let replaced = |record: &Record<'_>, ring_pairs: &mut [Vec<u8>]| {
         let Some((header, payload)) = record.too_large(payload_bytes_max) else { return false };
-        if let Some(lane) = lane_of(record).and(lane_of(&Record::Out { header, payload })) {
-            checkpoint::push_message(&mut lanes[lane], RecordKind::Out, 0, &header, payload);
+        if let Some(ring_pair) = ring_pair_of(record).and(ring_pair_of(&Record::Out { header, payload })) {
+            checkpoint::push_message(&mut ring_pairs[ring_pair], RecordKind::Out, 0, &header, payload);
         }
         true
     };
     let mut comes_back = |record: &Record<'_>| {
         let Record::Out { header, payload } = *record else { return false };
-        let lane = lane_of(&Record::Queued { phase: 1, header, payload });
-        let Some(lane) = lane.filter(|_| header.is(MessageKind::Tell)) else { return false };
-        checkpoint::push_message(&mut last[lane], RecordKind::Queued, 1, &header, payload);
+        let ring_pair = ring_pair_of(&Record::Queued { phase: 1, header, payload });
+        let Some(ring_pair) = ring_pair.filter(|_| header.is(MessageKind::Tell)) else { return false };
+        checkpoint::push_message(&mut last[ring_pair], RecordKind::Queued, 1, &header, payload);
         true
     };
     let (mut actors, mut hlc, mut stale) = (0, 0, false);
@@ -79,27 +79,32 @@ fn read(
             let record = *record;
             match record {
                 Record::Cut(cut) => hlc = hlc.max(cut.hlc),
-                Record::Actor { .. } if lane_of(&record).is_none() => stale = true,
+                Record::Actor { .. } if ring_pair_of(&record).is_none() => stale = true,
                 Record::Actor { .. } => actors += 1,
                 _ => {}
             }
             if replaced(&record, &mut first) {
                 return Ok(());
             }
-            let Some(lane) = lane_of(&record).filter(|_| !comes_back(&record)) else { return Ok(()) };
-            // These must go behind all that was ahead of them, whichever lane that was in.
+            let Some(ring_pair) = ring_pair_of(&record).filter(|_| !comes_back(&record)) else { return Ok(()) };
+            // These must go behind all that was ahead of them, whichever ring pair that was in.
             if matches!(record, Record::Queued { phase: 1.., .. }) {
-                then[lane].extend_from_slice(bytes);
+                then[ring_pair].extend_from_slice(bytes);
                 return Ok(());
             }
             match record {
                 Record::Timer { due_us, header, payload } => {
-                    checkpoint::push_timer(&mut first[lane], due_again_us(due_us, made_us, now_us), &header, payload);
+                    checkpoint::push_timer(
+                        &mut first[ring_pair],
+                        due_again_us(due_us, made_us, now_us),
+                        &header,
+                        payload,
+                    );
                 }
-                _ => first[lane].extend_from_slice(bytes),
+                _ => first[ring_pair].extend_from_slice(bytes),
             }
-            match first[lane].len() >= CHUNK_BYTES {
-                true => pass_on(lane, std::mem::replace(&mut first[lane], Vec::with_capacity(CHUNK_BYTES))),
+            match first[ring_pair].len() >= CHUNK_BYTES {
+                true => pass_on(ring_pair, std::mem::replace(&mut first[ring_pair], Vec::with_capacity(CHUNK_BYTES))),
                 false => Ok(()),
             }
         };
@@ -114,23 +119,28 @@ fn read(
             if replaced(record, &mut first) {
                 return Ok(());
             }
-            let Some(lane) = lane_of(record).filter(|_| !comes_back(record)) else { return Ok(()) };
+            let Some(ring_pair) = ring_pair_of(record).filter(|_| !comes_back(record)) else { return Ok(()) };
             match *record {
-                Record::Queued { .. } => then[lane].extend_from_slice(bytes),
+                Record::Queued { .. } => then[ring_pair].extend_from_slice(bytes),
                 Record::Timer { due_us, header, payload } => {
-                    checkpoint::push_timer(&mut first[lane], due_again_us(due_us, cut_us, now_us), &header, payload);
+                    checkpoint::push_timer(
+                        &mut first[ring_pair],
+                        due_again_us(due_us, cut_us, now_us),
+                        &header,
+                        payload,
+                    );
                 }
-                _ => first[lane].extend_from_slice(bytes),
+                _ => first[ring_pair].extend_from_slice(bytes),
             }
             Ok(())
         };
         adoption.each::<Error>(|record, bytes| former.each(record, bytes, &mut each))?;
     }
-    for (lane, ((mut rest, then), last)) in first.into_iter().zip(then).zip(last).enumerate() {
+    for (ring_pair, ((mut rest, then), last)) in first.into_iter().zip(then).zip(last).enumerate() {
         rest.extend(then);
         rest.extend(last);
-        checkpoint::push_cut(&mut rest, &Cut { epoch, ring_pair: lane as u32, ingress: 0, egress: 0, hlc });
-        pass_on(lane, rest)?;
+        checkpoint::push_cut(&mut rest, &Cut { epoch, ring_pair: ring_pair as u32, ingress: 0, egress: 0, hlc });
+        pass_on(ring_pair, rest)?;
     }
     Ok((actors, stale))
 }
@@ -151,12 +161,14 @@ fn due_again_us(due_us: u64, made_us: u64, now_us: u64) -> u64 {
     due_us.min(now_us + due_us.saturating_sub(made_us))
 }
 
-/// Restores the gateway's part of a device's checkpoint, and returns the output to release. The same goes for shards that moved
-/// to the device after that checkpoint. Adoptions of shards that did not move in the end are deleted.
+/// Restores the gateway's part of a device's checkpoint, and that of shards that moved to the device after it. Adoptions of shards
+/// that did not move in the end are deleted.
+///
+/// Returns the output to release, and whether the checkpoint contains actors that belong to another device by now.
 ///
 /// # Errors
 /// If the checkpoint cannot be read, or does not fit this binary.
-pub(super) fn take_up(
+pub(super) fn restore_gateway(
     options: &checkpointer::Options,
     device: &str,
     epoch: u64,
@@ -164,12 +176,12 @@ pub(super) fn take_up(
     own: &ShardSet,
     gateway: &mut DeviceGateway,
     now_us: u64,
-) -> Result<Outcome, Error> {
-    let (mut out, mut latest) = (Outcome::default(), Hlc::default());
+) -> Result<(Outcome, bool), Error> {
+    let (mut out, mut latest, mut stale) = (Outcome::default(), Hlc::default(), false);
     let store = &options.store;
     store.check_types(device, epoch, registry)?;
     if let Some(manifest) = store.chain(device, epoch)?.first() {
-        gateway.begin_adopted(adopted(&store.about(manifest)?));
+        gateway.adoptions.restore(adopted(&store.about(manifest)?));
     }
     let former = Conversion::of(store, device, epoch, registry, now_us)?;
     store.visit(device, epoch, |_, record, bytes| {
@@ -177,7 +189,8 @@ pub(super) fn take_up(
             latest = latest.max(Hlc(cut.hlc));
         }
         former.each(&record, bytes, |record, _| {
-            let taken = gateway.take_up(record, &mut out);
+            stale |= gateway.foreign_key(record).is_some();
+            let taken = gateway.restore(record, &mut out);
             taken.map_err(|why| Error::Part { device: device.into(), why })
         })
     })?;
@@ -190,7 +203,7 @@ pub(super) fn take_up(
              begin from the present time again"
         );
     }
-    let (_, durable) = gateway.adopted();
+    let durable = gateway.adoptions.durable();
     store.forget_adoptions(device, durable)?;
     for (number, carried) in adoptions(store, device, durable)? {
         let (_, shards) = carried.head().ok_or_else(|| no_adoption(device))?;
@@ -206,23 +219,23 @@ pub(super) fn take_up(
         })?;
         tracing::info!(device, number, shards = shards.len(), "restoring shards that moved here after the checkpoint");
     }
-    Ok(out)
+    Ok((out, stale))
 }
 
 impl Device {
     /// Sends the host of the present term its initial state. Returns early if the host ends meanwhile.
-    pub(super) async fn restore(self: Arc<Device>, term: u64) -> Result<(), Error> {
-        let checkpointer = self.checkpointer.as_ref().expect("only a device with checkpoints restores one");
-        let (mut epoch, lanes, payload_bytes_max, router, mut lacks_after) = {
+    pub(super) async fn restore(&self, checkpointer: &Arc<Checkpointer>, term: u64) -> Result<(), Error> {
+        let (mut epoch, ring_pairs, payload_bytes_max, router, mut lacks_after) = {
             let mut gateway = self.gateway.lock();
-            let (epoch, lacks_after, link) = (gateway.epoch(), gateway.lacks_after(), gateway.link());
+            let (epoch, lacks_after, link) =
+                (gateway.journal.epoch(), gateway.adoptions.missing_after(), gateway.link());
             (epoch, link.ring_pairs(), link.segment().shape().payload_bytes_max(), link.router(), lacks_after)
         };
-        let (store, name) = (checkpointer.options.store.clone(), self.kept_as.clone());
+        let (store, name) = (checkpointer.options.store.clone(), checkpointer.stored_as.clone());
         failpoint!(Failpoint::BeginsOlder => epoch = older(&store, &name, epoch));
         failpoint!(Failpoint::ForgetsAdoptions => lacks_after = None);
         let (to, mut chunks) = mpsc::unbounded_channel();
-        let pass_on = move |lane, bytes| to.send((lane, bytes)).map_err(|_| Error::HostEnded);
+        let pass_on = move |ring_pair, bytes| to.send((ring_pair, bytes)).map_err(|_| Error::HostEnded);
         let now_us = self.network.steady_us();
         let adoptions = match lacks_after {
             Some(number) => {
@@ -237,7 +250,7 @@ impl Device {
             if !gateway.has_host() || gateway.link().term() != term {
                 return Ok(());
             }
-            adoptions.iter().for_each(|(number, _)| gateway.has_adopted(*number));
+            adoptions.iter().for_each(|(number, _)| gateway.adoptions.mark_taken(*number));
             // For the workers nothing has changed since they started, but the last checkpoint has none of these.
             checkpointer.stale.fetch_or(!adoptions.is_empty(), SeqCst);
         }
@@ -247,22 +260,20 @@ impl Device {
             let former = Conversion::of(&store, &name, epoch, &registry, now_us)?;
             // Before it can be cut: the next checkpoint must not be based on one with other layouts.
             stale.fetch_or(former.is_needed(), SeqCst);
-            let lane_of = |record: &Record<'_>| router.ring_pair_of_record(record);
-            let takes = Takes { lanes, payload_bytes_max };
-            let (actors, is_stale) = read(&store, &name, epoch, &former, &adoptions, now_us, takes, lane_of, pass_on)?;
+            let ring_pair_of = |record: &Record<'_>| router.ring_pair_of_record(record);
+            let limits = HostLimits { ring_pairs, payload_bytes_max };
+            let (actors, is_stale) =
+                read(&store, &name, epoch, &former, &adoptions, now_us, limits, ring_pair_of, pass_on)?;
             stale.fetch_or(is_stale, SeqCst);
             Ok::<u64, Error>(actors)
         };
-        let device = self.clone();
-        let reading = tokio::spawn(async move {
-            let checkpointer = device.checkpointer.as_ref().expect("it has just been asked for");
-            checkpointer.run(read).await
-        });
-        // For each lane, the chunks that have been read and not sent, and how much of the first one has been sent.
-        let mut unsent: Vec<(VecDeque<Vec<u8>>, usize)> = vec![Default::default(); lanes];
+        let reader = checkpointer.clone();
+        let reading = tokio::spawn(async move { reader.run(read).await });
+        // For each ring pair, the chunks that have been read and not sent, and how much of the first one has been sent.
+        let mut unsent: Vec<(VecDeque<Vec<u8>>, usize)> = vec![Default::default(); ring_pairs];
         loop {
-            while let Ok((lane, bytes)) = chunks.try_recv() {
-                unsent[lane].0.push_back(bytes);
+            while let Ok((ring_pair, bytes)) = chunks.try_recv() {
+                unsent[ring_pair].0.push_back(bytes);
             }
             let mut moved = 0;
             {
@@ -270,9 +281,9 @@ impl Device {
                 if !gateway.has_host() || gateway.link().term() != term {
                     return Ok(());
                 }
-                for (lane, (bytes, sent)) in unsent.iter_mut().enumerate() {
+                for (ring_pair, (bytes, sent)) in unsent.iter_mut().enumerate() {
                     while let Some(first) = bytes.front() {
-                        let now = gateway.link().send_down(lane, &first[*sent..]);
+                        let now = gateway.link().send_down(ring_pair, &first[*sent..]);
                         (*sent, moved) = (*sent + now, moved + now);
                         if *sent < first.len() {
                             break;
@@ -286,9 +297,9 @@ impl Device {
             }
             checkpointer.restored.fetch_add(moved as u64, SeqCst);
             if unsent.iter().all(|(bytes, _)| bytes.is_empty()) {
-                let Some((lane, bytes)) = chunks.recv().await else { break };
+                let Some((ring_pair, bytes)) = chunks.recv().await else { break };
                 checkpointer.restored.fetch_add(1, SeqCst);
-                unsent[lane].0.push_back(bytes);
+                unsent[ring_pair].0.push_back(bytes);
             } else if moved == 0 {
                 sleep(Duration::from_millis(1)).await;
             } else {
@@ -317,7 +328,7 @@ mod tests {
     use ringhold_storage::checkpoints::{About, Part};
 
     use super::super::gateway::Left;
-    use super::super::switch::LeftLane;
+    use super::super::switch::LeavingPart;
     use super::*;
 
     /// A ring kernel would otherwise send it out of the device and take it in again, behind later messages of its sender to the
@@ -351,28 +362,28 @@ mod tests {
         draft.append(Part::RingPair(0), &cut).unwrap();
         draft.commit(About { ring_pairs: 1, ..About::default() }).unwrap();
         // The first message had reached the actor that has arrived.
-        let mut left = LeftLane::default();
+        let mut left = LeavingPart::default();
         let shards = [shard_of(arrives.key)].into_iter().collect();
         let first = pushed(queued, MessageKind::Tell, arrives, b"1");
         left.look(&shards, &checkpoint::records(&first).next().unwrap().unwrap(), &first);
         let adoption = Carried::new(1, 0, &shards, &[left], &Left::default());
 
-        let lane_of = |record: &Record<'_>| match record {
+        let ring_pair_of = |record: &Record<'_>| match record {
             Record::Queued { header, .. } => (header.to() == arrives).then_some(0),
             Record::Out { .. } => Some(0),
             _ => None,
         };
-        let lane = Mutex::new(Vec::new());
+        let ring_pair = Mutex::new(Vec::new());
         let pass_on = |_, bytes: Vec<u8>| {
-            lane.lock().extend(bytes);
+            ring_pair.lock().extend(bytes);
             Ok(())
         };
-        let takes = Takes { lanes: 1, payload_bytes_max: 60 };
+        let limits = HostLimits { ring_pairs: 1, payload_bytes_max: 60 };
         let former = Conversion::of(&store, DEVICE, 1, &Arc::default(), 0).unwrap();
-        read(&store, DEVICE, 1, &former, &[adoption], 0, takes, lane_of, pass_on).unwrap();
-        let lane = lane.into_inner();
+        read(&store, DEVICE, 1, &former, &[adoption], 0, limits, ring_pair_of, pass_on).unwrap();
+        let ring_pair = ring_pair.into_inner();
         let (mut leave, mut come) = (Vec::new(), Vec::new());
-        for record in checkpoint::records(&lane) {
+        for record in checkpoint::records(&ring_pair) {
             match record.unwrap() {
                 Record::Out { header, payload } => leave.push((header.to(), payload)),
                 Record::Queued { header, payload, .. } => come.push((header.to(), payload)),
@@ -402,17 +413,17 @@ mod tests {
         draft.append(Part::RingPair(0), &records).unwrap();
         draft.commit(About { ring_pairs: 1, ..About::default() }).unwrap();
 
-        let lane = Mutex::new(Vec::new());
+        let ring_pair = Mutex::new(Vec::new());
         let pass_on = |_, bytes: Vec<u8>| {
-            lane.lock().extend(bytes);
+            ring_pair.lock().extend(bytes);
             Ok(())
         };
-        let takes = Takes { lanes: 1, payload_bytes_max: 60 };
+        let limits = HostLimits { ring_pairs: 1, payload_bytes_max: 60 };
         let former = Conversion::of(&store, "cpu0", 1, &Arc::default(), 0).unwrap();
-        read(&store, "cpu0", 1, &former, &[], 0, takes, |_| Some(0), pass_on).unwrap();
-        let lane = lane.into_inner();
+        read(&store, "cpu0", 1, &former, &[], 0, limits, |_| Some(0), pass_on).unwrap();
+        let ring_pair = ring_pair.into_inner();
         let (mut out, mut stay) = (Vec::new(), 0);
-        for record in checkpoint::records(&lane) {
+        for record in checkpoint::records(&ring_pair) {
             match record.unwrap() {
                 Record::Out { header, payload } => {
                     out.push((header.kind().unwrap(), header.reason(), header.to(), payload))

@@ -1,6 +1,6 @@
-//! Messages that were sent into a lane of a device and are in no checkpoint yet: retained, so that they can be sent again.
+//! Messages that were sent into a ring pair of a device and are in no checkpoint yet: retained, so that they can be sent again.
 //!
-//! Messages are numbered from the lane's first one. The log has one read position, its *next*: the present host has been given
+//! Messages are numbered from the ring pair's first one. The log has one read position, its *next*: the present host has been given
 //! all that is before it. The log is truncated at its front when a checkpoint covers that.
 
 use std::collections::VecDeque;

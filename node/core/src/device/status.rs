@@ -107,17 +107,14 @@ impl Device {
             // Messages that wait for a running device are merely in flight.
             let waiting = if running { 0 } else { gateway.queued() };
             let shape = *gateway.link().segment().shape();
-            (shape, waiting, gateway.retained_bytes() as u64, gateway.retained_bytes_max() as u64)
+            (shape, waiting, gateway.retained_bytes() as u64, gateway.journal.bytes_max() as u64)
         };
         DeviceSignals {
             name: self.name.clone(),
             running,
             waiting,
             room: u64::from(shape.ingress_slots) * u64::from(shape.ring_pairs),
-            failing: self
-                .checkpointer
-                .as_ref()
-                .is_some_and(|checkpointer| checkpointer.figures.lock().failed.is_some()),
+            failing: self.checkpointing.is_failing(),
             retained,
             retained_max,
         }
@@ -137,9 +134,9 @@ impl Device {
         let (readings, totals, timings) = (gateway.readings(), gateway.totals(), gateway.timings());
         let segment = gateway.link().segment().clone();
         let unhandled = gateway.unhandled().clone();
-        let (window, slowed) = (gateway.flow().window(), gateway.flow().slowed());
+        let (window, slowed) = (gateway.queues.flow().window(), gateway.queues.flow().slowed());
         drop(gateway);
-        let known = self.known.lock();
+        let report = self.report.lock();
         let in_hand = readings.iter().filter(|r| r.pulse == Pulse::Busy && r.hand_hlc != 0);
         DeviceFigures {
             name: self.name.clone(),
@@ -147,9 +144,9 @@ impl Device {
             timings,
             oldest_us: in_hand.map(|r| now_us.saturating_sub(Hlc(r.hand_hlc).us())).max().unwrap_or(0),
             ahead_us: readings.iter().map(|r| r.clock_us.saturating_sub(now_us)).max().unwrap_or(0),
-            uptime: known.started.elapsed(),
-            start: known.start,
-            starts: known.starts.clone(),
+            uptime: report.started.elapsed(),
+            start: report.start,
+            starts: report.starts.clone(),
             unhandled,
             window,
             slowed,
@@ -174,8 +171,8 @@ impl Device {
             (serving.name.clone(), serving.kind)
         };
         drop(gateway);
-        let known = self.known.lock();
-        let running = known.state == DeviceState::Running;
+        let report = self.report.lock();
+        let running = report.state == DeviceState::Running;
         let per_second = self.rate.lock().per_second(self.origin.elapsed(), totals.finished);
         let shape = segment.shape();
         let sum = |f: fn(&Reading) -> u64| readings.iter().map(f).sum::<u64>();
@@ -189,12 +186,12 @@ impl Device {
                 config::DeviceKind::Emulated => DeviceKind::Emulated,
             },
             backend,
-            backends: known.backends.clone(),
-            state: known.state,
-            detail: known.detail.clone(),
-            pid: known.pid,
-            restarts: known.restarts,
-            uptime_ms: known.started.elapsed().as_millis() as u64,
+            backends: report.backends.clone(),
+            state: report.state,
+            detail: report.detail.clone(),
+            pid: report.pid,
+            restarts: report.restarts,
+            uptime_ms: report.started.elapsed().as_millis() as u64,
             at_us,
             // A parked worker is healthy however long ago it parked.
             heartbeat_age_ms: readings.iter().filter(|r| r.pulse == Pulse::Busy).map(age_ms).max().unwrap_or(0),
@@ -220,29 +217,24 @@ impl Device {
             unhandled,
             clock: segment.clock().read().map(|clock| clock_status(&clock, at_us)),
             shards: self.shards.owned_by(self.index).len() as u32,
-            checkpoints: self.checkpointer.as_ref().map(|checkpointer| {
-                let figures = checkpointer.figures.lock().clone();
-                CheckpointStatus {
-                    epoch: figures.epoch,
-                    count: figures.count,
-                    age_ms: figures.at.map(|at| at.elapsed().as_millis() as u64),
-                    bytes: figures.bytes,
-                    pause_us: figures.pause.as_micros() as u64,
-                    took_us: figures.took.as_micros() as u64,
-                    failed: figures.failed,
-                    retained_bytes,
-                    recoveries: figures.recoveries,
-                    recovery_us: figures.recovery.as_micros() as u64,
-                    recovery_max_us: figures.recovery_max.as_micros() as u64,
-                    moves: figures.moves,
-                    last_recovery: figures.last,
-                }
+            checkpoints: self.checkpointing.figures().map(|figures| CheckpointStatus {
+                epoch: figures.epoch,
+                count: figures.count,
+                age_ms: figures.at.map(|at| at.elapsed().as_millis() as u64),
+                bytes: figures.bytes,
+                pause_us: figures.pause.as_micros() as u64,
+                took_us: figures.took.as_micros() as u64,
+                failed: figures.failed,
+                retained_bytes,
+                recoveries: figures.recoveries,
+                recovery_us: figures.recovery.as_micros() as u64,
+                recovery_max_us: figures.recovery_max.as_micros() as u64,
+                moves: figures.moves,
+                last_recovery: figures.last,
             }),
         }
     }
-}
 
-impl Device {
     /// Names the actors whose messages the workers held: the ones to look at if a host dies again and again.
     pub(super) fn describe(&self, hands: &[ActorId]) -> String {
         match hands {

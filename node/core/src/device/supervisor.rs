@@ -69,7 +69,7 @@ pub enum Event {
     Beats(Vec<Beat>),
     Over(Over),
     /// The device need not be quiesced any more.
-    GoOn,
+    Resume,
     /// The node is stopping.
     Stop,
     /// Time has passed.
@@ -131,7 +131,7 @@ pub enum Effect {
     /// The host should be killed for this reason, and cannot be: report that.
     Stuck(String),
     /// A host that was stuck continues.
-    GoesOn,
+    Unstuck,
     /// The host is gone, and its actors' state with it: fail the asks that wait for it, and report that.
     Lost(Over),
     /// There will be no other host: reject what waits, and whatever comes.
@@ -238,7 +238,7 @@ impl Supervisor {
     }
 
     /// Records that the host was ended to quiesce the device: it has not failed.
-    pub fn is_quiesced(&mut self) {
+    pub fn mark_quiesced(&mut self) {
         self.state = State::Quiescence;
     }
 
@@ -259,7 +259,7 @@ impl Supervisor {
             }
             (State::Waiting { .. } | State::Quiescence | State::GivenUp { .. }, Event::Stop) => self.end(),
             (State::GivenUp { .. }, _) => vec![],
-            (State::Quiescence, Event::GoOn) => {
+            (State::Quiescence, Event::Resume) => {
                 self.state = State::Starting { since: now };
                 vec![Effect::Launch]
             }
@@ -308,7 +308,7 @@ impl Supervisor {
                     return vec![];
                 }
                 self.state = State::Running { since: *since, workers: std::mem::take(workers) };
-                vec![Effect::GoesOn]
+                vec![Effect::Unstuck]
             }
             (State::Leaving { until, why }, Event::Tick | Event::Beats(_)) if now >= *until => {
                 let why = std::mem::take(why);
@@ -339,7 +339,7 @@ impl Supervisor {
                 | State::Stopping { .. },
                 Event::Tick | Event::Beats(_) | Event::Up | Event::Restoring,
             )
-            | (_, Event::Launched | Event::GoOn)
+            | (_, Event::Launched | Event::Resume)
             | (State::Waiting { .. }, Event::Over(_))
             | (
                 State::Running { .. }

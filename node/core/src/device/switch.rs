@@ -27,7 +27,7 @@ pub(crate) struct Switch {
     pub returns: bool,
     pub leaving: Option<Leaving>,
     /// What the workers had of the shards that leave.
-    pub left: Vec<LeftLane>,
+    pub left: Vec<LeavingPart>,
     /// The workers use the new table, whatever became of the checkpoint.
     pub done: bool,
     /// When the gateway was opened.
@@ -63,9 +63,9 @@ impl Switch {
         }
     }
 
-    /// Returns what to send down each lane.
+    /// Returns what to send down each ring pair.
     pub fn down(&self, link: &Link, epoch: u64) -> VecDeque<Vec<u8>> {
-        let mut lanes: VecDeque<Vec<u8>> = (0..link.ring_pairs()).map(|_| Vec::new()).collect();
+        let mut ring_pairs: VecDeque<Vec<u8>> = (0..link.ring_pairs()).map(|_| Vec::new()).collect();
         let (router, mut hlc, mut at) = (link.router(), 0, 0);
         let payload_bytes_max = link.segment().shape().payload_bytes_max();
         for record in checkpoint::records(&self.arriving) {
@@ -74,21 +74,22 @@ impl Switch {
             if let Record::Cut(cut) = record {
                 hlc = hlc.max(cut.hlc);
             }
-            if let Some(lane) = router.ring_pair_of_record(&record) {
+            if let Some(ring_pair) = router.ring_pair_of_record(&record) {
                 match record.too_large(payload_bytes_max) {
                     Some((header, payload)) => {
-                        let lane = router.ring_pair_of_record(&Record::Out { header, payload }).unwrap_or(lane);
-                        checkpoint::push_message(&mut lanes[lane], RecordKind::Out, 0, &header, payload);
+                        let ring_pair =
+                            router.ring_pair_of_record(&Record::Out { header, payload }).unwrap_or(ring_pair);
+                        checkpoint::push_message(&mut ring_pairs[ring_pair], RecordKind::Out, 0, &header, payload);
                     }
-                    None => lanes[lane].extend_from_slice(&self.arriving[at..end]),
+                    None => ring_pairs[ring_pair].extend_from_slice(&self.arriving[at..end]),
                 }
             }
             at = end;
         }
-        for (lane, bytes) in lanes.iter_mut().enumerate() {
-            checkpoint::push_cut(bytes, &Cut { epoch, ring_pair: lane as u32, ingress: 0, egress: 0, hlc });
+        for (ring_pair, bytes) in ring_pairs.iter_mut().enumerate() {
+            checkpoint::push_cut(bytes, &Cut { epoch, ring_pair: ring_pair as u32, ingress: 0, egress: 0, hlc });
         }
-        lanes
+        ring_pairs
     }
 }
 
@@ -98,9 +99,9 @@ fn bytes_of(records: &[u8]) -> usize {
     checkpoint::HEAD_BYTES + (len as usize).next_multiple_of(8)
 }
 
-/// What one lane's part of a cut had of shards that leave, by the order in which it is transferred.
+/// What one ring pair's part of a cut had of shards that leave, by the order in which it is transferred.
 #[derive(Default)]
-pub(crate) struct LeftLane {
+pub(crate) struct LeavingPart {
     actors: Vec<u8>,
     /// Timers, and messages that actors had sent out of the device.
     sent: Vec<u8>,
@@ -108,7 +109,7 @@ pub(crate) struct LeftLane {
     hlc: u64,
 }
 
-impl LeftLane {
+impl LeavingPart {
     /// Adds a record, if it leaves.
     pub fn look(&mut self, leaving: &ShardSet, record: &Record<'_>, bytes: &[u8]) {
         match record {
@@ -135,22 +136,22 @@ const ADOPTION: u8 = 15;
 
 impl Carried {
     /// Combines what the workers and the gateway had. `cut_us` is when the device was cut.
-    pub(crate) fn new(number: u64, cut_us: u64, shards: &ShardSet, lanes: &[LeftLane], left: &Left) -> Carried {
+    pub(crate) fn new(number: u64, cut_us: u64, shards: &ShardSet, ring_pairs: &[LeavingPart], left: &Left) -> Carried {
         let mut bytes = Vec::new();
         let mut head = Vec::with_capacity(16 + SHARD_SET_BYTES);
         [number, cut_us].iter().for_each(|word| head.extend(word.to_le_bytes()));
         head.extend(shards.to_bytes());
         checkpoint::push_node(&mut bytes, ADOPTION, &head);
         bytes.extend_from_slice(&left.clients);
-        lanes.iter().for_each(|lane| bytes.extend_from_slice(&lane.actors));
+        ring_pairs.iter().for_each(|ring_pair| bytes.extend_from_slice(&ring_pair.actors));
         // What had come out of the device was sent before what had not.
         bytes.extend_from_slice(&left.outs);
-        lanes.iter().for_each(|lane| bytes.extend_from_slice(&lane.sent));
+        ring_pairs.iter().for_each(|ring_pair| bytes.extend_from_slice(&ring_pair.sent));
         for phase in 0..2 {
-            lanes.iter().for_each(|lane| bytes.extend_from_slice(&lane.queued[phase]));
+            ring_pairs.iter().for_each(|ring_pair| bytes.extend_from_slice(&ring_pair.queued[phase]));
         }
         bytes.extend_from_slice(&left.blocked);
-        let hlc = lanes.iter().map(|lane| lane.hlc).max().unwrap_or(0);
+        let hlc = ring_pairs.iter().map(|ring_pair| ring_pair.hlc).max().unwrap_or(0);
         checkpoint::push_cut(&mut bytes, &Cut { hlc, ..Cut::default() });
         Carried(bytes)
     }

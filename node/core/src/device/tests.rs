@@ -72,7 +72,7 @@ fn device() -> Arc<Device> {
     let store = Checkpoints::open(Arc::new(InMemory::default()), Default::default()).unwrap();
     let (jobs, interval) = (Arc::new(ringhold_cluster::jobs::Blocking), Duration::from_secs(1));
     let options = checkpointer::Options { store, jobs, interval, newest: 0, copies: None };
-    let keeping = Keeping { retained_bytes_max: 0, committed: Default::default(), epoch: 0, shards: shards.clone() };
+    let retention = Retention { retained_bytes_max: 0, committed: Default::default(), epoch: 0 };
     let about = About {
         name: "x".into(),
         kept_as: "x".into(),
@@ -80,7 +80,7 @@ fn device() -> Arc<Device> {
         number: 0,
         flow: (&config::Queues::default()).into(),
         batches: Batches { messages: 1, delay: Duration::ZERO },
-        keeps: Some((options, keeping)),
+        keeps: Some((options, retention)),
         shards,
     };
     let made = Device::new(about, &backend, &registry, Arc::new(RealNetwork));
@@ -88,10 +88,10 @@ fn device() -> Arc<Device> {
 }
 
 #[tokio::test]
-async fn nobody_waits_for_shards_to_leave_a_device_that_is_not_cut() {
+async fn nothing_waits_for_shards_to_leave_a_device_that_is_not_cut() {
     let device = device();
     device.serving.lock().switches = false;
-    *device.still.lock() = Quiescence::Stands;
+    device.quiescence.mark_quiesced();
     let parked = Owners::from_fn(|_| PARKED);
     let (mut switch, carried) = Switch::leaving(parked, std::iter::once(7).collect(), 1);
     let both = async { tokio::join!(device.switch(&NoOutlet, &mut switch), carried) };

@@ -1,7 +1,6 @@
 //! What a node does with the messages of its clients.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
 
 use ringhold_cluster::frame::session_and_number;
 use ringhold_cluster::network::BoxFuture;
@@ -96,7 +95,7 @@ impl Ingress for Router {
                         let admitted = gateway.admit(header, payload, Some(sender), now, &mut letters);
                         if admitted == Admitted::Full {
                             // Request a wake-up, then try once more: room that was freed in between triggers none.
-                            device.wants_room.store(true, SeqCst);
+                            device.pump.want_room();
                             gateway.want_room();
                             gateway.admit(header, payload, Some(sender), now, &mut letters)
                         } else {
@@ -133,7 +132,7 @@ impl Ingress for Router {
                 rest = after;
             }
             gateway.link().ring();
-            device.look_for_early(&gateway);
+            device.checkpointing.hurry_if_wanted(&gateway);
             drop(gateway);
             if let Some(number) = unknown {
                 self.ledger.resend_answers(session, number + 1, [number].into());

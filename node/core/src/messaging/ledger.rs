@@ -147,7 +147,7 @@ impl ClientLedger for GatewayLedger {
     }
 
     fn hurry(&self) {
-        self.routes.devices().iter().for_each(|device| device.hurry());
+        self.routes.devices().iter().for_each(|device| device.checkpointing.hurry());
     }
 
     fn forget(&self, gone: Gone) {

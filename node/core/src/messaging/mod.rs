@@ -103,8 +103,8 @@ impl Router {
         let Parts { name, registry, slot_bytes, shared_types, devices, shards, sessions, letters, network, cluster } =
             parts;
         for (from, to) in pairs(&devices) {
-            let taken = to.gateway.lock().taken_from(from.number);
-            from.gateway.lock().skip_away(to.number, taken);
+            let taken = to.gateway.lock().lanes.taken(from.number);
+            from.gateway.lock().lanes.skip(to.number, taken);
         }
         let routes = Arc::new(Routes::new(DeviceTable::new(devices), shards, cluster.clone()));
         Arc::new(Router {
@@ -205,7 +205,7 @@ impl Router {
     /// Releases the messages that one device retains for another and that a checkpoint of the other covers.
     fn release_covered(&self, from: &Device, to: &Device) {
         let covered = to.gateway.lock().covered_from(from.number);
-        from.gateway.lock().cover_away(to.number, covered);
+        from.gateway.lock().lanes.cover(to.number, covered);
     }
 
     /// Delivers answers to sessions, and the node's own to the tasks that wait for them.

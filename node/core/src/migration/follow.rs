@@ -100,7 +100,7 @@ impl Migrator {
         let alone = timeout(BUSY_LIMIT, async {
             // This node may not have learned yet that an earlier move of these shards was cancelled. What the target's actors have
             // sent to them since would be delivered after what they send once the shards are here.
-            while target.as_ref().is_some_and(|target| target.gateway.lock().has_deferred(&shards)) {
+            while target.as_ref().is_some_and(|target| target.gateway.lock().journal.unnumbered.has_deferred(&shards)) {
                 sleep(POLL_EVERY).await;
             }
             let moves = self.moves.clone().read_owned().await;
@@ -143,7 +143,7 @@ impl Migrator {
             if stops() {
                 return Err(STOPS.into());
             }
-            *still = Some(target.hold_checkpoints().await);
+            *still = Some(target.checkpointing.hold().await);
             movable(target).map_err(|e| e.to_string())?;
             taken(target).await.map_err(|e| e.to_string())?;
             let parked = table_of(target, shards, |_| PARKED);
@@ -154,8 +154,8 @@ impl Migrator {
                 return Err(STOPS.into());
             }
             let mut gateway = target.gateway.lock();
-            gateway.defer(*id, shards);
-            adoption = gateway.adopted().0 + 1;
+            gateway.journal.unnumbered.defer(*id, shards);
+            adoption = gateway.adoptions.taken() + 1;
             drop(gateway);
             self.router.moving.arriving.begin(*id, shards.clone(), target.clone(), adoption);
         }
@@ -212,7 +212,7 @@ impl Migrator {
             return self.release_held(&following).await;
         };
         if following.still.is_none() {
-            following.still = Some(target.hold_checkpoints().await);
+            following.still = Some(target.checkpointing.hold().await);
         }
         let (id, shards) = (following.id, &following.shards);
         let Transfer { adoption, bytes, .. } =
@@ -267,7 +267,7 @@ impl Migrator {
         }
         {
             let mut gateway = target.gateway.lock();
-            gateway.has_adopted(adoption);
+            gateway.adoptions.mark_taken(adoption);
             // If its host has ended, the next one starts with the shards, and then handles what is admitted meanwhile.
             gateway.open_shards();
         }
@@ -281,12 +281,12 @@ impl Migrator {
     async fn release_held(&self, following: &Following) {
         let Following { id, shards, target, still, .. } = following;
         if let Some(Transfer { target, adoption, .. }) = self.router.moving.arriving.remove(*id) {
-            let _ = target.on_store(move |store, name| store.forget_adoption(name, adoption)).await;
+            let _ = target.checkpointing.on_store(move |store, name| store.forget_adoption(name, adoption)).await;
         }
         if let Some(target) = target {
             let _still = match still {
                 Some(_) => None,
-                None => Some(target.hold_checkpoints().await),
+                None => Some(target.checkpointing.hold().await),
             };
             // Its workers send to the shards again, if they had stopped.
             let away = table_of(target, shards, |_| AWAY);
@@ -325,7 +325,7 @@ impl Migrator {
         let former = Conversion::from_node(types, &self.router.registry);
         let bytes = carried.converted(&former).map_err(|e| e.to_string())?.0;
         self.router.moving.arriving.put_back(id, &bytes);
-        target.keep_adoption(adoption, bytes).await.map_err(|e| e.to_string())?;
+        target.checkpointing.store_adoption(adoption, bytes).await.map_err(|e| e.to_string())?;
         Ok(MigrationResponse::Carried)
     }
 }

@@ -12,7 +12,7 @@ use crate::messaging::SETTLE_EVERY;
 impl Migrator {
     /// Returns whether the node's devices can resume from checkpoints, so that they need not drain before it shuts down.
     pub fn hands_over(&self) -> bool {
-        self.router.routes.present().all(|device| device.makes_checkpoints())
+        self.router.routes.present().all(|device| device.checkpointing.is_on())
     }
 
     /// Makes the last checkpoint of each device, and waits until other nodes also have what its actors had sent them before.

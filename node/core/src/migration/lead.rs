@@ -17,7 +17,7 @@ use super::{
     Error, Migrator, Moved, POLL_EVERY, REMEMBERED_MAX, incarnation, movable, others, table_of, table_with, taken,
 };
 use crate::device::gateway::{DeviceGateway, Left, Outcome};
-use crate::device::switch::{Carried, LeftLane, Switch};
+use crate::device::switch::{Carried, LeavingPart, Switch};
 use crate::device::{Device, Outlet};
 use crate::membership::shards::{ELSEWHERE, ShardSet};
 use crate::membership::{Cluster, MigrationRequest, MigrationResponse, NotMoved, Stage};
@@ -190,7 +190,7 @@ struct Move<'a> {
     /// Since when nothing is admitted for the shards.
     closed: Option<Instant>,
     /// What the source's workers had of the shards, once these have left them.
-    left: Option<Vec<LeftLane>>,
+    left: Option<Vec<LeavingPart>>,
 }
 
 impl Move<'_> {
@@ -243,13 +243,13 @@ impl Move<'_> {
     /// incarnation of each node that has it.
     async fn prepare(&self) -> Result<BTreeMap<NodeNumber, u64>, Error> {
         {
-            let _still = self.source.hold_checkpoints().await;
+            let _still = self.source.checkpointing.hold().await;
             // The next checkpoint would number some of it.
-            if self.source.gateway.lock().has_unnumbered() {
+            if self.source.gateway.lock().journal.unnumbered.has_decided() {
                 self.checkpoint().await?;
             }
             // What the pump had taken out before has reached its destination, or waits here for another move.
-            let _carry = self.source.carry.lock();
+            let _carry = self.source.pump.hold();
             let mut held = self.router.moving.held.lock();
             self.source.gateway.lock().prepare_to_leave(&self.shards, held.take_from(&self.shards));
         }
@@ -296,17 +296,17 @@ impl Move<'_> {
             let why = || Error::Table(NotMoved("the target's node is no longer a member".into()));
             return adoptions.get(&self.node).copied().ok_or_else(why);
         };
-        self.target_still = Some(target.hold_checkpoints().await);
+        self.target_still = Some(target.checkpointing.hold().await);
         taken(&target).await?;
         let parked = table_of(&target, &self.shards, |_| PARKED);
         self.cut(&target, &mut Switch::new(parked)).await?;
-        let (adopted, _) = target.gateway.lock().adopted();
+        let adopted = target.gateway.lock().adoptions.taken();
         Ok(adopted + 1)
     }
 
     /// Admits nothing more for the shards. Once this has returned, the source's workers have all that was admitted.
     async fn close(&mut self) -> Result<(), Error> {
-        self.source_still = Some(self.source.hold_checkpoints().await);
+        self.source_still = Some(self.source.checkpointing.hold().await);
         movable(&self.source)?;
         // The cut, for which the shards wait, then has little to write.
         self.checkpoint().await?;
@@ -334,7 +334,7 @@ impl Move<'_> {
     async fn carry(&self, adoption: u64, carried: oneshot::Receiver<Carried>) -> Result<Option<Carried>, Error> {
         let Ok(carried) = carried.await else { return Ok(None) };
         if let Some(target) = &self.here {
-            target.keep_adoption(adoption, carried.0.clone()).await.map_err(Error::NotKept)?;
+            target.checkpointing.store_adoption(adoption, carried.0.clone()).await.map_err(Error::NotKept)?;
             return Ok(Some(carried));
         }
         for (number, part) in carried.0.chunks(PART_BYTES).enumerate() {
@@ -368,7 +368,7 @@ impl Move<'_> {
             }
             {
                 let mut gateway = target.gateway.lock();
-                gateway.has_adopted(adoption);
+                gateway.adoptions.mark_taken(adoption);
                 // If its host has ended, the next one starts with the shards, and then handles what is admitted meanwhile.
                 gateway.open_shards();
             }
@@ -434,7 +434,7 @@ impl Move<'_> {
     /// next one has them.
     async fn call_off(&mut self) {
         if self.source_still.is_none() {
-            self.source_still = Some(self.source.hold_checkpoints().await);
+            self.source_still = Some(self.source.checkpointing.hold().await);
         }
         if let (Some(lanes), Some(before)) = (self.left.take(), self.before.take()) {
             let mut switch = Switch::new(before);
@@ -447,14 +447,14 @@ impl Move<'_> {
         let mut out = Outcome::default();
         {
             // After what the pump is handling, and before anything that comes out from now on.
-            let _carry = self.source.carry.lock();
+            let _carry = self.source.pump.hold();
             self.source.gateway.lock().call_off(&mut out);
             self.router.carry(&self.source, &mut out);
         }
         if let Some(target) = &self.here {
             if let Some(adoption) = self.adoption {
                 // If this fails, the next adoption or the node's next start deletes it.
-                let _ = target.on_store(move |store, name| store.forget_adoption(name, adoption)).await;
+                let _ = target.checkpointing.on_store(move |store, name| store.forget_adoption(name, adoption)).await;
             }
             let away = table_of(target, &self.shards, |_| AWAY);
             if (target.is_quiesced() || target.gateway.lock().link().segment().owners() != away)
@@ -470,7 +470,7 @@ impl Move<'_> {
 
     /// Makes a checkpoint of the source, which makes none of its own now.
     async fn checkpoint(&self) -> Result<(), Error> {
-        let made = self.source.keep_all(self.router).await;
+        let made = self.source.checkpoint_while_held(self.router).await;
         made.map_err(|e| Error::Cut(self.source.name.clone(), e))
     }
 

@@ -11,7 +11,7 @@
 //!
 //! `docs/migration.md` numbers the steps, and the comments here use its numbers. In step 2 the target's workers begin to *park* what
 //! its actors send to the shards, and in step 4 the source's do. Other nodes hold messages for the shards, and
-//! [number](crate::device::gateway::DeviceGateway::defer) none. In step 6 the cluster agrees that the target owns the shards; until
+//! [number](crate::device::gateway::Unnumbered::defer) none. In step 6 the cluster agrees that the target owns the shards; until
 //! then a failure cancels the move.
 //!
 //! If both devices are of one node, its router needs to hold nothing. What it has for the shards is blocked at the source's
@@ -172,8 +172,8 @@ impl Migrator {
     fn decide(&self, id: u64) {
         for device in self.router.routes.present() {
             let mut gateway = device.gateway.lock();
-            gateway.decide(id);
-            device.look_for_early(&gateway);
+            gateway.journal.unnumbered.decide(id);
+            device.checkpointing.hurry_if_wanted(&gateway);
         }
     }
 
@@ -249,7 +249,7 @@ fn movable(device: &Device) -> Result<(), Error> {
 /// Waits until a device's workers have accepted everything admitted so far.
 async fn taken(device: &Device) -> Result<(), Error> {
     let until = Instant::now() + TAKEN_LIMIT;
-    let mut taken = device.gateway.lock().let_in_until_now();
+    let mut taken = device.gateway.lock().queues.end();
     loop {
         movable(device)?;
         if device.gateway.lock().has_taken(&mut taken) {

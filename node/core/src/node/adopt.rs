@@ -93,7 +93,7 @@ impl DeviceAdopter {
             copying = made.copy(&tasks);
             let (device, name) = (&made.device, &given.about.name);
             let say = |why| tracing::warn!(device = name, "the device waits for copies of its first state: {why}");
-            let committed = device.begins_committed(say).await;
+            let committed = device.checkpointing.wait_for_replicas(say).await;
             committed.map_err(|e| device::Error::Checkpoint(name.clone(), e))?;
             Ok::<_, node::Error>(made)
         };
@@ -112,7 +112,7 @@ impl DeviceAdopter {
         router.settle_undelivered(&made.device.name, letters);
         made.device.release_taken_over(&*router);
         let outlet: Arc<dyn Outlet> = router.clone();
-        let epoch = made.device.gateway.lock().epoch();
+        let epoch = made.device.gateway.lock().journal.epoch();
         self.maker.run(made, &outlet, &tasks);
         outlet.room();
         Ok(epoch)
@@ -138,8 +138,8 @@ fn make(
 fn introduce(router: &Router, device: &Device) {
     for other in router.devices() {
         for (from, to) in [(&**other, device), (device, &**other)] {
-            let taken = to.gateway.lock().taken_from(from.number);
-            from.gateway.lock().skip_away(to.number, taken);
+            let taken = to.gateway.lock().lanes.taken(from.number);
+            from.gateway.lock().lanes.skip(to.number, taken);
         }
     }
     let mut gateway = device.gateway.lock();

@@ -64,7 +64,7 @@ impl Node {
                 "the node's devices have ended"
             );
             self.tasks.shutdown().await;
-            self.router.devices().iter().for_each(|device| device.copies_no_more());
+            self.router.devices().iter().for_each(|device| device.checkpointing.stop_replicating());
             self.router.give_up_lanes();
             self.cluster.end(nothing_runs).await;
             self.server.close().await;

@@ -16,7 +16,7 @@ use tokio::task::AbortHandle;
 use crate::config::{Config, Device as DeviceConfig, DeviceKind};
 use crate::device::checkpointer;
 use crate::device::cuda::sharers;
-use crate::device::gateway::Keeping;
+use crate::device::gateway::Retention;
 use crate::device::host::{Devices, Planned, workers};
 use crate::device::supervise::Backend;
 use crate::device::supervisor::Limits;
@@ -121,7 +121,12 @@ impl DeviceFactory {
     }
 
     /// Returns how a device makes checkpoints, and the checkpoint that it starts from.
-    fn keeps(&self, device: &str, number: u16, store: &Checkpoints) -> Result<(checkpointer::Options, Keeping), Error> {
+    fn keeps(
+        &self,
+        device: &str,
+        number: u16,
+        store: &Checkpoints,
+    ) -> Result<(checkpointer::Options, Retention), Error> {
         let found = store.latest(device)?;
         if let Some(cost) = found.cost() {
             tracing::error!(device, "{cost}");
@@ -136,13 +141,12 @@ impl DeviceFactory {
             newest: found.newest.unwrap_or(0),
             copies: Some(Replicator::new(self.cluster.clone(), number, device, store.clone(), self.jobs.clone())),
         };
-        let keeping = Keeping {
+        let retention = Retention {
             retained_bytes_max: checkpoints.retained_bytes as usize,
             committed: self.by_type.committed.clone(),
             epoch: found.checkpoint.map_or(0, |manifest| manifest.epoch),
-            shards: self.shards.clone(),
         };
-        Ok((options, keeping))
+        Ok((options, retention))
     }
 
     fn backend(&self, backend: &DeviceConfig, name: &str) -> Result<Backend, Error> {
@@ -187,7 +191,7 @@ impl DeviceFactory {
         let name = device.name.clone();
         let spawn = |what, task: BoxFuture<'static, ()>| tasks.spawn(format!("{what} device `{name}`"), task);
         spawn("carries the messages of", Box::pin(device.clone().pump(outlet.clone())));
-        spawn("makes the checkpoints of", Box::pin(device.clone().keep(outlet.clone())));
+        spawn("makes the checkpoints of", Box::pin(device.clone().run_checkpoints(outlet.clone())));
         let failure = tasks.failure();
         spawn("keeps alive", Box::pin(device.supervise(backends, breaker, outlet.clone(), failure)));
     }

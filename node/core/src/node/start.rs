@@ -242,7 +242,7 @@ impl Node {
                         tracing::warn!(device = device.name, "the node waits for {what}: {why}");
                         server.waits_for(format!("it waits for {what} (`{}`): {why}", device.name));
                     };
-                    if let Err(e) = device.begins_committed(say).await {
+                    if let Err(e) = device.checkpointing.wait_for_replicas(say).await {
                         tracing::error!(device = device.name, "the first state of the device is not replicated: {e}");
                     }
                     device.release_taken_over(&*router);
@@ -318,7 +318,7 @@ impl Node {
 
     fn wait_until_up(&self, limit: Duration) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let restored = || self.router.devices().iter().map(|d| d.restored()).sum::<u64>();
+            let restored = || self.router.devices().iter().map(|d| d.checkpointing.restored()).sum::<u64>();
             let (mut deadline, mut before) = (Instant::now() + limit, 0);
             while !self.router.devices().iter().all(|d| d.is_running()) {
                 if let Some((name, why)) = self.router.devices().iter().find_map(|d| Some((&d.name, d.given_up()?))) {

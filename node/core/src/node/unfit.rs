@@ -47,8 +47,11 @@ impl Node {
     }
 
     fn trouble(&self, interrupted: &Option<(Instant, String)>, patience: Duration) -> Option<Unfit> {
-        let failing =
-            self.router.routes.present().filter_map(|device| Some((device.name.clone(), device.refused_for()?)));
+        let failing = self
+            .router
+            .routes
+            .present()
+            .filter_map(|device| Some((device.name.clone(), device.checkpointing.refused_for()?)));
         let longest = failing.max_by_key(|(_, since)| *since).filter(|(_, since)| *since >= patience);
         let disk = longest.map(|(device, since)| Unfit::Disk { device, since });
         let interrupted = || {

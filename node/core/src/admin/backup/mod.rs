@@ -207,7 +207,11 @@ impl Backups {
                     .place_of(device)
                     .ok_or_else(|| format!("device {device} no longer runs there"))?;
                 // The read finishes even if nothing waits for it any more.
-                self.router.devices()[place].on_store(move |_, _| reading.item(number)).await.map(BackupResponse::Part)
+                self.router.devices()[place]
+                    .checkpointing
+                    .on_store(move |_, _| reading.item(number))
+                    .await
+                    .map(BackupResponse::Part)
             }
             BackupRequest::End { id } => {
                 self.sessions.end(id);
@@ -228,7 +232,7 @@ impl Backups {
         }
         let (mut guards, mut devices): (Vec<Box<dyn Send>>, _) = (vec![Box::new(alone)], Vec::new());
         for device in self.router.routes.present() {
-            let still = timeout_at(until, device.hold_checkpoints()).await;
+            let still = timeout_at(until, device.checkpointing.hold()).await;
             let why = || format!("device `{}` was still making a checkpoint after 2 s: try again", device.name);
             guards.push(Box::new(still.map_err(|_| why())?));
             devices.push(device.number);
@@ -246,6 +250,7 @@ impl Backups {
             let place =
                 self.router.routes.place_of(device).ok_or_else(|| format!("device {device} no longer runs there"))?;
             let pin = self.router.devices()[place]
+                .checkpointing
                 .on_store(|store, name| store.pin(name))
                 .await
                 .map_err(|e| e.to_string())?;

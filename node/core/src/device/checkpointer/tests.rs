@@ -22,7 +22,7 @@ impl Jobs for Slow {
 async fn a_disk_that_does_not_answer_is_told_of_and_waited_for() {
     let store = Checkpoints::open(Arc::new(InMemory::default()), checkpoints::Options::default()).unwrap();
     let options = Options { store, jobs: Arc::new(Slow), interval: Duration::from_secs(1), newest: 0, copies: None };
-    let checkpointer = Arc::new(Checkpointer::new(options, false));
+    let checkpointer = Arc::new(Checkpointer::new(options, "x".into(), false));
     let running = tokio::spawn({
         let checkpointer = checkpointer.clone();
         async move { checkpointer.run(|| 7).await }

@@ -1,4 +1,4 @@
-//! How long a device has to work on what waits in a lane, by what its messages [cost](super::costs).
+//! How long a device has to work on what waits in a ring pair, by what its messages [cost](super::costs).
 
 use std::collections::VecDeque;
 
@@ -7,7 +7,7 @@ use super::costs::LEAST_NS;
 /// Messages between two marks, at least.
 const GRAIN: u64 = 64;
 
-/// The messages that have gone into a lane, and what they cost together.
+/// The messages that have gone into a ring pair, and what they cost together.
 pub(super) struct Backlog {
     end: Mark,
     /// Earlier ends. The device has taken more messages than the first one has, or as many, and fewer than the second.

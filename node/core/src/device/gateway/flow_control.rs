@@ -1,13 +1,14 @@
-//! Flow control of a device: decides how many new messages of clients may wait in its queues, and who waits outside.
+//! Flow control of a device: decides how many new messages of clients may wait in its queues, and which clients wait outside.
 //!
-//! Each lane has a *window*: for how long the device may have to work on what waits in it, by what messages of each type
+//! Each ring pair has a *window*: for how long the device may have to work on what waits in it, by what messages of each type
 //! cost (`costs.rs`). Once its queue has 80 % of that, or of the ring's slots, the clients that filled it have to wait, until it
 //! has 60 % (`queues.high_water_percent` and `low_water_percent`). The rest of the queue is for other clients. So a client
 //! that sends messages that take long waits for them, and the others do not. A worker whose own queue is past these marks has the same effect.
 //!
 //! The window is `queues.target_delay` at most, and follows what the device can do: about every tenth of a second it becomes what
-//! the device takes from the lane in that time, if even the shortest queue of the interval was longer than that. Otherwise it grows
-//! by an eighth. A window that is too large costs delay and gains nothing; one that is too small would let the device run dry.
+//! the device takes from the ring pair in that time, if even the shortest queue of the interval was longer than that. Otherwise
+//! it grows by an eighth. A window that is too large costs delay and gains nothing; one that is too small would let the device
+//! run dry.
 //!
 //! A queue that does not fall to the lower mark for `queues.refuse_after` refuses new messages at once.
 
@@ -28,7 +29,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const WINDOW_PARTS: u64 = 256;
 /// So many messages may wait, however long they take: with fewer, a worker would wait for the node between two.
 const WAITING_MIN: u64 = 4;
-/// How many of the last messages are looked at to find out who filled a queue.
+/// How many of the last messages are looked at to find out which clients filled a queue.
 pub(super) const LOOKED_AT: u64 = 256;
 
 /// What the configuration says about it.
@@ -39,7 +40,7 @@ pub struct Policy {
     pub low_percent: u64,
     pub target_delay: Duration,
     pub refuse_after: Duration,
-    /// With [`Overflow::DropOldest`], the most messages that wait in a lane: the oldest of the others can be dropped.
+    /// With [`Overflow::DropOldest`], the most messages that wait in a ring pair: the oldest of the others can be dropped.
     pub handed_over: u64,
 }
 
@@ -70,14 +71,14 @@ pub enum Entry {
 /// See the module's documentation.
 pub struct FlowControl {
     policy: Policy,
-    lanes: Vec<Lane>,
+    ring_pairs: Vec<RingPair>,
     costs: Costs,
     /// How often clients were made to wait.
     slowed: u64,
 }
 
 #[derive(Default)]
-struct Lane {
+struct RingPair {
     /// The cost of what may go in before the queue is looked at again.
     left: u64,
     backlog: Backlog,
@@ -109,32 +110,32 @@ struct Full {
 }
 
 impl FlowControl {
-    pub fn new(policy: Policy, lanes: usize, types: impl Iterator<Item = TypeId>) -> FlowControl {
-        let lanes = (0..lanes).map(|_| Lane::default()).collect();
-        FlowControl { policy, lanes, costs: Costs::new(types), slowed: 0 }
+    pub fn new(policy: Policy, ring_pairs: usize, types: impl Iterator<Item = TypeId>) -> FlowControl {
+        let ring_pairs = (0..ring_pairs).map(|_| RingPair::default()).collect();
+        FlowControl { policy, ring_pairs, costs: Costs::new(types), slowed: 0 }
     }
 
     pub fn policy(&self) -> &Policy {
         &self.policy
     }
 
-    /// Resets it for a device with other lanes.
-    pub fn reset(&mut self, lanes: usize) {
-        self.lanes = (0..lanes).map(|_| Lane::default()).collect();
+    /// Resets it for a device with other ring pairs.
+    pub fn reset(&mut self, ring_pairs: usize) {
+        self.ring_pairs = (0..ring_pairs).map(|_| RingPair::default()).collect();
     }
 
-    /// Whether a new message may go into a lane without a look at its queue. If it does, [count](FlowControl::count) it.
+    /// Whether a new message may go into a ring pair without a look at its queue. If it does, [count](FlowControl::count) it.
     #[inline]
-    pub fn is_open(&self, lane: usize) -> bool {
-        self.lanes[lane].left > 0
+    pub fn is_open(&self, ring_pair: usize) -> bool {
+        self.ring_pairs[ring_pair].left > 0
     }
 
     /// Counts a message that went in, to an actor with this type id.
     #[inline]
-    pub fn count(&mut self, lane: usize, to: TypeId) {
-        let (cost, lane) = (self.costs.of(to), &mut self.lanes[lane]);
-        lane.left = lane.left.saturating_sub(cost);
-        lane.backlog.add(cost);
+    pub fn count(&mut self, ring_pair: usize, to: TypeId) {
+        let (cost, ring_pair) = (self.costs.of(to), &mut self.ring_pairs[ring_pair]);
+        ring_pair.left = ring_pair.left.saturating_sub(cost);
+        ring_pair.backlog.add(cost);
     }
 
     /// Learns how long messages take from what the device has counted.
@@ -144,55 +145,55 @@ impl FlowControl {
 
     /// Has all queues be looked at before the next message.
     pub fn look_again(&mut self) {
-        self.lanes.iter_mut().for_each(|lane| lane.left = 0);
+        self.ring_pairs.iter_mut().for_each(|ring_pair| ring_pair.left = 0);
     }
 
-    /// Decides about a new message of a client, by the state of its lane's queue. `senders` returns the clients of some of the
-    /// lane's last messages, of as many as it is told, each with the type id that the message went to.
+    /// Decides about a new message of a client, by the state of its ring pair's queue. `senders` returns the clients of some of the
+    /// ring pair's last messages, of as many as it is told, each with the type id that the message went to.
     pub fn look(
         &mut self,
-        lane: usize,
+        ring_pair: usize,
         (client, to): (u32, TypeId),
         now: Instant,
         queue: RingPairQueue,
         senders: impl FnOnce(u64) -> Vec<(u32, TypeId)>,
     ) -> Entry {
-        let FlowControl { policy, lanes, costs, slowed } = self;
-        let lane = &mut lanes[lane];
+        let FlowControl { policy, ring_pairs, costs, slowed } = self;
+        let ring_pair = &mut ring_pairs[ring_pair];
         match policy.overflow {
             Overflow::Block => {}
             Overflow::DropOldest if queue.waiting >= policy.handed_over => return Entry::Waits,
             Overflow::DropOldest => {
                 // As many as there is room for, if they cost the least.
-                lane.left = (policy.handed_over - queue.waiting) * LEAST_NS;
+                ring_pair.left = (policy.handed_over - queue.waiting) * LEAST_NS;
                 return Entry::Open;
             }
             // The policy applies where there is no room at all.
             Overflow::DropNewest | Overflow::Reject => {
-                lane.left = u64::MAX;
+                ring_pair.left = u64::MAX;
                 return Entry::Open;
             }
         }
-        let waiting = lane.adapt(now, &queue, policy);
+        let waiting = ring_pair.adapt(now, &queue, policy);
         let (high, low) = (policy.high_percent, policy.low_percent);
         let room = queue.room * high / 100;
-        let is_full = match lane.full {
-            Some(_) => waiting > lane.mark(low) || queue.waiting > queue.room * low / 100,
-            None => waiting >= lane.mark(high) || queue.waiting >= room,
+        let is_full = match ring_pair.full {
+            Some(_) => waiting > ring_pair.mark(low) || queue.waiting > queue.room * low / 100,
+            None => waiting >= ring_pair.mark(high) || queue.waiting >= room,
         };
         if (!is_full || queue.waiting < WAITING_MIN.min(room)) && !queue.is_throttled {
-            lane.full = None;
-            lane.left = lane.mark(high).saturating_sub(waiting).min((room - queue.waiting) * LEAST_NS).max(1);
+            ring_pair.full = None;
+            ring_pair.left = ring_pair.mark(high).saturating_sub(waiting).min((room - queue.waiting) * LEAST_NS).max(1);
             return Entry::Open;
         }
-        let is_new = lane.full.is_none();
-        let full = lane.full.get_or_insert_with(|| Full { since: now, by: Vec::new(), others: 0 });
+        let is_new = ring_pair.full.is_none();
+        let full = ring_pair.full.get_or_insert_with(|| Full { since: now, by: Vec::new(), others: 0 });
         if now.saturating_duration_since(full.since) >= policy.refuse_after {
-            let above = waiting.saturating_sub(lane.mark(low)).max(1);
-            let again_in = Duration::from_secs(above.checked_div(lane.per_second).unwrap_or(u64::MAX));
+            let above = waiting.saturating_sub(ring_pair.mark(low)).max(1);
+            let again_in = Duration::from_secs(above.checked_div(ring_pair.per_second).unwrap_or(u64::MAX));
             return Entry::Refused { again_in: again_in.clamp(Duration::from_secs(1), Duration::from_secs(60)) };
         }
-        if is_new || full.others > lane.window / 16 {
+        if is_new || full.others > ring_pair.window / 16 {
             let fillers = fillers(senders(queue.waiting).into_iter().map(|(client, to)| (client, costs.of(to))));
             *slowed += fillers.iter().filter(|filler| !full.by.contains(filler)).count() as u64;
             full.by.extend(fillers);
@@ -209,15 +210,15 @@ impl FlowControl {
     /// `slots`.
     pub fn wanted_room(&self, slots: u32) -> u32 {
         let between = self.policy.high_percent.saturating_sub(self.policy.low_percent);
-        let full = self.lanes.iter().filter(|lane| lane.full.is_some());
-        let wanted = full.map(|lane| (lane.messages * between / 100).max(1)).min().unwrap_or(u64::MAX);
+        let full = self.ring_pairs.iter().filter(|ring_pair| ring_pair.full.is_some());
+        let wanted = full.map(|ring_pair| (ring_pair.messages * between / 100).max(1)).min().unwrap_or(u64::MAX);
         let handed_over = (self.policy.overflow == Overflow::DropOldest).then_some(self.policy.handed_over / 2);
         wanted.min(handed_over.unwrap_or(u64::MAX)).min(u64::from(slots / 4)) as u32
     }
 
-    /// Returns how many messages may wait at least, of the lanes that have been looked at.
+    /// Returns how many messages may wait at least, of the ring pairs that have been looked at.
     pub fn window(&self) -> Option<u64> {
-        self.lanes.iter().map(|lane| lane.messages).filter(|messages| *messages > 0).min()
+        self.ring_pairs.iter().map(|ring_pair| ring_pair.messages).filter(|messages| *messages > 0).min()
     }
 
     /// Returns how often clients were made to wait.
@@ -226,7 +227,7 @@ impl FlowControl {
     }
 }
 
-impl Lane {
+impl RingPair {
     fn mark(&self, percent: u64) -> u64 {
         self.window / 100 * percent
     }
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn who_filled_a_queue_waits_and_nobody_else() {
+    fn only_the_client_that_filled_a_queue_waits() {
         let (mut flow, now) = (flow(), Instant::now());
         // Client 1 has sent most of what waits, client 2 a little.
         let senders = |_| sent(90, 10);
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn who_sends_what_takes_long_waits_for_it_and_nobody_else() {
+    fn only_the_client_whose_messages_take_long_waits_for_them() {
         let (mut flow, now) = (flow(), Instant::now());
         let mut pushed = 1_000;
         (0..pushed).for_each(|_| flow.count(0, FAST));
@@ -334,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_that_is_behind_closes_its_lane_however_little_waits_there() {
+    fn a_worker_that_is_behind_closes_its_ring_pair_however_little_waits_there() {
         let (mut flow, now) = (flow(), Instant::now());
         let behind = RingPairQueue { is_throttled: true, ..queue(3, 0) };
         assert_eq!(flow.look(0, (1, FAST), now, queue(3, 0), |_| sent(1, 0)), Entry::Open);

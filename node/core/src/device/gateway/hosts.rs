@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 
-use ringhold_cluster::failpoint;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::link::{Link, Reading};
 use ringhold_kernels::message::{Header, Reason};
@@ -10,8 +9,7 @@ use ringhold_kernels::suspects::{self, Suspect};
 use ringhold_kernels::telemetry::Pulse;
 use ringhold_storage::dead_letters::Strike;
 
-use super::{DeviceGateway, KeptLane, Loss, Outcome, Undelivered, is_ask};
-use crate::runtime::failpoint::Failpoint;
+use super::{DeviceGateway, Loss, Outcome, is_ask};
 
 impl DeviceGateway {
     /// Handles the loss of the host: collects what it had sent, and answers the asks that were lost with it with an error. What
@@ -20,32 +18,12 @@ impl DeviceGateway {
         self.has_host = false;
         while self.collect(out) > 0 {}
         let readings = self.link.read();
-        let mut kept = self.kept.as_mut();
-        failpoint!(Failpoint::KeepsHeld => kept = None);
-        if let Some(kept) = kept {
-            // What was held is not covered, and will be produced again.
-            kept.lanes.iter_mut().for_each(|lane| lane.held.clear());
-        }
-        self.holds_all = self.ends;
+        self.journal.lose_host();
         // Not `finished`, which is ahead while a batch runs: the results of the batch are lost with it.
         let begun: u64 = readings.iter().map(|r| r.accepted + r.sent + r.away_waiting).sum();
         let finished: u64 = readings.iter().map(|r| r.finished_published).sum();
-        let mut queued = HashSet::new();
-        let mut note = |header: &Header, _: &[u8]| {
-            if is_ask(header) {
-                queued.insert(header.from().key.0);
-            }
-        };
-        self.link.for_each_waiting(&mut note);
-        self.waiting.for_each(&mut note);
-        self.blocked.for_each(&mut note);
-        let forgotten = |key: &u64| self.kept.is_none() && !queued.contains(key);
-        let mut lost: Vec<u64> = self.pending.asks.iter().copied().filter(forgotten).collect();
-        // A set has no order, and a run must be reproducible.
-        lost.sort_unstable();
-        if self.kept.is_none() {
-            lost.extend(std::mem::take(&mut self.pending.later).into_keys());
-        }
+        // With checkpoints, the next host handles them.
+        let lost = if self.journal.is_on() { Vec::new() } else { self.take_lost_asks() };
         for key in &lost {
             self.pending.asks.remove(key);
             self.pending.fail(*key, Reason::StateLost, self.clock, out);
@@ -62,6 +40,24 @@ impl DeviceGateway {
         Loss { actors, in_hand: begun.saturating_sub(finished), hands, in_hand_now, timers, asks: lost.len() as u64 }
     }
 
+    /// Returns the asks that the lost host had taken, and forgets those of them that actors had kept for later.
+    fn take_lost_asks(&mut self) -> Vec<u64> {
+        let mut queued = HashSet::new();
+        let mut note = |header: &Header, _: &[u8]| {
+            if is_ask(header) {
+                queued.insert(header.from().key.0);
+            }
+        };
+        self.link.for_each_waiting(&mut note);
+        self.queues.for_each_droppable(&mut note);
+        self.queues.for_each_blocked(&mut note);
+        let mut lost: Vec<u64> = self.pending.asks.difference(&queued).copied().collect();
+        // A set has no order, and a run must be reproducible.
+        lost.sort_unstable();
+        lost.extend(std::mem::take(&mut self.pending.later).into_keys());
+        lost
+    }
+
     /// Returns the actors whose messages the workers run now.
     pub fn hands(&self) -> Vec<ActorId> {
         self.link.read().iter().filter(|r| is_busy(r)).map(hand).collect()
@@ -74,7 +70,7 @@ impl DeviceGateway {
         if self.closed.replace(reason).is_some() {
             return;
         }
-        if self.kept.is_some() {
+        if self.journal.is_on() {
             // The next start of the node resumes from it, but present askers need not wait for that.
             let mut asks: Vec<u64> = self.pending.asks.drain().collect();
             asks.extend(std::mem::take(&mut self.pending.later).into_keys());
@@ -82,71 +78,37 @@ impl DeviceGateway {
             asks.into_iter().for_each(|key| self.pending.fail(key, reason, self.clock, out));
             return;
         }
-        let DeviceGateway { link, waiting, transit, blocked, pending, .. } = self;
-        let mut give_up = |header: &Header, payload: &[u8]| {
-            pending.count(reason);
-            if is_ask(header) {
-                pending.asks.remove(&header.from().key.0);
-            }
-            out.letters.push(Undelivered::new(header, payload, reason));
-        };
-        link.for_each_waiting(&mut give_up);
-        for queue in [transit, blocked, waiting] {
-            queue.drain(|header, payload| {
-                give_up(header, payload);
-                true
-            });
-        }
+        let mut give_up =
+            |header: &Header, payload: &[u8]| out.letters.push(self.pending.abandon(header, payload, reason));
+        self.link.for_each_waiting(&mut give_up);
+        self.queues.drain(give_up);
     }
 
     /// Starts the term of a new host, from the last checkpoint if the device makes any.
     pub fn begin_term(&mut self) -> u64 {
         self.has_host = true;
-        let Some(kept) = &mut self.kept else { return self.link.begin_term() };
-        suspects::write(self.link.segment(), &kept.poison.suspects(), kept.poison.take_careful());
-        let term = self.link.begin_restored_term(kept.keeping.epoch);
-        self.start_over();
+        if !self.journal.is_on() {
+            return self.link.begin_term();
+        }
+        suspects::write(self.link.segment(), &self.poison.suspects(), self.poison.take_careful());
+        let term = self.link.begin_restored_term(self.journal.epoch());
+        self.journal.rewind(&self.link);
         term
     }
 
-    /// Marks everything retained as not yet given to the host of the present term.
-    fn start_over(&mut self) {
-        for (number, lane) in self.kept.iter_mut().flat_map(|kept| &mut kept.lanes).enumerate() {
-            lane.log.rewind();
-            (lane.log_base, lane.ring_base) = (lane.log.next(), self.link.pushed(number));
-        }
-    }
-
     /// Starts the next term in a segment beside the present one, whose host runs on: the new host starts up and waits for its
-    /// initial state. See [`DeviceGateway::go_on`].
+    /// initial state. See [`DeviceGateway::switch_host`].
     pub fn begin_beside(&self, beside: &mut Link) -> u64 {
-        let kept = self.kept.as_ref().expect("only a device with checkpoints changes its segment");
-        suspects::write(beside.segment(), &kept.poison.suspects(), false);
+        suspects::write(beside.segment(), &self.poison.suspects(), false);
         beside.set_term(self.link.term());
-        beside.begin_restored_term(kept.keeping.epoch)
+        beside.begin_restored_term(self.journal.epoch())
     }
 
-    /// Switches to another segment, which may be for hosts of another kind. The last host must be lost. What is retained for the
-    /// old lanes moves to the new ones: messages of one sender to one actor are in one lane of each.
+    /// Switches to another segment, which may be for hosts of another kind. The last host must be lost.
     pub fn switch_segment(&mut self, mut link: Link) -> Link {
         assert!(!self.has_host, "a device runs in one segment at a time");
-        let kept = self.kept.as_mut().expect("only a device with checkpoints changes its segment");
-        let shape = *link.segment().shape();
-        let mut lanes: Vec<KeptLane> = (0..link.ring_pairs()).map(|_| KeptLane::default()).collect();
-        for lane in &mut kept.lanes {
-            lane.log.rewind();
-            failpoint!(Failpoint::LeavesBehind => if lane.log.peek().is_some() { lane.log.sent() });
-            while let Some((header, payload)) = lane.log.peek() {
-                let to = link
-                    .ring_pair_of(header.to().key)
-                    .expect("an actor of this device has a lane in each of its segments");
-                lanes[to].log.push(&header, payload);
-                lane.log.sent();
-            }
-        }
-        kept.lanes = lanes;
-        self.flow.reset(link.ring_pairs());
-        self.waiting_max = shape.ingress_slots as usize * shape.workers as usize;
+        self.journal.switch_segment(&link);
+        self.queues.switch_segment(&link);
         if link.term() < self.link.term() {
             link.set_term(self.link.term());
         }
@@ -154,16 +116,15 @@ impl DeviceGateway {
     }
 
     /// Makes the host of the new segment, which has been started already, the device's host.
-    pub fn go_on(&mut self) {
+    pub fn switch_host(&mut self) {
         self.has_host = true;
-        self.start_over();
+        self.journal.rewind(&self.link);
     }
 
-    /// Records that a host crashed by its own fault with these messages in hand. Returns those that will not be run again;
-    /// without checkpoints, none is run again in any case.
+    /// Records that a host crashed by its own fault with these messages in hand. Returns those that will not be run again.
     pub fn strike(&mut self, hands: &[Suspect], at_us: u64, how: &str) -> Vec<Suspect> {
         let strike = Strike { at_us, term: self.link.term(), how: how.into() };
-        self.kept.as_mut().map_or_else(Vec::new, |kept| kept.poison.strike(hands, &strike))
+        self.poison.strike(hands, &strike)
     }
 }
 

@@ -5,7 +5,7 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, split_first};
 use tokio::time::Instant;
 
-use super::{DeviceGateway, push};
+use super::DeviceGateway;
 
 /// The messages of a client that no earlier connection has carried.
 #[derive(Clone, Copy, Debug)]
@@ -30,27 +30,25 @@ impl DeviceGateway {
         now: Hlc,
         is_plain: impl Fn(&Header) -> bool,
     ) -> &'a [u8] {
-        let waits = !self.transit.is_empty() || !self.waiting.is_empty() || self.moving.is_some();
-        if waits || self.closed.is_some() || self.refuses_actors || self.keeps_too_much(Some(at)) {
+        let waits = !self.queues.is_clear() || self.moving.is_some();
+        if waits || self.closed.is_some() || self.refuses_actors || self.journal.is_full(self.lanes.bytes(), Some(at)) {
             return batch;
         }
-        if self.link.is_throttled() {
-            self.flow.look_again();
-        }
-        let DeviceGateway { link, kept, pending, clock, flow, .. } = self;
+        self.queues.follow_throttle(&self.link);
+        let DeviceGateway { link, journal, pending, clock, queues, .. } = self;
         let Some(mut lane) = pending.clients.in_order(new.client, new.connection) else { return batch };
         let mut rest = batch;
         while let Some((mut header, payload, after)) = split_first(rest)
             && header.is(Kind::Tell)
             && is_plain(&header)
         {
-            if link.ring_pair_of(header.to().key).is_none_or(|lane| !flow.is_open(lane)) {
+            if link.ring_pair_of(header.to().key).is_none_or(|ring| !queues.flow().is_open(ring)) {
                 break;
             }
             let number = whole_number(new.near, session_and_number(header.from()).1);
             *clock = clock.tick(now);
             header.hlc = clock.0;
-            if number <= new.after || !lane.is_new(number) || push(link, kept, flow, &header, payload).is_err() {
+            if number <= new.after || !lane.is_new(number) || queues.push(link, journal, &header, payload).is_err() {
                 break;
             }
             lane.take(number, now.us());
@@ -64,17 +62,17 @@ impl DeviceGateway {
     /// [`DeviceGateway::let_in_taken`] after the last.
     #[inline]
     pub fn accept_tells<'a>(&mut self, batch: &'a [u8], is_here: impl Fn(&Header) -> bool) -> &'a [u8] {
-        if !self.transit.is_empty() || self.moving.is_some() || self.closed.is_some() {
+        if self.queues.has_transit() || self.moving.is_some() || self.closed.is_some() {
             return batch;
         }
-        let DeviceGateway { link, kept, flow, clock, .. } = self;
+        let DeviceGateway { link, journal, queues, clock, .. } = self;
         let mut rest = batch;
         while let Some((header, payload, after)) = split_first(rest)
             && !header.is_for_gateway()
             && is_here(&header)
         {
             *clock = clock.merge(Hlc(header.hlc));
-            if push(link, kept, flow, &header, payload).is_err() {
+            if queues.push(link, journal, &header, payload).is_err() {
                 break;
             }
             rest = after;

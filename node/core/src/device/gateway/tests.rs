@@ -7,7 +7,7 @@ use ringhold_kernels::bell::Bell;
 use ringhold_kernels::checkpoint::{self, Cut, Record};
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{append, split_first};
-use ringhold_kernels::outbox::Owners;
+use ringhold_kernels::outbox::{Owners, shard_of};
 use ringhold_kernels::segment::{Segment, Shape};
 
 use tokio::time::Instant;
@@ -22,16 +22,20 @@ const SLOTS: u32 = 4;
 
 /// Returns a gateway to a device with one worker and no host.
 fn gateway(overflow: Overflow) -> (Arc<Segment>, DeviceGateway) {
-    gateway_that_keeps(overflow, None)
+    gateway_with(overflow, None, Arc::new(Shards::of_devices(1)))
 }
 
-fn gateway_that_keeps(overflow: Overflow, keeping: Option<Keeping>) -> (Arc<Segment>, DeviceGateway) {
+fn gateway_with(
+    overflow: Overflow,
+    retention: Option<Retention>,
+    shards: Arc<Shards>,
+) -> (Arc<Segment>, DeviceGateway) {
     let shape = Shape { ingress_slots: SLOTS, egress_slots: 64, ..Shape::default() };
     let segment = Segment::create(shape, 0, &Owners::all_here(1)).unwrap();
     let bell: Arc<dyn Bell> = Arc::new(NotifyBell::default());
     let link = Link::new(segment.clone(), Arc::new(vec![bell]));
     let policy = Policy { overflow, ..Policy::from(&Queues::default()) };
-    (segment, DeviceGateway::new(link, policy, keeping, std::iter::empty()))
+    (segment, DeviceGateway::new(link, policy, retention, shards, std::iter::empty()))
 }
 
 fn message(kind: Kind, ticket: u32) -> Header {
@@ -132,7 +136,7 @@ fn what_no_slot_takes_is_a_dead_letter_and_holds_nothing_up() {
         };
         assert_eq!(payload[..], large, "it is whole");
         assert_eq!(gateway.admit(&header, &large, None, Hlc(1), &mut letters), Admitted::Refused(Reason::TooLarge));
-        assert_eq!((gateway.waits(), gateway.unhandled()[&Reason::TooLarge]), (0, 2));
+        assert_eq!((gateway.queues.undroppable(), gateway.unhandled()[&Reason::TooLarge]), (0, 2));
         assert!(admit(&mut gateway, message(Kind::Tell, 0)).is_empty());
     }
 }
@@ -140,14 +144,14 @@ fn what_no_slot_takes_is_a_dead_letter_and_holds_nothing_up() {
 #[test]
 fn a_start_gives_up_what_its_checkpoint_holds_that_no_slot_takes() {
     let shards = Arc::new(Shards::of_devices(1));
-    let keeping = Keeping { retained_bytes_max: 1 << 20, committed: HashSet::new(), epoch: 1, shards };
-    let (_segment, mut gateway) = gateway_that_keeps(Overflow::Block, Some(keeping));
+    let retention = Retention { retained_bytes_max: 1 << 20, committed: HashSet::new(), epoch: 1 };
+    let (_segment, mut gateway) = gateway_with(Overflow::Block, Some(retention), shards.clone());
     let mut out = Outcome::default();
     for (kind, len) in [(Kind::Tell, 61), (Kind::Ask, 61), (Kind::Tell, 60)] {
         let header = Header::new(kind, ActorId::new(TypeId(1), Key(1)), client_id(3, 5), len, Hlc(1));
         let mut body = Vec::new();
         append(&mut body, &header, &vec![7; len]);
-        gateway.take_up(&Record::Node { kind: node_record::ADMITTED, body: &body }, &mut out).unwrap();
+        gateway.restore(&Record::Node { kind: node_record::ADMITTED, body: &body }, &mut out).unwrap();
     }
     let [Undelivered { payload, reason: Reason::TooLarge, .. }] = &out.letters[..] else {
         panic!("there is one letter")
@@ -155,7 +159,7 @@ fn a_start_gives_up_what_its_checkpoint_holds_that_no_slot_takes() {
     assert_eq!((payload.len(), gateway.unhandled()[&Reason::TooLarge], gateway.pending.asks.len()), (61, 2, 0));
     gateway.begin_term();
     gateway.let_in();
-    assert_eq!((gateway.unsent(), gateway.link().pushed(0)), (0, 1), "nothing waits behind them");
+    assert_eq!((gateway.journal.unsent(), gateway.link().pushed(0)), (0, 1), "nothing waits behind them");
 }
 
 #[test]
@@ -200,14 +204,14 @@ fn a_gateway_without_a_device_lets_nothing_in_and_gives_each_message_up_once() {
 fn what_is_sent_to_shards_that_move_gets_its_number_once_their_owner_is_known() {
     let shards = Arc::new(Shards::of_devices(3));
     let (retained_bytes_max, committed) = (1 << 20, HashSet::new());
-    let keeping = Keeping { retained_bytes_max, committed, epoch: 0, shards: shards.clone() };
-    let (_segment, mut gateway) = gateway_that_keeps(Overflow::Block, Some(keeping));
+    let retention = Retention { retained_bytes_max, committed, epoch: 0 };
+    let (_segment, mut gateway) = gateway_with(Overflow::Block, Some(retention), shards.clone());
     let key = (0..).map(Key).find(|key| shards.of(*key) == 1).unwrap();
     let moving: ShardSet = [shard_of(key)].into_iter().collect();
     let mut body = Vec::new();
     append(&mut body, &Header::new(Kind::Tell, ActorId::new(TypeId(1), key), ActorId::default(), 0, Hlc(1)), &[]);
     let held = Record::Node { kind: node_record::HELD, body: &body };
-    gateway.take_up(&held, &mut Outcome::default()).unwrap();
+    gateway.restore(&held, &mut Outcome::default()).unwrap();
 
     let checkpoint = |gateway: &mut DeviceGateway, epoch| {
         let (mut part, mut out) = (Vec::new(), Outcome::default());
@@ -216,13 +220,13 @@ fn what_is_sent_to_shards_that_move_gets_its_number_once_their_owner_is_known() 
         let has_it = checkpoint::records(&part).any(|record| record.unwrap() == held);
         (has_it, out.numbered.iter().map(|away| (away.device, away.number)).collect::<Vec<_>>())
     };
-    gateway.defer(7, &moving);
+    gateway.journal.unnumbered.defer(7, &moving);
     assert!(!gateway.wants_checkpoint());
     for epoch in [1, 2] {
         assert_eq!(checkpoint(&mut gateway, epoch), (true, vec![]), "each checkpoint has it, without a number");
     }
     shards.give(&moving, 2);
-    gateway.decide(7);
+    gateway.journal.unnumbered.decide(7);
     assert!(gateway.wants_checkpoint());
     assert_eq!(checkpoint(&mut gateway, 3), (false, vec![(2, 1)]));
 }

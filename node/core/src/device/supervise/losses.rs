@@ -26,14 +26,14 @@ impl Supervision {
         let now = self.now();
         let mut out = Outcome::default();
         // What comes out now goes behind what the pump has in hand.
-        let carry = device.carry.lock();
+        let carry = device.pump.hold();
         let loss = device.gateway.lock().lose(&mut out);
         self.outlet.carry(&device, &mut out);
         drop(carry);
         // Release a trial's checkpoint, or the next host could not start. Only after `lose` has dropped the output that was held
         // for it, and that will be produced again.
         self.call_off_cut();
-        let Some(checkpointer) = &device.checkpointer else {
+        if !device.checkpointing.is_on() {
             return tracing::error!(
                 device = device.name,
                 actors = loss.actors,
@@ -49,8 +49,8 @@ impl Supervision {
                 loss.asks,
                 device.describe(&loss.hands),
             );
-        };
-        checkpointer.staged.notify_one();
+        }
+        device.checkpointing.wake_collector();
         if let Some(recovering) = &mut self.recovering {
             recovering.gone = recovering.since.elapsed();
         }
@@ -64,7 +64,7 @@ impl Supervision {
                 );
             }
         }
-        let epoch = device.gateway.lock().epoch();
+        let epoch = device.gateway.lock().journal.epoch();
         tracing::error!(
             device = device.name,
             epoch,
@@ -90,7 +90,7 @@ impl Supervision {
     /// Records that a host runs with the state that the last one left.
     pub(super) fn recovered(&mut self) {
         let Some(Recovering { since, from, why, moved, gone, launched }) = self.recovering.take() else { return };
-        let Some(checkpointer) = &self.device.checkpointer else { return };
+        let Some(checkpointer) = self.device.checkpointing.get() else { return };
         let (took, to) = (since.elapsed(), self.device.serving.lock().name.clone());
         tracing::info!(
             device = self.device.name,

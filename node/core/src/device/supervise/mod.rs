@@ -10,7 +10,6 @@ mod losses;
 mod trial;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ringhold_cluster::network;
@@ -26,8 +25,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::breaker::{self, Breakers, Verdict};
 use super::gateway::Outcome;
 use super::host::DeviceHost;
+use super::lifecycle::Request;
 use super::observed_time::ObservedTime;
-use super::quiesce::Quiescence;
+use super::quiesce::Step;
 use super::supervisor::{Beat, Effect, Event, Limits, Over, Remedy, State, Supervisor};
 use super::{Device, Error, LEAVE_TIMEOUT, Outlet};
 use crate::config::DeviceKind;
@@ -68,12 +68,9 @@ enum HostEvent {
     Event(Event),
     /// The host on trial has ended.
     Tried(Over),
-    /// An operator asked for a retry.
-    Retry,
-    /// An operator asked for the device to leave the backend that runs it.
-    Leave,
+    Request(Request),
     /// The device must quiesce, because its shards move.
-    Stand,
+    Quiesce,
 }
 
 struct Supervision {
@@ -84,14 +81,14 @@ struct Supervision {
     breakers: Breakers,
     supervisor: Supervisor,
     /// The time by which hosts are judged.
-    looks: ObservedTime,
+    observed: ObservedTime,
     trial: Option<Trial>,
     /// The next host is of this backend.
     next: Option<usize>,
     recovering: Option<Recovering>,
     /// The device has been up, or has state from before. One that never ran does not start on another backend than the configured
     /// one.
-    has_been: bool,
+    has_run: bool,
     origin: Instant,
     restored: u64,
     /// How the last host ended.
@@ -116,16 +113,16 @@ impl Device {
         let mut seed = [0; 8];
         self.network.random(&mut seed);
         let supervisor = Supervisor::new(backends[0].limits.clone(), u64::from_le_bytes(seed), Duration::ZERO);
-        let has_been = self.gateway.lock().epoch() > 0;
-        let mut care = Supervision {
-            has_been,
+        let has_run = self.gateway.lock().journal.epoch() > 0;
+        let mut supervision = Supervision {
+            has_run,
             device: self,
             outlet,
             failure,
             backends,
             breakers,
             supervisor,
-            looks: ObservedTime::new(BEAT_EVERY, Duration::ZERO),
+            observed: ObservedTime::new(BEAT_EVERY, Duration::ZERO),
             trial: None,
             next: None,
             recovering: None,
@@ -135,8 +132,8 @@ impl Device {
             clock_pauses: 0,
             next_start: "node_start",
         };
-        care.begin_where_it_can();
-        care.run().await;
+        supervision.skip_unusable_backends();
+        supervision.run().await;
     }
 }
 
@@ -150,7 +147,7 @@ impl Supervision {
     }
 
     /// Skips backends that are not available from the start.
-    fn begin_where_it_can(&mut self) {
+    fn skip_unusable_backends(&mut self) {
         while let Some(why) = &self.backends[self.next.unwrap_or(0)].unusable {
             let name = &self.backends[self.next.unwrap_or(0)].name;
             tracing::error!(device = self.device.name, "{name} is not available: {why}");
@@ -162,14 +159,14 @@ impl Supervision {
     }
 
     async fn run(&mut self) {
-        let (mut effects, mut stood) = (vec![Effect::Launch], false);
+        let (mut effects, mut resumes) = (vec![Effect::Launch], false);
         loop {
             let mut event = None;
             // What a host starts from is known once no checkpoint is in progress. While the device is quiesced none is, and the
             // migration that holds this lock waits for the host.
             let device = self.device.clone();
-            let no_checkpoint = match &device.checkpointer {
-                Some(checkpointer) if effects.contains(&Effect::Launch) && !stood => {
+            let no_checkpoint = match device.checkpointing.get() {
+                Some(checkpointer) if effects.contains(&Effect::Launch) && !resumes => {
                     Some(checkpointer.one.lock().await)
                 }
                 _ => None,
@@ -178,15 +175,15 @@ impl Supervision {
                 event = self.apply(effect).or(event);
             }
             drop(no_checkpoint);
-            self.has_gone_on();
+            device.quiescence.end_quiescence(self.supervisor.state());
             self.publish();
-            if self.device.ended.load(SeqCst) {
+            if self.device.lifecycle.has_ended() {
                 self.abandon_trial().await;
-                return self.device.over.notify_one();
+                return self.device.lifecycle.announce_end();
             }
             let event = match event {
                 Some(event) => event,
-                None => match self.happens().await {
+                None => match self.next_event().await {
                     HostEvent::Event(event) => event,
                     HostEvent::Tried(over) => {
                         self.call_off_cut();
@@ -194,43 +191,46 @@ impl Supervision {
                         self.retry_failed(trial.backend, over);
                         Event::Tick
                     }
-                    HostEvent::Retry => {
+                    HostEvent::Request(Request::Stop) => Event::Stop,
+                    HostEvent::Request(Request::Retry) => {
                         self.retry();
                         Event::Tick
                     }
-                    HostEvent::Leave => {
+                    HostEvent::Request(Request::LeaveBackend) => {
                         self.leave();
                         Event::Tick
                     }
-                    HostEvent::Stand => {
-                        self.stand().await;
+                    HostEvent::Quiesce => {
+                        self.quiesce().await;
                         Event::Tick
                     }
                 },
             };
             if let (Event::Up, State::Starting { since }) = (&event, self.supervisor.state()) {
-                let took = self.looks.look(self.now()) - *since;
+                let took = self.observed.look(self.now()) - *since;
                 let pid = {
-                    let mut known = self.device.known.lock();
-                    known.start = took;
-                    known.pid
+                    let mut report = self.device.report.lock();
+                    report.start = took;
+                    report.pid
                 };
                 tracing::info!(device = self.device.name, pid, took_ms = took.as_millis(), "device is up");
-                self.has_been = true;
+                self.has_run = true;
                 self.recovered();
             }
-            let event = self.judge(event);
-            stood = matches!(event, Event::GoOn);
-            effects = self.supervisor.step(self.looks.look(self.now()), event);
+            let event = self.report_failure(event);
+            resumes = matches!(event, Event::Resume);
+            effects = self.supervisor.step(self.observed.look(self.now()), event);
             if matches!(self.supervisor.state(), State::Running { .. }) {
                 self.follow_trial().await;
             }
         }
     }
 
-    async fn happens(&mut self) -> HostEvent {
-        if let Some(happened) = self.look_whether_still() {
-            return happened;
+    async fn next_event(&mut self) -> HostEvent {
+        match self.device.quiescence.next_step(self.supervisor.state(), || self.device.checkpointing.is_busy()) {
+            Some(Step::Quiesce) => return HostEvent::Quiesce,
+            Some(Step::Resume) => return HostEvent::Event(Event::Resume),
+            None => {}
         }
         let pause = match (self.supervisor.state(), &self.trial) {
             (State::Running { .. } | State::Stuck { .. } | State::Quiescence | State::GivenUp { .. }, None) => {
@@ -247,82 +247,50 @@ impl Supervision {
                     biased;
                     over = current.host.over() => Some(HostEvent::Event(Event::Over(over))),
                     over = tried.host.over() => Some(HostEvent::Tried(over)),
-                    () = self.device.stop.notified() => Some(HostEvent::Event(Event::Stop)),
-                    () = self.device.retry.notified() => Some(HostEvent::Retry),
-                    () = self.device.leave_backend.notified() => Some(HostEvent::Leave),
-                    () = self.device.still_changed.notified() => None,
+                    request = self.device.lifecycle.next_request() => Some(HostEvent::Request(request)),
+                    () = self.device.quiescence.changed() => None,
                     () = sleep(pause) => None,
                 }
             }
             None => tokio::select! {
                 biased;
                 over = self.backends[current].host.over() => Some(HostEvent::Event(Event::Over(over))),
-                () = self.device.stop.notified() => Some(HostEvent::Event(Event::Stop)),
-                () = self.device.retry.notified() => Some(HostEvent::Retry),
-                () = self.device.leave_backend.notified() => Some(HostEvent::Leave),
-                () = self.device.still_changed.notified() => None,
+                request = self.device.lifecycle.next_request() => Some(HostEvent::Request(request)),
+                () = self.device.quiescence.changed() => None,
                 () = sleep(pause) => None,
             },
         };
-        over.unwrap_or_else(|| HostEvent::Event(self.look()))
-    }
-
-    /// Returns what to do about a device whose shards move.
-    fn look_whether_still(&self) -> Option<HostEvent> {
-        let device = &self.device;
-        let mut still = device.still.lock();
-        match (*still, self.supervisor.state()) {
-            (Quiescence::Wanted, State::Running { .. } | State::Starting { .. }) => Some(HostEvent::Stand),
-            (Quiescence::GoesOn, State::Quiescence) => Some(HostEvent::Event(Event::GoOn)),
-            // The migration has released the device without saying so.
-            (Quiescence::Stands, State::Quiescence) if !device.is_making_checkpoint() => {
-                *still = Quiescence::GoesOn;
-                Some(HostEvent::Event(Event::GoOn))
-            }
-            _ => None,
-        }
+        over.unwrap_or_else(|| HostEvent::Event(self.poll_host()))
     }
 
     /// Ends the host, whose last checkpoint has everything that was visible outside, and starts no other until one is asked for.
-    async fn stand(&mut self) {
+    async fn quiesce(&mut self) {
         let device = self.device.clone();
         let backend = &mut self.backends[self.breakers.current()];
         end(backend, || _ = device.leave()).await;
         let mut out = Outcome::default();
         {
-            let _carry = device.carry.lock();
+            let _carry = device.pump.hold();
             let mut gateway = device.gateway.lock();
             gateway.lose(&mut out);
-            *device.still.lock() = Quiescence::Stands;
+            device.quiescence.mark_quiesced();
             drop(gateway);
             self.outlet.carry(&device, &mut out);
         }
         self.abandon_trial().await;
         self.next_start = "shards_moved";
-        self.supervisor.is_quiesced();
+        self.supervisor.mark_quiesced();
         tracing::info!(device = device.name, "device is quiesced while shards move");
     }
 
-    /// Records that a quiesced device runs again, or that its new host ended before it was up.
-    fn has_gone_on(&self) {
-        let mut still = self.device.still.lock();
-        let begins = matches!(
-            self.supervisor.state(),
-            State::Quiescence | State::Starting { .. } | State::Leaving { .. } | State::Killed { .. }
-        );
-        if *still == Quiescence::GoesOn && !begins {
-            *still = Quiescence::No;
-        }
-    }
-
     /// Polls the host.
-    fn look(&mut self) -> Event {
+    fn poll_host(&mut self) -> Event {
         let device = &self.device;
         let mut gateway = device.gateway.lock();
         match self.supervisor.state() {
             State::Starting { .. } if gateway.link().is_running() => Event::Up,
-            State::Starting { .. } if device.restored() != self.restored => {
-                self.restored = device.restored();
+            State::Starting { .. } if device.checkpointing.restored() != self.restored => {
+                self.restored = device.checkpointing.restored();
                 Event::Restoring
             }
             State::Running { .. } | State::Stuck { .. } if gateway.link().is_running() => {
@@ -338,7 +306,7 @@ impl Supervision {
                     }
                     self.clock_pauses = clock.pauses;
                 }
-                let awaited = device.checkpointer.as_ref().and_then(|checkpointer| *checkpointer.awaited.lock());
+                let awaited = device.checkpointing.awaited();
                 Event::Beats(gateway.readings().iter().map(|reading| Beat::of(reading, awaited)).collect())
             }
             _ => Event::Tick,
@@ -346,14 +314,14 @@ impl Supervision {
     }
 
     /// Reports a failed host to the circuit breakers, and notes which backend the device continues on.
-    fn judge(&mut self, event: Event) -> Event {
+    fn report_failure(&mut self, event: Event) -> Event {
         let over = match &event {
             Event::Over(over) | Event::LaunchFailed(over) => over.clone(),
             _ => return event,
         };
         // It may have been up for less than a poll interval.
-        self.has_been |= self.device.gateway.lock().link().is_running();
-        if matches!(self.supervisor.state(), State::Stopping { .. } | State::Stopped) || !self.has_been {
+        self.has_run |= self.device.gateway.lock().link().is_running();
+        if matches!(self.supervisor.state(), State::Stopping { .. } | State::Stopped) || !self.has_run {
             return event;
         }
         let why = self.supervisor.condemned().unwrap_or(&over.how).to_owned();
@@ -397,7 +365,7 @@ impl Supervision {
                 self.failure.fail(why);
                 None
             }
-            Effect::GoesOn => {
+            Effect::Unstuck => {
                 tracing::info!(
                     device = device.name,
                     "the device continues: the handler that it was stuck in has returned"
@@ -426,11 +394,11 @@ impl Supervision {
                 None
             }
             Effect::AskToEnd => {
-                match device.is_handed_over() {
+                match device.lifecycle.is_handed_over() {
                     // What it does from now on has no effect outside.
                     true => {
                         device.gateway.lock().link().stop_at_once();
-                        self.supervisor.kill_at(self.looks.now() + LEAVE_TIMEOUT);
+                        self.supervisor.kill_at(self.observed.now() + LEAVE_TIMEOUT);
                     }
                     false => device.gateway.lock().link().stop(),
                 }
@@ -447,7 +415,7 @@ impl Supervision {
     fn launch(&mut self) -> Event {
         let device = self.device.clone();
         if let Some(to) = self.next.take()
-            && let Err(e) = self.take_up(to)
+            && let Err(e) = self.switch_backend(to)
         {
             tracing::error!(device = device.name, "{e}");
             // The present segment was made for another backend.
@@ -458,14 +426,10 @@ impl Supervision {
             let mut gateway = device.gateway.lock();
             (gateway.begin_term(), gateway.link().segment().clone())
         };
-        if device.checkpointer.is_some() {
-            restore(&device, term);
-        }
+        restore(&device, term);
         match self.backends[self.breakers.current()].host.start(&segment) {
             Ok(pid) => {
-                let mut known = device.known.lock();
-                (known.pid, known.started) = (pid, Instant::now());
-                *known.starts.entry(std::mem::replace(&mut self.next_start, "ended")).or_default() += 1;
+                device.report.lock().host_started(pid, std::mem::replace(&mut self.next_start, "ended"));
                 tracing::debug!(device = device.name, pid, term, "device host started");
                 if let Some(recovering) = &mut self.recovering {
                     recovering.launched = recovering.since.elapsed();
@@ -482,7 +446,7 @@ impl Supervision {
     }
 
     /// Switches the device to a new segment, for hosts of this backend. The last host must be lost.
-    fn take_up(&mut self, to: usize) -> Result<(), Error> {
+    fn switch_backend(&mut self, to: usize) -> Result<(), Error> {
         let device = self.device.clone();
         let link =
             self.backends[to].link(&device.name, &device.registry, &device.deal(self.backends[to].shape.workers))?;
@@ -511,7 +475,7 @@ impl Supervision {
         // Deliver the workers' last output before the tasks that deliver it end.
         let device = &self.device;
         let mut out = Outcome::default();
-        let carry = device.carry.lock();
+        let carry = device.pump.hold();
         let loss = {
             let mut gateway = device.gateway.lock();
             let loss = gateway.lose(&mut out);
@@ -520,7 +484,7 @@ impl Supervision {
         };
         self.outlet.carry(device, &mut out);
         drop(carry);
-        if device.checkpointer.is_none() && loss.in_hand + loss.timers + loss.asks > 0 {
+        if !device.checkpointing.is_on() && loss.in_hand + loss.timers + loss.asks > 0 {
             tracing::error!(
                 device = device.name,
                 messages = loss.in_hand,
@@ -529,7 +493,7 @@ impl Supervision {
                 "device host did not exit cleanly: its unfinished work is lost",
             );
         }
-        device.ended.store(true, SeqCst);
+        device.lifecycle.mark_ended();
     }
 
     fn publish(&mut self) {
@@ -561,14 +525,14 @@ impl Supervision {
         };
         let backends = self.backends.iter().enumerate().map(backend).collect();
         let state = if self.device.is_quiesced() { DeviceState::Restarting } else { state };
-        let mut known = self.device.known.lock();
-        (known.state, known.backends) = (state, backends);
-        known.restarts = supervisor.restarts;
+        let mut report = self.device.report.lock();
+        (report.state, report.backends) = (state, backends);
+        report.restarts = supervisor.restarts;
         // How the last host ended is worth knowing while this one runs.
         if !detail.is_empty() {
             self.ended_how = detail;
         }
-        known.detail = match self.device.is_quiesced() {
+        report.detail = match self.device.is_quiesced() {
             true => "it is quiesced while shards move".into(),
             false => self.ended_how.clone(),
         };
@@ -588,11 +552,13 @@ async fn end(backend: &mut Backend, ask: impl FnOnce()) {
     backend.host.over().await;
 }
 
-/// Sends the host of this term its initial state, in a task of its own. The task ends once all is sent, or with the term.
+/// Sends the host of this term its initial state, if the device makes checkpoints. A task of its own does that, and ends once all
+/// is sent, or with the term.
 fn restore(device: &Arc<Device>, term: u64) {
+    let Some(checkpointer) = device.checkpointing.get().cloned() else { return };
     let device = device.clone();
     tokio::spawn(async move {
-        if let Err(e) = device.clone().restore(term).await {
+        if let Err(e) = device.restore(&checkpointer, term).await {
             tracing::error!(device = device.name, "the last checkpoint cannot be read: {e}");
         }
     });

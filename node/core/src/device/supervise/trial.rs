@@ -7,7 +7,6 @@ use std::time::Duration;
 use ringhold_cluster::wire::DeviceState;
 use ringhold_kernels::link::Link;
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
 
 use super::super::checkpointer;
 use super::super::checkpointer::CutToMove;
@@ -33,12 +32,12 @@ impl Supervision {
     /// Starts a host of a preferred backend if a trial is due, and moves the device to it once it is up.
     pub(super) async fn follow_trial(&mut self) {
         let now = self.now();
-        let looked = self.looks.now();
+        let looked = self.observed.now();
         if matches!(self.supervisor.state(), State::Running { since, .. } if looked >= *since + PROVEN_AFTER) {
             self.breakers.proven();
         }
         let Some(trial) = &mut self.trial else {
-            if self.device.checkpointer.is_some()
+            if self.device.checkpointing.is_on()
                 && let Some(backend) = self.breakers.trial(now)
             {
                 self.begin_trial(backend);
@@ -126,13 +125,13 @@ impl Supervision {
         let from = self.breakers.current();
         let mut out = Outcome::default();
         // Before the device is reported to run on the other backend: the host that it leaves still runs.
-        device.known.lock().state = DeviceState::Restarting;
+        device.report.lock().state = DeviceState::Restarting;
         let mut left = {
-            let _carry = device.carry.lock();
+            let _carry = device.pump.hold();
             let mut gateway = device.gateway.lock();
             gateway.lose(&mut out);
             let left = gateway.switch_segment(link);
-            gateway.go_on();
+            gateway.switch_host();
             self.serve(backend);
             drop(gateway);
             self.outlet.carry(&device, &mut out);
@@ -141,12 +140,8 @@ impl Supervision {
         restore(&device, term);
         drop(cut);
         self.breakers.trial_succeeded(backend, self.now());
-        self.supervisor.taken_over(self.looks.now(), self.backends[backend].limits.clone());
-        {
-            let mut known = device.known.lock();
-            (known.pid, known.started) = (pid, Instant::now());
-            *known.starts.entry("backend_changed").or_default() += 1;
-        }
+        self.supervisor.taken_over(self.observed.now(), self.backends[backend].limits.clone());
+        device.report.lock().host_started(pid, "backend_changed");
         let (to, from_name) = (&self.backends[backend].name, &self.backends[from].name);
         tracing::info!(device = device.name, pid, "moving from {from_name} to {to}");
         self.recovering = Some(Recovering {

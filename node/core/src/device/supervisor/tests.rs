@@ -80,7 +80,7 @@ fn a_host_that_cannot_be_killed_is_stuck_until_its_handler_returns() {
     let effects = s.step(at(6_000), beats(true, 7));
     assert!(matches!(&effects[..], [Effect::Stuck(why)] if why.contains("held one message")), "{effects:?}");
     assert_eq!(s.step(at(60_000), beats(true, 7)), vec![], "it is reported once");
-    assert_eq!(s.step(at(61_000), beats(true, 8)), vec![Effect::GoesOn]);
+    assert_eq!(s.step(at(61_000), beats(true, 8)), vec![Effect::Unstuck]);
     assert!(matches!(s.state(), State::Running { .. }));
     let effects = s.step(at(66_000), beats(true, 8));
     assert!(matches!(&effects[..], [Effect::Stuck(_)]), "{effects:?}");
@@ -166,17 +166,17 @@ fn a_device_that_is_not_to_be_trusted_is_never_started_again() {
 #[test]
 fn a_device_that_stands_still_begins_again_when_it_is_to_and_has_not_failed() {
     let mut s = running();
-    assert_eq!(s.step(at(5), Event::GoOn), vec![], "it runs");
-    s.is_quiesced();
+    assert_eq!(s.step(at(5), Event::Resume), vec![], "it runs");
+    s.mark_quiesced();
     for event in [Event::Tick, beats(true, 1), Event::Over("late".into()), Event::Up] {
         assert_eq!(s.step(at(60_000), event), vec![]);
     }
-    assert_eq!(s.step(at(60_001), Event::GoOn), vec![Effect::Launch]);
+    assert_eq!(s.step(at(60_001), Event::Resume), vec![Effect::Launch]);
     s.step(at(60_002), Event::Up);
     s.step(at(60_003), Event::Over("crash".into()));
     assert_eq!(s.step(at(60_003), Event::Tick), vec![Effect::Launch], "the first failure");
     assert_eq!(s.restarts, 1, "a quiesced device was not restarted");
-    s.is_quiesced();
+    s.mark_quiesced();
     assert_eq!(s.step(at(60_004), Event::Stop), vec![Effect::Ended]);
 }
 

@@ -159,7 +159,7 @@ impl LaneReceiver<'_> {
                 Ok(None) | Err(_) => return Ok(()),
             }
             // If a device does not keep up, stop reading: the other node retains what it has.
-            while self.router.devices().iter().any(|device| device.gateway.lock().waits() > WAITING_MAX) {
+            while self.router.devices().iter().any(|device| device.gateway.lock().queues.undroppable() > WAITING_MAX) {
                 sleep(LOOK_EVERY).await;
             }
         }
@@ -190,7 +190,7 @@ impl LaneReceiver<'_> {
         for (from, _) in self.router.cluster.state().devices_of(self.node) {
             for device in self.router.devices() {
                 let gateway = device.gateway.lock();
-                let (taken, covered) = (gateway.taken_from(from), gateway.covered_from(from));
+                let (taken, covered) = (gateway.lanes.taken(from), gateway.covered_from(from));
                 marks.push(DeviceMark { from, to: device.number, taken, covered: covered.min(taken) });
             }
         }

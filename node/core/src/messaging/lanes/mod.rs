@@ -324,13 +324,13 @@ impl Router {
         letters: &mut Vec<Undelivered>,
     ) -> bool {
         // Mark and deliver in one step: a checkpoint must not contain one without the other.
-        if !gateway.takes(numbered.from, numbered.number) {
+        if !gateway.lanes.takes(numbered.from, numbered.number) {
             return true;
         }
         match self.routes.device_of(header.to()) {
             Some(now) if now == usize::from(device.index) => gateway.pass_on(header, payload, letters),
             // Its shard has moved since it was numbered.
-            None if gateway.forwards(header, payload) => device.look_for_early(gateway),
+            None if gateway.forwards(header, payload) => device.checkpointing.hurry_if_wanted(gateway),
             _ => return false,
         }
         true
@@ -389,7 +389,7 @@ impl Router {
                 (None, None) if self.routes.is_to_run(away.device) => {}
                 // The device no longer exists, so no node will ever acknowledge the message.
                 (None, None) => {
-                    from.gateway.lock().cover_away(away.device, away.number);
+                    from.gateway.lock().lanes.cover(away.device, away.number);
                     self.pass_on_one(Envelope::default(), &away.header, &away.payload, &mut letters);
                 }
             }
@@ -492,7 +492,7 @@ impl Router {
             {
                 let mut out = lane.out.lock();
                 for device in self.devices() {
-                    for away in device.gateway.lock().kept_after(number, 0) {
+                    for away in device.gateway.lock().lanes.kept_after(number, 0) {
                         let numbered = Some(Numbered { from: device.number, to: number, number: away.number });
                         out.push(Envelope { numbered, ..Envelope::default() }, &away.header, &away.payload);
                     }
@@ -525,10 +525,10 @@ impl Router {
         let mut elsewhere = Vec::new();
         let mut nodes = self.lanes.nodes.write();
         for other in self.devices() {
-            let kept: Vec<Away> = other.gateway.lock().kept_after(device.number, 0).cloned().collect();
+            let kept: Vec<Away> = other.gateway.lock().lanes.kept_after(device.number, 0).cloned().collect();
             let mut gateway = device.gateway.lock();
             for Away { number, header, payload, .. } in kept {
-                if !gateway.takes(other.number, number) {
+                if !gateway.lanes.takes(other.number, number) {
                     continue;
                 }
                 match self.shards().of(header.to().key) == device.index {

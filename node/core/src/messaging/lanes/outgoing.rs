@@ -178,7 +178,7 @@ impl LaneSender {
             let gateway = device.gateway.lock();
             for to in nodes.iter().filter(|(_, node)| **node == lane.node).map(|(to, _)| *to) {
                 let taken = marks.iter().find(|mark| (mark.from, mark.to) == (device.number, to));
-                for away in gateway.kept_after(to, taken.map_or(0, |mark| mark.taken)) {
+                for away in gateway.lanes.kept_after(to, taken.map_or(0, |mark| mark.taken)) {
                     let numbered = Some(Numbered { from: device.number, to, number: away.number });
                     out.push(Envelope { numbered, ..Envelope::default() }, &away.header, &away.payload);
                 }
@@ -194,8 +194,8 @@ impl LaneSender {
         for mark in marks {
             if let Some(place) = self.router.routes.place_of(mark.from) {
                 let mut gateway = self.router.devices()[place].gateway.lock();
-                gateway.skip_away(mark.to, mark.taken);
-                gateway.cover_away(mark.to, mark.covered);
+                gateway.lanes.skip(mark.to, mark.taken);
+                gateway.lanes.cover(mark.to, mark.covered);
             }
         }
     }

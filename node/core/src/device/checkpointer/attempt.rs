@@ -1,0 +1,323 @@
+//! One attempt at a checkpoint: the device is cut, the cut is collected and stored, and what was held for it is released.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use ringhold_kernels::checkpoint::{self, Cut, Record, Splitter};
+use ringhold_storage::checkpoints::{self, About, Draft, Part, Type};
+use tokio::time::{Instant, sleep};
+
+use super::{Checkpointer, Error};
+use crate::device::gateway::Outcome;
+use crate::device::switch::{Carried, Leaving, LeavingPart, Switch};
+use crate::device::{Device, Outlet};
+use crate::membership::shards::ShardSet;
+
+/// How much of a cut is collected at a time, from each ring pair.
+const COLLECT_BYTES: usize = 1 << 20;
+/// How often a cut is polled in any case, because a bell may be missed.
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+
+impl Checkpointer {
+    /// Makes a checkpoint, at which the device may `switch` to other shards. The caller holds [`Checkpointer::one`].
+    pub(in crate::device) async fn checkpoint(
+        &self,
+        device: &Device,
+        outlet: &dyn Outlet,
+        switch: Option<&mut Switch>,
+    ) -> Result<(), Error> {
+        let made = match self.throw_away_open_cut(device).await {
+            Ok(()) => self.make(device, outlet, switch).await,
+            ended => ended,
+        };
+        if let Err(Error::Store(_)) = made {
+            self.refused.lock().get_or_insert_with(Instant::now);
+        }
+        if let Err(Error::HostEnded) = made {
+            // The next host has made no cut.
+            *self.open.lock() = None;
+            *self.whole_next.lock() = false;
+        }
+        made
+    }
+
+    /// Discards the rest of a cut whose checkpoint failed in the store: it is not part of the next one.
+    async fn throw_away_open_cut(&self, device: &Device) -> Result<(), Error> {
+        let Some((term, epoch)) = *self.open.lock() else { return Ok(()) };
+        let mut thrown = Vec::new();
+        loop {
+            {
+                let mut gateway = device.gateway.lock();
+                if !gateway.has_host() {
+                    return Err(Error::HostEnded);
+                }
+                let link = gateway.link();
+                if link.term() != term {
+                    // It is gone with its host.
+                    *self.open.lock() = None;
+                    return Ok(());
+                }
+                let ring_pairs = 0..link.ring_pairs();
+                // Each ring pair, whether another is complete or not.
+                let whole = ring_pairs
+                    .filter(|ring_pair| link.collect_cut(*ring_pair, epoch, &mut thrown, COLLECT_BYTES))
+                    .count();
+                if whole == link.ring_pairs() {
+                    *self.open.lock() = None;
+                    return Ok(());
+                }
+            }
+            thrown.clear();
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    async fn make(&self, device: &Device, outlet: &dyn Outlet, mut switch: Option<&mut Switch>) -> Result<(), Error> {
+        let began = Instant::now();
+        // If the workers cannot switch, the shards that leave are taken from a full cut.
+        let switches = device.serving.lock().switches;
+        let leaving = switch.as_mut().and_then(|switch| switch.leaving.take());
+        let whole = *self.whole_next.lock() || self.stale.load(SeqCst) || (leaving.is_some() && !switches);
+        let cut_us = device.network.steady_us();
+        let (epoch, base, ring_pairs, mut down) = {
+            let mut gateway = device.gateway.lock();
+            if !gateway.has_host() || !gateway.link().is_running() {
+                return Err(Error::HostEnded);
+            }
+            let base = gateway.journal.epoch();
+            let epoch = self.next_epoch.fetch_add(1, SeqCst);
+            let whole = whole || base == 0;
+            let down = match &switch {
+                Some(switch) if switches => {
+                    gateway.link().ask_switch(epoch, whole, &switch.owners);
+                    switch.down(gateway.link(), epoch)
+                }
+                _ => {
+                    gateway.link().ask_cut(epoch, whole);
+                    VecDeque::new()
+                }
+            };
+            // Until this cut has a checkpoint, no checkpoint contains what it took from the lists of changes.
+            *self.open.lock() = Some((gateway.link().term(), epoch));
+            *self.whole_next.lock() = true;
+            gateway.journal.expect_checkpoint(began, self.figures.lock().took);
+            (epoch, (!whole).then_some(base), gateway.link().ring_pairs(), down)
+        };
+        let mut parts: Vec<Collecting> = (0..ring_pairs).map(|_| Collecting::default()).collect();
+        let (store, name) = (self.options.store.clone(), self.stored_as.clone());
+        let mut draft = self.run(move || store.begin(&name, epoch, base)).await;
+        let (mut bytes, mut noted) = (0u64, None);
+        let awaiting = Awaiting(&self.awaited);
+        while parts.iter().any(|part| !part.whole) {
+            {
+                let mut gateway = device.gateway.lock();
+                if !gateway.has_host() {
+                    return Err(Error::HostEnded);
+                }
+                // The workers wait for what arrives, and make no cut before they have it.
+                for (ring_pair, down) in down.iter_mut().enumerate().filter(|(_, down)| !down.is_empty()) {
+                    let sent = gateway.link().send_down(ring_pair, down);
+                    down.drain(..sent);
+                }
+                for (ring_pair, part) in parts.iter_mut().enumerate().filter(|(_, part)| !part.whole) {
+                    part.whole = gateway.link().collect_cut(ring_pair, epoch, &mut part.bytes, COLLECT_BYTES);
+                }
+                // Where shards move, what comes for them meanwhile moves too.
+                if noted.is_none() && switch.is_none() && parts.iter().any(|part| !part.bytes.is_empty()) {
+                    noted = Some(gateway.note_cut());
+                }
+            }
+            let collected: usize = parts.iter().map(|part| part.bytes.len()).sum();
+            if collected == 0 {
+                awaiting.more_than(bytes);
+                let look_every = if down.iter().all(Vec::is_empty) { LOOK_EVERY } else { Duration::from_millis(1) };
+                tokio::select! {
+                    biased;
+                    () = self.staged.notified() => {}
+                    () = sleep(look_every) => {}
+                }
+                continue;
+            }
+            awaiting.nothing();
+            bytes += collected as u64;
+            for part in &mut parts {
+                part.look(leaving.as_ref().map(|leaving| &leaving.shards))?;
+            }
+            let mut taken: Vec<Vec<u8>> = parts.iter_mut().map(|part| std::mem::take(&mut part.bytes)).collect();
+            draft = match draft {
+                Ok(mut draft) => {
+                    let append = move || {
+                        for (ring_pair, bytes) in taken.drain(..).enumerate().filter(|(_, bytes)| !bytes.is_empty()) {
+                            draft.append(Part::RingPair(ring_pair as u32), &bytes)?;
+                        }
+                        Ok::<Draft, checkpoints::Error>(draft)
+                    };
+                    self.run(append).await
+                }
+                // What leaves exists nowhere else: the whole cut is collected, though there will be no checkpoint of it.
+                Err(e) if switch.is_some() => Err(e),
+                Err(e) => return Err(e.into()),
+            };
+        }
+        // The end of a cut may be reported after its last bytes, which leaves this set.
+        drop(awaiting);
+        *self.open.lock() = None;
+        let mut opened = false;
+        if let Some(switch) = &mut switch {
+            switch.done = true;
+            switch.left = parts.iter_mut().map(|part| std::mem::take(&mut part.left)).collect();
+            // Before anything that may wait for the disk.
+            opened = switch.opens;
+            switch.opened = opened.then(Instant::now);
+            if switch.returns {
+                // The next checkpoint is a full one.
+                return Ok(());
+            }
+        }
+        if draft.is_err() && opened {
+            device.gateway.lock().open_shards();
+            outlet.room();
+        }
+        let mut draft = draft?;
+        let cuts: Vec<Cut> = parts.iter().map(|part| part.cut.expect("a whole part ends with its cut")).collect();
+        let (mut out, mut part) = (Outcome::default(), Vec::new());
+        let (adopted, pause) = {
+            // What came out before the cut goes behind what the pump took out earlier and has not delivered yet.
+            let _carry = device.pump.hold();
+            let mut gateway = device.gateway.lock();
+            if !gateway.has_host() {
+                return Err(Error::HostEnded);
+            }
+            gateway.close_cut(&cuts, noted, &mut part, &mut out);
+            if let (Some(Leaving { shards, adoption, carried }), Some(switch)) = (leaving, &switch) {
+                // If the receiver is gone, the migration was cancelled.
+                let _ = carried.send(Carried::new(adoption, cut_us, &shards, &switch.left, &gateway.write_leaving()));
+            }
+            let adopted = gateway.journal.closing_adopted();
+            if opened {
+                gateway.open_shards();
+            }
+            let pause = Duration::from_nanos(gateway.link().pause_ns());
+            drop(gateway);
+            outlet.carry(device, &mut out);
+            (adopted, pause)
+        };
+        if opened {
+            outlet.room();
+        }
+        bytes += part.len() as u64;
+        let about = About {
+            at_us: device.network.steady_us(),
+            types: device.registry.types().iter().map(Type::from).collect(),
+            ring_pairs: ring_pairs as u32,
+            node: adopted.to_le_bytes().into(),
+        };
+        let finish = move || {
+            draft.append(Part::Node, &part)?;
+            draft.finish(about)
+        };
+        let committed = match self.run(finish).await {
+            Ok(written) => {
+                // After a failure the next one is likely, and replicas need nothing that never becomes durable here.
+                if let Some(copies) = &self.options.copies
+                    && self.refused.lock().is_none()
+                {
+                    copies.begin();
+                }
+                self.run(move || written.commit()).await
+            }
+            Err(why) => Err(why),
+        };
+        let (committed, manifest) = match committed {
+            Ok(manifest) => (self.copied().await, Some(manifest)),
+            Err(why) => (Err(why.into()), None),
+        };
+        let adopted_before = {
+            let mut gateway = device.gateway.lock();
+            let before = gateway.adoptions.durable();
+            self.releasing.store(committed.is_ok(), SeqCst);
+            match &committed {
+                Ok(()) => gateway.commit(&mut out),
+                Err(_) => gateway.give_back(),
+            }
+            gateway.let_in();
+            before
+        };
+        if committed.is_err() {
+            self.sweep(manifest).await;
+            return committed;
+        }
+        outlet.carry(device, &mut out);
+        self.releasing.store(false, SeqCst);
+        outlet.committed(device);
+        outlet.room();
+        let took = began.elapsed();
+        *self.whole_next.lock() = false;
+        if base.is_none() {
+            self.stale.store(false, SeqCst);
+        }
+        if adopted > adopted_before {
+            let (store, name) = (self.options.store.clone(), self.stored_as.clone());
+            if let Err(e) = self.run(move || store.forget_adoptions(&name, adopted)).await {
+                tracing::warn!(device = device.name, "adoptions that a checkpoint contains could not be deleted: {e}");
+            }
+        }
+        *self.refused.lock() = None;
+        {
+            let mut figures = self.figures.lock();
+            figures.count += 1;
+            (figures.epoch, figures.bytes, figures.pause) = (epoch, bytes, pause);
+            (figures.at, figures.took, figures.failed) = (Some(Instant::now()), took, None);
+        }
+        self.sweep(manifest).await;
+        Ok(())
+    }
+}
+
+/// Tells the supervisor how much of a cut has arrived while more is awaited. Dropping it ends that, however the attempt at a
+/// checkpoint ends: a device that sends nothing, and from which nothing is awaited, has not stalled.
+struct Awaiting<'a>(&'a Mutex<Option<u64>>);
+
+impl Awaiting<'_> {
+    fn more_than(&self, bytes: u64) {
+        *self.0.lock() = Some(bytes);
+    }
+
+    fn nothing(&self) {
+        *self.0.lock() = None;
+    }
+}
+
+impl Drop for Awaiting<'_> {
+    fn drop(&mut self) {
+        self.nothing();
+    }
+}
+
+/// What has arrived of one ring pair's part of a cut.
+#[derive(Default)]
+struct Collecting {
+    bytes: Vec<u8>,
+    splitter: Splitter,
+    cut: Option<Cut>,
+    whole: bool,
+    /// The part of it that leaves.
+    left: LeavingPart,
+}
+
+impl Collecting {
+    fn look(&mut self, leaving: Option<&ShardSet>) -> Result<(), checkpoint::Error> {
+        let Collecting { cut, left, .. } = self;
+        self.splitter.feed(&self.bytes, |record, bytes| {
+            if let Record::Cut(found) = record {
+                *cut = Some(found);
+            }
+            if let Some(leaving) = leaving {
+                left.look(leaving, &record, bytes);
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,54 @@
+//! How far the shards that have moved to a device have got on their way into its checkpoints.
+
+/// The number of the last adoption at each stage.
+#[derive(Default)]
+pub struct Adoptions {
+    /// The last that exists.
+    latest: u64,
+    /// The last that the device's host has taken over.
+    taken: u64,
+    /// The last that a durable checkpoint contains.
+    durable: u64,
+}
+
+impl Adoptions {
+    /// Sets the last adoption that the restored checkpoint contains. Call it before the first host starts.
+    pub fn restore(&mut self, number: u64) {
+        (self.taken, self.durable) = (number, number);
+    }
+
+    /// Records that this adoption exists.
+    pub(super) fn begin(&mut self, number: u64) {
+        self.latest = number;
+    }
+
+    /// Records that the device's host has taken over this adoption, and that checkpoints contain it from now on.
+    pub fn mark_taken(&mut self, number: u64) {
+        self.taken = self.taken.max(number);
+    }
+
+    /// Records that a checkpoint with the adoptions up to this one is durable.
+    pub(super) fn commit(&mut self, number: u64) {
+        self.durable = number;
+    }
+
+    /// Returns the last adoption that the host has taken over.
+    pub fn taken(&self) -> u64 {
+        self.taken
+    }
+
+    /// Returns the last adoption that a durable checkpoint contains.
+    pub fn durable(&self) -> u64 {
+        self.durable
+    }
+
+    /// Returns the last adoption that a durable checkpoint contains, if there is a later one.
+    pub fn missing_after(&self) -> Option<u64> {
+        (self.latest > self.durable).then_some(self.durable)
+    }
+
+    /// Whether a durable checkpoint contains all of them.
+    pub(super) fn are_durable(&self) -> bool {
+        self.durable == self.latest.max(self.taken)
+    }
+}

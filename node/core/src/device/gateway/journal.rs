@@ -1,0 +1,498 @@
+//! What a gateway retains, holds back and commits, so that its device can resume from the last checkpoint.
+//!
+//! Input is *retained* until a durable checkpoint covers it, and replayed to the next host. Output that must not be seen twice is
+//! *held* until then. The journal of a device without checkpoints has no logs: it retains and holds nothing, and every question
+//! about it has the answer of an empty journal.
+
+use std::collections::{HashSet, VecDeque};
+use std::time::Duration;
+
+use ringhold_cluster::failpoint;
+use ringhold_kernels::checkpoint::Cut;
+use ringhold_kernels::id::TypeId;
+use ringhold_kernels::link::{Link, Refused};
+use ringhold_kernels::message::{Header, Kind};
+use ringhold_kernels::outbox::{SHARDS, shard_of};
+use tokio::time::Instant;
+
+use super::moves::ShardMove;
+use super::node_record;
+use super::pace::Pace;
+use super::unnumbered::{Message, Unnumbered};
+use crate::device::lanes::{Away, DeviceLanes};
+use crate::device::retained::Retained;
+use crate::membership::shards::Shards;
+use crate::runtime::failpoint::Failpoint;
+
+/// Above this many bytes of messages, only a sample is counted by shard.
+const SAMPLE_BYTES: usize = 4 << 20;
+
+/// How a gateway retains what its device may have to process again.
+#[derive(Clone, Debug, Default)]
+pub struct Retention {
+    /// Bytes of messages that it retains before it admits no more from outside until there is a checkpoint.
+    pub retained_bytes_max: usize,
+    /// The actor types whose output is released only once the checkpoint that covers it is durable.
+    pub committed: HashSet<TypeId>,
+    /// The checkpoint that the first host starts from; 0 is the empty one of a new device.
+    pub epoch: u64,
+}
+
+/// See the module's documentation.
+#[derive(Default)]
+pub struct Journal {
+    pub unnumbered: Unnumbered,
+    retention: Retention,
+    /// One for each pair of rings in the segment; none if the device makes no checkpoints.
+    logs: Vec<RingLog>,
+    pace: Pace,
+    /// A cut whose checkpoint is being made durable.
+    closing: Option<Closing>,
+    hold: Hold,
+    /// The next checkpoint is the last: output held for it is released when the device starts from it.
+    is_last: bool,
+}
+
+/// Which output is held.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Hold {
+    /// That of committed types, and of shards that leave.
+    #[default]
+    Committed,
+    /// All: the device is about to continue from its next checkpoint, on another host.
+    All,
+    /// All, whatever host the device has: the node is stopping.
+    ToEnd,
+}
+
+/// What is retained and held of one pair of rings.
+#[derive(Default)]
+struct RingLog {
+    input: Retained,
+    /// The log index of the first message that the present host was given, and that message's number in the ring.
+    log_base: u64,
+    ring_base: u64,
+    /// Output that waits for the checkpoint that covers it.
+    held: VecDeque<Held>,
+}
+
+/// An output message, and its number in the egress ring.
+struct Held {
+    in_ring: u64,
+    header: Header,
+    payload: Vec<u8>,
+}
+
+/// How far a journal had got at one moment.
+pub(super) struct Position {
+    /// For each ring, the log index of the next message.
+    ends: Vec<u64>,
+    forwarded: u64,
+}
+
+/// What a checkpoint covers once it is durable. Each `usize` is the index of a ring.
+#[derive(Default)]
+struct Closing {
+    epoch: u64,
+    /// For each ring of the cut, the log index of the first message that the device had not taken.
+    marks: Vec<(usize, u64)>,
+    /// Output that was held for it.
+    outputs: Vec<(usize, Held)>,
+    /// Messages for actors of other devices, each with its number in the egress ring.
+    away: Vec<(usize, u64, Away)>,
+    /// Messages for other devices that an earlier checkpoint contained without a sequence number.
+    again: Vec<Away>,
+    /// Messages to other devices from shards that are about to leave: they move with the shards.
+    leaving: Vec<(usize, Held)>,
+    /// Messages to undecided shards.
+    undecided: Vec<(usize, Held)>,
+    adopted: u64,
+}
+
+/// What the journal needs of the rest of the gateway to close a cut.
+pub(super) struct CutContext<'a> {
+    pub link: &'a Link,
+    pub shards: &'a Shards,
+    pub lanes: &'a mut DeviceLanes,
+    pub moving: Option<&'a ShardMove>,
+    /// The asks that have no answer yet.
+    pub asks: &'a HashSet<u64>,
+    /// The last adoption that the cut contains.
+    pub adopted: u64,
+}
+
+/// What a durable checkpoint releases.
+pub(super) struct Released {
+    /// Answers and dead letters.
+    pub outputs: Vec<Message>,
+    /// Messages for other devices.
+    pub numbered: Vec<Away>,
+    /// Messages that move with the shards that leave.
+    pub leaving: Vec<Message>,
+    /// The last adoption that the checkpoint contains.
+    pub adopted: u64,
+}
+
+impl Journal {
+    /// Creates the journal of a device with so many pairs of rings. Without `retention`, the device makes no checkpoints.
+    pub(super) fn new(retention: Option<Retention>, rings: usize) -> Journal {
+        let Some(retention) = retention else { return Journal::default() };
+        Journal { retention, logs: empty_logs(rings), ..Journal::default() }
+    }
+
+    /// Whether the device makes checkpoints.
+    #[inline]
+    pub(super) fn is_on(&self) -> bool {
+        !self.logs.is_empty()
+    }
+
+    /// Returns the epoch of the last checkpoint.
+    pub fn epoch(&self) -> u64 {
+        self.retention.epoch
+    }
+
+    /// Pushes a message into a ring and retains it. The ring counts as full while earlier messages wait to be replayed.
+    #[inline]
+    pub(super) fn push(
+        &mut self,
+        link: &mut Link,
+        ring: usize,
+        header: &Header,
+        payload: &[u8],
+    ) -> Result<(), Refused> {
+        let Some(RingLog { input, .. }) = self.logs.get_mut(ring) else { return link.push_to(ring, header, payload) };
+        if input.unsent() > 0 {
+            return Err(Refused::Full);
+        }
+        link.push_to(ring, header, payload)?;
+        input.push_sent(header, payload);
+        Ok(())
+    }
+
+    /// Retains a message of the restored checkpoint, for the first host.
+    pub(super) fn restore(&mut self, ring: usize, header: &Header, payload: &[u8]) {
+        self.logs[ring].input.push(header, payload);
+    }
+
+    /// Marks everything retained as not yet given to the host of the present term.
+    pub(super) fn rewind(&mut self, link: &Link) {
+        for (ring, log) in self.logs.iter_mut().enumerate() {
+            log.input.rewind();
+            (log.log_base, log.ring_base) = (log.input.next(), link.pushed(ring));
+        }
+    }
+
+    /// Pushes the messages that an earlier host was given, as far as there is room.
+    pub(super) fn replay(&mut self, link: &mut Link) {
+        for RingLog { input, .. } in &mut self.logs {
+            while let Some((header, payload)) = input.peek()
+                && link.push(&header, payload).is_ok()
+            {
+                input.sent();
+            }
+        }
+    }
+
+    /// Returns how many messages an earlier host was given and the present one was not yet.
+    pub(super) fn unsent(&self) -> u64 {
+        self.logs.iter().map(|log| log.input.unsent()).sum()
+    }
+
+    /// Moves what is retained to the rings of another segment: messages of one sender to one actor are in one ring of each.
+    pub(super) fn switch_segment(&mut self, link: &Link) {
+        let mut logs = empty_logs(if self.is_on() { link.ring_pairs() } else { 0 });
+        for RingLog { input, .. } in &mut self.logs {
+            input.rewind();
+            failpoint!(Failpoint::LeavesBehind => if input.peek().is_some() { input.sent() });
+            while let Some((header, payload)) = input.peek() {
+                let to = link
+                    .ring_pair_of(header.to().key)
+                    .expect("an actor of this device has a ring in each of its segments");
+                logs[to].input.push(&header, payload);
+                input.sent();
+            }
+        }
+        self.logs = logs;
+    }
+
+    /// Returns the bytes of the input that is retained.
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        self.logs.iter().map(|log| log.input.bytes()).sum()
+    }
+
+    pub fn bytes_max(&self) -> usize {
+        self.retention.retained_bytes_max
+    }
+
+    /// Whether admission must wait for a checkpoint, with `away_bytes` retained for other devices. No policy drops anything for
+    /// that: the wait is short. Clients, whose messages come with a time, are slowed down before.
+    #[inline]
+    pub(super) fn is_full(&mut self, away_bytes: usize, client_at: Option<Instant>) -> bool {
+        if !self.is_on() {
+            return false;
+        }
+        let (bytes, most) = (self.bytes() + away_bytes, self.bytes_max());
+        match client_at {
+            Some(now) => !self.pace.allows(bytes, most, now),
+            None => bytes >= most,
+        }
+    }
+
+    /// Whether half of what may be retained is used. `away_bytes` count less, because a checkpoint does not release them.
+    pub(super) fn is_half_full(&self, away_bytes: usize) -> bool {
+        let most = self.bytes_max();
+        self.is_on() && self.bytes() >= (most.saturating_sub(away_bytes) / 2).max(most / 16)
+    }
+
+    /// Returns how many messages came in for each shard since about the last checkpoint; of many, only a sample is counted. It
+    /// costs nothing until it is called.
+    pub fn recent_by_shard(&self) -> Vec<u64> {
+        let (mut counts, one_in) = (vec![0; SHARDS], self.bytes() / SAMPLE_BYTES + 1);
+        self.logs.iter().for_each(|log| log.input.sample(one_in, |header| counts[shard_of(header.to().key)] += 1));
+        counts
+    }
+
+    /// Holds an output message if it has to wait for a checkpoint. Returns whether it does.
+    #[inline]
+    pub(super) fn hold(
+        &mut self,
+        ring: usize,
+        in_ring: u64,
+        header: &Header,
+        payload: &[u8],
+        moving: Option<&ShardMove>,
+    ) -> bool {
+        let holds =
+            self.is_on() && (self.hold != Hold::Committed || self.is_committed(header) || leaves(moving, header));
+        if holds {
+            self.logs[ring].held.push_back(Held { in_ring, header: *header, payload: payload.to_vec() });
+        }
+        holds
+    }
+
+    /// Whether this message is released only once it is covered. That depends on the type that sent it or, for a dead letter, on
+    /// the type that did not handle it.
+    pub(super) fn is_committed(&self, header: &Header) -> bool {
+        let by = if header.is(Kind::DeadLetter) { header.to() } else { header.from() };
+        let mut holds = self.retention.committed.contains(&by.type_id);
+        failpoint!(Failpoint::ReleasesEarly => holds = false);
+        holds
+    }
+
+    /// Holds all output from now on for the checkpoint from which the device is to continue: what is sent after the cut is
+    /// produced again. This ends when the host is lost, or with [`release_held`](super::DeviceGateway::release_held).
+    pub fn hold_all(&mut self) {
+        if !self.holds_to_end() {
+            self.hold = Hold::All;
+        }
+    }
+
+    /// Like [`Journal::hold_all`], but until the node has stopped, and also for hosts that start before that.
+    pub fn hold_to_end(&mut self) {
+        self.hold = Hold::ToEnd;
+    }
+
+    /// Whether all output is held until the node has stopped: only the last checkpoint is made from then on.
+    pub fn holds_to_end(&self) -> bool {
+        self.hold == Hold::ToEnd
+    }
+
+    /// Ends [`Journal::hold_all`].
+    pub(super) fn end_hold_all(&mut self) {
+        if !self.holds_to_end() {
+            self.hold = Hold::Committed;
+        }
+    }
+
+    /// Calls `release` with each held message that need not be held any more.
+    pub(super) fn release(&mut self, moving: Option<&ShardMove>, mut release: impl FnMut(&Header, &[u8])) {
+        if self.hold != Hold::Committed {
+            return;
+        }
+        for ring in 0..self.logs.len() {
+            for held in std::mem::take(&mut self.logs[ring].held) {
+                match leaves(moving, &held.header) || self.is_committed(&held.header) {
+                    true => self.logs[ring].held.push_back(held),
+                    false => release(&held.header, &held.payload),
+                }
+            }
+        }
+    }
+
+    /// Drops the output of a lost host: it is not covered, and will be produced again.
+    pub(super) fn lose_host(&mut self) {
+        let mut drops = true;
+        failpoint!(Failpoint::KeepsHeld => drops = false);
+        if drops {
+            self.logs.iter_mut().for_each(|log| log.held.clear());
+        }
+        self.end_hold_all();
+    }
+
+    /// Returns the headers of the messages that are held for the next checkpoint.
+    pub(super) fn held(&self) -> impl Iterator<Item = &Header> {
+        self.logs.iter().flat_map(|log| &log.held).map(|held| &held.header)
+    }
+
+    /// Whether any output waits for the next checkpoint.
+    pub fn holds_output(&self) -> bool {
+        self.logs.iter().any(|log| !log.held.is_empty()) || self.unnumbered.has_decided()
+    }
+
+    /// Whether no output is held or waits for a number, and no checkpoint is being made durable.
+    pub(super) fn is_settled(&self) -> bool {
+        self.held().next().is_none() && self.unnumbered.is_empty() && self.closing.is_none()
+    }
+
+    /// Notes that a checkpoint begins, and how long the last one took.
+    pub fn expect_checkpoint(&mut self, now: Instant, last_took: Duration) {
+        self.pace.expect(now, last_took);
+    }
+
+    /// Sets whether the next checkpoint is the last.
+    pub fn set_last(&mut self, is_last: bool) {
+        self.is_last = is_last;
+    }
+
+    pub(super) fn position(&self) -> Position {
+        Position { ends: self.logs.iter().map(|log| log.input.end()).collect(), forwarded: self.unnumbered.forwarded() }
+    }
+
+    /// Whether the cut has nothing that came after this position.
+    pub(super) fn precedes(&self, cuts: &[Cut], position: &Position) -> bool {
+        let came_before =
+            |cut: &Cut| self.logs[cut.ring_pair as usize].index(cut.ingress) <= position.ends[cut.ring_pair as usize];
+        position.forwarded == self.unnumbered.forwarded() && cuts.iter().all(came_before)
+    }
+
+    /// Closes a cut: calls `record` with the input up to `position` that the device had not taken, and with the output that is
+    /// held for the cut. What goes to other devices gets its sequence number instead.
+    pub(super) fn close(
+        &mut self,
+        cuts: &[Cut],
+        position: &Position,
+        CutContext { link, shards, lanes, moving, asks, adopted }: CutContext<'_>,
+        mut record: impl FnMut(u8, &Header, &[u8]),
+    ) {
+        // An earlier checkpoint has these, too.
+        moving.iter().flat_map(|moving| &moving.outs).for_each(|(header, payload)| {
+            record(node_record::HELD, header, payload);
+        });
+        let decided = self.unnumbered.take_decided(link, |header, payload| record(node_record::HELD, header, payload));
+        let mut number = |(header, payload): Message| lanes.number(shards.number_of(header.to().key), header, payload);
+        let again = decided.into_iter().map(&mut number).collect();
+        let epoch = cuts.first().map_or(0, |cut| cut.epoch);
+        let mut closing = Closing { epoch, again, adopted, ..Closing::default() };
+        for cut in cuts {
+            let ring = cut.ring_pair as usize;
+            let log = &mut self.logs[ring];
+            let mark = log.index(cut.ingress);
+            log.input.for_each_of(mark..position.ends[ring], |header, payload| {
+                record(node_record::ADMITTED, header, payload);
+            });
+            closing.marks.push((ring, mark));
+            while let Some(held) = log.held.pop_front_if(|held| held.in_ring < cut.egress) {
+                let header = &held.header;
+                let list = match header.is(Kind::Tell) {
+                    true if leaves(moving, header) => &mut closing.leaving,
+                    true if self.unnumbered.is_undecided(header.to().key) => &mut closing.undecided,
+                    true => {
+                        closing.away.push((ring, held.in_ring, number((held.header, held.payload))));
+                        continue;
+                    }
+                    // The ask has its answer already, from an actor that need not wait for this checkpoint.
+                    false if header.is_handed_on() && !asks.contains(&header.to().key.0) => continue,
+                    false => &mut closing.outputs,
+                };
+                record(node_record::HELD, header, &held.payload);
+                list.push((ring, held));
+            }
+        }
+        self.closing = Some(closing);
+    }
+
+    /// Returns the messages for other devices that the closed cut has numbered.
+    pub(super) fn closing_numbered(&self) -> impl Iterator<Item = &Away> {
+        self.closing.iter().flat_map(|cut| cut.again.iter().chain(cut.away.iter().map(|(_, _, away)| away)))
+    }
+
+    /// Returns the messages of the closed cut that move with the shards that leave.
+    pub(super) fn closing_leaving(&self) -> impl Iterator<Item = (&Header, &Vec<u8>)> {
+        self.closing.iter().flat_map(|cut| &cut.leaving).map(|(_, held)| (&held.header, &held.payload))
+    }
+
+    /// Returns the answers and dead letters that are held for the closed cut.
+    pub(super) fn closing_outputs(&self) -> impl Iterator<Item = (&Header, &Vec<u8>)> {
+        self.closing.iter().flat_map(|cut| &cut.outputs).map(|(_, held)| (&held.header, &held.payload))
+    }
+
+    /// Returns the last adoption that the closed cut contains.
+    pub fn closing_adopted(&self) -> u64 {
+        self.closing.as_ref().map_or(0, |closing| closing.adopted)
+    }
+
+    /// Whether any output waits for the checkpoint that is being made durable.
+    pub fn closes_output(&self) -> bool {
+        self.closing.as_ref().is_some_and(|cut| {
+            cut.outputs.len() + cut.away.len() + cut.again.len() + cut.leaving.len() + cut.undecided.len() > 0
+        })
+    }
+
+    /// Drops the input that the checkpoint of the closed cut covers, and returns what was held for it. `None` without a closed cut.
+    pub(super) fn commit(&mut self) -> Option<Released> {
+        let Closing { epoch, marks, mut outputs, away, again, leaving, undecided, adopted } = self.closing.take()?;
+        self.retention.epoch = epoch;
+        self.pace.end();
+        messages(undecided).for_each(|message| self.unnumbered.push(message));
+        // Output held for the last checkpoint is released once, where the device starts from it.
+        if self.is_last {
+            outputs.clear();
+        }
+        for (ring, mut mark) in marks {
+            let log = &mut self.logs[ring].input;
+            failpoint!(Failpoint::CoversLess => mark = mark.saturating_sub(2));
+            failpoint!(Failpoint::CoversMore => mark = log.next().min(mark + 2));
+            log.cover(mark);
+        }
+        let numbered = again.into_iter().chain(away.into_iter().map(|(_, _, away)| away)).collect();
+        Some(Released { outputs: messages(outputs).collect(), numbered, leaving: messages(leaving).collect(), adopted })
+    }
+
+    /// Reopens the closed cut, whose checkpoint failed. Its output is held for the next one if the device still `has_host`: another
+    /// host produces it again. Returns false if no cut was closed.
+    pub(super) fn roll_back(&mut self, has_host: bool) -> bool {
+        self.pace.end();
+        let Some(Closing { outputs, away, again, leaving, undecided, .. }) = self.closing.take() else { return false };
+        self.unnumbered.put_back(again.into_iter().map(|Away { header, payload, .. }| (header, payload)));
+        if has_host {
+            let away = away
+                .into_iter()
+                .map(|(ring, in_ring, Away { header, payload, .. })| (ring, Held { in_ring, header, payload }));
+            let mut held: Vec<_> = outputs.into_iter().chain(away).chain(leaving).chain(undecided).collect();
+            held.sort_by_key(|(_, held)| std::cmp::Reverse(held.in_ring));
+            held.into_iter().for_each(|(ring, held)| self.logs[ring].held.push_front(held));
+        }
+        true
+    }
+}
+
+impl RingLog {
+    /// Returns the log index of the message with this number in the ingress ring.
+    fn index(&self, in_ring: u64) -> u64 {
+        self.log_base + (in_ring - self.ring_base)
+    }
+}
+
+fn empty_logs(rings: usize) -> Vec<RingLog> {
+    (0..rings).map(|_| RingLog::default()).collect()
+}
+
+/// Whether an output message moves with its sender.
+fn leaves(moving: Option<&ShardMove>, header: &Header) -> bool {
+    moving.is_some_and(|moving| moving.leaves_with(header))
+}
+
+fn messages(held: Vec<(usize, Held)>) -> impl Iterator<Item = Message> {
+    held.into_iter().map(|(_, held)| (held.header, held.payload))
+}

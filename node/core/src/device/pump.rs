@@ -1,0 +1,112 @@
+//! The task that takes a device's output out of its gateway and delivers it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use tokio::time::timeout;
+
+use super::gateway::Outcome;
+use super::host::NodeBell;
+use super::{Device, Outlet};
+
+/// When a batch of messages leaves a device: once there are so many, or after this time.
+#[derive(Clone, Copy, Debug)]
+pub struct Batches {
+    pub messages: u32,
+    pub delay: Duration,
+}
+
+/// What that task shares with the others that deliver output of the device, or wait for it.
+pub(crate) struct Pump {
+    /// Held from taking messages out of the gateway until they have been delivered.
+    order: Mutex<()>,
+    /// The task has taken, or is about to take, messages out of the gateway that are not delivered yet.
+    carrying: AtomicBool,
+    /// A sender waits for room at the gateway.
+    wants_room: AtomicBool,
+    batches: Batches,
+    /// Output that was held for the checkpoint that the device starts from, until it is released.
+    restored: Mutex<Outcome>,
+}
+
+impl Pump {
+    pub(super) fn new(batches: Batches, restored: Outcome) -> Pump {
+        let (carrying, wants_room) = (AtomicBool::new(false), AtomicBool::new(false));
+        Pump { order: Mutex::default(), carrying, wants_room, batches, restored: Mutex::new(restored) }
+    }
+
+    /// Waits until all that was taken out of the gateway is delivered, and keeps others from taking more until the guard is
+    /// dropped. Call it before locking the gateway.
+    pub fn hold(&self) -> MutexGuard<'_, ()> {
+        self.order.lock()
+    }
+
+    /// Asks for a call of [`Outlet::room`] once the gateway may have room again.
+    pub fn want_room(&self) {
+        self.wants_room.store(true, SeqCst);
+    }
+
+    /// Whether the task may have output that is not delivered yet.
+    pub(super) fn is_carrying(&self) -> bool {
+        self.carrying.load(SeqCst)
+    }
+}
+
+impl Device {
+    /// Releases the output that was held for the checkpoint that the device starts from. Call it once, before the device starts.
+    pub fn release_taken_over(&self, outlet: &dyn Outlet) {
+        outlet.carry(self, &mut self.pump.restored.lock());
+    }
+
+    /// Delivers the device's output to `outlet`, for as long as the node runs.
+    pub async fn pump(self: Arc<Device>, outlet: Arc<dyn Outlet>) {
+        let mut out = Outcome::default();
+        loop {
+            self.pump.carrying.store(true, SeqCst);
+            let carry = self.pump.hold();
+            let (collected, room) = {
+                let mut gateway = self.gateway.lock();
+                let collected = gateway.collect(&mut out);
+                gateway.let_in();
+                // The bell that woke this task may have rung for the records of a cut.
+                self.checkpointing.wake_collector();
+                self.checkpointing.hurry_if_wanted(&gateway);
+                (collected, self.pump.wants_room.swap(false, SeqCst))
+            };
+            if collected > 0 {
+                outlet.carry(&self, &mut out);
+            }
+            drop(carry);
+            self.pump.carrying.store(false, SeqCst);
+            if room {
+                outlet.room();
+            }
+            if collected > 0 {
+                // Others have work too: a busy device must not starve the runtime's other tasks.
+                tokio::task::yield_now().await;
+            } else if let Some(bell) = self.parked(1) {
+                bell.rung().await;
+                self.gather().await;
+            }
+        }
+    }
+
+    /// Lets a batch of what the device sends get fuller, if the configuration wants that.
+    async fn gather(&self) {
+        let Batches { messages, delay } = self.pump.batches;
+        if !delay.is_zero()
+            && let Some(bell) = self.parked(messages)
+        {
+            let _ = timeout(delay, bell.rung()).await;
+        }
+    }
+
+    /// Returns the bell to wait for, if fewer messages of a worker than these are there.
+    fn parked(&self, messages: u32) -> Option<Arc<dyn NodeBell>> {
+        let mut gateway = self.gateway.lock();
+        // Both are of one segment: the segment is replaced under this lock, and then the old bell rings.
+        gateway.link().park(messages).then(|| self.serving.lock().bell.clone())
+    }
+}
