@@ -6,8 +6,9 @@
 //! Functions that take long return boxed futures. Their code is then compiled once, here, and not in each crate that awaits
 //! them.
 //!
-//! Read [`peers`] first (how nodes talk to each other), then [`control`] (how they agree).
+//! Read [`peers`] first (how nodes talk to each other), then [`state`] (what they agree on) and [`control`] (how).
 
+// `docs/architecture.md` lists which of these layers may use which.
 pub mod balancer;
 pub mod control;
 pub mod enrol;
@@ -16,5 +17,6 @@ pub mod fault;
 pub mod jobs;
 pub mod peers;
 pub mod placement;
+pub mod state;
 
 pub use ringhold_wire::{backoff, counters, frame, log_limit, network, tls, trace, transport, wire};

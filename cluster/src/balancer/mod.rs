@@ -21,9 +21,9 @@ use std::time::Duration;
 
 pub use ringhold_wire::wire::admin::{Balancing, FailedMove, NodeShare};
 
-use crate::control::state::{DeviceNumber, NodeNumber, Rebalance, State, ranges};
 use crate::failpoint;
 use crate::placement::{Move, Plan, View};
+use crate::state::{DeviceNumber, NodeNumber, Rebalance, State, ranges};
 pub use share::shares;
 pub use trouble::{Seen, Trouble};
 use worth::Worth;

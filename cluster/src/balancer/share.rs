@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::NodeShare;
-use crate::control::state::{NodeNumber, State};
-use crate::placement::settings::Strategy;
 use crate::placement::{self, View};
+use crate::state::placement::Strategy;
+use crate::state::{NodeNumber, State};
 
 /// A node has far more than its share from this many percent on.
 const FAR_PERCENT: u64 = 150;

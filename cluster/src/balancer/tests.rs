@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::control::state::{AboutDevice, Admission, Cluster, Command, Device, Member, REBALANCES_SINCE};
 use crate::control::{failover, replicas};
 use crate::placement::{self, DeviceLoad, Place};
+use crate::state::{AboutDevice, Admission, Cluster, Command, Device, Member, REBALANCES_SINCE};
 
 const CLUSTER: [u8; 16] = [7; 16];
 const SHARDS: u32 = 256;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use crate::control::state::{DeviceNumber, NodeNumber, Settings, State};
 use crate::placement::View;
+use crate::state::{DeviceNumber, NodeNumber, Settings, State};
 
 /// What the leader sees.
 #[derive(Clone, Debug)]
@@ -119,7 +119,7 @@ impl Watch {
 
     /// Returns what has happened since the last look.
     fn events(&mut self, state: &State) -> impl Iterator<Item = Trouble> + use<> {
-        let run = |(node, member): (&NodeNumber, &crate::control::state::Member)| {
+        let run = |(node, member): (&NodeNumber, &crate::state::Member)| {
             (*node, (member.incarnation, state.times_given_up(*node)))
         };
         let runs: BTreeMap<_, _> = state.nodes.iter().map(run).collect();
@@ -173,7 +173,7 @@ fn behind(seen: &Seen<'_>) -> impl Iterator<Item = DeviceNumber> {
         // One without shards that gets none needs no copies.
         is_there(&device.node) && (counts[number] > 0 || !device.adopted && serves(&device.node))
     });
-    let lacks = move |device: &crate::control::state::Device| {
+    let lacks = move |device: &crate::state::Device| {
         let able = serving + usize::from(!serves(&device.node));
         device.in_sync.iter().filter(|node| is_there(node)).count()
             < able.min(state.settings.replication_factor as usize)

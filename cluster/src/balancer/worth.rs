@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::control::state::{DeviceNumber, State, ranges};
 use crate::placement::{Move, Near, Plan, Why};
+use crate::state::{DeviceNumber, State, ranges};
 
 /// By how much of its share the number of a device's shards must change for moves that only make numbers even.
 const EVEN_PERCENT: u64 = 2;

@@ -10,9 +10,9 @@ use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, timeout};
 
 use super::network::{self, Answer, Message, Piece, Request, Rpc};
-use super::state::{Command, Outcome, Refused, State};
 use super::types::{Applied, BYTES_MAX, Proposal, Types};
 use super::{Control, Error};
+use crate::state::{Command, Outcome, Refused, State};
 
 /// How long one leader is asked for the read index, unless elections take longer.
 const READ_LIMIT: Duration = Duration::from_millis(500);

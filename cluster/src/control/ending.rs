@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::lease::Event;
 use super::lease_manager::Halves;
 use super::network::{Answer, Request, Start};
-use super::state::{Command, DeviceNumber, NodeNumber, Refused};
 use super::{Control, Error, Role, failover};
+use crate::state::{Command, DeviceNumber, NodeNumber, Refused};
 
 /// How long a node that is about to shut down waits until the leader knows.
 const TOLD_WITHIN: Duration = Duration::from_millis(200);

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::state::{Device, DeviceNumber, NodeNumber, State};
+use crate::state::{Device, DeviceNumber, NodeNumber, State};
 
 /// Returns a live node for each device that can restart elsewhere. `loses`: each device restarts in any case, if need be on a
 /// node that has only a part of it, or nothing.
@@ -44,8 +44,8 @@ fn has_one_like(state: &State, node: NodeNumber, device: &Device) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::state::{AboutDevice, Admission, Cluster, Command, Member};
     use crate::placement::Place;
+    use crate::state::{AboutDevice, Admission, Cluster, Command, Member};
 
     /// Returns a cluster of nodes with devices of these kinds.
     fn cluster(nodes: &[&[&str]]) -> State {

@@ -18,10 +18,10 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 use super::failpoint::Failpoint;
 use super::lease::{Event, Grantor, Holder, LOOKS_PER_LEASE, Verdict, Voter};
 use super::network::{Answer, Renewal, Request, Start};
-use super::state::{Command, NodeNumber, Refused};
 use super::types::{LogId, Types};
 use super::{Control, Role, Timing, failover};
 use crate::failpoint;
+use crate::state::{Command, NodeNumber, Refused};
 
 /// How often a node renews its lease while one lasts.
 const ASKS_PER_LEASE: u32 = 4;

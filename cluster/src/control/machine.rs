@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use super::changes::Changes;
 use super::disk;
-use super::state::{Outcome, State};
 use super::types::{Applied, Dialect, LogId, Membership, SnapshotMeta, Types};
 use crate::jobs::Jobs;
+use crate::state::{Outcome, State};
 
 type Snapshot = openraft::alias::SnapshotOf<Types, Vec<u8>>;
 

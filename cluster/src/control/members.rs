@@ -11,10 +11,10 @@ use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::network::{Answer, Request};
-use super::state::{Command, NodeNumber, State};
 use super::types::{Peer, Types};
 use super::voters::{self, Candidate, Presence};
 use super::{Control, Error, replicas};
+use crate::state::{Command, NodeNumber, State};
 
 /// The interval between two checks of the members.
 const LOOK: Duration = Duration::from_secs(1);

@@ -5,7 +5,6 @@
 //!
 //! | where | what |
 //! |---|---|
-//! | `state.rs` | the state machine |
 //! | `voters.rs` | which nodes vote: a pure decision; `members.rs` carries it out |
 //! | `failover.rs` | where the devices of a failed node restart: a pure decision; `lease_manager.rs` carries it out |
 //! | `replicas.rs` | which nodes replicate a device's checkpoints: a pure decision; `members.rs` carries it out |
@@ -45,7 +44,6 @@ pub mod replicas;
 mod reverted;
 mod running;
 mod search;
-pub mod state;
 mod store;
 mod tasks;
 mod types;
@@ -67,6 +65,8 @@ use ringhold_wire::network::{BoxFuture, Network};
 use tokio::time::timeout;
 
 use crate::jobs::Jobs;
+pub use crate::state;
+use crate::state::State;
 use changes::Changes;
 pub use error::Error;
 use leading::Leading;
@@ -78,7 +78,6 @@ use network::{Arriving, Links};
 use reverted::Verification;
 pub use ringhold_wire::wire::admin;
 use running::{Maker, Standing};
-use state::State;
 use types::{Dialect, Peer, Types};
 
 /// How nodes reach each other.

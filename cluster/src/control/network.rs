@@ -21,10 +21,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::reverted::Promises;
-use super::state::{Command, NodeNumber};
 use super::types::{Applied, Dialect, Peer, Raft, SnapshotMeta, Types, Vote};
 use super::whereabouts::Whereabouts;
 use super::{Calls, Timing};
+use crate::state::{Command, NodeNumber};
 
 /// How many bytes of entries one call may carry. The size is halved after each call that fails, because the network may be too
 /// slow to transfer more in time, and doubled after each that succeeds.
@@ -79,7 +79,7 @@ pub(super) enum Request {
 /// Identifies a start of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Start {
-    /// Its [`Member::incarnation`](super::state::Member::incarnation).
+    /// Its [`Member::incarnation`](crate::state::Member::incarnation).
     pub run: u64,
     /// How often the node had been given up in the state from which it took its devices.
     pub given_up: u64,

@@ -9,8 +9,8 @@ use openraft::entry::RaftEntry;
 use ringhold_storage::raft_log::RaftLog;
 
 use super::machine::Content;
-use super::state::{self, State};
 use super::types::{Dialect, Entry, LogId, Membership};
+use crate::state::{self, State};
 
 /// How many bytes of entries are read at once.
 const READ_BYTES_MAX: usize = 16 << 20;

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeSet;
 
-use super::state::{Device, DeviceNumber, NodeNumber, State};
 use crate::placement;
+use crate::state::{Device, DeviceNumber, NodeNumber, State};
 
 /// Returns the devices whose replicas have to change, and their new replicas. `lost`: nodes that have been silent for long.
 pub fn choose(state: &State, lost: &BTreeSet<NodeNumber>) -> Vec<(DeviceNumber, Vec<NodeNumber>)> {
@@ -59,8 +59,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::control::state::{AboutDevice, Admission, Cluster, Command, Member};
     use crate::placement::Place;
+    use crate::state::{AboutDevice, Admission, Cluster, Command, Member};
 
     /// Returns a cluster of nodes in these zones, with one device each.
     fn cluster(zones: &[&str]) -> State {

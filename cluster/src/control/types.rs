@@ -10,8 +10,8 @@ use openraft::impls::leader_id_std;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::state::{Command, Outcome, Refused};
 use super::tasks::Tasks;
+use crate::state::{Command, Outcome, Refused};
 
 openraft::declare_raft_types!(
     /// The Raft configuration used here: at most one leader per term.
@@ -65,7 +65,7 @@ fn config() -> impl bincode::config::Config {
 /// The versions of the agreed state that a node reads, and the one it writes: in its log, in snapshots, and to other nodes.
 ///
 /// It writes the newest version that it knows every member reads, because it has applied what makes that so
-/// ([`State::version`](super::state::State::version)), or because it has read something written in that version. A node that does
+/// ([`State::version`](crate::state::State::version)), or because it has read something written in that version. A node that does
 /// not know it yet writes an older version, which all members read as well. Clones share the state.
 #[derive(Clone)]
 pub(super) struct Dialect {

@@ -15,6 +15,7 @@
 //! port ([`Peers::serve`]). The service defines what requests mean.
 
 mod control;
+pub(crate) mod enrol;
 mod hello;
 pub mod lane;
 mod pool;
@@ -40,7 +41,7 @@ pub use hello::{PeerHello, PeerName, PeerRefused, id};
 pub use ringhold_wire::wire::{PeerState, PeerStatus};
 pub use serve::refuse;
 
-use crate::enrol::{self, Enrolment};
+use crate::enrol::Enrolment;
 use crate::fault::{Fault, Served};
 use lane::LaneStream;
 use pool::{Link, Pool};

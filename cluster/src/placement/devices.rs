@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use ringhold_wire::wire::plan::Barred;
 
-use super::settings::WEIGHT_MAX;
 use super::view::View;
-use crate::control::state::{DeviceNumber, State};
+use crate::state::placement::WEIGHT_MAX;
+use crate::state::{DeviceNumber, State};
 
 /// The devices of a cluster, as placement sees them.
 pub(super) struct Devices {

@@ -8,7 +8,7 @@ use super::devices::{Devices, Fullness, Role};
 use super::measured::{Loads, Memory};
 use super::near::near;
 use super::view::View;
-use crate::control::state::{DeviceNumber, State, ranges};
+use crate::state::{DeviceNumber, State, ranges};
 
 /// The input of the plan, and the decisions so far.
 pub(super) struct Draft<'a> {

@@ -9,9 +9,9 @@ use ringhold_wire::wire::plan::{Barred, Obstacle, Why};
 
 use super::devices::{Fullness, Role};
 use super::draft::Draft;
-use super::settings::Strategy;
 use super::{Near, near};
-use crate::control::state::{DeviceNumber, ranges};
+use crate::state::placement::Strategy;
+use crate::state::{DeviceNumber, ranges};
 
 type Counts = BTreeMap<DeviceNumber, u64>;
 

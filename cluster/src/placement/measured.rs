@@ -7,7 +7,7 @@ use ringhold_wire::wire::plan::{Barred, Measure};
 
 use super::devices::Devices;
 use super::view::View;
-use crate::control::state::{DeviceNumber, State};
+use crate::state::{DeviceNumber, State};
 
 /// The load of one message per second, in fine units so that it can be divided among shards.
 const PER_SECOND: u64 = 1_000;

@@ -2,11 +2,11 @@
 //!
 //! [`plan`] is a pure function of the replicated state of the cluster ([`State`]) and of measurements ([`View`]): the same input
 //! always gives the same [`Plan`]. It moves as few shards as it can, and changes nothing itself: each move in the plan is a
-//! [`Command::Move`](crate::control::state::Command::Move) that the caller may issue or not.
+//! [`Command::Move`](crate::state::Command::Move) that the caller may issue or not.
 //!
 //! | idea | file |
 //! |---|---|
-//! | operators' settings | `settings.rs` |
+//! | operators' settings | [`crate::state::placement`] |
 //! | measurements, and the load of each shard | `view.rs`, `measured.rs` |
 //! | eligible devices and their weights | `devices.rs` |
 //! | even counts (`round-robin`, `topology`) | `even.rs` |
@@ -19,7 +19,6 @@ mod draft;
 mod even;
 mod measured;
 mod near;
-pub mod settings;
 mod view;
 mod weighed;
 
@@ -29,12 +28,12 @@ mod tests;
 pub use near::{near, replicas};
 pub use ringhold_wire::wire::admin::Place;
 pub use ringhold_wire::wire::plan::{Barred, Measure, Move, Near, Obstacle, Plan, Share, Why};
-pub use settings::Strategy;
 pub use view::{DeviceLoad, View};
 
 use draft::Draft;
 
-use crate::control::state::State;
+use crate::state::State;
+pub use crate::state::placement::{self as settings, Strategy};
 
 /// Plans the moves that give each device the share that its weight entitles it to, by the configured strategy. Shards of devices
 /// that are gone stay where they are.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Near, Place};
-use crate::control::state::{DeviceNumber, NodeNumber, State};
+use crate::state::{DeviceNumber, NodeNumber, State};
 
 /// Returns the distance between two devices; [`Near::Apart`] if either does not exist.
 pub fn near(state: &State, a: DeviceNumber, b: DeviceNumber) -> Near {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::control::state::{DeviceNumber, NodeNumber, Shard};
+use crate::state::{DeviceNumber, NodeNumber, Shard};
 
 /// What is known of the cluster at the time of a plan.
 #[derive(Clone, Debug, Default)]

@@ -10,8 +10,8 @@ use ringhold_wire::wire::plan::{Obstacle, Why};
 
 use super::devices::{Fullness, Role};
 use super::draft::Draft;
-use super::settings::Strategy;
-use crate::control::state::{DeviceNumber, ranges};
+use crate::state::placement::Strategy;
+use crate::state::{DeviceNumber, ranges};
 
 /// Shards that move together.
 struct Unit {

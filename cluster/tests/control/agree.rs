@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ringhold_cluster::control::state::{Command, Outcome, Refused};
 use ringhold_cluster::control::{Control, Error, Role, Timing};
+use ringhold_cluster::state::{Command, Outcome, Refused};
 use tokio::time::{Instant, sleep};
 
 use crate::world::*;

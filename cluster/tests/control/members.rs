@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ringhold_cluster::control::state::{Command, ranges};
 use ringhold_cluster::control::{Control, Error, Timing};
+use ringhold_cluster::state::{Command, ranges};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::world::*;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ringhold_cluster::control::state::{Command, Refused};
 use ringhold_cluster::control::{Control, Dismissed, Error, Start, Timing};
+use ringhold_cluster::state::{Command, Refused};
 use tokio::time::timeout;
 
 use crate::world::*;

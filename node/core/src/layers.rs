@@ -1,4 +1,4 @@
-//! The layers of this crate, as `docs/architecture.md` lists them: a module uses only what is on its own layer or below.
+//! The layers of all crates, as `docs/architecture.md` lists them: a module uses only what is on its own layer or below.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,12 +6,20 @@ use std::path::{Path, PathBuf};
 
 const ARCHITECTURE: &str = include_str!("../../../docs/architecture.md");
 
-/// The names of the layers, the lowest first.
-fn layers() -> Vec<&'static str> {
-    let (_, table) =
-        ARCHITECTURE.split_once("| layer of `node/core/src/` |").expect("the page has the table of layers");
+/// The modules on each layer of a table, the lowest layer first.
+fn layers(table: &str) -> Vec<Vec<&str>> {
     let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
-    rows.map(|row| row.split('`').nth(1).expect("a row begins with the layer").trim_end_matches('/')).collect()
+    let cells = rows.map(|row| row.split('|').nth(1).expect("a row begins with the layer"));
+    cells.map(|cell| cell.split('`').skip(1).step_by(2).map(module).collect()).collect()
+}
+
+/// The module that a file or a folder is.
+fn module(name: &str) -> &str {
+    name.trim_end_matches('/').trim_end_matches(".rs")
+}
+
+fn is_in_name(c: char) -> bool {
+    c.is_alphanumeric() || c == '_'
 }
 
 fn sources(folder: &Path, into: &mut Vec<PathBuf>) {
@@ -23,38 +31,57 @@ fn sources(folder: &Path, into: &mut Vec<PathBuf>) {
     }
 }
 
-/// The layers that a file names outside its comments and its tests.
+/// The modules that a file names outside its comments and its tests. Exported macros are on no layer.
 fn used(text: &str) -> BTreeSet<&str> {
     let text = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or(text);
     let code = text.lines().map(|line| line.split("//").next().unwrap_or(line));
     let paths = code.flat_map(|line| line.split("crate::").skip(1));
-    paths.map(|path| path.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default()).collect()
+    let names = paths.map(|path| path.split_at(path.find(|c: char| !is_in_name(c)).unwrap_or(path.len())));
+    names.filter(|(_, rest)| !rest.starts_with('!')).map(|(name, _)| name).collect()
 }
 
-#[test]
-fn no_layer_uses_one_above_it() {
-    let (layers, source) = (layers(), Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
-    let height = |name: &str| layers.iter().position(|layer| *layer == name);
+/// The names that a crate's root takes from other crates of the workspace.
+fn imported(root: &str) -> BTreeSet<&str> {
+    let imports = root.split("use ringhold_").skip(1).filter_map(|rest| rest.split(';').next());
+    imports.flat_map(|import| import.split(|c: char| !is_in_name(c))).filter(|name| !name.is_empty()).collect()
+}
+
+/// Returns a line for each use in this folder that its layers do not allow.
+fn violations(folder: &str, layers: &[Vec<&str>]) -> Vec<String> {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(folder);
+    let root = fs::read_to_string(source.join("lib.rs")).unwrap();
+    let imported = imported(&root);
+    let height = |name: &str| layers.iter().position(|layer| layer.contains(&name));
     let mut files = Vec::new();
     sources(&source, &mut files);
     let mut wrong = Vec::new();
     for file in files {
         let path = file.strip_prefix(&source).unwrap();
-        let layer = path.components().next().unwrap().as_os_str().to_str().unwrap();
-        // The crate's own files beside the layers, and tests in files of their own, may use any.
-        if layer.ends_with(".rs") || path.file_name().is_some_and(|name| name == "tests.rs") {
+        let parts: Vec<&str> = path.iter().map(|part| module(part.to_str().unwrap())).collect();
+        let (own, shown) = (height(parts[0]), path.display());
+        // Tests in files of their own, and the crate's own files beside the layers, may use any.
+        if parts.contains(&"tests") || own.is_none() && parts.len() == 1 {
             continue;
         }
-        let own = height(layer).unwrap_or_else(|| panic!("docs/architecture.md does not list the layer `{layer}`"));
+        let own = own.unwrap_or_else(|| panic!("docs/architecture.md does not list the layer of {folder}{shown}"));
         for name in used(&fs::read_to_string(&file).unwrap()) {
             match height(name) {
                 Some(other) if other > own => {
-                    wrong.push(format!("{} uses `{name}`, a layer above its own", path.display()))
+                    wrong.push(format!("{folder}{shown} uses `{name}`, a layer above its own"))
                 }
                 Some(_) => {}
-                None => wrong.push(format!("{} uses `crate::{name}`: name the layer that it is on", path.display())),
+                None if imported.contains(name) => {}
+                None => wrong.push(format!("{folder}{shown} uses `crate::{name}`: name the layer that it is on")),
             }
         }
     }
+    wrong
+}
+
+#[test]
+fn no_layer_uses_one_above_it() {
+    let tables: Vec<_> = ARCHITECTURE.split("| layer of `").skip(1).filter_map(|table| table.split_once('`')).collect();
+    assert!(!tables.is_empty(), "the page has tables of layers");
+    let wrong: Vec<String> = tables.iter().flat_map(|(folder, table)| violations(folder, &layers(table))).collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

@@ -3,7 +3,7 @@
 use ringhold_wire::wire::plan::SETTLED_S;
 
 use super::*;
-use crate::control::state::Device;
+use crate::state::Device;
 
 fn cpus(count: usize) -> Vec<AboutDevice> {
     (0..count).map(|number| about(&format!("d{number}"), "cpu", 1)).collect()

@@ -6,7 +6,7 @@ mod properties;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::control::state::{AboutDevice, Admission, Cluster, Command, DeviceNumber, Member, NodeNumber, ranges};
+use crate::state::{AboutDevice, Admission, Cluster, Command, DeviceNumber, Member, NodeNumber, ranges};
 
 const CLUSTER: [u8; 16] = [7; 16];
 

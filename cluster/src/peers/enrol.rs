@@ -9,14 +9,15 @@ use ringhold_wire::network::Network;
 use ringhold_wire::tls::{
     self, AUTHORITY_NAME, Authority, Facts, Identity, JOIN_NAME, Role, SigningRequest, hex, serial_of_pem,
 };
-use ringhold_wire::wire::{
-    self, Close, ControlError, GREETING_DEADLINE, PEER_HELLO_BYTES_MAX, REFUSAL_DEADLINE, VERSION, VERSION_MIN,
-};
+use ringhold_wire::wire::{self, Close, ControlError, GREETING_DEADLINE, PEER_HELLO_BYTES_MAX, VERSION, VERSION_MIN};
 use tokio::time::timeout;
 
-use super::{Certified, EnrolAnswer, EnrolRefused, EnrolRequest, Enrolled, Enrolment, KEYS_SINCE, MoreKeys, proof_of};
+use super::PeerService;
+use crate::enrol::{
+    Certified, EnrolAnswer, EnrolRefused, EnrolRequest, Enrolled, Enrolment, KEYS_SINCE, MoreKeys, answer, proof_of,
+    refuse,
+};
 use crate::fault::{Fault, Served, control_fault};
-use crate::peers::PeerService;
 
 /// Serves a connection whose first stream asks to enrol. The preamble has already been read.
 pub(crate) async fn serve(
@@ -72,32 +73,6 @@ pub(crate) async fn serve(
         }
     }
     Ok(())
-}
-
-/// Tells a node why it may not join, and closes its connection.
-pub async fn refuse(connection: &Connection, send: SendStream, refused: EnrolRefused, counters: &Counters) {
-    let (text, address) = (refused.to_string(), connection.remote_address());
-    if let Some(left_out) = counters.lines.newcomers.admit(address.ip()) {
-        tracing::warn!(%address, left_out, "a node was refused enrolment: {text}");
-    }
-    answer(connection, send, EnrolAnswer::Refused(refused), counters).await;
-    connection.close(Close::Refused.code(), text.as_bytes());
-}
-
-async fn answer(connection: &Connection, mut send: SendStream, answer: EnrolAnswer, counters: &Counters) {
-    let tell = async {
-        if wire::send(&mut send, &answer).await.is_ok() {
-            let _ = send.finish();
-            // Resolves when the node has received everything.
-            let _ = send.stopped().await;
-        }
-    };
-    let address = connection.remote_address();
-    if timeout(REFUSAL_DEADLINE, tell).await.is_err()
-        && let Some(left_out) = counters.lines.newcomers.admit(address.ip())
-    {
-        tracing::warn!(%address, left_out, "a node that asked to join did not read the answer");
-    }
 }
 
 async fn admit(

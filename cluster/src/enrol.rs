@@ -11,8 +11,6 @@
 //!
 //! [`enrol`] is the new node's side; [`crate::peers::Peers::enrol`] is the cluster's.
 
-mod serve;
-
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
@@ -21,48 +19,47 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use quinn::{Connection, Endpoint};
+use quinn::{Connection, Endpoint, SendStream};
 use rcgen::{PublicKeyData, SigningKey};
+use ringhold_wire::counters::Counters;
 use ringhold_wire::network::{BoxFuture, Network};
 use ringhold_wire::tls::{
     self, Authority, NODE_NAME, Role, SigningRequest, Token, identity_under, make_key, pem_certificates, span, utc,
 };
 use ringhold_wire::transport::{self, Lost};
 use ringhold_wire::wire::{
-    self, ControlError, HANDSHAKE_DEADLINE, PEER_HELLO_BYTES_MAX, Preamble, StreamKind, VERSION, VERSION_MIN,
+    self, Close, ControlError, HANDSHAKE_DEADLINE, PEER_HELLO_BYTES_MAX, Preamble, REFUSAL_DEADLINE, StreamKind,
+    VERSION, VERSION_MIN,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-pub use serve::refuse;
-pub(crate) use serve::serve;
-
 /// The request of a new node. It begins with the protocol versions in every version of the protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct EnrolRequest {
-    version_min: u16,
-    version_max: u16,
+pub(crate) struct EnrolRequest {
+    pub version_min: u16,
+    pub version_max: u16,
     /// Ed25519, raw.
-    public_key: [u8; 32],
+    pub public_key: [u8; 32],
     /// The signature of [`proof_of`] with the private key. It proves that the new node has that key, and is valid only on this
     /// connection.
-    proof: Vec<u8>,
+    pub proof: Vec<u8>,
 }
 
 /// Follows the request from version [`KEYS_SINCE`] on: two more public keys, in hexadecimal. A node that speaks an earlier
 /// version reads no further than the request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct MoreKeys {
-    operator: String,
-    client: String,
+pub(crate) struct MoreKeys {
+    pub operator: String,
+    pub client: String,
 }
 
 /// The first protocol version in which a new node generates all of its keys, and does not receive the authority's.
-const KEYS_SINCE: u16 = 7;
+pub(crate) const KEYS_SINCE: u16 = 7;
 
 /// The order of the variants never changes.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-enum EnrolAnswer {
+pub(crate) enum EnrolAnswer {
     Refused(EnrolRefused),
     /// Exchanged with nodes that speak only versions before [`KEYS_SINCE`].
     Enrolled(Enrolled),
@@ -72,23 +69,23 @@ enum EnrolAnswer {
 
 /// All fields but the time are PEM.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Certified {
-    authority: String,
+pub(crate) struct Certified {
+    pub authority: String,
     /// Only if the token says so.
-    authority_key: Option<String>,
-    node: String,
-    operator: String,
-    client: String,
+    pub authority_key: Option<String>,
+    pub node: String,
+    pub operator: String,
+    pub client: String,
     /// The clock of the answering node: microseconds since the Unix epoch.
-    now_us: u64,
+    pub now_us: u64,
 }
 
 /// All fields are PEM.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Enrolled {
-    authority: String,
-    authority_key: String,
-    certificate: String,
+pub(crate) struct Enrolled {
+    pub authority: String,
+    pub authority_key: String,
+    pub certificate: String,
 }
 
 /// A new node that was given certificates, and their serial numbers, by which they can be revoked if the machine is lost.
@@ -392,8 +389,34 @@ async fn exchange(connection: &Connection, key: &rcgen::KeyPair, more: &MoreKeys
     wire::receive(&mut recv, PEER_HELLO_BYTES_MAX).await
 }
 
+/// Tells a node why it may not join, and closes its connection.
+pub async fn refuse(connection: &Connection, send: SendStream, refused: EnrolRefused, counters: &Counters) {
+    let (text, address) = (refused.to_string(), connection.remote_address());
+    if let Some(left_out) = counters.lines.newcomers.admit(address.ip()) {
+        tracing::warn!(%address, left_out, "a node was refused enrolment: {text}");
+    }
+    answer(connection, send, EnrolAnswer::Refused(refused), counters).await;
+    connection.close(Close::Refused.code(), text.as_bytes());
+}
+
+pub(crate) async fn answer(connection: &Connection, mut send: SendStream, answer: EnrolAnswer, counters: &Counters) {
+    let tell = async {
+        if wire::send(&mut send, &answer).await.is_ok() {
+            let _ = send.finish();
+            // Resolves when the node has received everything.
+            let _ = send.stopped().await;
+        }
+    };
+    let address = connection.remote_address();
+    if timeout(REFUSAL_DEADLINE, tell).await.is_err()
+        && let Some(left_out) = counters.lines.newcomers.admit(address.ip())
+    {
+        tracing::warn!(%address, left_out, "a node that asked to join did not read the answer");
+    }
+}
+
 /// Returns the bytes to sign, which are unique to this connection (RFC 5705).
-fn proof_of(connection: &Connection, public_key: &[u8; 32]) -> [u8; 32] {
+pub(crate) fn proof_of(connection: &Connection, public_key: &[u8; 32]) -> [u8; 32] {
     let mut exported = [0; 32];
     let exporting = connection.export_keying_material(&mut exported, b"EXPORTER-ringhold-enrolment", public_key);
     exporting.expect("a connected TLS 1.3 session can export 32 bytes");
@@ -443,11 +466,11 @@ fn store(network: &Arc<dyn Network>, token: &Token, address: &str, made: NewKeys
 mod tests {
     use std::sync::Weak;
 
-    use ringhold_wire::counters::Counters;
     use ringhold_wire::network::{BoxFuture, RealNetwork};
     use ringhold_wire::tls::{Files, Identity};
 
     use super::*;
+    use crate::peers::enrol::serve;
     use crate::peers::{PeerHello, PeerName, PeerRefused, PeerService};
 
     /// A member of a cluster in which other nodes run the last release, or do not.

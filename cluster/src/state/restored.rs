@@ -107,9 +107,10 @@ impl From<State> for Command {
 mod tests {
     use std::collections::BTreeMap;
 
+    use ringhold_wire::wire::admin::Place;
+
     use super::super::{AboutDevice, Admission, Member, ranges};
     use super::*;
-    use crate::placement::Place;
 
     fn admission(cluster: [u8; 16], node: u8, fresh: bool) -> Command {
         let member = Member {

@@ -11,6 +11,7 @@ use std::ops::Range;
 use ringhold_wire::wire::admin::Place;
 use serde::{Deserialize, Serialize};
 
+pub mod placement;
 mod rebalance;
 mod refused;
 mod restored;

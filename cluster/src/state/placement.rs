@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::control::state::{DeviceNumber, Ranges, Setting};
+use super::{DeviceNumber, Ranges, Setting};
 
 /// The longest text of a setting, in bytes.
 const TEXT_BYTES_MAX: usize = 65_536;
@@ -238,7 +238,7 @@ impl Settings {
     }
 
     /// Sets a placement setting. Returns `None` if the value breaks its rule or the setting is not about placement.
-    pub(crate) fn set(&mut self, name: &str, value: &str) -> Option<()> {
+    pub(super) fn set(&mut self, name: &str, value: &str) -> Option<()> {
         if value.len() > TEXT_BYTES_MAX {
             return None;
         }

@@ -3,8 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::rebalance::REBALANCE;
-use super::{REPLICATION_FACTOR_MAX, Rebalance, Refused};
-use crate::placement::settings;
+use super::{REPLICATION_FACTOR_MAX, Rebalance, Refused, placement};
 
 /// The settings of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,12 +12,12 @@ pub struct Settings {
     pub voters_max: u32,
     /// How many nodes have a device's checkpoints, including its own: 1 to [`REPLICATION_FACTOR_MAX`].
     pub replication_factor: u32,
-    pub placement: settings::Settings,
+    pub placement: placement::Settings,
 }
 
 impl Default for Settings {
     fn default() -> Settings {
-        Settings { voters_max: 5, replication_factor: 2, placement: settings::Settings::default() }
+        Settings { voters_max: 5, replication_factor: 2, placement: placement::Settings::default() }
     }
 }
 
@@ -44,12 +43,12 @@ pub const SETTINGS: &[Setting] = &[
         rule: "1, 2 or 3",
     },
     REBALANCE,
-    settings::PLACEMENT,
-    settings::AFFINITY,
-    settings::WEIGHTS,
-    settings::KINDS,
-    settings::LOAD_BAND,
-    settings::LOAD_REST,
+    placement::PLACEMENT,
+    placement::AFFINITY,
+    placement::WEIGHTS,
+    placement::KINDS,
+    placement::LOAD_BAND,
+    placement::LOAD_REST,
 ];
 
 impl Settings {
