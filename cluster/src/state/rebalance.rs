@@ -4,7 +4,8 @@
 
 use std::fmt;
 
-use super::{FACT, Outcome, Refused, Setting, State};
+use super::tokens::FACT;
+use super::{Outcome, Refused, Setting, State};
 
 /// The first version in which a cluster has the setting. Earlier releases know none of that name.
 pub const REBALANCES_SINCE: u16 = 3;

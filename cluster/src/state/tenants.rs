@@ -6,7 +6,8 @@
 use ringhold_kernels::tenant::TENANTS_MAX;
 use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
 
-use super::{Outcome, Quota, REVOKED, Refused, State};
+use super::tokens::REVOKED;
+use super::{Outcome, Quota, Refused, State};
 
 /// The first version in which a cluster has tenants: an earlier release would let them use each other's actors.
 pub const TENANTS_SINCE: u16 = 2;

@@ -1,5 +1,10 @@
 //! Which commands are accepted, and which are refused.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use ringhold_wire::wire::admin::Place;
+
 use super::*;
 use crate::control::failover;
 

@@ -1,0 +1,229 @@
+//! Devices: the node that runs each, its replicas, and its failover.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringhold_wire::wire::admin::Place;
+use serde::{Deserialize, Serialize};
+
+use super::{DeviceNumber, NodeNumber, Outcome, Refused, State};
+
+/// The most replicas a device may have, beside its own node. Replicas that are being replaced count too, until their successors
+/// are in sync.
+pub const REPLICAS_MAX: usize = 8;
+
+/// A device of a node, and its replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Device {
+    /// The node that runs it.
+    pub node: NodeNumber,
+    pub about: AboutDevice,
+    /// From 1; grows each time another node takes over the device, or its own node restarts without its data. Anything from an
+    /// older term is fenced off.
+    pub term: u64,
+    /// The nodes that replicate its checkpoints, beside the one that runs it.
+    pub replicas: Vec<NodeNumber>,
+    /// The nodes that have everything that is committed: the one that runs the device, and the replicas that must confirm each
+    /// commit.
+    pub in_sync: BTreeSet<NodeNumber>,
+    /// Grows with each change of `replicas` and each decision on which replica is in sync. A proposal names the count that it is
+    /// based on, so one that was abandoned and arrives late has no effect.
+    pub changes: u64,
+    /// It failed over to its node from one that was given up. Its node runs it, but does not list it among its own devices when
+    /// it starts.
+    pub adopted: bool,
+}
+
+impl Device {
+    /// Creates a device that its node has just registered.
+    pub fn new(node: NodeNumber, about: AboutDevice) -> Device {
+        Device {
+            node,
+            about,
+            term: 1,
+            replicas: Vec::new(),
+            in_sync: BTreeSet::from([node]),
+            changes: 0,
+            adopted: false,
+        }
+    }
+
+    /// Returns where it is in the machine of the node that runs it. That is unknown for a device that failed over: it described
+    /// the machine that it came from.
+    pub fn place(&self) -> Option<&Place> {
+        (!self.adopted).then_some(&self.about.place)
+    }
+
+    /// Invalidates the device's replicas, because the device has started empty: only what its own node has counts.
+    pub(super) fn reset_replicas(&mut self) {
+        self.term += 1;
+        self.in_sync = BTreeSet::from([self.node]);
+        self.changes += 1;
+    }
+
+    /// Moves the device to another node.
+    pub(super) fn begin_on(&mut self, node: NodeNumber) {
+        match self.in_sync.contains(&node) {
+            true => drop(self.in_sync.remove(&self.node)),
+            // The nodes that had everything are gone for good.
+            false => self.in_sync = BTreeSet::from([node]),
+        }
+        self.replicas.retain(|replica| *replica != node);
+        (self.node, self.adopted) = (node, true);
+        self.term += 1;
+        self.changes += 1;
+    }
+
+    /// Sets the replicas.
+    pub(super) fn replicate(&mut self, replicas: Vec<NodeNumber>) {
+        if self.replicas != replicas {
+            self.in_sync.retain(|node| *node == self.node || replicas.contains(node));
+            self.replicas = replicas;
+            self.changes += 1;
+        }
+    }
+}
+
+/// What a node reports about one of its devices.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AboutDevice {
+    /// Unique among the devices that the node lists.
+    pub name: String,
+    /// `cpu`, `cuda`, `emulated`.
+    pub kind: String,
+    pub workers: u32,
+    /// The memory it has for actors, of which its status reports how much is used; `None` if it shares the machine's memory.
+    pub memory_bytes: Option<u64>,
+    /// Where in its machine it is.
+    pub place: Place,
+}
+
+impl State {
+    /// Returns the devices of a node, by number.
+    pub fn devices_of(&self, node: NodeNumber) -> impl Iterator<Item = (DeviceNumber, &Device)> {
+        self.devices.iter().filter(move |(_, device)| device.node == node).map(|(number, device)| (*number, device))
+    }
+
+    /// Returns the devices that failed over to a node from others, and the term of each.
+    pub fn adopted_by(&self, node: NodeNumber) -> BTreeMap<DeviceNumber, u64> {
+        let adopted = self.devices_of(node).filter(|(_, device)| device.adopted);
+        adopted.map(|(number, device)| (number, device.term)).collect()
+    }
+
+    /// Returns how often a node's devices were failed over to others.
+    pub fn times_given_up(&self, node: NodeNumber) -> u64 {
+        self.given_up.get(&node).copied().unwrap_or(0)
+    }
+
+    pub(super) fn give_up(
+        &mut self,
+        node: NodeNumber,
+        times: u64,
+        devices: &BTreeMap<DeviceNumber, NodeNumber>,
+        loses: bool,
+    ) -> Result<Outcome, Refused> {
+        if !self.nodes.contains_key(&node) {
+            return Err(Refused::NoSuchNode(node));
+        }
+        let now = self.times_given_up(node);
+        if now != times {
+            return Err(Refused::GivenUp { node, times, now });
+        }
+        for (number, to) in devices {
+            let device = self.devices.get(number).ok_or(Refused::NoSuchDevice(*number))?;
+            let why = match () {
+                () if device.node != node => format!("node {} runs it", device.node),
+                () if *to == node => "that is the node that was given up".into(),
+                () if !self.nodes.contains_key(to) => "there is no such node".into(),
+                () if !loses && !device.in_sync.contains(to) => "that node does not have everything of it".into(),
+                () if let Some(name) = self.nodes[to].cannot_go_on_from(&self.nodes[&node]) => {
+                    format!("that node has another version of `{name}`")
+                }
+                () => continue,
+            };
+            return Err(Refused::CannotBegin { device: *number, node: *to, why });
+        }
+        for (number, to) in devices {
+            if let Some(device) = self.devices.get_mut(number) {
+                if !device.adopted {
+                    // The other node may have a device of the same name.
+                    device.about.name = format!("{}@{number}", device.about.name);
+                }
+                device.begin_on(*to);
+            }
+            for shard in self.shards.iter_mut().filter(|shard| shard.owner == Some(*number)) {
+                shard.term += 1;
+            }
+        }
+        // Whether other devices go on without this node's replicas is proposed by the nodes that run them. If such a node has
+        // died too, nobody proposes it: the replicas here are still complete, and the devices can fail over to them once this
+        // node is back. Proposals made before this point are now stale.
+        for device in self.devices.values_mut().filter(|device| device.node != node) {
+            device.changes += u64::from(device.replicas.contains(&node));
+        }
+        self.given_up.insert(node, now + 1);
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn retire(&mut self, number: DeviceNumber, term: u64) -> Result<Outcome, Refused> {
+        let device = self.devices.get(&number).ok_or(Refused::NoSuchDevice(number))?;
+        if device.term != term {
+            return Err(Refused::OtherTerm { device: number, term, now: device.term });
+        }
+        let shards = self.shards_of(number).count();
+        let why = match (device.adopted, shards) {
+            (false, _) => "it is one of its node's own devices".into(),
+            (true, 1..) => format!("it owns {shards} shards"),
+            (true, 0) => {
+                self.devices.remove(&number);
+                return Ok(Outcome::Done);
+            }
+        };
+        Err(Refused::CannotRetire { device: number, why })
+    }
+
+    pub(super) fn replicate(&mut self, number: DeviceNumber, replicas: Vec<NodeNumber>) -> Result<Outcome, Refused> {
+        let device = self.devices.get_mut(&number).ok_or(Refused::NoSuchDevice(number))?;
+        if let Some(stranger) = replicas.iter().find(|node| !self.nodes.contains_key(node)) {
+            return Err(Refused::NoSuchNode(*stranger));
+        }
+        let each: BTreeSet<_> = replicas.iter().collect();
+        let why = match () {
+            () if replicas.contains(&device.node) => format!("node {} runs it", device.node),
+            () if each.len() < replicas.len() => "one is named twice".into(),
+            () if replicas.len() > REPLICAS_MAX => format!("they are at most {REPLICAS_MAX}"),
+            () => {
+                device.replicate(replicas);
+                return Ok(Outcome::Done);
+            }
+        };
+        Err(Refused::BadReplicas { device: number, replicas, why })
+    }
+
+    pub(super) fn in_sync(
+        &mut self,
+        number: DeviceNumber,
+        (term, changes): (u64, u64),
+        node: NodeNumber,
+        in_sync: bool,
+    ) -> Result<Outcome, Refused> {
+        let device = self.devices.get_mut(&number).ok_or(Refused::NoSuchDevice(number))?;
+        if device.term != term {
+            return Err(Refused::OtherTerm { device: number, term, now: device.term });
+        }
+        if device.changes != changes {
+            return Err(Refused::Changed { device: number });
+        }
+        // The node that runs the device is not a replica, and is always in sync.
+        if !device.replicas.contains(&node) {
+            return Err(Refused::NotReplica { device: number, node });
+        }
+        if in_sync {
+            device.in_sync.insert(node);
+        } else {
+            device.in_sync.remove(&node);
+        }
+        // Counts even if nothing changed: proposals based on the earlier state that are still in flight must have no effect.
+        device.changes += 1;
+        Ok(Outcome::Done)
+    }
+}

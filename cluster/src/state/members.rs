@@ -1,0 +1,133 @@
+//! The nodes of the cluster, and their actor types.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{DeviceNumber, NodeNumber, Outcome, Refused, Shard, State};
+
+/// The entry by which a node tells, among its actor types, that it goes on from this layout of one. No type has such a name.
+pub fn former_type(name: &str, layout_hash: u64) -> (String, u64) {
+    (format!("{name}{FORMER}{layout_hash:016x}"), layout_hash)
+}
+
+const FORMER: char = '\0';
+
+/// A node of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// Created once and stored in the node's data folder.
+    pub id: [u8; 16],
+    /// New at each start of the node.
+    pub incarnation: u64,
+    /// For people; unique in the cluster.
+    pub name: String,
+    /// Where others reach it: `host:port`.
+    pub address: String,
+    /// The failure domain: a rack, a room. Empty if not configured.
+    pub zone: String,
+    /// The release that it runs.
+    pub release: String,
+    /// The range of versions of the state that it reads.
+    pub versions: (u16, u16),
+    /// The layout hashes of its actor types, by name.
+    pub types: BTreeMap<String, u64>,
+    /// It is about to leave: nothing is given to it.
+    pub draining: bool,
+    /// How long it may run its devices without hearing from the leader, in milliseconds. The same on all nodes.
+    pub lease_ms: u32,
+    /// Its actor types of grade `committed`. All nodes that have a type must have it in the same grade, because what is promised
+    /// of an actor has to hold wherever its shard goes.
+    pub committed: BTreeSet<String>,
+}
+
+impl Member {
+    /// Returns its actor types with their layout hashes, without the former ones.
+    pub fn types(&self) -> impl Iterator<Item = (&String, &u64)> {
+        self.types.iter().filter(|(name, _)| !name.contains(FORMER))
+    }
+
+    /// Returns an actor type whose actors it cannot take over from another node, which has a newer version or another type of that
+    /// name.
+    pub fn cannot_go_on_from<'a>(&self, other: &'a Member) -> Option<&'a str> {
+        let differs = |(name, theirs): &(&String, &u64)| {
+            self.types.get(*name).is_some_and(|own| own != *theirs)
+                && !self.types.contains_key(&former_type(name, **theirs).0)
+        };
+        other.types().find(differs).map(|(name, _)| name.as_str())
+    }
+}
+
+impl State {
+    /// Returns the version in which the cluster runs: the newest that every node reads; `None` before there is a node. It never
+    /// decreases, because a node that does not read it is not admitted.
+    pub fn version(&self) -> Option<u16> {
+        self.nodes.values().map(|member| member.versions.1).min()
+    }
+
+    /// Returns whether there was a node with this number that has been removed.
+    pub fn was_removed(&self, node: NodeNumber) -> bool {
+        node > 0 && node <= self.last_node && !self.nodes.contains_key(&node)
+    }
+
+    /// Returns the member with this id.
+    pub fn by_id(&self, id: &[u8; 16]) -> Option<(NodeNumber, &Member)> {
+        self.nodes.iter().find(|(_, member)| member.id == *id).map(|(number, member)| (*number, member))
+    }
+
+    /// Returns the cluster's actor types with their layout hashes, and the nodes that have them.
+    pub fn types(&self) -> BTreeMap<(&str, u64), Vec<NodeNumber>> {
+        let mut types: BTreeMap<(&str, u64), Vec<NodeNumber>> = BTreeMap::new();
+        for (number, member) in &self.nodes {
+            for (name, hash) in member.types() {
+                types.entry((name, *hash)).or_default().push(*number);
+            }
+        }
+        types
+    }
+
+    /// Returns the nodes that cannot go on from what one of `others` has: another version of an actor type. They are given nothing.
+    pub fn behind(&self, others: &BTreeSet<NodeNumber>) -> BTreeSet<NodeNumber> {
+        // There are few different ones, however many nodes there are.
+        let mut different: Vec<&Member> = Vec::new();
+        for member in others.iter().filter_map(|node| self.nodes.get(node)) {
+            if different.iter().all(|other| other.types != member.types) {
+                different.push(member);
+            }
+        }
+        if different.len() < 2 {
+            return BTreeSet::new();
+        }
+        let is_behind = |member: &Member| different.iter().any(|other| member.cannot_go_on_from(other).is_some());
+        self.nodes.iter().filter(|(_, member)| is_behind(member)).map(|(node, _)| *node).collect()
+    }
+
+    pub(super) fn remove(&mut self, node: NodeNumber) -> Result<Outcome, Refused> {
+        if !self.nodes.contains_key(&node) {
+            return Err(Refused::NoSuchNode(node));
+        }
+        if self.nodes.len() == 1 {
+            return Err(Refused::LastNode(node));
+        }
+        let devices: BTreeSet<DeviceNumber> = self.devices_of(node).map(|(device, _)| device).collect();
+        let owned = |shard: &&Shard| shard.owner.is_some_and(|owner| devices.contains(&owner));
+        let shards = self.shards.iter().filter(owned).count() as u32;
+        if shards > 0 {
+            return Err(Refused::StillOwns { node, shards });
+        }
+        self.nodes.remove(&node);
+        self.given_up.remove(&node);
+        self.devices.retain(|_, device| device.node != node);
+        for device in self.devices.values_mut() {
+            device.replicate(device.replicas.iter().copied().filter(|replica| *replica != node).collect());
+        }
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn is_last_start(&self, node: NodeNumber, run: u64) -> Result<(), Refused> {
+        match self.nodes.get(&node) {
+            Some(member) if member.incarnation != run => Err(Refused::StartedAgain(node)),
+            _ => Ok(()),
+        }
+    }
+}
