@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
-use openraft::raft::{AppendEntriesResponse, ReadPolicy};
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::raft::AppendEntriesResponse;
 use ringhold_storage::raft_log;
 use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, timeout};
@@ -37,7 +37,7 @@ impl Control {
                 if left.is_zero() {
                     return Err(self.no_leader(within));
                 }
-                let seen = self.0.changes.count();
+                let seen = self.0.consensus.changes().count();
                 match self.find_leader(left).await {
                     Some(leader) if leader == self.0.number => match self.propose_here(command.clone(), left).await {
                         Err(Error::NotLeader(_)) => {}
@@ -68,11 +68,11 @@ impl Control {
                 if left.is_zero() {
                     return Err(self.no_leader(within));
                 }
-                let seen = self.0.changes.count();
+                let seen = self.0.consensus.changes().count();
                 // Do not wait for a dead leader until the deadline: another may lead by then.
                 let once = left.min(READ_LIMIT.max(self.0.timing.election_min));
                 let index = match self.find_leader(once).await {
-                    Some(leader) if leader == self.0.number => self.read_index_here(once).await?,
+                    Some(leader) if leader == self.0.number => self.0.consensus.read_index_here(once).await?,
                     Some(leader) => match self.ask_leader(leader, &Request::ReadIndex { within: once }, once).await {
                         Ok(Answer::ReadIndex(index)) => Some(index),
                         // A read has no effect, so it can be retried.
@@ -82,7 +82,7 @@ impl Control {
                     None => None,
                 };
                 match index {
-                    Some(index) if self.applied_by(index, deadline).await? => return Ok(self.state()),
+                    Some(index) if self.0.consensus.applied_by(index, deadline).await? => return Ok(self.state()),
                     _ => self.pause(seen, deadline).await,
                 }
             }
@@ -95,7 +95,7 @@ impl Control {
             let dialect = &self.0.dialect;
             let answer = match dialect.decode(&request) {
                 Ok(Message { from, request }) => {
-                    self.note_caller(&from, &request);
+                    self.0.verification.note_caller(&from, &request);
                     self.0.links.heard_from(from);
                     self.answer_to(request).await
                 }
@@ -114,7 +114,9 @@ impl Control {
             Request::Raft { .. } if !self.0.verification.is_done() => {
                 failed("it has just started, and first checks whether its log was rolled back".into())
             }
-            Request::Raft { to, log, .. } if to == self.0.number && log == self.0.identity && self.is_still_alone() => {
+            Request::Raft { to, log, .. }
+                if to == self.0.number && log == self.0.identity && self.0.verification.is_still_alone() =>
+            {
                 failed("it knows of no other member, and first checks whether its log was rolled back".into())
             }
             Request::Raft { to, log, rpc } if to == self.0.number && log == self.0.identity => {
@@ -133,15 +135,15 @@ impl Control {
                 Err(why @ Error::Change(_)) => Answer::Unknown(why.to_string()),
                 Err(e) => failed(e.to_string()),
             },
-            Request::ReadIndex { within } => match self.read_index_here(within).await {
+            Request::ReadIndex { within } => match self.0.consensus.read_index_here(within).await {
                 Ok(Some(index)) => Answer::ReadIndex(index),
                 Ok(None) => Answer::NotLeader,
                 Err(e) => failed(e.to_string()),
             },
-            Request::Renew { node, start, ends } => Answer::Renewed(self.renew_here(node, start, ends)),
+            Request::Renew { node, start, ends } => Answer::Renewed(self.0.lease_manager.renew_here(node, start, ends)),
             Request::Ended { node, start } => self.ended_here(node, start).await,
-            Request::Forsake { node } => self.abandon_here(node),
-            Request::Started { node, promises, alone } => self.answer_started(node, promises, alone),
+            Request::Forsake { node } => self.0.lease_manager.abandon_here(node),
+            Request::Started { node, promises, alone } => self.0.verification.answer_started(node, promises, alone),
             Request::Who => Answer::Who {
                 number: self.0.number,
                 log: self.0.identity,
@@ -152,14 +154,14 @@ impl Control {
     }
 
     async fn answer_raft(&self, rpc: Rpc) -> Result<Answer, String> {
-        let raft = self.raft();
+        let raft = self.0.consensus.raft();
         Ok(match rpc {
             Rpc::Append(request) => {
                 let mut hearing = self.0.lease_manager.hears();
                 let response = raft.append_entries(request).await.map_err(|e| e.to_string())?;
                 match response {
                     AppendEntriesResponse::HigherVote(_) => hearing.refuses(),
-                    _ => self.0.leading.heard(),
+                    _ => self.0.consensus.leading().heard(),
                 }
                 Answer::Append(response)
             }
@@ -198,7 +200,7 @@ impl Control {
             _ => None,
         };
         let within = within.saturating_sub(began.elapsed());
-        match timeout(within, self.raft().client_write(Proposal(command))).await {
+        match timeout(within, self.0.consensus.raft().client_write(Proposal(command))).await {
             Ok(Ok(response)) => Ok(response.data),
             Ok(Err(RaftError::Fatal(e))) => Err(unknown(e.to_string())),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => Err(Error::NotLeader(to.leader_id)),
@@ -207,39 +209,9 @@ impl Control {
         }
     }
 
-    /// Returns the index up to which entries must be applied before a read; `None` if this node does not lead.
-    pub(super) async fn read_index_here(&self, within: Duration) -> Result<Option<u64>, Error> {
-        match timeout(within, self.raft().get_read_linearizer(ReadPolicy::ReadIndex)).await {
-            Ok(Ok(linearizer)) => Ok(Some(linearizer.read_log_id().index())),
-            Ok(Err(RaftError::Fatal(e))) => {
-                Err(self.interruption().unwrap_or_else(|| Error::Interrupted(e.to_string())))
-            }
-            Ok(Err(RaftError::APIError(
-                LinearizableReadError::ForwardToLeader(_) | LinearizableReadError::QuorumNotEnough(_),
-            )))
-            | Err(_) => Ok(None),
-        }
-    }
-
-    /// Waits until an entry is applied here; returns false if that takes longer than the deadline.
-    pub(super) async fn applied_by(&self, index: u64, deadline: Instant) -> Result<bool, Error> {
-        let mut seen = self.changes();
-        while self.machine().applied() < Some(index) {
-            if let Some(why) = self.interruption() {
-                return Err(why);
-            }
-            match tokio::time::timeout_at(deadline, self.changed(seen)).await {
-                Ok(count) => seen = count,
-                Err(_) => return Ok(false),
-            }
-        }
-        Ok(true)
-    }
-
     /// Sends a request to another node as the leader. If it is unclear whether the request arrived, returns [`Error::Unknown`].
     pub(super) async fn ask_leader(&self, leader: u64, request: &Request, within: Duration) -> Result<Answer, Error> {
-        let Some(peer) = self.metrics(|metrics| metrics.membership_config.membership().get_node(&leader).cloned())
-        else {
+        let Some(peer) = self.0.consensus.peer(leader) else {
             return Ok(Answer::NotLeader);
         };
         let asked = self.0.links.ask(leader, &peer.address, request, within).await;
@@ -281,7 +253,7 @@ impl Control {
     }
 
     pub(super) fn no_leader(&self, within: Duration) -> Error {
-        if let Some(why) = self.interruption() {
+        if let Some(why) = self.0.consensus.interruption() {
             return why;
         }
         let members = self.members();
@@ -291,7 +263,7 @@ impl Control {
             Some((*number, address, why))
         });
         // One that was just elected, or lost, may not be noticed yet.
-        let lasts = self.0.leading.missed_for().unwrap_or_default().max(within);
+        let lasts = self.0.consensus.leading().missed_for().unwrap_or_default().max(within);
         Error::NoLeader { lasts, silent: silent.collect() }
     }
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::time::Duration;
 
+use openraft::ChangeMembers;
 use openraft::errors::{ClientWriteError, RaftError};
-use openraft::{ChangeMembers, Instant as _};
 use parking_lot::Mutex;
 use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
@@ -13,24 +13,11 @@ use tokio::time::{Instant, sleep, timeout};
 use super::network::{Answer, Request};
 use super::types::{Peer, Types};
 use super::voters::{self, Candidate, Presence};
-use super::{Control, Error, replicas};
+use super::{Control, Error, Members, replicas};
 use crate::state::{Command, NodeNumber, State};
 
 /// The interval between two checks of the members.
 const LOOK: Duration = Duration::from_secs(1);
-
-/// The members of the cluster according to Raft.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Members {
-    /// While the voters change: both the old and the new ones.
-    pub voters: BTreeSet<u64>,
-    /// They receive the log and do not vote.
-    pub learners: BTreeSet<u64>,
-    /// Of voters and learners.
-    pub addresses: BTreeMap<u64, String>,
-    /// A change of the voters is in progress.
-    pub changing: bool,
-}
 
 /// Which node leads after the voters were looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,15 +49,7 @@ impl Drop for Leaving<'_> {
 impl Control {
     /// Returns the members, as far as this node knows.
     pub fn members(&self) -> Members {
-        self.metrics(|metrics| {
-            let membership = metrics.membership_config.membership();
-            Members {
-                voters: membership.voter_ids().collect(),
-                learners: membership.learner_ids().collect(),
-                addresses: membership.nodes().map(|(number, peer)| (*number, peer.address.clone())).collect(),
-                changing: membership.get_joint_config().len() > 1,
-            }
-        })
+        self.0.consensus.members()
     }
 
     /// Returns the current address of a member. `known`: its address in the membership; it may have reported another since.
@@ -80,15 +59,7 @@ impl Control {
 
     /// Returns how long ago this node, if it leads, last heard from each member. Members it has never heard from are missing.
     pub fn heard(&self) -> BTreeMap<u64, Duration> {
-        self.metrics(|metrics| {
-            let heard = metrics.heartbeat.iter().flatten();
-            let mut heard: BTreeMap<_, _> =
-                heard.filter_map(|(number, at)| Some((*number, at.as_ref()?.elapsed()))).collect();
-            if metrics.heartbeat.is_some() {
-                heard.insert(self.number(), Duration::ZERO);
-            }
-            heard
-        })
+        self.0.consensus.heard()
     }
 
     /// Adds a node as a learner, which receives the log and does not vote. The node must be running and have this number. An
@@ -98,7 +69,7 @@ impl Control {
     pub fn add_learner<'a>(&'a self, number: u64, address: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let peer = self.meet(number, address).await?;
-            match self.peer(number) {
+            match self.0.consensus.peer(number) {
                 Some(known) if known == peer => Ok(()),
                 Some(_) => self.set_peer(number, peer).await,
                 None => self.change(ChangeMembers::AddNodes([(number, peer)].into()), true).await,
@@ -112,11 +83,11 @@ impl Control {
             if voters.iter().eq([&self.number()]) {
                 return self.change(ChangeMembers::ReplaceAllVoters(voters), true).await;
             }
-            self.others_will_vote();
+            self.0.lease_manager.others_will_vote();
             let began = Instant::now();
             let changed = self.change(ChangeMembers::ReplaceAllVoters(voters), true).await;
             // A change that timed out may still be agreed on.
-            self.others_vote(changed.is_err() && began.elapsed() < self.0.timing.change);
+            self.0.lease_manager.others_vote(changed.is_err() && began.elapsed() < self.0.timing.change);
             changed
         })
     }
@@ -152,7 +123,7 @@ impl Control {
                     true => leads_since.or(Some(Instant::now())),
                     false => None,
                 };
-                self.note_acknowledged();
+                self.0.verification.note_acknowledged();
                 if let Some(since) = leads_since
                     && let Err(why) = self.maintain_members(since.elapsed()).await
                 {
@@ -239,7 +210,7 @@ impl Control {
         within: Duration,
     ) -> BTreeMap<u64, Candidate> {
         let (heard, leaving) = (self.heard(), self.0.leaving.lock().clone());
-        let (last, matching) = self.metrics(|metrics| {
+        let (last, matching) = self.0.consensus.metrics(|metrics| {
             let matching = metrics.replication.iter().flatten();
             let matching = matching.filter_map(|(number, log)| Some((*number, (*log)?.index())));
             (metrics.last_log_index.unwrap_or(0), matching.collect::<BTreeMap<u64, u64>>())
@@ -317,7 +288,7 @@ impl Control {
         let heard = self.heard();
         // A node that is shutting down would have to hand over again.
         let ending = self.ending(voters);
-        let to = self.metrics(|metrics| {
+        let to = self.0.consensus.metrics(|metrics| {
             let matching = |number: &u64| metrics.replication.as_ref()?.get(number).copied().flatten();
             let live = |number: &u64| heard.get(number).is_some_and(|heard| *heard < self.0.timing.election_min);
             let able = |number: &u64| *number != self.number() && voters.contains(number) && live(number);
@@ -325,12 +296,8 @@ impl Control {
             able.max_by_key(|number| (!ending.contains(number), matching(number)))
         });
         let Some(to) = to else { return Ok(false) };
-        self.raft().trigger().transfer_leader(to).await.map_err(|e| Error::Stopped(e.to_string()))?;
+        self.0.consensus.raft().trigger().transfer_leader(to).await.map_err(|e| Error::Stopped(e.to_string()))?;
         Ok(true)
-    }
-
-    pub(super) fn peer(&self, number: u64) -> Option<Peer> {
-        self.metrics(|metrics| metrics.membership_config.membership().get_node(&number).cloned())
     }
 
     /// Asks the node at an address for its identity, and checks that it is the expected one.
@@ -348,7 +315,7 @@ impl Control {
         if found != number {
             return Err(Error::OtherNode { number, address: address.into(), found });
         }
-        match self.peer(number) {
+        match self.0.consensus.peer(number) {
             Some(known) if known.log != log => Err(Error::OtherLog { number, address: address.into() }),
             _ => Ok(Peer { address: address.into(), log }),
         }
@@ -364,7 +331,7 @@ impl Control {
         if self.leader() != Some(self.number()) {
             return Err(Error::NotLeader(self.leader()));
         }
-        let raft = self.raft();
+        let raft = self.0.consensus.raft();
         self.bounded(raft.change_membership(change, retain)).await
     }
 

@@ -12,10 +12,11 @@
 //! | `asks.rs` | commands and reads, forwarded to the leader; answers to requests from other nodes |
 //! | `network.rs` | the messages between nodes; [`Calls`] transports them |
 //! | `whereabouts.rs` | which address of a member to use: a pure decision; `search.rs` finds members that have moved |
-//! | `running.rs` | the running Raft instance, and its restart after a full disk |
-//! | `reverted.rs` | checks that a node's log has not been rolled back, before the node takes part |
+//! | `running.rs` | `Consensus`: the running Raft instance, what it knows, and its restart after a full disk |
+//! | `reverted.rs` | `Verification`: checks that a node's log has not been rolled back, before the node takes part |
 //! | `leading.rs` | which node leads, as far as this node can tell |
-//! | `lease/` | which node may run which devices, and until when: pure; `lease_manager.rs` carries it out |
+//! | `lease/` | which node may run which devices, and until when: pure; `LeaseManager` (`lease_manager.rs`) carries it out |
+//! | `leases.rs`, `held.rs` | the tasks that keep leases; what a node sees of its own |
 //! | `ending.rs` | how a node announces an orderly shutdown |
 //! | `tasks.rs` | the runtime of openraft's tasks |
 //!
@@ -33,9 +34,11 @@ mod ending;
 mod error;
 pub mod failover;
 pub mod failpoint;
+mod held;
 mod leading;
 pub mod lease;
 mod lease_manager;
+mod leases;
 mod machine;
 mod members;
 mod network;
@@ -55,7 +58,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
 use openraft::metrics::RaftMetrics;
 use openraft::{Config, ServerState, SnapshotPolicy};
@@ -69,15 +71,15 @@ pub use crate::state;
 use crate::state::State;
 use changes::Changes;
 pub use error::Error;
+pub use held::{Dismissed, Lease};
 use leading::Leading;
 use lease_manager::LeaseManager;
-pub use lease_manager::{Dismissed, Lease};
-pub use members::Members;
 pub use network::Start;
 use network::{Arriving, Links};
 use reverted::Verification;
 pub use ringhold_wire::wire::admin;
-use running::{Maker, Standing};
+pub use running::Members;
+use running::{Consensus, Maker};
 use types::{Dialect, Peer, Types};
 
 /// How nodes reach each other.
@@ -219,17 +221,14 @@ struct Inner {
     number: u64,
     /// The identity of this node's log.
     identity: [u8; 16],
-    maker: Maker,
-    standing: Standing,
+    consensus: Arc<Consensus>,
     verification: Verification,
     links: Links,
     /// Addresses at which members may be: see [`Control::look_at`].
     places: Mutex<Vec<String>>,
     dialect: Dialect,
-    changes: Arc<Changes>,
     arriving: Arriving,
     timing: Timing,
-    leading: Arc<Leading>,
     lease_manager: LeaseManager,
     /// Nodes that are being removed: this node, if it leads, gives them no vote.
     leaving: Mutex<BTreeSet<u64>>,
@@ -237,7 +236,7 @@ struct Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.standing.end();
+        self.consensus.end();
     }
 }
 
@@ -254,57 +253,52 @@ impl Control {
             let Options { number, log, disk, calls, network, timing } = options;
             let config = timing.config()?;
             let identity = identity(&log, &disk, number, &*network).await?;
-            let changes = Arc::new(Changes::default());
             let dialect = Dialect::new(versions);
             let links = Links::new(calls, dialect.clone(), timing, number, identity);
             let leading = Arc::new(Leading::new(timing));
-            let lease_manager = LeaseManager::new(&timing, network.clone());
+            let (lease, started_us) = (Lease::new(network.clone()), network.steady_us());
             let maker = Maker {
                 number,
                 config,
                 log,
                 disk,
                 dialect: dialect.clone(),
-                changes: changes.clone(),
+                changes: Arc::new(Changes::default()),
                 links: links.clone(),
-                leading: leading.clone(),
+                leading,
                 network,
             };
             let (running, promises) = maker.begin(None).await.map_err(Error::Log)?;
+            let consensus = Arc::new(Consensus::new(maker, running));
             let control = Control(Arc::new(Inner {
                 number,
                 identity,
-                maker,
-                standing: Standing::new(running),
-                verification: Verification::default(),
+                verification: Verification::new(consensus.clone(), links.clone(), timing, identity),
+                lease_manager: LeaseManager::new(consensus.clone(), links.clone(), timing, lease, started_us),
+                consensus,
                 links,
                 places: Mutex::default(),
                 dialect,
-                changes,
                 arriving: Arriving::default(),
                 timing,
-                leading,
-                lease_manager,
                 leaving: Mutex::default(),
             }));
-            control.0.standing.add(tokio::spawn(running::maintain(Arc::downgrade(&control.0))));
-            control.0.standing.add(tokio::spawn(search::search(Arc::downgrade(&control.0))));
+            control.0.consensus.add(tokio::spawn(running::maintain(Arc::downgrade(&control.0))));
+            control.0.consensus.add(tokio::spawn(search::search(Arc::downgrade(&control.0))));
             match control.members().addresses.keys().all(|member| *member == number) {
-                true => control.take_part_alone(promises).await,
-                false => control.0.standing.add(tokio::spawn(reverted::verify(Arc::downgrade(&control.0), promises))),
+                true => {
+                    if control.0.verification.starts_alone(promises) {
+                        control
+                            .0
+                            .consensus
+                            .add(tokio::spawn(reverted::verify_alone(Arc::downgrade(&control.0), promises)));
+                    }
+                    control.0.verification.take_part().await;
+                }
+                false => control.0.consensus.add(tokio::spawn(reverted::verify(Arc::downgrade(&control.0), promises))),
             }
             Ok(control)
         })
-    }
-
-    /// Lets the running Raft instance ask for votes from now on. If no other node votes, it stands for election at once.
-    async fn stand_for_election(&self) {
-        self.raft().runtime_config().elect(true);
-        if self.members().voters.iter().eq([&self.0.number])
-            && let Err(why) = self.raft().trigger().elect(false).await
-        {
-            tracing::debug!("the only voter does not lead yet: {why}");
-        }
     }
 
     /// Returns this node's number.
@@ -331,7 +325,7 @@ impl Control {
                 self.0.dialect.is_alone();
             }
             let peer = Peer { address: address.into(), log: self.0.identity };
-            self.raft().initialize(BTreeMap::from([(self.0.number, peer)])).await.map_err(|e| match e {
+            self.0.consensus.raft().initialize(BTreeMap::from([(self.0.number, peer)])).await.map_err(|e| match e {
                 RaftError::Fatal(e) => Error::Stopped(e.to_string()),
                 RaftError::APIError(e) => Error::Change(e.to_string()),
             })
@@ -340,40 +334,51 @@ impl Control {
 
     /// Returns what the cluster has agreed on, as far as this node knows.
     pub fn state(&self) -> Arc<State> {
-        self.machine().state()
+        self.0.consensus.state()
     }
 
     /// Returns the state and the index of the last applied log entry: at the same index, the state is the same on every node.
     pub fn state_at(&self) -> (Option<u64>, Arc<State>) {
-        self.machine().seen()
+        self.0.consensus.machine().seen()
     }
 
     /// Returns a count of changes, for [`Control::changed`].
     pub fn changes(&self) -> u64 {
-        self.0.changes.count()
+        self.0.consensus.changes().count()
     }
 
     /// Waits until something has changed since the count was `seen` (the state, the leader, the members), and returns the new
     /// count.
     pub async fn changed(&self, seen: u64) -> u64 {
-        self.0.changes.since(seen).await
+        self.0.consensus.changes().since(seen).await
     }
 
     /// Returns the node that leads the cluster, as far as this one knows. A leader that was silent for two election timeouts no
     /// longer counts, and a leader that has not heard from a majority for one no longer considers itself the leader.
     pub fn leader(&self) -> Option<u64> {
-        self.metrics(|metrics| self.0.leading.leader(metrics))
+        self.0.consensus.leader()
     }
 
     /// Returns this node's role in Raft, and the term.
     pub fn role(&self) -> (Role, u64) {
-        self.metrics(|metrics| (role(metrics), metrics.current_term))
+        self.0.consensus.role()
+    }
+
+    /// Returns why this node takes no part in the consensus at present, if so. It resumes once the reason has passed, or shuts
+    /// down.
+    pub fn interrupted(&self) -> Option<String> {
+        self.0.consensus.interrupted()
+    }
+
+    /// Waits until the control plane has stopped for a permanent reason, and returns the reason: the node has to shut down.
+    pub async fn stopped(&self) -> String {
+        self.0.consensus.stopped().await
     }
 
     /// Returns the status of the control plane.
     pub fn status(&self) -> Status {
         let (leader, members, stopped) = (self.leader(), self.members(), self.interrupted());
-        self.metrics(|metrics| Status {
+        self.0.consensus.metrics(|metrics| Status {
             number: self.0.number,
             role: role(metrics),
             leader,
@@ -381,7 +386,7 @@ impl Control {
             last_log: metrics.last_log_index,
             applied: metrics.last_applied.map(|id| id.index()),
             snapshot: metrics.snapshot.map(|id| id.index()),
-            log_bytes: self.0.maker.log.bytes_on_disk(),
+            log_bytes: self.0.consensus.log_bytes(),
             members: members.clone(),
             stopped: stopped.clone(),
         })
@@ -391,19 +396,15 @@ impl Control {
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             // Do not wait for a disk that does not answer.
-            let _ = timeout(self.0.timing.append, self.raft().shutdown()).await;
+            let _ = timeout(self.0.timing.append, self.0.consensus.raft().shutdown()).await;
             self.end();
         })
     }
 
     /// Stops it at once, whatever it is doing, as if the process had died.
     pub fn end(&self) {
-        self.0.standing.end();
-        self.0.changes.happened();
-    }
-
-    fn metrics<T>(&self, f: impl FnOnce(&RaftMetrics<Types>) -> T) -> T {
-        f(&self.raft().metrics().borrow_watched())
+        self.0.consensus.end();
+        self.0.consensus.changes().happened();
     }
 }
 

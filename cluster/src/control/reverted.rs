@@ -21,9 +21,10 @@ use ringhold_wire::log_limit::LogLimit;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::network::{Answer, Request, Sender};
+use super::network::{Answer, Links, Request, Sender};
+use super::running::Consensus;
 use super::types::LogId;
-use super::{Control, Inner};
+use super::{Control, Inner, Timing};
 
 /// How long a node waits for answers that it could do without: from a possible leader, or, if it is the only voter, from nodes
 /// that do not vote.
@@ -46,8 +47,12 @@ impl Promises {
 }
 
 /// What this node knows about its own start, and those of other nodes.
-#[derive(Default)]
 pub(super) struct Verification {
+    consensus: Arc<Consensus>,
+    links: Links,
+    timing: Timing,
+    /// The identity of this node's log.
+    identity: [u8; 16],
     /// This node takes part.
     done: AtomicBool,
     /// The last entry of its log when it started, if it was the only member.
@@ -57,12 +62,6 @@ pub(super) struct Verification {
     /// The last entry that each node has acknowledged to this one, and the term in which this one led then.
     acknowledged: Mutex<BTreeMap<u64, (u64, LogId)>>,
     lines: LogLimit<u64>,
-}
-
-impl Verification {
-    pub fn is_done(&self) -> bool {
-        self.done.load(SeqCst)
-    }
 }
 
 /// What the other nodes know.
@@ -75,11 +74,20 @@ enum LogCheck {
     Nothing,
 }
 
-impl Control {
+impl Verification {
+    pub fn new(consensus: Arc<Consensus>, links: Links, timing: Timing, identity: [u8; 16]) -> Verification {
+        let (done, alone_at, callers, acknowledged, lines) = Default::default();
+        Verification { consensus, links, timing, identity, done, alone_at, callers, acknowledged, lines }
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.done.load(SeqCst)
+    }
+
     /// Records what others have acknowledged, if this node leads.
-    pub(super) fn note_acknowledged(&self) {
-        let mut acknowledged = self.0.verification.acknowledged.lock();
-        self.metrics(|metrics| {
+    pub fn note_acknowledged(&self) {
+        let mut acknowledged = self.acknowledged.lock();
+        self.consensus.metrics(|metrics| {
             let replication = metrics.replication.iter().filter(|_| metrics.state == ServerState::Leader).flatten();
             let entries = replication.filter_map(|(node, last)| Some((*node, (metrics.current_term, (*last)?))));
             acknowledged.extend(entries);
@@ -88,31 +96,31 @@ impl Control {
 
     /// Records a node that calls while this one does not take part yet, or that treats this one as a member although it knows of
     /// no other.
-    pub(super) fn note_caller(&self, sender: &Sender, request: &Request) {
+    pub fn note_caller(&self, sender: &Sender, request: &Request) {
         let is_for_this_log =
-            matches!(request, Request::Raft { to, log, .. } if *to == self.0.number && *log == self.0.identity);
+            matches!(request, Request::Raft { to, log, .. } if *to == self.consensus.number() && *log == self.identity);
         let is_alone = is_for_this_log && self.is_still_alone();
-        let counts = is_alone || !self.0.verification.is_done();
-        if counts && !sender.address.is_empty() && self.peer(sender.number).is_none() {
-            self.0.verification.callers.lock().insert(sender.number, sender.address.clone());
+        let counts = is_alone || !self.is_done();
+        if counts && !sender.address.is_empty() && self.consensus.peer(sender.number).is_none() {
+            self.callers.lock().insert(sender.number, sender.address.clone());
             if is_alone {
-                self.0.changes.happened();
+                self.consensus.changes().happened();
             }
         }
     }
 
     /// Returns whether this node was the only member of its cluster when it started, and has added none since. Then no other node
     /// has entries for its log, unless the log was rolled back.
-    pub(super) fn is_still_alone(&self) -> bool {
-        let Some(last) = self.0.verification.alone_at.get() else { return false };
-        self.metrics(|metrics| metrics.membership_config.log_id() <= last)
+    pub fn is_still_alone(&self) -> bool {
+        let Some(last) = self.alone_at.get() else { return false };
+        self.consensus.metrics(|metrics| metrics.membership_config.log_id() <= last)
     }
 
     /// Answers a node that has started. `alone`: as far as it knows, it is the only voter.
-    pub(super) fn answer_started(&self, node: u64, promises: Promises, alone: bool) -> Answer {
+    pub fn answer_started(&self, node: u64, promises: Promises, alone: bool) -> Answer {
         let forgotten = self.forgotten(node, promises, alone);
         if let Some(what) = &forgotten
-            && let Some(left_out) = self.0.verification.lines.admit(node)
+            && let Some(left_out) = self.lines.admit(node)
         {
             tracing::error!(
                 left_out,
@@ -120,18 +128,18 @@ impl Control {
                  told to stop"
             );
         }
-        Answer::Started { number: self.number(), leader: self.leader(), forgotten }
+        Answer::Started { number: self.consensus.number(), leader: self.consensus.leader(), forgotten }
     }
 
     /// Returns what a starting node had promised beyond these promises, as far as this node knows.
     fn forgotten(&self, node: u64, promises: Promises, alone: bool) -> Option<String> {
         self.note_acknowledged();
         let ends = promises.last.map_or("is empty".into(), |last| format!("ends at entry {}", last.index()));
-        let acknowledged = self.0.verification.acknowledged.lock().get(&node).copied();
+        let acknowledged = self.acknowledged.lock().get(&node).copied();
         if let Some((_, last)) = acknowledged.filter(|(term, last)| promises.lack(*term, *last)) {
             return Some(format!("its log {ends}, and it had acknowledged entry {}", last.index()));
         }
-        let (vote, agreed) = self.metrics(|metrics| (metrics.vote, metrics.cluster_committed));
+        let (vote, agreed) = self.consensus.metrics(|metrics| (metrics.vote, metrics.cluster_committed));
         // A candidate votes for itself first.
         if vote.leader_id.voted_for == node && vote.leader_id.term > promises.term {
             let (had, has) = (vote.leader_id.term, promises.term);
@@ -142,22 +150,22 @@ impl Control {
     }
 
     async fn ask_about_start(&self, promises: Promises, waited: Duration) -> LogCheck {
-        let own = self.number();
-        let members = self.members();
+        let own = self.consensus.number();
+        let members = self.consensus.members();
         let alone = members.voters.iter().eq([&own]);
         let mut others = members.addresses.clone();
-        others.extend(self.0.verification.callers.lock().clone());
+        others.extend(self.callers.lock().clone());
         others.remove(&own);
         if others.is_empty() {
             return LogCheck::Whole;
         }
         let request = Request::Started { node: own, promises, alone };
-        let (links, within) = (&self.0.links, self.0.timing.election_min);
+        let (links, within) = (&self.links, self.timing.election_min);
         let asked = others.iter().map(|(number, address)| {
             let request = &request;
             async move { (*number, links.ask(*number, address, request, within).await) }
         });
-        let (mut heard, mut leads) = (BTreeSet::new(), self.leader());
+        let (mut heard, mut leads) = (BTreeSet::new(), self.consensus.leader());
         for (asked, answer) in join_all(asked).await {
             match answer {
                 Ok(Answer::Started { number, forgotten: Some(what), .. }) => return LogCheck::Forgotten(number, what),
@@ -180,24 +188,19 @@ impl Control {
         if is_known || majority && waited >= PATIENCE { LogCheck::Whole } else { LogCheck::Nothing }
     }
 
-    /// Lets a node that knows of no other member take part at once.
-    pub(super) async fn take_part_alone(&self, promises: Promises) {
-        // A new node has no members at all yet.
-        if !self.members().addresses.is_empty() {
-            // Set only here, so it cannot fail.
-            let _ = self.0.verification.alone_at.set(promises.last);
-            self.0.standing.add(tokio::spawn(verify_alone(Arc::downgrade(&self.0), promises)));
-        }
-        self.take_part().await;
+    /// Records that the node has started without knowing of another member. Returns whether [`verify_alone`] has to run.
+    pub fn starts_alone(&self, promises: Promises) -> bool {
+        // A new node has no members at all yet. Set only here, so it cannot fail.
+        !self.consensus.members().addresses.is_empty() && self.alone_at.set(promises.last).is_ok()
     }
 
     /// Starts to vote and to accept entries.
-    pub(super) async fn take_part(&self) {
-        if !self.0.verification.done.swap(true, SeqCst) {
-            self.0.verification.callers.lock().clear();
-            self.0.changes.happened();
+    pub async fn take_part(&self) {
+        if !self.done.swap(true, SeqCst) {
+            self.callers.lock().clear();
+            self.consensus.changes().happened();
             // Also needed if Raft was restarted in the meantime.
-            self.stand_for_election().await;
+            self.consensus.stand_for_election().await;
         }
     }
 }
@@ -207,9 +210,9 @@ pub(super) async fn verify(control: Weak<Inner>, promises: Promises) {
     let began = Instant::now();
     loop {
         let Some(control) = control.upgrade().map(Control) else { return };
-        match control.ask_about_start(promises, began.elapsed()).await {
-            LogCheck::Forgotten(by, what) => return control.stop(reverted(control.number(), by, &what)),
-            LogCheck::Whole => return control.take_part().await,
+        match control.0.verification.ask_about_start(promises, began.elapsed()).await {
+            LogCheck::Forgotten(by, what) => return control.0.consensus.stop(reverted(control.number(), by, &what)),
+            LogCheck::Whole => return control.0.verification.take_part().await,
             LogCheck::Nothing => {}
         }
         let pause = control.0.timing.heartbeat;
@@ -220,25 +223,25 @@ pub(super) async fn verify(control: Weak<Inner>, promises: Promises) {
 
 /// Stops a node that has started with these promises as the only member, once another node knows of more. Returns when a member
 /// is added.
-async fn verify_alone(control: Weak<Inner>, promises: Promises) {
+pub(super) async fn verify_alone(control: Weak<Inner>, promises: Promises) {
     loop {
         let Some(control) = control.upgrade().map(Control) else { return };
-        if !control.is_still_alone() {
+        if !control.0.verification.is_still_alone() {
             return;
         }
         let seen = control.changes();
         let is_called = !control.0.verification.callers.lock().is_empty();
         if is_called {
-            let known = control.ask_about_start(promises, PATIENCE).await;
+            let known = control.0.verification.ask_about_start(promises, PATIENCE).await;
             // A node that was added in the meantime rightfully knows of more.
             if let LogCheck::Forgotten(by, what) = known
-                && control.is_still_alone()
+                && control.0.verification.is_still_alone()
             {
-                return control.stop(reverted(control.number(), by, &what));
+                return control.0.consensus.stop(reverted(control.number(), by, &what));
             }
             control.0.verification.callers.lock().clear();
         }
-        let (changes, pause) = (control.0.changes.clone(), control.0.timing.heartbeat);
+        let (changes, pause) = (control.0.consensus.changes().clone(), control.0.timing.heartbeat);
         drop(control);
         sleep(pause).await;
         changes.since(seen).await;

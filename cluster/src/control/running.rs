@@ -4,20 +4,22 @@
 //! there is room. All handles of the control plane switch to it, and show the last agreed state until then. A permanent failure,
 //! such as a disk that has failed to sync, ends the control plane and its node: see [`Control::stopped`].
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use openraft::Config;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::Fatal;
+use openraft::errors::{Fatal, LinearizableReadError, RaftError};
 use openraft::metrics::RaftMetrics;
+use openraft::raft::ReadPolicy;
+use openraft::{Config, Instant as _};
 use parking_lot::Mutex;
 use ringhold_storage::raft_log::{self, RaftLog};
 use ringhold_wire::log_limit::LogLimit;
 use ringhold_wire::network::Network;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::changes::Changes;
 use super::disk;
@@ -27,9 +29,10 @@ use super::network::Links;
 use super::reverted::Promises;
 use super::store::Store;
 use super::tasks::{Life, Watched};
-use super::types::{Dialect, Raft, Types};
-use super::{Control, Error, Inner};
+use super::types::{Dialect, Peer, Raft, Types};
+use super::{Control, Error, Inner, Role, role};
 use crate::jobs::Jobs;
+use crate::state::State;
 
 /// The interval between two attempts to restart.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -50,14 +53,14 @@ pub(super) struct Maker {
 /// A Raft instance and its state machine.
 #[derive(Clone)]
 pub(super) struct Running {
-    pub raft: Arc<Raft>,
-    pub machine: Machine,
+    raft: Arc<Raft>,
+    machine: Machine,
     life: Life,
 }
 
 impl Maker {
     /// Starts from what is in the log. `after`: the state machine of the previous instance. The new instance asks for no votes
-    /// before [`Control::stand_for_election`].
+    /// before [`Consensus::stand_for_election`].
     pub async fn begin(&self, after: Option<&Machine>) -> io::Result<(Running, Promises)> {
         let Maker { number, log, disk, dialect, changes, links, leading, .. } = self;
         let store = Store::open(log.clone(), disk.clone(), dialect.clone(), *number).await?;
@@ -80,6 +83,19 @@ impl Maker {
     }
 }
 
+/// The members of the cluster according to Raft.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Members {
+    /// While the voters change: both the old and the new ones.
+    pub voters: BTreeSet<u64>,
+    /// They receive the log and do not vote.
+    pub learners: BTreeSet<u64>,
+    /// Of voters and learners.
+    pub addresses: BTreeMap<u64, String>,
+    /// A change of the voters is in progress.
+    pub changing: bool,
+}
+
 /// Why Raft has halted on this node.
 #[derive(Clone, Debug)]
 enum Halt {
@@ -88,8 +104,9 @@ enum Halt {
     Final(String),
 }
 
-/// The current Raft instance, and whether it runs.
-pub(super) struct Standing {
+/// This node's part in Raft: the current instance, whether it runs, and what it knows. It asks no other node.
+pub(super) struct Consensus {
+    maker: Maker,
     running: Mutex<Running>,
     halt: Mutex<Option<Halt>>,
     /// No other instance is started any more.
@@ -98,14 +115,10 @@ pub(super) struct Standing {
     tasks: Life,
 }
 
-impl Standing {
-    pub fn new(running: Running) -> Standing {
+impl Consensus {
+    pub fn new(maker: Maker, running: Running) -> Consensus {
         let (running, halt) = (Mutex::new(running), Mutex::default());
-        Standing { running, halt, over: AtomicBool::new(false), tasks: Life::default() }
-    }
-
-    pub fn running(&self) -> Running {
-        self.running.lock().clone()
+        Consensus { maker, running, halt, over: AtomicBool::new(false), tasks: Life::default() }
     }
 
     /// Ties a task to the control plane: it is aborted when that ends.
@@ -120,29 +133,121 @@ impl Standing {
         self.running.lock().life.end();
     }
 
-    /// Switches to another instance, unless the control plane has ended.
-    fn replace(&self, running: Running) {
-        let mut now = self.running.lock();
-        match self.over.load(SeqCst) {
-            true => running.life.end(),
-            false => *now = running,
+    pub fn number(&self) -> u64 {
+        self.maker.number
+    }
+
+    pub fn changes(&self) -> &Arc<Changes> {
+        &self.maker.changes
+    }
+
+    pub fn leading(&self) -> &Leading {
+        &self.maker.leading
+    }
+
+    pub fn log_bytes(&self) -> u64 {
+        self.maker.log.bytes_on_disk()
+    }
+
+    pub fn raft(&self) -> Arc<Raft> {
+        self.running.lock().raft.clone()
+    }
+
+    pub fn machine(&self) -> Machine {
+        self.running.lock().machine.clone()
+    }
+
+    pub fn metrics<T>(&self, f: impl FnOnce(&RaftMetrics<Types>) -> T) -> T {
+        f(&self.raft().metrics().borrow_watched())
+    }
+
+    /// Returns what the cluster has agreed on: see [`Control::state`].
+    pub fn state(&self) -> Arc<State> {
+        self.machine().state()
+    }
+
+    /// Returns the node that leads: see [`Control::leader`].
+    pub fn leader(&self) -> Option<u64> {
+        self.metrics(|metrics| self.maker.leading.leader(metrics))
+    }
+
+    /// Returns this node's role, and the term: see [`Control::role`].
+    pub fn role(&self) -> (Role, u64) {
+        self.metrics(|metrics| (role(metrics), metrics.current_term))
+    }
+
+    /// Returns the members: see [`Control::members`].
+    pub fn members(&self) -> Members {
+        self.metrics(|metrics| {
+            let membership = metrics.membership_config.membership();
+            Members {
+                voters: membership.voter_ids().collect(),
+                learners: membership.learner_ids().collect(),
+                addresses: membership.nodes().map(|(number, peer)| (*number, peer.address.clone())).collect(),
+                changing: membership.get_joint_config().len() > 1,
+            }
+        })
+    }
+
+    /// Returns how long ago each member was heard from: see [`Control::heard`].
+    pub fn heard(&self) -> BTreeMap<u64, Duration> {
+        self.metrics(|metrics| {
+            let heard = metrics.heartbeat.iter().flatten();
+            let mut heard: BTreeMap<_, _> =
+                heard.filter_map(|(number, at)| Some((*number, at.as_ref()?.elapsed()))).collect();
+            if metrics.heartbeat.is_some() {
+                heard.insert(self.number(), Duration::ZERO);
+            }
+            heard
+        })
+    }
+
+    pub fn peer(&self, number: u64) -> Option<Peer> {
+        self.metrics(|metrics| metrics.membership_config.membership().get_node(&number).cloned())
+    }
+
+    /// Lets the running Raft instance ask for votes from now on. If no other node votes, it stands for election at once.
+    pub async fn stand_for_election(&self) {
+        self.raft().runtime_config().elect(true);
+        if self.members().voters.iter().eq([&self.maker.number])
+            && let Err(why) = self.raft().trigger().elect(false).await
+        {
+            tracing::debug!("the only voter does not lead yet: {why}");
         }
     }
-}
 
-impl Control {
-    pub(super) fn raft(&self) -> Arc<Raft> {
-        self.0.standing.running.lock().raft.clone()
+    /// Returns the index up to which entries must be applied before a read; `None` if this node does not lead.
+    pub async fn read_index_here(&self, within: Duration) -> Result<Option<u64>, Error> {
+        match timeout(within, self.raft().get_read_linearizer(ReadPolicy::ReadIndex)).await {
+            Ok(Ok(linearizer)) => Ok(Some(linearizer.read_log_id().index())),
+            Ok(Err(RaftError::Fatal(e))) => {
+                Err(self.interruption().unwrap_or_else(|| Error::Interrupted(e.to_string())))
+            }
+            Ok(Err(RaftError::APIError(
+                LinearizableReadError::ForwardToLeader(_) | LinearizableReadError::QuorumNotEnough(_),
+            )))
+            | Err(_) => Ok(None),
+        }
     }
 
-    pub(super) fn machine(&self) -> Machine {
-        self.0.standing.running.lock().machine.clone()
+    /// Waits until an entry is applied here; returns false if that takes longer than the deadline.
+    pub async fn applied_by(&self, index: u64, deadline: Instant) -> Result<bool, Error> {
+        let mut seen = self.maker.changes.count();
+        while self.machine().applied() < Some(index) {
+            if let Some(why) = self.interruption() {
+                return Err(why);
+            }
+            match tokio::time::timeout_at(deadline, self.maker.changes.since(seen)).await {
+                Ok(count) => seen = count,
+                Err(_) => return Ok(false),
+            }
+        }
+        Ok(true)
     }
 
-    /// Returns why this node takes no part in the consensus at present, if so. It resumes once the reason has passed, or shuts
-    /// down.
+    /// Returns why Raft has halted, if it has: see [`Control::interrupted`].
     pub fn interrupted(&self) -> Option<String> {
-        match &*self.0.standing.halt.lock() {
+        match &*self.halt.lock() {
             Some(Halt::Passing(why) | Halt::Final(why)) => return Some(why.clone()),
             None => {}
         }
@@ -150,40 +255,36 @@ impl Control {
     }
 
     /// Returns the same as an error.
-    pub(super) fn interruption(&self) -> Option<Error> {
-        if let Some(Halt::Final(why)) = &*self.0.standing.halt.lock() {
+    pub fn interruption(&self) -> Option<Error> {
+        if let Some(Halt::Final(why)) = &*self.halt.lock() {
             return Some(Error::Stopped(why.clone()));
         }
         self.interrupted().map(Error::Interrupted)
     }
 
-    /// Waits until the control plane has stopped for a permanent reason, and returns the reason: the node has to shut down.
+    /// Waits until Raft has halted for good, and returns the reason.
     pub async fn stopped(&self) -> String {
-        let mut seen = self.changes();
+        let mut seen = self.maker.changes.count();
         loop {
-            if let Some(Halt::Final(why)) = &*self.0.standing.halt.lock() {
+            if let Some(Halt::Final(why)) = &*self.halt.lock() {
                 return why.clone();
             }
-            seen = self.changed(seen).await;
+            seen = self.maker.changes.since(seen).await;
         }
     }
 
     /// Starts another Raft instance in place of one that has stopped.
     async fn begin_again(&self) -> Result<(), Halt> {
-        let maker = &self.0.maker;
+        let maker = &self.maker;
         let log = maker.log.clone();
         disk::on(&maker.disk, move || log.reopen()).await.map_err(|error| self.halt_of(&error))?;
-        let before = self.0.standing.running();
+        let before = self.running.lock().clone();
         before.life.end();
         let (running, _) = maker.begin(Some(&before.machine)).await.map_err(|error| self.halt_of(&error))?;
-        self.0.standing.replace(running);
-        *self.0.standing.halt.lock() = None;
+        self.replace(running);
+        *self.halt.lock() = None;
         tracing::info!("the control plane has resumed");
-        self.0.changes.happened();
-        // Otherwise it does so once it is known that the log was not rolled back.
-        if self.0.verification.is_done() {
-            self.stand_for_election().await;
-        }
+        self.maker.changes.happened();
         Ok(())
     }
 
@@ -194,7 +295,7 @@ impl Control {
             Some(error) => error.can_pass(),
             // openraft reports errors as text only. A failure that has nothing to do with writing would stop the next instance as
             // well.
-            None => match self.0.maker.log.failure() {
+            None => match self.maker.log.failure() {
                 Some(failure) if !failure.can_pass() => return Halt::Final(failure.to_string()),
                 failure => failure.is_some(),
             },
@@ -210,7 +311,7 @@ impl Control {
                 false
             }
             Halt::Passing(why) => {
-                let now = self.0.standing.halt.lock().clone();
+                let now = self.halt.lock().clone();
                 let is_new = !matches!(now, Some(Halt::Passing(before)) if before == *why);
                 if is_new && let Some(left_out) = lines.admit(()) {
                     tracing::error!(
@@ -221,14 +322,23 @@ impl Control {
                 true
             }
         };
-        *self.0.standing.halt.lock() = Some(halt);
-        self.0.changes.happened();
+        *self.halt.lock() = Some(halt);
+        self.maker.changes.happened();
         passes
     }
 
     /// Stops this node's control plane for a permanent reason.
-    pub(super) fn stop(&self, why: String) {
+    pub fn stop(&self, why: String) {
         self.halt(Halt::Final(why), &LogLimit::new());
+    }
+
+    /// Switches to another instance, unless the control plane has ended.
+    fn replace(&self, running: Running) {
+        let mut now = self.running.lock();
+        match self.over.load(SeqCst) {
+            true => running.life.end(),
+            false => *now = running,
+        }
     }
 }
 
@@ -237,17 +347,25 @@ pub(super) async fn maintain(control: Weak<Inner>) {
     let lines = LogLimit::new();
     let control = || control.upgrade().map(Control);
     loop {
-        let Some(metrics) = control().map(|control| control.raft().metrics()) else { return };
+        let Some(metrics) = control().map(|control| control.0.consensus.raft().metrics()) else { return };
         let Some(why) = end_of(metrics).await else { return };
-        let Some(mut halt) = control().map(|control| control.halt_of(&io::Error::other(why))) else { return };
+        let Some(mut halt) = control().map(|control| control.0.consensus.halt_of(&io::Error::other(why))) else {
+            return;
+        };
         loop {
-            if control().is_none_or(|control| !control.halt(halt, &lines)) {
+            if control().is_none_or(|control| !control.0.consensus.halt(halt, &lines)) {
                 return;
             }
             sleep(AGAIN).await;
             let Some(control) = control() else { return };
-            match control.begin_again().await {
-                Ok(()) => break,
+            match control.0.consensus.begin_again().await {
+                Ok(()) => {
+                    // Otherwise it does so once it is known that the log was not rolled back.
+                    if control.0.verification.is_done() {
+                        control.0.consensus.stand_for_election().await;
+                    }
+                    break;
+                }
                 Err(again) => halt = again,
             }
         }
