@@ -1,0 +1,85 @@
+//! Giving up messages whose outcome can no longer be known: those of one link, or all when the client ends.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::task::Waker;
+
+use ringhold_wire::transport::Lost;
+
+use super::Link;
+use crate::client::asks::Asks;
+use crate::client::outbox::Outbox;
+use crate::client::routes::{Learnt, Routes, strays_of};
+use crate::client::{Error, Shared};
+
+/// Gives up what was written on a link, and these asks, because their outcome can no longer be known: asks fail, tells
+/// are counted. Messages that `learnt` has just assigned to another node stay, to be redistributed. Returns the wakers
+/// to wake. The caller holds the outbox's lock.
+#[must_use]
+pub(super) fn give_up_written(
+    shared: &Shared,
+    (routes, learnt): (&Routes, Option<&Learnt>),
+    asks: &mut Asks,
+    link: &Link,
+    waiting: &BTreeSet<u64>,
+    lost: &Lost,
+) -> Vec<Waker> {
+    let (written, tells) = {
+        let mut retained = link.retained.lock();
+        let strays = strays_of(&retained, link.index, routes);
+        let stray_tells: u64 = strays.iter().filter(|s| s.end > retained.confirmed()).map(|s| s.tells).sum();
+        let tells = retained.unconfirmed_tells().saturating_sub(stray_tells);
+        // Report the loss before it counts as confirmed.
+        report(shared, link, tells, lost);
+        retained.clear_but(strays);
+        (retained.written(), tells)
+    };
+    let is_lost = |number: u64| number <= written || waiting.contains(&number);
+    let has_come = |shard| learnt.is_some_and(|learnt| learnt.has_moved(routes, shard));
+    let wakers = asks.lose(|number, shard| routes.of_shard(shard) == link.index && !has_come(shard) && is_lost(number));
+    tracing::debug!(tells, "gave up messages that were written");
+    wakers
+}
+
+/// Does the same for the messages that wait to be written.
+pub(super) fn give_up_unsent(shared: &Shared, outbox: &mut Outbox, index: usize, lost: &Lost) {
+    let out = &mut outbox.links[index];
+    let tells = std::mem::take(&mut out.unsent.tells);
+    out.unsent.frames.clear();
+    report(shared, &out.link, tells, lost);
+}
+
+/// Counts tells whose delivery can no longer be determined.
+fn report(shared: &Shared, link: &Link, tells: u64, lost: &Lost) {
+    if tells > 0 {
+        let mut known = shared.known.lock();
+        known.unreported_tells += tells;
+        known.unreported.get_or_insert_with(|| (lost.clone(), link.address()));
+        shared.unconfirmed_lost.fetch_add(tells, Relaxed);
+    }
+}
+
+/// Ends the client: nothing can be sent any more, and nothing will be answered.
+pub(super) fn end(shared: &Shared, failed: Error, lost: &Lost) {
+    let links: Vec<Arc<Link>> = {
+        let mut outbox = shared.outbox.lock();
+        outbox.fail(failed);
+        let mut asks = shared.asks.lock();
+        let links: Vec<_> = outbox.links.iter().map(|out| out.link.clone()).collect();
+        let mut wakers = Vec::new();
+        for link in &links {
+            wakers.extend(give_up_written(shared, (&outbox.routes, None), &mut asks, link, &BTreeSet::new(), lost));
+            give_up_unsent(shared, &mut outbox, link.index, lost);
+        }
+        wakers.extend(asks.lose(|_, _| true));
+        shared.over.store(true, SeqCst);
+        shared.known.lock().ended = true;
+        drop((asks, outbox));
+        wakers.into_iter().for_each(Waker::wake);
+        links
+    };
+    links.iter().for_each(|link| link.writer.notify_one());
+    shared.room.notify_waiters();
+    shared.changed.notify_waiters();
+}
