@@ -283,19 +283,16 @@ impl Control {
                 timing,
                 leaving: Mutex::default(),
             }));
-            control.0.consensus.add(tokio::spawn(running::maintain(Arc::downgrade(&control.0))));
-            control.0.consensus.add(tokio::spawn(search::search(Arc::downgrade(&control.0))));
-            match control.members().addresses.keys().all(|member| *member == number) {
-                true => {
-                    if control.0.verification.starts_alone(promises) {
-                        control
-                            .0
-                            .consensus
-                            .add(tokio::spawn(reverted::verify_alone(Arc::downgrade(&control.0), promises)));
-                    }
-                    control.0.verification.take_part().await;
+            let (Inner { consensus, verification, .. }, weak) = (&*control.0, || Arc::downgrade(&control.0));
+            consensus.add(tokio::spawn(running::maintain(weak())));
+            consensus.add(tokio::spawn(search::search(weak())));
+            if control.members().addresses.keys().all(|member| *member == number) {
+                if verification.starts_alone(promises) {
+                    consensus.add(tokio::spawn(reverted::verify_alone(weak(), promises)));
                 }
-                false => control.0.consensus.add(tokio::spawn(reverted::verify(Arc::downgrade(&control.0), promises))),
+                verification.take_part().await;
+            } else {
+                consensus.add(tokio::spawn(reverted::verify(weak(), promises)));
             }
             Ok(control)
         })

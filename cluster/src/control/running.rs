@@ -104,7 +104,7 @@ enum Halt {
     Final(String),
 }
 
-/// This node's part in Raft: the current instance, whether it runs, and what it knows. It asks no other node.
+/// This node's part in Raft: the current instance, whether it runs, and what it knows.
 pub(super) struct Consensus {
     maker: Maker,
     running: Mutex<Running>,

@@ -22,11 +22,9 @@ use ringhold_wire::wire::{Before, Close, Denied, Lane, MESSAGES, Refused, Resume
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::asks::Asks;
 use super::connect::{Connected, NoneWould, connect_again, connect_any};
 use super::outbox::Outbox;
 use super::retained::Retained;
-use super::routes::Routes;
 use super::shared::ClientState;
 use super::{BACKOFF, CLOSE_DEADLINE, Error, Options, Shared};
 use give_up::{end, give_up_unsent, give_up_written};
