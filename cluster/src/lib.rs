@@ -18,5 +18,3 @@ pub mod jobs;
 pub mod peers;
 pub mod placement;
 pub mod state;
-
-pub use ringhold_wire::{backoff, counters, frame, log_limit, network, tls, trace, transport, wire};

@@ -11,7 +11,6 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_cluster::network::{BoxFuture, Network};
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::segment::{STOP_AT_ONCE, Segment};
@@ -21,6 +20,7 @@ use ringhold_node::config;
 use ringhold_node::device;
 use ringhold_node::device::host::{DeviceBells, DeviceHost, Devices, NodeBell, NotifyBell, Planned};
 use ringhold_node::device::supervisor::{Over, Remedy};
+use ringhold_wire::network::{BoxFuture, Network};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

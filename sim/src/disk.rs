@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::jobs::Jobs;
-use ringhold_cluster::network::BoxFuture;
 use ringhold_storage::blocks::{Blocks, Error};
+use ringhold_wire::network::BoxFuture;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 

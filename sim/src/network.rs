@@ -13,7 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncTimer, AsyncUdpSocket, ConnectionId, ConnectionIdGenerator, Runtime, UdpPoller};
-use ringhold_cluster::network::{BoxFuture, ConnectionIds, Network};
+use ringhold_wire::network::{BoxFuture, ConnectionIds, Network};
 use rustls::crypto::CryptoProvider;
 use rustls::time_provider::TimeProvider;
 use tokio::sync::Notify;

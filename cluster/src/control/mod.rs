@@ -67,8 +67,7 @@ use ringhold_wire::network::{BoxFuture, Network};
 use tokio::time::timeout;
 
 use crate::jobs::Jobs;
-pub use crate::state;
-use crate::state::State;
+use crate::state::{self, State};
 use changes::Changes;
 pub use error::Error;
 pub use held::{Dismissed, Lease};
@@ -77,7 +76,6 @@ use lease_manager::LeaseManager;
 pub use network::Start;
 use network::{Arriving, Links};
 use reverted::Verification;
-pub use ringhold_wire::wire::admin;
 pub use running::Members;
 use running::{Consensus, Maker};
 use types::{Dialect, Peer, Types};

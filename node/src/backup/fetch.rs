@@ -6,11 +6,11 @@ use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ringhold_cluster::control::admin::{BackupBegun, BackupDevice, Request, Response};
-use ringhold_cluster::control::state::{NodeNumber, State, id_text, ranges};
-use ringhold_cluster::wire;
+use ringhold_cluster::state::{NodeNumber, State, id_text, ranges};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_storage::backup::{self, Sum, Writer};
+use ringhold_wire::wire;
+use ringhold_wire::wire::admin::{BackupBegun, BackupDevice, Request, Response};
 
 use super::{
     Beside, CONTENTS, Contents, Error, FORMAT, OfCluster, OfDevice, OfType, STATE, StateFile, create, file_of, hex,

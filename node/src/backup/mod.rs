@@ -22,7 +22,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use ringhold_cluster::control::state::{DeviceNumber, NodeNumber, Unreadable};
+use ringhold_cluster::state::{DeviceNumber, NodeNumber, Unreadable};
 use ringhold_storage::backup;
 use ringhold_storage::checkpoints::Mismatch;
 use serde::{Deserialize, Serialize};

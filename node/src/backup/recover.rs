@@ -10,12 +10,12 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ringhold_cluster::control::state::{Cluster, NodeNumber, id_text};
-use ringhold_cluster::network::Network;
+use ringhold_cluster::state::{Cluster, NodeNumber, id_text};
 use ringhold_storage::blocks::Reopening;
 use ringhold_storage::checkpoints::replica_name;
 use ringhold_storage::folder::write_durably;
 use ringhold_storage::raft_log::RaftLog;
+use ringhold_wire::network::Network;
 
 use super::remains::{Error, LeftNode, Remains, terms};
 use crate::membership;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ringhold_cluster::control::state::{Device, DeviceNumber, NodeNumber, State, id_text};
+use ringhold_cluster::state::{Device, DeviceNumber, NodeNumber, State, id_text};
 use ringhold_kernels::checkpoint::Record;
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::outbox::shard_of;

@@ -4,12 +4,12 @@ use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
-use ringhold_cluster::control::state::{Cluster, State, id_text};
-use ringhold_cluster::network::Network;
+use ringhold_cluster::state::{Cluster, State, id_text};
 use ringhold_kernels::outbox::SHARDS;
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::backup::{self, Sum};
 use ringhold_storage::checkpoints::mismatches;
+use ringhold_wire::network::Network;
 
 use super::{Beside, Contents, DEVICES_MAX, Error, OfDevice, STATE, file_of, hex, io_at};
 use crate::config::Config;

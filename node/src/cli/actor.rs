@@ -3,14 +3,14 @@
 use std::fmt;
 use std::io::Read;
 
-use ringhold_cluster::tls::DEFAULT_TENANT;
-use ringhold_cluster::wire::{ActorState, ActorType, BusyOfTenants, NamedActor};
 use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::json::{self, TypeNames};
 use ringhold_kernels::message::payload_bytes_max;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::schema::{Field, Schema, Type};
 use ringhold_kernels::suggest;
+use ringhold_wire::tls::DEFAULT_TENANT;
+use ringhold_wire::wire::{ActorState, ActorType, BusyOfTenants, NamedActor};
 use serde_json::{Value, json};
 
 use super::connect::{self, Connection};

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringhold_cluster::network::{Network, RealNetwork};
 use ringhold_kernels::registry::Registry;
+use ringhold_wire::network::{Network, RealNetwork};
 use serde_json::json;
 
 use super::connect::{self, Connection};

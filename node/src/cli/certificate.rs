@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use ringhold_cluster::control::admin::{Request, Response, Revoked};
-use ringhold_cluster::network::{Network, RealNetwork};
-use ringhold_cluster::tls::{
+use ringhold_wire::network::{Network, RealNetwork};
+use ringhold_wire::tls::{
     self, Authority, DEFAULT_TENANT, Grant, Issued, Permission, Principal, Role, SigningRequest, Token, TokenError,
     VALIDITY_YEARS, check_tenant, hex, unhex,
 };
+use ringhold_wire::wire::admin::{Request, Response, Revoked};
 use serde_json::json;
 
 use super::cluster::{another_answer, change};

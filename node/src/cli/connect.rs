@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::time::Duration;
 
-use ringhold_cluster::control::admin;
-use ringhold_cluster::control::state::DeviceNumber;
-use ringhold_cluster::network::RealNetwork;
-use ringhold_cluster::tls::{Files, Identity, Role};
-use ringhold_cluster::wire::{
+use ringhold_cluster::state::DeviceNumber;
+use ringhold_kernels::id::{ActorId, TypeId};
+use ringhold_kernels::message::Reason;
+use ringhold_wire::network::RealNetwork;
+use ringhold_wire::tls::{Files, Identity, Role};
+use ringhold_wire::wire::admin;
+use ringhold_wire::wire::{
     ActorRequest, ActorState, ActorType, Busy, BusyOfTenants, DeviceStatus, Health, NamedActor, Request, Response,
     Status, StoppedActor,
 };
-use ringhold_kernels::id::{ActorId, TypeId};
-use ringhold_kernels::message::Reason;
 use tokio::time::{Instant, timeout};
 
 use super::exit::{self, Failure};

@@ -2,12 +2,12 @@
 
 mod nodes;
 
-use ringhold_cluster::wire::{ActorType, DeadLetter, LetterFilter, LetterRequest, LettersDone};
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::json::{self, TypeNames};
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::schema::Schema;
 use ringhold_kernels::suggest;
+use ringhold_wire::wire::{ActorType, DeadLetter, LetterFilter, LetterRequest, LettersDone};
 use serde_json::{Value, json};
 
 use super::actor::find;

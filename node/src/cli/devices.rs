@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ringhold_cluster::wire::{DeviceState, DeviceStatus};
 use ringhold_kernels::gpu::nvml::Health;
+use ringhold_wire::wire::{DeviceState, DeviceStatus};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

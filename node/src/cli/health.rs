@@ -1,6 +1,6 @@
 //! `health`.
 
-use ringhold_cluster::wire::{DeviceHealth, DeviceVerdict, Health, Refused, Verdict};
+use ringhold_wire::wire::{DeviceHealth, DeviceVerdict, Health, Refused, Verdict};
 use serde_json::json;
 
 use super::cluster::balance;

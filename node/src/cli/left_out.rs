@@ -1,6 +1,6 @@
 //! What an export of a data folder, or an import into one, leaves out.
 
-use ringhold_cluster::control::state::{DeviceNumber, State};
+use ringhold_cluster::state::{DeviceNumber, State};
 use ringhold_kernels::checkpoint::Record;
 use ringhold_kernels::outbox::shard_of;
 use ringhold_storage::checkpoints::{self, Checkpoints};

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ringhold_cluster::network::{Network, RealNetwork};
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::checkpoints;
+use ringhold_wire::network::{Network, RealNetwork};
 use serde_json::{Value, json};
 
 use super::backup::progress_of;

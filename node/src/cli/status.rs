@@ -1,10 +1,10 @@
 //! `status`.
 
 use ringhold_cluster::peers::PeerState;
-use ringhold_cluster::wire::{
+use ringhold_kernels::message::Reason;
+use ringhold_wire::wire::{
     BreakerState, ClockStatus, DeviceState, DeviceStatus, NodeState, SessionStatus, ShedLevel, Status, WorkerState,
 };
-use ringhold_kernels::message::Reason;
 use serde_json::{Value, json};
 
 use super::Globals;
@@ -303,7 +303,7 @@ pub fn devices_text(devices: &[DeviceStatus]) -> String {
 #[cfg(test)]
 mod tests {
     use ringhold_cluster::peers::PeerStatus;
-    use ringhold_cluster::wire::{BackendStatus, DeviceKind, WorkerStatus};
+    use ringhold_wire::wire::{BackendStatus, DeviceKind, WorkerStatus};
 
     use super::*;
 

@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::network::{Network, RealNetwork};
 use ringhold_kernels::checkpoint::Record;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::json::{self, TypeNames};
@@ -17,6 +16,7 @@ use ringhold_storage::checkpoints::{self, About, Checkpoints, Found, Looked, Man
 use ringhold_storage::export;
 use ringhold_storage::folder::DataFolder;
 use ringhold_storage::raft_log::RaftLog;
+use ringhold_wire::network::{Network, RealNetwork};
 use serde_json::{Value, json};
 
 use super::exit::{self, Failure};

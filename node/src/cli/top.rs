@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
-use ringhold_cluster::control::admin::{NodeStatus, Request, Response};
-use ringhold_cluster::control::state::NodeNumber;
-use ringhold_cluster::wire::{CheckpointStatus, DeviceState, Latencies, ShedLevel, Status};
+use ringhold_cluster::state::NodeNumber;
 use ringhold_kernels::histogram::Counts;
+use ringhold_wire::wire::admin::{NodeStatus, Request, Response};
+use ringhold_wire::wire::{CheckpointStatus, DeviceState, Latencies, ShedLevel, Status};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
@@ -268,8 +268,8 @@ fn age(checkpoints: &CheckpointStatus) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_cluster::wire::DeviceStatus;
     use ringhold_kernels::histogram::BUCKETS;
+    use ringhold_wire::wire::DeviceStatus;
 
     use super::*;
 

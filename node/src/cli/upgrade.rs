@@ -1,11 +1,11 @@
 //! `node upgrade-check`: what this binary would refuse of a node that another one runs.
 
-use ringhold_cluster::control::admin::{LEASE, STATE_VERSION, Status};
-use ringhold_cluster::control::state::{VERSION, VERSION_MIN};
-use ringhold_cluster::wire::ActorType;
+use ringhold_cluster::state::{VERSION, VERSION_MIN};
 use ringhold_kernels::carry::differences;
 use ringhold_kernels::former::advice;
 use ringhold_kernels::registry::Registry;
+use ringhold_wire::wire::ActorType;
+use ringhold_wire::wire::admin::{LEASE, STATE_VERSION, Status};
 use serde_json::json;
 
 use super::connect::{self, Connection};
@@ -119,9 +119,9 @@ fn not_admitted(config: &Config, status: &Status) -> Vec<String> {
 mod tests {
     use std::time::Duration;
 
-    use ringhold_cluster::control::admin::{Device, Node, Setting};
     use ringhold_kernels::actor::Actor;
     use ringhold_kernels::schema::{Schema, Type};
+    use ringhold_wire::wire::admin::{Device, Node, Setting};
 
     use super::*;
     use crate::shipped::counter;

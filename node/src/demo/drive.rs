@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use ringhold_cluster::network::BoxFuture;
-use ringhold_cluster::wire::{self, DeviceKind, DeviceStatus, Request, Response};
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::Reason;
+use ringhold_wire::network::BoxFuture;
+use ringhold_wire::wire::{self, DeviceKind, DeviceStatus, Request, Response};
 use tokio::task::{JoinError, JoinSet};
 
 use super::chaos::{self, Chaos, Recovery};

@@ -11,9 +11,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::tls::Identity;
 use ringhold_kernels::id::Key;
 use ringhold_kernels::outbox::shard_of;
+use ringhold_wire::tls::Identity;
 use tokio::time::Instant;
 
 use super::nodes::{self, Node, Nodes};

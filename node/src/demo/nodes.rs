@@ -12,12 +12,12 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::control::admin;
-use ringhold_cluster::control::state::NodeNumber;
-use ringhold_cluster::network::RealNetwork;
-use ringhold_cluster::tls::{self, Files, Identity, Role};
-use ringhold_cluster::wire::{Request, Response};
+use ringhold_cluster::state::NodeNumber;
 use ringhold_kernels::actor::Actor;
+use ringhold_wire::network::RealNetwork;
+use ringhold_wire::tls::{self, Files, Identity, Role};
+use ringhold_wire::wire::admin;
+use ringhold_wire::wire::{Request, Response};
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::network::RealNetwork;
-use ringhold_cluster::tls::{self, Files, Identity, Role};
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::registry::Registry;
+use ringhold_wire::network::RealNetwork;
+use ringhold_wire::tls::{self, Files, Identity, Role};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::signal::unix::{Signal, SignalKind, signal};

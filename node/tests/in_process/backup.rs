@@ -16,9 +16,9 @@ use ringhold::membership::shards::ShardSet;
 use ringhold::node::{Environment, Node};
 use ringhold::shipped::account;
 use ringhold::{Key, Registry};
-use ringhold_cluster::network::RealNetwork;
-use ringhold_cluster::tls::{Authority, Files, Identity, Role};
 use ringhold_kernels::outbox::{SHARDS, shard_of};
+use ringhold_wire::network::RealNetwork;
+use ringhold_wire::tls::{Authority, Files, Identity, Role};
 use serde_json::Value;
 
 use crate::setup::{self, Setup, authority, types};

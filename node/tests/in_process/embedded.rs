@@ -10,9 +10,9 @@ use ringhold::client::Client;
 use ringhold::node::Node;
 use ringhold::shipped::counter;
 use ringhold::{ActorId, Key, Registry};
-use ringhold_cluster::tls::{Authority, Role};
-use ringhold_cluster::wire::{DeviceState, LetterFilter, Request, Response};
 use ringhold_storage::dead_letters::{DeadLetter, DeadLetters, Error, Filter, InMemory, Listed, Removal, Totals};
+use ringhold_wire::tls::{Authority, Role};
+use ringhold_wire::wire::{DeviceState, LetterFilter, Request, Response};
 use tokio::time::timeout;
 
 use crate::setup::{Setup, authority, options, types};

@@ -10,9 +10,9 @@ use ringhold::config::DeviceKind::{self, Cpu, Emulated};
 use ringhold::membership::shards::ShardSet;
 use ringhold::migration;
 use ringhold::node::Node;
-use ringhold_cluster::tls::{Authority, Role};
 use ringhold_kernels::outbox::{SHARDS, shard_of};
 use ringhold_storage::blocks::Sled;
+use ringhold_wire::tls::{Authority, Role};
 use tokio::task::JoinSet;
 
 use crate::ring::RingDevices;

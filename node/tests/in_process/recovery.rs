@@ -13,14 +13,14 @@ use ringhold::device::supervisor::Over;
 use ringhold::node::Node;
 use ringhold::shipped::counter;
 use ringhold::{Key, Registry};
-use ringhold_cluster::network::BoxFuture;
-use ringhold_cluster::tls::{Authority, Role};
-use ringhold_cluster::wire::{Busy, CheckpointStatus, Request, Response};
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::checkpoint::{self, Cut};
 use ringhold_kernels::segment::Segment;
 use ringhold_kernels::staging;
 use ringhold_kernels::telemetry::Pulse;
+use ringhold_wire::network::BoxFuture;
+use ringhold_wire::tls::{Authority, Role};
+use ringhold_wire::wire::{Busy, CheckpointStatus, Request, Response};
 
 use crate::setup::{Disk, Setup, authority, in_process, options, types};
 use crate::testkit::{PATIENCE, device, eventually};

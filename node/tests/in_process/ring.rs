@@ -10,11 +10,11 @@ use ringhold::config;
 use ringhold::config::DeviceKind;
 use ringhold::device::host::{DeviceBells, DeviceHost, Devices, NotifyBell, RealDevices};
 use ringhold::device::supervisor::Over;
-use ringhold_cluster::network::BoxFuture;
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::emulated::{Host, Program};
 use ringhold_kernels::ring_kernel::{self, Plan};
 use ringhold_kernels::segment::{STOP_AT_ONCE, Segment};
+use ringhold_wire::network::BoxFuture;
 
 /// The real ones, but for the emulated.
 #[derive(Default)]

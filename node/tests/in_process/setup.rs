@@ -10,14 +10,14 @@ use ringhold::client::Options;
 use ringhold::config::{self, Config, DeviceKind};
 use ringhold::device::host::{Devices, RealDevices};
 use ringhold::node::{Environment, Error, Node, Storage};
-use ringhold_cluster::control::state::Command;
 use ringhold_cluster::jobs::{Blocking, Jobs};
-use ringhold_cluster::network::{Network, RealNetwork};
-use ringhold_cluster::tls::{Authority, Identity, Role};
+use ringhold_cluster::state::Command;
 use ringhold_storage::blocks::{self, Blocks, InMemory};
 use ringhold_storage::checkpoints::{self, Checkpoints};
 use ringhold_storage::dead_letters::{self, DeadLetters};
 use ringhold_storage::raft_log::RaftLog;
+use ringhold_wire::network::{Network, RealNetwork};
+use ringhold_wire::tls::{Authority, Identity, Role};
 
 use crate::testkit::PATIENCE;
 

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use ringhold::Key;
 use ringhold::client::{AskError, Client, Error, Options};
 use ringhold::node::Node;
-use ringhold_cluster::tls::{Authority, Role};
-use ringhold_cluster::wire::{LetterFilter, Refused, Request, Response, ShedLevel, Status};
 use ringhold_kernels::message::Reason;
+use ringhold_wire::tls::{Authority, Role};
+use ringhold_wire::wire::{LetterFilter, Refused, Request, Response, ShedLevel, Status};
 
 use crate::setup::{Disk, Setup, authority, options, types};
 use crate::testkit::{PATIENCE, eventually};

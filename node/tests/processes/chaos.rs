@@ -14,11 +14,11 @@ use std::time::{Duration, Instant};
 use ringhold::Key;
 use ringhold::client::{AskError, Client, Error};
 use ringhold::shipped::account;
-use ringhold_cluster::wire::{DeviceState, Request, Response};
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::plain::Plain;
 use ringhold_kernels::trial::skipped;
+use ringhold_wire::wire::{DeviceState, Request, Response};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::watch;
 

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use ringhold::Key;
 use ringhold::client::{AskError, Client};
 use ringhold::shipped::{counter, rod};
-use ringhold_cluster::control::admin;
-use ringhold_cluster::wire::{BreakerState, DeviceState, DeviceStatus, Request, Response};
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::outbox::SHARDS;
+use ringhold_wire::wire::admin;
+use ringhold_wire::wire::{BreakerState, DeviceState, DeviceStatus, Request, Response};
 
 use crate::testkit::{Node, PATIENCE, device, eventually};
 

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use ringhold::Key;
 use ringhold::client::{Client, Options};
 use ringhold::shipped::{account, counter};
-use ringhold_cluster::wire::{Request, Response};
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::plain::Plain;
+use ringhold_wire::wire::{Request, Response};
 
 use crate::testkit::net::free_address;
 use crate::testkit::{Node, PATIENCE};

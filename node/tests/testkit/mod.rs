@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use ringhold::client::{Client, Options};
 use ringhold::shipped::{account, counter, rod};
-use ringhold_cluster::wire::{DeviceStatus, Request, Response};
+use ringhold_wire::wire::{DeviceStatus, Request, Response};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 

@@ -7,14 +7,14 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ringhold::client::{AskError, Client, Error};
-use ringhold_cluster::control::admin;
-use ringhold_cluster::network::RealNetwork;
 use ringhold_cluster::peers::{PeerHello, PeerName};
-use ringhold_cluster::tls::{
+use ringhold_kernels::id::Key;
+use ringhold_wire::network::RealNetwork;
+use ringhold_wire::tls::{
     Authority, Files, Grant, Identity, Issued, Permission, Role, SigningRequest, replace_pair, serial_of, write_folder,
 };
-use ringhold_cluster::wire::{Close, Request};
-use ringhold_kernels::id::Key;
+use ringhold_wire::wire::admin;
+use ringhold_wire::wire::{Close, Request};
 
 use crate::harness::{Node, Number, frame, hello, tell};
 use crate::peers::Member;

@@ -7,10 +7,10 @@ use ringhold::membership::Requests;
 use ringhold::messaging::ingress::{self, About, ClientLedger, Home, Ingress};
 use ringhold::messaging::session::{Session, Sessions};
 use ringhold::server::{Options, Server};
-use ringhold_cluster::network::{BoxFuture, RealNetwork};
-use ringhold_cluster::tls::{Authority, Role};
-use ringhold_cluster::wire::{NodeName, Request, Response};
 use ringhold_kernels::message::Reason;
+use ringhold_wire::network::{BoxFuture, RealNetwork};
+use ringhold_wire::tls::{Authority, Role};
+use ringhold_wire::wire::{NodeName, Request, Response};
 
 use crate::testkit::PATIENCE;
 

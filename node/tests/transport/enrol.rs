@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use ringhold::client::{Client, Error as ClientError, Options};
 use ringhold_cluster::enrol::{EnrolRefused, Error, Outcome, enrol};
-use ringhold_cluster::network::{Network, RealNetwork};
 use ringhold_cluster::peers::{PeerHello, PeerName, PeerRefused, PeerService, Peers};
-use ringhold_cluster::tls::{Authority, Files, Identity, Role, Token};
-use ringhold_cluster::transport;
-use ringhold_cluster::wire::{self, Close, Preamble, Refused, StreamKind};
+use ringhold_wire::network::{Network, RealNetwork};
+use ringhold_wire::tls::{Authority, Files, Identity, Role, Token};
+use ringhold_wire::transport;
+use ringhold_wire::wire::{self, Close, Preamble, Refused, StreamKind};
 
 use crate::harness::{Echo, Node, closed, until};
 use crate::peers::{Member, SOON, refused};
@@ -177,7 +177,7 @@ impl Network for Off {
     fn resolve<'a>(
         &'a self,
         address: &'a str,
-    ) -> ringhold_cluster::network::BoxFuture<'a, std::io::Result<Vec<std::net::SocketAddr>>> {
+    ) -> ringhold_wire::network::BoxFuture<'a, std::io::Result<Vec<std::net::SocketAddr>>> {
         RealNetwork.resolve(address)
     }
 
@@ -278,10 +278,10 @@ async fn a_request_that_is_not_what_it_seems_is_refused_and_uses_no_token() {
     let founder = Founder::start();
     let identity = founder.token(HOUR).identity();
     let request = |version: u16, key: [u8; 32]| {
-        let request = ringhold_cluster::wire::encode(&(version, version, key, vec![7u8; 64])).unwrap();
+        let request = ringhold_wire::wire::encode(&(version, version, key, vec![7u8; 64])).unwrap();
         [&Preamble::new(StreamKind::Enrol).to_bytes()[..], &request].concat()
     };
-    let current = ringhold_cluster::wire::VERSION;
+    let current = ringhold_wire::wire::VERSION;
     for (bytes, says) in [
         (request(current, [9; 32]), "not signed with its own key"),
         (request(900, [9; 32]), "versions 900 to 900"),

@@ -15,15 +15,7 @@ use ringhold::messaging::ingress::{self, About, ClientLedger, Home, Ingress};
 use ringhold::messaging::session::{Session, Sessions};
 use ringhold::server;
 use ringhold::server::Server;
-use ringhold_cluster::counters::Counters;
-use ringhold_cluster::frame::{FRAME_HEADER_BYTES, FrameHeader, client_id, session_and_number};
-use ringhold_cluster::network::{BoxFuture, Network, RealNetwork};
 use ringhold_cluster::peers::Peers;
-use ringhold_cluster::tls::{Authority, Identity, NODE_NAME, Role};
-use ringhold_cluster::transport;
-use ringhold_cluster::wire::{
-    self, Greeting, Hello, NodeName, Preamble, Request, Response, Settled, StreamKind, TypeLayout, Welcome,
-};
 use ringhold_kernels::actor::{Actor, Context, Handled, MessageOf};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key};
@@ -31,6 +23,14 @@ use ringhold_kernels::message::{self, Header, Kind, Reason};
 use ringhold_kernels::outbox::shard_of;
 use ringhold_kernels::plain::Plain;
 use ringhold_kernels::schema::{Schema, Type};
+use ringhold_wire::counters::Counters;
+use ringhold_wire::frame::{FRAME_HEADER_BYTES, FrameHeader, client_id, session_and_number};
+use ringhold_wire::network::{BoxFuture, Network, RealNetwork};
+use ringhold_wire::tls::{Authority, Identity, NODE_NAME, Role};
+use ringhold_wire::transport;
+use ringhold_wire::wire::{
+    self, Greeting, Hello, NodeName, Preamble, Request, Response, Settled, StreamKind, TypeLayout, Welcome,
+};
 use tokio::sync::Notify;
 
 /// An actor type without the macro: a message is a number in 24 bytes.

@@ -14,7 +14,7 @@ use quinn::rustls::crypto::CryptoProvider;
 use quinn::rustls::time_provider::TimeProvider;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, UdpPoller};
-use ringhold_cluster::network::{BoxFuture, Network, RealNetwork};
+use ringhold_wire::network::{BoxFuture, Network, RealNetwork};
 
 #[derive(Default)]
 struct Inbox {

@@ -11,13 +11,13 @@ use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream};
 use ringhold::server::Server;
 use ringhold_cluster::fault::Fault;
-use ringhold_cluster::frame::{FRAME_BYTES_MAX, FrameHeader};
-use ringhold_cluster::network::{BoxFuture, Network, RealNetwork};
 use ringhold_cluster::peers::lane::LaneStream;
 use ringhold_cluster::peers::{CallError, PeerHello, PeerName, PeerRefused, PeerService, PeerState, Peers};
-use ringhold_cluster::tls::{Authority, Identity, NODE_NAME, Role};
-use ringhold_cluster::transport;
-use ringhold_cluster::wire::{self, Close, PEER_REQUEST_BYTES_MAX, Preamble, StreamKind};
+use ringhold_wire::frame::{FRAME_BYTES_MAX, FrameHeader};
+use ringhold_wire::network::{BoxFuture, Network, RealNetwork};
+use ringhold_wire::tls::{Authority, Identity, NODE_NAME, Role};
+use ringhold_wire::transport;
+use ringhold_wire::wire::{self, Close, PEER_REQUEST_BYTES_MAX, Preamble, StreamKind};
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{EchoIngress, Node, closed, serve_as, until};

@@ -7,15 +7,15 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::{Duration, Instant};
 
 use ringhold::client::{AskError, Client, Error, Options};
-use ringhold_cluster::frame::FRAME_BYTES_MAX;
-use ringhold_cluster::network::RealNetwork;
-use ringhold_cluster::tls::{Authority, Role};
-use ringhold_cluster::transport;
-use ringhold_cluster::wire::{Close, Preamble, Refused, Request, Response, StreamKind, TypeLayout};
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{Header, Kind, Reason};
+use ringhold_wire::frame::FRAME_BYTES_MAX;
+use ringhold_wire::network::RealNetwork;
+use ringhold_wire::tls::{Authority, Role};
+use ringhold_wire::transport;
+use ringhold_wire::wire::{Close, Preamble, Refused, Request, Response, StreamKind, TypeLayout};
 
 use crate::harness::{Echo, Node, Number, PAYLOAD_BYTES_MAX, closed, frame, serve, tell, until};
 

@@ -7,12 +7,12 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
 use ringhold::client::{AskError, Client, Error, Options};
-use ringhold_cluster::network::Network;
-use ringhold_cluster::tls::{Authority, Role};
-use ringhold_cluster::wire::{Owners, Refused};
 use ringhold_kernels::id::Key;
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::outbox::{SHARDS, shard_of};
+use ringhold_wire::network::Network;
+use ringhold_wire::tls::{Authority, Role};
+use ringhold_wire::wire::{Owners, Refused};
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{Node, Number, Shared, serve, until};

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
 use ringhold::client::{AskError, Client, Error, Options};
-use ringhold_cluster::wire::{self, Close, Preamble, Resumed, StreamKind};
 use ringhold_kernels::message::Reason;
+use ringhold_wire::wire::{self, Close, Preamble, Resumed, StreamKind};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::{Node, Number, closed, frame, hello, serve, tell, until};

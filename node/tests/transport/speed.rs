@@ -13,12 +13,12 @@ use ringhold::messaging::ingress::{self, About, ClientLedger, Home, Ingress};
 use ringhold::messaging::session::{Session, Sessions};
 use ringhold::server;
 use ringhold::server::Server;
-use ringhold_cluster::network::{BoxFuture, Network, RealNetwork};
-use ringhold_cluster::tls::{Authority, NODE_NAME, Role};
-use ringhold_cluster::transport::{client_config, client_endpoint, server_endpoint};
-use ringhold_cluster::wire::{Failed, NodeName, Request, Response, TypeLayout};
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::message::{self, Kind, Reason};
+use ringhold_wire::network::{BoxFuture, Network, RealNetwork};
+use ringhold_wire::tls::{Authority, NODE_NAME, Role};
+use ringhold_wire::transport::{client_config, client_endpoint, server_endpoint};
+use ringhold_wire::wire::{Failed, NodeName, Request, Response, TypeLayout};
 
 use crate::harness::{Echo, Number};
 

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringhold::client::{Client, Options};
-use ringhold_cluster::tls::Role;
-use ringhold_cluster::transport;
-use ringhold_cluster::wire::{
+use ringhold_wire::tls::Role;
+use ringhold_wire::transport;
+use ringhold_wire::wire::{
     self, Close, Greeting, Hello, PREAMBLE_BYTES, Preamble, Refused, Request, StreamKind, VERSION, VERSION_MIN, Welcome,
 };
 

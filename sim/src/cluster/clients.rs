@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ringhold_cluster::control::state::Outcome;
 use ringhold_cluster::control::{Control, Role};
+use ringhold_cluster::state::Outcome;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::history::{Ask, Heard, Seen, heard};

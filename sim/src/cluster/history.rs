@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use ringhold_cluster::control::state::{Command, DeviceNumber, Outcome, Refused, State};
 use ringhold_cluster::control::{Error, Role};
+use ringhold_cluster::state::{Command, DeviceNumber, Outcome, Refused, State};
 
 use super::linear::{self, Call, Operation, Verdict};
 use super::plan::SHARDS;
@@ -80,7 +80,7 @@ impl Ask {
     pub fn command(&self, state: &State) -> Option<Command> {
         match *self {
             Ask::Move { shard, from, to } => {
-                let shards = ringhold_cluster::control::state::ranges([shard]);
+                let shards = ringhold_cluster::state::ranges([shard]);
                 let run = |device| Some(state.nodes.get(&state.devices.get(&device)?.node)?.incarnation);
                 let runs = (run(from).unwrap_or(0), run(to).unwrap_or(0));
                 Some(Command::Move { shards, from, to, runs, at_s: 0 })

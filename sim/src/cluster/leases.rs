@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ringhold_cluster::control::state::{Command, Device, DeviceNumber, NodeNumber};
 use ringhold_cluster::control::{Control, Members, Start};
+use ringhold_cluster::state::{Command, Device, DeviceNumber, NodeNumber};
 use tokio::time::{Instant, sleep};
 
 use super::site::{Order, Site};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ringhold_cluster::control::state::Command;
+use ringhold_cluster::state::Command;
 use tokio::time::{Instant, sleep};
 
 use super::World;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::control::failpoint::{self, Failpoint};
-use ringhold_cluster::control::state::{AboutDevice, Admission, Cluster, Command, Member, Outcome, State};
+use ringhold_cluster::state::{AboutDevice, Admission, Cluster, Command, Member, Outcome, State};
 use ringhold_storage::blocks::Blocks;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};

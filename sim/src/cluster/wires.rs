@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::control::{Calls, Control};
-use ringhold_cluster::network::BoxFuture;
+use ringhold_wire::network::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 

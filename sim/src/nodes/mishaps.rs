@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringhold::client::Client;
-use ringhold_cluster::control::admin;
-use ringhold_cluster::control::state::{DeviceNumber, NodeNumber};
-use ringhold_cluster::wire::Request;
+use ringhold_cluster::state::{DeviceNumber, NodeNumber};
 use ringhold_kernels::id::Key;
 use ringhold_kernels::outbox::shard_of;
+use ringhold_wire::wire::Request;
+use ringhold_wire::wire::admin;
 use tokio::time::{sleep, timeout};
 
 use super::plan::Mishap;

@@ -7,8 +7,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::control::Dismissed;
-use ringhold_cluster::network::Network;
-use ringhold_cluster::tls::{Identity, Role};
 use ringhold_node::membership as cluster;
 use ringhold_node::membership::Cluster;
 use ringhold_node::messaging::Router;
@@ -17,6 +15,8 @@ use ringhold_node::node::{Environment, Node, Storage};
 use ringhold_storage::checkpoints::{self, Checkpoints};
 use ringhold_storage::dead_letters::InMemory;
 use ringhold_storage::raft_log::RaftLog;
+use ringhold_wire::network::Network;
+use ringhold_wire::tls::{Identity, Role};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 

@@ -10,11 +10,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold::client::{Client, Error, Options as ClientOptions};
 use ringhold::{ActorId, Registry};
-use ringhold_cluster::wire::{Request, Response};
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::plain::Plain;
 use ringhold_storage::dead_letters::{self, DeadLetters};
+use ringhold_wire::wire::{Request, Response};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

@@ -18,13 +18,13 @@ use parking_lot::Mutex;
 use ringhold::client::{AskError, Client, Error, Options as ClientOptions};
 use ringhold::{ActorId, Registry};
 use ringhold_cluster::jobs::Jobs;
-use ringhold_cluster::network::{BoxFuture, Network};
-use ringhold_cluster::tls::{Authority, Role};
-use ringhold_cluster::transport::Lost;
-use ringhold_cluster::wire::{Request, Response};
 use ringhold_kernels::message::Reason;
 use ringhold_node::node::{Environment, Node, Storage};
 use ringhold_storage::dead_letters::{DeadLetter, DeadLetters, Filter, InMemory, Listed, Removal, Totals};
+use ringhold_wire::network::{BoxFuture, Network};
+use ringhold_wire::tls::{Authority, Role};
+use ringhold_wire::transport::Lost;
+use ringhold_wire::wire::{Request, Response};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::Endpoint;
-use ringhold_cluster::counters::Counters;
 use ringhold_cluster::fault;
-use ringhold_cluster::network::{BoxFuture, Network};
 use ringhold_cluster::peers::{CallError, PeerHello, PeerName, PeerRefused, PeerService, Peers};
-use ringhold_cluster::tls::{Authority, Role};
-use ringhold_cluster::transport;
-use ringhold_cluster::wire::StreamKind;
 use ringhold_sim::network::{Machine, Net, Weather};
 use ringhold_sim::random::seed_secrets;
 use ringhold_sim::trace::Trace;
+use ringhold_wire::counters::Counters;
+use ringhold_wire::network::{BoxFuture, Network};
+use ringhold_wire::tls::{Authority, Role};
+use ringhold_wire::transport;
+use ringhold_wire::wire::StreamKind;
 use tokio::time::{Instant, sleep, timeout};
 
 const PORT: u16 = 7400;

@@ -14,15 +14,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
-use ringhold_cluster::frame::client_id;
-use ringhold_cluster::wire::{
-    ActorState, Busy, BusyActor, BusyOfTenants, Failed, Request, Response, SilentNode, StoppedActor,
-};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{Header, Inspected, Kind, Reason};
 use ringhold_kernels::outbox::shard_of;
 use ringhold_kernels::segment::Segment;
+use ringhold_wire::frame::client_id;
+use ringhold_wire::wire::{
+    ActorState, Busy, BusyActor, BusyOfTenants, Failed, Request, Response, SilentNode, StoppedActor,
+};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};

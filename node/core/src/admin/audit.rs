@@ -15,7 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use ringhold_cluster::tls::{Principal, hex};
+use ringhold_wire::tls::{Principal, hex};
 use serde_json::{Map, Value, json};
 
 use crate::runtime::time::utc;
@@ -260,7 +260,7 @@ pub type Slot = OnceLock<Arc<Audit>>;
 
 #[cfg(test)]
 mod tests {
-    use ringhold_cluster::tls::{Grant, Permission};
+    use ringhold_wire::tls::{Grant, Permission};
 
     use super::*;
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_cluster::balancer::{Balancer, Next, Seen, shares};
-use ringhold_cluster::control::admin::{self, Balance};
-use ringhold_cluster::control::state::{NodeNumber, Rebalance, State};
 use ringhold_cluster::placement::{self, Move};
-use ringhold_cluster::wire::Failed;
+use ringhold_cluster::state::{NodeNumber, Rebalance, State};
+use ringhold_wire::wire::Failed;
+use ringhold_wire::wire::admin::{self, Balance};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Admin;

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringhold_cluster::control::admin::{
-    ActorType, Device, LEASE, Node, Owned, Request, Response, Revoked, Role, STATE_VERSION, Setting, Status,
-};
-use ringhold_cluster::control::state::{
-    Command, NodeNumber, REBALANCES_SINCE, REVOKES_SINCE, SETTINGS, State, TENANTS_SINCE, id_text, ranges,
-};
 use ringhold_cluster::control::{self, Members};
 use ringhold_cluster::placement::settings::{Groups, Weights};
-use ringhold_cluster::tls::{SigningRequest, hex, unhex};
-use ringhold_cluster::wire::Failed;
+use ringhold_cluster::state::{
+    Command, NodeNumber, REBALANCES_SINCE, REVOKES_SINCE, SETTINGS, State, TENANTS_SINCE, id_text, ranges,
+};
+use ringhold_wire::tls::{SigningRequest, hex, unhex};
+use ringhold_wire::wire::Failed;
+use ringhold_wire::wire::admin::{
+    ActorType, Device, LEASE, Node, Owned, Request, Response, Revoked, Role, STATE_VERSION, Setting, Status,
+};
 use tokio::time::{Instant, timeout_at};
 
 use crate::membership::Cluster;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_cluster::frame::client_id;
 use ringhold_cluster::jobs::Jobs;
 use ringhold_cluster::peers::lane::Envelope;
-use ringhold_cluster::wire::{self, DeadLetters, Failed, LetterFilter, LetterStrike, LettersDone, Response};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_storage::dead_letters::{self, DeadLetter, Filter, Listed, Removal};
+use ringhold_wire::frame::client_id;
+use ringhold_wire::wire::{self, DeadLetters, Failed, LetterFilter, LetterStrike, LettersDone, Response};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 

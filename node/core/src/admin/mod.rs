@@ -28,9 +28,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_cluster::jobs::Jobs;
-use ringhold_cluster::network::BoxFuture;
-use ringhold_cluster::wire::{BusyActors, BusyOfTenants, Failed, Health, LetterRequest, Request, Response};
 use ringhold_kernels::id::ActorId;
+use ringhold_wire::network::BoxFuture;
+use ringhold_wire::wire::{BusyActors, BusyOfTenants, Failed, Health, LetterRequest, Request, Response};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ringhold_cluster::control;
-use ringhold_cluster::control::admin::{self, Load, Migrated, NodePlan, NodeStatus};
-use ringhold_cluster::control::state::{DeviceNumber, NodeNumber, State};
 use ringhold_cluster::placement::{self, DeviceLoad, View};
-use ringhold_cluster::wire::{DeviceState, DeviceStatus, Failed, Request, Response, TenantUse};
+use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
 use ringhold_kernels::outbox::SHARDS;
+use ringhold_wire::wire::admin::{self, Load, Migrated, NodePlan, NodeStatus};
+use ringhold_wire::wire::{DeviceState, DeviceStatus, Failed, Request, Response, TenantUse};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -312,8 +312,8 @@ fn busier(per_second: u64, own: &ShardSet, lately: &[u64]) -> Vec<(u32, u64)> {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_cluster::control::state::{self, AboutDevice, Admission, Command, Member};
     use ringhold_cluster::placement::{Barred, Place};
+    use ringhold_cluster::state::{self, AboutDevice, Admission, Command, Member};
 
     use super::*;
 

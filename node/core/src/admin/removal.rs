@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::control::admin;
-use ringhold_cluster::control::state::{Command, NodeNumber, State};
-use ringhold_cluster::wire::Failed;
+use ringhold_cluster::state::{Command, NodeNumber, State};
+use ringhold_wire::wire::Failed;
+use ringhold_wire::wire::admin;
 
 use super::Admin;
 use super::cluster::ClusterAdmin;

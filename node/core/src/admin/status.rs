@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ringhold_cluster::wire::{Failed, Latencies, Response, Status};
+use ringhold_wire::wire::{Failed, Latencies, Response, Status};
 
 use super::Admin;
 use crate::device::Device;

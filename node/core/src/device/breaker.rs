@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use ringhold_cluster::backoff::Backoff;
+use ringhold_wire::backoff::Backoff;
 
 use super::supervisor::Remedy;
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::jobs::Jobs;
-use ringhold_cluster::wire::RecoveryStatus;
 use ringhold_kernels::checkpoint;
 use ringhold_kernels::former::NotConverted;
 use ringhold_storage::checkpoints::{self, Checkpoints, Manifest};
+use ringhold_wire::wire::RecoveryStatus;
 use tokio::sync::{Notify, OwnedMutexGuard};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -1,9 +1,9 @@
 //! Logs the faults of tells: an asker gets an error, but a tell would only leave a dead letter.
 
-use ringhold_cluster::log_limit::LogLimit;
-use ringhold_cluster::trace::TraceContext;
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::message::{Header, Reason};
+use ringhold_wire::log_limit::LogLimit;
+use ringhold_wire::trace::TraceContext;
 
 use super::Device;
 

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed, Ordering::Release};
 use std::time::Duration;
 
-use ringhold_cluster::network::BoxFuture;
 use ringhold_cluster::placement;
 use ringhold_kernels::bell::{Bell, EventBell};
 use ringhold_kernels::clock::Clock;
@@ -21,6 +20,7 @@ use ringhold_kernels::emulated::{Failure, Program};
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::{self, Plan};
 use ringhold_kernels::segment::Segment;
+use ringhold_wire::network::BoxFuture;
 use rustix::process::Signal;
 use rustix::thread::{CpuSet, sched_setaffinity};
 use tokio::io::unix::AsyncFd;

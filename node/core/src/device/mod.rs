@@ -37,8 +37,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_cluster::network::Network;
-use ringhold_cluster::wire::{BackendStatus, BreakerState, DeviceState};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::json::key_to_json;
@@ -48,6 +46,8 @@ use ringhold_kernels::registry::Registry;
 use ringhold_kernels::segment::{self, Segment};
 use ringhold_kernels::trace;
 use ringhold_storage::checkpoints::replica_name;
+use ringhold_wire::network::Network;
+use ringhold_wire::wire::{BackendStatus, BreakerState, DeviceState};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use ringhold_cluster::frame::client_id;
 use ringhold_kernels::asker::read_answer;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, Reason, append};
 use ringhold_kernels::outbox::shard_of;
+use ringhold_wire::frame::client_id;
 
 use super::faults::FaultReport;
 use super::gateway::{Outcome, Undelivered};

@@ -4,9 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ringhold_cluster::wire::{
-    CheckpointStatus, ClockStatus, DeviceKind, DeviceState, DeviceStatus, WorkerState, WorkerStatus,
-};
 use ringhold_kernels::clock_host::ClockReading;
 use ringhold_kernels::gpu::nvml::Usage;
 use ringhold_kernels::hlc::Hlc;
@@ -15,6 +12,9 @@ use ringhold_kernels::link::{Reading, TimingCounts};
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::segment::Shape;
 use ringhold_kernels::telemetry::Pulse;
+use ringhold_wire::wire::{
+    CheckpointStatus, ClockStatus, DeviceKind, DeviceState, DeviceStatus, WorkerState, WorkerStatus,
+};
 
 use super::Device;
 use super::gateway::Totals;

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use ringhold_cluster::backoff::Backoff;
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::link::Reading;
 use ringhold_kernels::telemetry::Pulse;
+use ringhold_wire::backoff::Backoff;
 
 /// Limits by which a host is judged.
 #[derive(Clone, Debug)]

@@ -6,15 +6,13 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ringhold_cluster::control::Control;
-use ringhold_cluster::control::state::{
-    self, Admission, Command, Member, NodeNumber, Outcome, Refused, State, id_text,
-};
 use ringhold_cluster::enrol::Enrolment;
 use ringhold_cluster::fault::Fault;
-use ringhold_cluster::network::BoxFuture;
 use ringhold_cluster::peers::lane::LaneStream;
 use ringhold_cluster::peers::{CallError, PeerHello, PeerName, PeerRefused, PeerService};
-use ringhold_cluster::tls::SigningRequest;
+use ringhold_cluster::state::{self, Admission, Command, Member, NodeNumber, Outcome, Refused, State, id_text};
+use ringhold_wire::network::BoxFuture;
+use ringhold_wire::tls::SigningRequest;
 use serde_json::json;
 
 use super::calls::call;

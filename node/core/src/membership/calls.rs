@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use ringhold_cluster::control::state::{NodeNumber, Refused, State};
 use ringhold_cluster::control::{self, Calls};
-use ringhold_cluster::network::BoxFuture;
 use ringhold_cluster::peers::{CallError, Peers};
-use ringhold_cluster::wire::{Failed, Request, Response};
+use ringhold_cluster::state::{NodeNumber, Refused, State};
+use ringhold_wire::network::BoxFuture;
+use ringhold_wire::wire::{Failed, Request, Response};
 
 use super::protocol::{BackupRequest, BackupResponse, MigrationRequest, MigrationResponse};
 use super::protocol::{Message, Reply};
@@ -62,7 +62,7 @@ impl Cluster {
             return Err(Failed::text(Refused::NoSuchNode(node).to_string()));
         };
         let (within, look) = match &request {
-            Request::Cluster(control::admin::Request::Migrate { .. }) => (
+            Request::Cluster(ringhold_wire::wire::admin::Request::Migrate { .. }) => (
                 MIGRATION_LIMIT,
                 "The shards may have moved nevertheless: `ringhold cluster shards` says where they are",
             ),

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::wire::{Request, Response};
+use ringhold_wire::wire::{Request, Response};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

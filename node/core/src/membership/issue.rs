@@ -3,11 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
-use ringhold_cluster::control::admin;
-use ringhold_cluster::control::state::{Member, NodeNumber, State};
 use ringhold_cluster::peers::PeerName;
-use ringhold_cluster::tls::{self, Authority, SigningRequest, Token, hex, serial_of_pem};
-use ringhold_cluster::wire::{Request, Response};
+use ringhold_cluster::state::{Member, NodeNumber, State};
+use ringhold_wire::tls::{self, Authority, SigningRequest, Token, hex, serial_of_pem};
+use ringhold_wire::wire::admin;
+use ringhold_wire::wire::{Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::task::JoinSet;

@@ -25,20 +25,18 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_cluster::control::state::{
-    AboutDevice, Command, Device, DeviceNumber, Member, NodeNumber, Shard, State, id_text,
-};
 use ringhold_cluster::control::{Control, Dismissed, Lease};
 use ringhold_cluster::fault::Fault;
 use ringhold_cluster::jobs::Jobs;
-use ringhold_cluster::log_limit::LogLimit;
-use ringhold_cluster::network::{BoxFuture, Network};
 use ringhold_cluster::peers::lane::LaneStream;
 use ringhold_cluster::peers::{PeerState, PeerStatus, Peers};
-use ringhold_cluster::tls::Identity;
-use ringhold_cluster::wire::{NodeName, Owners, Request, Response};
+use ringhold_cluster::state::{AboutDevice, Command, Device, DeviceNumber, Member, NodeNumber, Shard, State, id_text};
 use ringhold_storage::checkpoints::{self, replica_name};
 use ringhold_storage::raft_log::RaftLog;
+use ringhold_wire::log_limit::LogLimit;
+use ringhold_wire::network::{BoxFuture, Network};
+use ringhold_wire::tls::Identity;
+use ringhold_wire::wire::{NodeName, Owners, Request, Response};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -116,7 +114,7 @@ pub struct Cluster {
 /// Answers requests of clients and operators.
 pub trait Requests: Send + Sync {
     /// Answers a request. The server itself fills in the sessions, transport and address of a
-    /// [`Status`](ringhold_cluster::wire::Status).
+    /// [`Status`](ringhold_wire::wire::Status).
     fn request(&self, request: Request) -> BoxFuture<'_, Response>;
 }
 

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use ringhold_cluster::control::state::{AboutDevice, DeviceNumber, Member, NodeNumber, Refused};
-use ringhold_cluster::wire;
+use ringhold_cluster::state::{AboutDevice, DeviceNumber, Member, NodeNumber, Refused};
+use ringhold_wire::wire;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

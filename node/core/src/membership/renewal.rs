@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use ringhold_cluster::tls::{Issued as Pair, Role, SigningRequest, utc};
+use ringhold_wire::tls::{Issued as Pair, Role, SigningRequest, utc};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use ringhold_cluster::control::state::{NodeNumber, State};
 use ringhold_cluster::control::{Dismissed, Start};
 use ringhold_cluster::peers::{CallError, PeerRefused};
+use ringhold_cluster::state::{NodeNumber, State};
 use tokio::time::{sleep, timeout};
 
 use super::Cluster;

@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering::Relaxed};
 
 use parking_lot::RwLock;
-use ringhold_cluster::control::state::{DeviceNumber, Shard};
+use ringhold_cluster::state::{DeviceNumber, Shard};
 use ringhold_kernels::id::Key;
 use ringhold_kernels::outbox::{AWAY, Owner, Owners, SHARDS, shard_of};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_cluster::balancer::{Balancing, NodeShare, shares};
-use ringhold_cluster::control::state::{NodeNumber, Rebalance, State};
+use ringhold_cluster::state::{NodeNumber, Rebalance, State};
 
 /// How long a node may have far more than its share before its health mentions it: moves take their time.
 const UNEVEN_FOR: Duration = Duration::from_secs(600);

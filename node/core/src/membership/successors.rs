@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringhold_cluster::control::failover;
-use ringhold_cluster::control::state::{Member, NodeNumber};
+use ringhold_cluster::state::{Member, NodeNumber};
 use tokio::task::JoinSet;
 
 use super::Cluster;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringhold_cluster::control;
-use ringhold_cluster::control::state::{Command, DeviceNumber, State};
+use ringhold_cluster::state::{Command, DeviceNumber, State};
 use tokio::time::sleep;
 
 use super::Cluster;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use ringhold_cluster::frame::session_and_number;
-use ringhold_cluster::network::BoxFuture;
-use ringhold_cluster::wire::{Owners, TypeLayout};
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::{Header, Kind, Reason, payload_bytes_max, split_first};
+use ringhold_wire::frame::session_and_number;
+use ringhold_wire::network::BoxFuture;
+use ringhold_wire::wire::{Owners, TypeLayout};
 use tokio::time::{Instant, sleep};
 
 use super::ingress::{About, Home, Ingress};

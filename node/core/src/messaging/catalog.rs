@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use ringhold_cluster::tls::DEFAULT_TENANT;
-use ringhold_cluster::wire::TypeLayout;
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::tenant::Tenant;
+use ringhold_wire::tls::DEFAULT_TENANT;
+use ringhold_wire::wire::TypeLayout;
 
 use super::former::FormerTypes;
 use crate::membership::Cluster;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringhold_cluster::wire::{Lane, Resumed};
+use ringhold_wire::wire::{Lane, Resumed};
 
 pub use crate::device::lanes::Client;
 
@@ -232,7 +232,7 @@ impl Clients {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_cluster::wire::Before;
+    use ringhold_wire::wire::Before;
 
     use super::*;
 

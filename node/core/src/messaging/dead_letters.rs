@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-use ringhold_cluster::network::Network;
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::dead_letters::{self, DeadLetters};
+use ringhold_wire::network::Network;
 
 use crate::device::gateway::Undelivered;
 

@@ -5,12 +5,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use ringhold_cluster::frame::session_and_number;
 use ringhold_kernels::asker::{fail_answer, mark_answer, read_answer};
 use ringhold_kernels::former::{NotConverted, Version};
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::message::{Header, Kind, Reason, append, split_first};
 use ringhold_kernels::registry::Registry;
+use ringhold_wire::frame::session_and_number;
 
 /// The actor types of which a client or a node knows a former version.
 #[derive(Default)]
@@ -141,11 +141,11 @@ impl FormerTypes {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_cluster::frame::client_id;
     use ringhold_kernels::actor::Actor;
     use ringhold_kernels::hlc::Hlc;
     use ringhold_kernels::id::{ActorId, Key};
     use ringhold_kernels::plain::Plain;
+    use ringhold_wire::frame::client_id;
 
     use super::*;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
-use ringhold_cluster::control::state::DeviceNumber;
 use ringhold_cluster::peers::lane::Envelope;
+use ringhold_cluster::state::DeviceNumber;
 use ringhold_kernels::id::Key;
 use ringhold_kernels::message::Header;
 

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use ringhold_cluster::frame::client_id;
-use ringhold_cluster::network::BoxFuture;
-use ringhold_cluster::wire::{NodeName, Owners, TypeLayout};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::{self, Header, Kind, Reason};
+use ringhold_wire::frame::client_id;
+use ringhold_wire::network::BoxFuture;
+use ringhold_wire::wire::{NodeName, Owners, TypeLayout};
 
 use super::clients::{Client, Gone};
 use super::session::Session;

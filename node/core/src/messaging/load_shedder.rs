@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_cluster::wire::{ShedLevel, Shedding};
 use ringhold_kernels::message::{Header, Kind, Reason};
+use ringhold_wire::wire::{ShedLevel, Shedding};
 use tokio::time::{Instant, sleep};
 
 use super::Router;

@@ -23,14 +23,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-use ringhold_cluster::frame::session_and_number;
-use ringhold_cluster::network::Network;
-use ringhold_cluster::wire::{NodeName, Settled};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::message::{Header, Kind, Reason, append, payload_bytes_max, split_first};
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::dead_letters::DeadLetters;
+use ringhold_wire::frame::session_and_number;
+use ringhold_wire::network::Network;
+use ringhold_wire::wire::{NodeName, Settled};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
 use parking_lot::Mutex;
-use ringhold_cluster::network::Network;
 use ringhold_kernels::message::Header;
+use ringhold_wire::network::Network;
 use tokio::sync::oneshot;
 
 /// An answer: its header and its payload.

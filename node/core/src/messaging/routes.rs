@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
-use ringhold_cluster::control::state::NodeNumber;
 use ringhold_cluster::peers::lane::Envelope;
+use ringhold_cluster::state::NodeNumber;
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::Header;
 use ringhold_kernels::outbox::shard_of;

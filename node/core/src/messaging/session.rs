@@ -15,15 +15,15 @@ use std::sync::atomic::{
 };
 
 use parking_lot::Mutex;
-use ringhold_cluster::counters::{Counters, bump};
 use ringhold_cluster::fault::Fault;
-use ringhold_cluster::frame::{FrameBuffer, session_and_number, whole_number};
-use ringhold_cluster::tls::Principal;
-use ringhold_cluster::wire::{ANSWER_BYTES_MAX, Close, Hello, SessionStatus, Welcome};
 use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_kernels::tenant::Tenant;
+use ringhold_wire::counters::{Counters, bump};
+use ringhold_wire::frame::{FrameBuffer, session_and_number, whole_number};
+use ringhold_wire::tls::Principal;
+use ringhold_wire::wire::{ANSWER_BYTES_MAX, Close, Hello, SessionStatus, Welcome};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

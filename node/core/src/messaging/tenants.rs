@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_cluster::control::state::{self, Quota};
-use ringhold_cluster::wire::TenantUse;
+use ringhold_cluster::state::{self, Quota};
 use ringhold_kernels::outbox::SHARDS;
 use ringhold_kernels::segment::Segment;
 use ringhold_kernels::tenant::Tenant;
+use ringhold_wire::wire::TenantUse;
 use tokio::time::{Instant, sleep};
 
 use super::routes::Routes;

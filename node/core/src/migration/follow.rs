@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use ringhold_cluster::control::state::{DeviceNumber, NodeNumber, State};
 use ringhold_cluster::peers::lane::Envelope;
+use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
 use ringhold_kernels::outbox::{AWAY, PARKED};
 use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringhold_cluster::control::state::NodeNumber;
+use ringhold_cluster::state::NodeNumber;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::MutexGuard;
-use ringhold_cluster::control::state::{Command, DeviceNumber, NodeNumber, State, ranges};
 use ringhold_cluster::peers::lane::Envelope;
-use ringhold_cluster::wire::PEER_REQUEST_BYTES_MAX;
+use ringhold_cluster::state::{Command, DeviceNumber, NodeNumber, State, ranges};
 use ringhold_kernels::outbox::{AWAY, Owners, PARKED};
+use ringhold_wire::wire::PEER_REQUEST_BYTES_MAX;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

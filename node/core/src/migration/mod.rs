@@ -32,7 +32,7 @@
 //!
 //! **Why nothing is lost or done twice.** Until step 6 the source's checkpoints have everything. From then on the target has its
 //! checkpoint and the adoption, whatever happens. The cluster refuses a move that is still undecided when either node ends
-//! ([`Command::Move`](ringhold_cluster::control::state::Command::Move)). So a target that restarts may forget what it does not own,
+//! ([`Command::Move`](ringhold_cluster::state::Command::Move)). So a target that restarts may forget what it does not own,
 //! and a source that restarts has its shards. No message to the shards has a sequence number between steps 2 and 6, so none is
 //! numbered for the wrong device.
 //!
@@ -49,9 +49,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_cluster::control::state::{NodeNumber, State};
-use ringhold_cluster::network::BoxFuture;
+use ringhold_cluster::state::{NodeNumber, State};
 use ringhold_kernels::outbox::{Owner, Owners};
+use ringhold_wire::network::BoxFuture;
 use tokio::sync::RwLock;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;

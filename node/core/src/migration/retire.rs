@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use ringhold_cluster::control::state::{self, DeviceNumber, NodeNumber};
+use ringhold_cluster::state::{self, DeviceNumber, NodeNumber};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Migrator, others};

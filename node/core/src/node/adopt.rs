@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ringhold_cluster::control::state::{self, DeviceNumber};
 use ringhold_cluster::jobs::on;
+use ringhold_cluster::state::{self, DeviceNumber};
 use ringhold_storage::checkpoints::replica_name;
 use tokio::time::timeout;
 

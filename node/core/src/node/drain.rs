@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use ringhold_cluster::network::BoxFuture;
+use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, timeout};
 
 use crate::device::LEAVE_TIMEOUT;

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ringhold_cluster::jobs::{Blocking, Jobs};
-use ringhold_cluster::network::{Network, RealNetwork};
-use ringhold_cluster::tls::{Authority, Files, Identity, Role};
 use ringhold_storage::blocks::{self, Reopening};
 use ringhold_storage::checkpoints::{self, Checkpoints};
 use ringhold_storage::dead_letters::{self, DeadLetters};
 use ringhold_storage::folder::DataFolder;
 use ringhold_storage::raft_log::RaftLog;
+use ringhold_wire::network::{Network, RealNetwork};
+use ringhold_wire::tls::{Authority, Files, Identity, Role};
 
 use crate::config::Config;
 use crate::device::host::{Devices, RealDevices};

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_cluster::jobs::Jobs;
-use ringhold_cluster::network::{BoxFuture, Network};
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::{Plan, THREADS_MIN};
 use ringhold_kernels::segment::{Framing, Shape};
 use ringhold_storage::checkpoints::Checkpoints;
+use ringhold_wire::network::{BoxFuture, Network};
 use tokio::task::AbortHandle;
 
 use crate::config::{Config, Device as DeviceConfig, DeviceKind};

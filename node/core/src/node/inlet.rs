@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use ringhold_cluster::control::state::NodeNumber;
 use ringhold_cluster::fault::Fault;
-use ringhold_cluster::network::BoxFuture;
 use ringhold_cluster::peers::lane::LaneStream;
+use ringhold_cluster::state::NodeNumber;
+use ringhold_wire::network::BoxFuture;
 
 use crate::admin::backup::Backups;
 use crate::membership::{BackupRequest, BackupResponse, Inlet, MigrationRequest, MigrationResponse};

@@ -28,14 +28,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_cluster::control::Dismissed;
-use ringhold_cluster::tls;
-use ringhold_cluster::transport;
 use ringhold_kernels::registry;
 use ringhold_storage::blocks;
 use ringhold_storage::checkpoints;
 use ringhold_storage::dead_letters;
 use ringhold_storage::folder;
 use ringhold_storage::raft_log;
+use ringhold_wire::tls;
+use ringhold_wire::transport;
 
 use crate::admin::Admin;
 use crate::device::{self, table::TableFull};

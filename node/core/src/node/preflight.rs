@@ -5,12 +5,12 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
-use ringhold_cluster::network::RealNetwork;
-use ringhold_cluster::tls::{Files, Identity, Role};
 use ringhold_kernels::emulated;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::suggest;
 use ringhold_storage::folder::{self, DataFolder};
+use ringhold_wire::network::RealNetwork;
+use ringhold_wire::tls::{Files, Identity, Role};
 
 use crate::config::rule::{Names, Rule, quoted};
 use crate::config::{Checks, Config, CoreList, Cores, Device, DeviceKind, Error, Invalid, Overrides, Problem, Source};

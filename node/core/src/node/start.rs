@@ -6,14 +6,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::control::state::{AboutDevice, former_type};
-use ringhold_cluster::network::{BoxFuture, Network};
-use ringhold_cluster::wire::NodeName;
+use ringhold_cluster::state::{AboutDevice, former_type};
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::message::payload_bytes_max;
 use ringhold_kernels::outbox::SHARDS;
 use ringhold_kernels::registry::{ActorType, Registry};
 use ringhold_kernels::tenant::Tenant;
+use ringhold_wire::network::{BoxFuture, Network};
+use ringhold_wire::wire::NodeName;
 use serde_json::json;
 use tokio::time::Instant;
 

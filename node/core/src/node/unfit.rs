@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use ringhold_cluster::network::BoxFuture;
+use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::{Drained, Node};

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use parking_lot::Mutex;
-use ringhold_cluster::network::BoxFuture;
+use ringhold_wire::network::BoxFuture;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 

@@ -248,9 +248,7 @@ mod tests {
     #[test]
     fn other_crates_are_heard_from_when_something_is_wrong() {
         let info = filter(Level::Info);
-        assert!(
-            info.would_enable("ringhold::server", &L::INFO) && info.would_enable("ringhold_cluster::tls", &L::INFO)
-        );
+        assert!(info.would_enable("ringhold::server", &L::INFO) && info.would_enable("ringhold_wire::tls", &L::INFO));
         assert!(!info.would_enable("ringhold::server", &L::DEBUG));
         assert!(!info.would_enable("quinn", &L::INFO) && info.would_enable("quinn", &L::WARN));
         assert!(!info.would_enable("quinn_proto::connection", &L::WARN));

@@ -10,9 +10,9 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::Mutex;
-use ringhold_cluster::trace::TraceContext;
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::trace::{Event, Handled};
+use ringhold_wire::trace::TraceContext;
 
 /// Messages that are followed at a time, half of them for sure.
 const FOLLOWED_MAX: usize = 1 << 16;

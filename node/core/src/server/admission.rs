@@ -1,10 +1,10 @@
 //! Decides which clients are admitted.
 
 use quinn::{Connection, SendStream};
-use ringhold_cluster::counters::{Counters, bump};
-use ringhold_cluster::tls::{self, JOIN_NAME, Principal};
-use ringhold_cluster::wire::{self, Close, Greeting, Hello, LayoutMismatch, Refused, VERSION, VERSION_MIN, Welcome};
 use ringhold_kernels::tenant::Tenant;
+use ringhold_wire::counters::{Counters, bump};
+use ringhold_wire::tls::{self, JOIN_NAME, Principal};
+use ringhold_wire::wire::{self, Close, Greeting, Hello, LayoutMismatch, Refused, VERSION, VERSION_MIN, Welcome};
 use tokio::time::timeout;
 
 use super::{Services, Shared};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::Endpoint;
-use ringhold_cluster::network::Network;
-use ringhold_cluster::tls::{Identity, utc};
-use ringhold_cluster::transport;
+use ringhold_wire::network::Network;
+use ringhold_wire::tls::{Identity, utc};
+use ringhold_wire::transport;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

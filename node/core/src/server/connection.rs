@@ -6,14 +6,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use quinn::{Connection, ConnectionError, Incoming, RecvStream, SendStream};
-use ringhold_cluster::counters::{Counters, bump};
 use ringhold_cluster::enrol::{self, EnrolRefused};
 use ringhold_cluster::fault::{Fault, control_fault, preamble, silence};
 use ringhold_cluster::peers::{self, PeerRefused};
-use ringhold_cluster::tls::{self, Principal};
-use ringhold_cluster::transport::Lost;
-use ringhold_cluster::wire::{self, Close, Greeting, Hello, Refused, Resumed, StreamKind, Welcome};
 use ringhold_kernels::tenant::Tenant;
+use ringhold_wire::counters::{Counters, bump};
+use ringhold_wire::tls::{self, Principal};
+use ringhold_wire::transport::Lost;
+use ringhold_wire::wire::{self, Close, Greeting, Hello, Refused, Resumed, StreamKind, Welcome};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -264,7 +264,7 @@ fn begin_session(
     // were ended.
     let principal = session.principal();
     if ingress.is_revoked(&principal.serial) || catalog.tenant(&principal.grant.tenant) != Ok(session.tenant()) {
-        session.dismiss(Fault::new(Close::Again, ringhold_cluster::wire::RIGHTS_CHANGED));
+        session.dismiss(Fault::new(Close::Again, ringhold_wire::wire::RIGHTS_CHANGED));
     }
     // Again, for a device that has started here meanwhile and knows the client's earlier connection.
     ledger.detach(arrival.client, arrival.connection);

@@ -5,14 +5,14 @@ use std::sync::atomic::{Ordering::Relaxed, Ordering::Release, Ordering::SeqCst};
 use std::time::Duration;
 
 use quinn::{RecvStream, SendStream, WriteError};
-use ringhold_cluster::counters::bump;
 use ringhold_cluster::fault::{Fault, Served};
-use ringhold_cluster::frame::{
+use ringhold_kernels::message::{self, Kind, Reason};
+use ringhold_wire::counters::bump;
+use ringhold_wire::frame::{
     self, FLAG_HURRY, FLAG_MOVED, FLAG_PACKED, FLAG_STOPPING, FLAG_TRACES, FRAME_HEADER_BYTES, FrameBuffer, FrameError,
     FrameReader, LaneError,
 };
-use ringhold_cluster::wire::{self, Close};
-use ringhold_kernels::message::{self, Kind, Reason};
+use ringhold_wire::wire::{self, Close};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{ROOM_RETRY, Shared};

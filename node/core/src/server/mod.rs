@@ -1,7 +1,7 @@
 //! The node's side of the transport: accepts clients, keeps their sessions, and hands what they send to the devices.
 //!
 //! The server passes messages to the devices through [`Ingress`]; answers come back through [`Sessions`]. A session has one lane,
-//! which carries messages in and answers out in frames ([`ringhold_cluster::frame`]). Each admin request has a stream of its own.
+//! which carries messages in and answers out in frames ([`ringhold_wire::frame`]). Each admin request has a stream of its own.
 //! A client that breaks the protocol loses only its own connection; it is told why, and the fault is counted.
 //!
 //! Backpressure: when the ingress takes less than a frame, or too many of a session's asks or answers are pending, its lane is
@@ -21,12 +21,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quinn::Endpoint;
 use ringhold_cluster::control::Lease;
-use ringhold_cluster::counters::{Counters, bump};
-use ringhold_cluster::network::Network;
 use ringhold_cluster::peers::Peers;
-use ringhold_cluster::tls::Identity;
-use ringhold_cluster::transport;
-use ringhold_cluster::wire::{self, Close};
+use ringhold_wire::counters::{Counters, bump};
+use ringhold_wire::network::Network;
+use ringhold_wire::tls::Identity;
+use ringhold_wire::transport;
+use ringhold_wire::wire::{self, Close};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 

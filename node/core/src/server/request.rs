@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::{RecvStream, SendStream};
-use ringhold_cluster::control::admin;
-use ringhold_cluster::counters::bump;
 use ringhold_cluster::fault::{Served, control_fault};
-use ringhold_cluster::tls::{DEFAULT_TENANT, Token, hex, serial_of_pem};
-use ringhold_cluster::wire::{self, ControlError, Request, Response};
 use ringhold_kernels::id::Key;
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::tenant::Tenant;
+use ringhold_wire::counters::bump;
+use ringhold_wire::tls::{DEFAULT_TENANT, Token, hex, serial_of_pem};
+use ringhold_wire::wire::admin;
+use ringhold_wire::wire::{self, ControlError, Request, Response};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 

@@ -3,10 +3,10 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use ringhold_cluster::wire::{ActorType, NodeState, Status};
 use ringhold_kernels::link::TypeFigures;
 use ringhold_kernels::message::payload_bytes_max;
 use ringhold_kernels::table::Slot;
+use ringhold_wire::wire::{ActorType, NodeState, Status};
 
 use crate::messaging::Router;
 

@@ -1,8 +1,8 @@
 //! How the cluster's shards are spread, and what the cluster does about it: `cluster status` and `health cluster`.
 
 use ringhold_cluster::balancer::{Balancing, FailedMove, NodeShare};
-use ringhold_cluster::control::admin::{Balance, Request, Response, Status};
-use ringhold_cluster::wire::Verdict;
+use ringhold_wire::wire::Verdict;
+use ringhold_wire::wire::admin::{Balance, Request, Response, Status};
 use serde_json::{Value, json};
 
 use super::super::Globals;
@@ -107,7 +107,7 @@ fn facts(status: &Status, balance: Option<&Balance>) -> Vec<(&'static str, Strin
 
 #[cfg(test)]
 mod tests {
-    use ringhold_cluster::control::admin::{Node, Setting};
+    use ringhold_wire::wire::admin::{Node, Setting};
 
     use super::*;
 

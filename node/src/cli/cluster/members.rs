@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ringhold_cluster::control::admin::{Device, Node, Request, Role, Status};
-use ringhold_cluster::control::state::{DeviceNumber, NodeNumber, Refused};
 use ringhold_cluster::control::voters::{self, Candidate, Presence};
+use ringhold_cluster::state::{DeviceNumber, NodeNumber, Refused};
+use ringhold_wire::wire::admin::{Device, Node, Request, Role, Status};
 use serde_json::{Value, json};
 
 use super::{SILENT_MS, change, status};

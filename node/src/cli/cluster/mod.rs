@@ -10,13 +10,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::control::admin::{Device, LEASE, Node, Request, Response, Role, STATE_VERSION, Status};
-use ringhold_cluster::control::state::{NodeNumber, Refused, Settings};
 use ringhold_cluster::enrol;
-use ringhold_cluster::network::{Network, RealNetwork};
-use ringhold_cluster::tls::{Token, TokenError, hex};
+use ringhold_cluster::state::{NodeNumber, Refused, Settings};
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::folder::DataFolder;
+use ringhold_wire::network::{Network, RealNetwork};
+use ringhold_wire::tls::{Token, TokenError, hex};
+use ringhold_wire::wire::admin::{Device, LEASE, Node, Request, Response, Role, STATE_VERSION, Status};
 use serde_json::{Value, json};
 
 use super::connect::{self, Connection};

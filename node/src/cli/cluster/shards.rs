@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use ringhold_cluster::control::admin::{Migrated, NodePlan, Owned, Request, Response};
-use ringhold_cluster::control::state::Ranges;
 use ringhold_cluster::placement;
+use ringhold_cluster::state::Ranges;
+use ringhold_wire::wire::admin::{Migrated, NodePlan, Owned, Request, Response};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

@@ -1,9 +1,9 @@
 //! `cluster tenant`: the teams that share a cluster, and how much each may use.
 
 use clap::Args;
-use ringhold_cluster::control::admin::{Request, Response, Tenant};
-use ringhold_cluster::control::state::Quota;
-use ringhold_cluster::tls::{DEFAULT_TENANT, check_tenant};
+use ringhold_cluster::state::Quota;
+use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
+use ringhold_wire::wire::admin::{Request, Response, Tenant};
 use serde_json::json;
 
 use super::{another_answer, change};

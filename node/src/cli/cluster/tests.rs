@@ -1,6 +1,6 @@
-use ringhold_cluster::control::admin::{Migrated, Setting};
-use ringhold_cluster::control::state::ranges;
 use ringhold_cluster::placement::{self, Place};
+use ringhold_cluster::state::ranges;
+use ringhold_wire::wire::admin::{Migrated, Setting};
 
 use super::shards::broken_off;
 use super::*;

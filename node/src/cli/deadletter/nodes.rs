@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use ringhold_cluster::wire::{DeadLetter, DeadLetters, LetterFilter, LetterRequest, LettersDone, Request, Response};
+use ringhold_wire::wire::{DeadLetter, DeadLetters, LetterFilter, LetterRequest, LettersDone, Request, Response};
 use tokio::task::JoinSet;
 
 use super::super::connect::{self, Connection};

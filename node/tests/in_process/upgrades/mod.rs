@@ -10,9 +10,9 @@ use ringhold::config::DeviceKind;
 use ringhold::membership::shards::ShardSet;
 use ringhold::node::Node;
 use ringhold::{Key, Registry};
-use ringhold_cluster::tls::{Authority, Role};
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::outbox::shard_of;
+use ringhold_wire::tls::{Authority, Role};
 
 use crate::ring::RingDevices;
 use crate::setup::{Setup, authority, in_process, options, types};

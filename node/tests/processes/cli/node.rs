@@ -9,17 +9,17 @@ use ringhold::membership::Requests;
 use ringhold::messaging::ingress::{self, About, ClientLedger, Home, Ingress};
 use ringhold::messaging::session::{Session, Sessions};
 use ringhold::server::{Options, Server};
-use ringhold_cluster::network::{BoxFuture, RealNetwork};
-use ringhold_cluster::tls::{Authority, Files, Identity, Role};
-use ringhold_cluster::wire::{
-    ActorState, ActorType, BusyActor, BusyOfTenants, ClockStatus, DeadLetter, DeadLetters, DeviceHealth, DeviceState,
-    DeviceStatus, DeviceVerdict, Failed, Health, Latencies, LetterStrike, LettersDone, NodeName, NodeState, Request,
-    Response, SilentNode, Status, StoppedActor, TypeLayout, Verdict, WorkerStatus,
-};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{self, Header, Kind, Reason};
 use ringhold_kernels::schema::{Enum, Field, Schema, Struct, Type, Variant};
+use ringhold_wire::network::{BoxFuture, RealNetwork};
+use ringhold_wire::tls::{Authority, Files, Identity, Role};
+use ringhold_wire::wire::{
+    ActorState, ActorType, BusyActor, BusyOfTenants, ClockStatus, DeadLetter, DeadLetters, DeviceHealth, DeviceState,
+    DeviceStatus, DeviceVerdict, Failed, Health, Latencies, LetterStrike, LettersDone, NodeName, NodeState, Request,
+    Response, SilentNode, Status, StoppedActor, TypeLayout, Verdict, WorkerStatus,
+};
 use serde_json::{Value, json};
 
 use super::{command, run};

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use ringhold::client::{AskError, Client, Error, Options};
 use ringhold::shipped::account;
-use ringhold_cluster::network::RealNetwork;
-use ringhold_cluster::tls::{Files, Identity, Role};
-use ringhold_cluster::wire::{Refused, TypeLayout};
+use ringhold_wire::network::RealNetwork;
+use ringhold_wire::tls::{Files, Identity, Role};
+use ringhold_wire::wire::{Refused, TypeLayout};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 

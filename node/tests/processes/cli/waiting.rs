@@ -6,8 +6,8 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::Stdio;
 
-use ringhold_cluster::network::RealNetwork;
-use ringhold_cluster::tls::Authority;
+use ringhold_wire::network::RealNetwork;
+use ringhold_wire::tls::Authority;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::net::UdpSocket;
 
-use ringhold_cluster::tls::Authority;
+use ringhold_wire::tls::Authority;
 
 use super::*;
 

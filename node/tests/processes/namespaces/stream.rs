@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use ringhold::Key;
 use ringhold::client::{Client, Options};
 use ringhold::shipped::account;
-use ringhold_cluster::network::RealNetwork;
-use ringhold_cluster::tls::{Files, Identity, Role};
+use ringhold_wire::network::RealNetwork;
+use ringhold_wire::tls::{Files, Identity, Role};
 use tokio::task::JoinSet;
 
 use super::net::Namespace;

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quinn::{Connection, Endpoint, RecvStream, SendStream};
-use ringhold_cluster::counters::Counters;
-use ringhold_cluster::network::{Network, RealNetwork};
-use ringhold_cluster::tls::{Files, Identity, NODE_NAME, Role};
-use ringhold_cluster::transport::{PEER_WINDOW_BYTES, client_config, client_endpoint, server_endpoint};
+use ringhold_wire::counters::Counters;
+use ringhold_wire::network::{Network, RealNetwork};
+use ringhold_wire::tls::{Files, Identity, NODE_NAME, Role};
+use ringhold_wire::transport::{PEER_WINDOW_BYTES, client_config, client_endpoint, server_endpoint};
 
 use crate::Failure;
 

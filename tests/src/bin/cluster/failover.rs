@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use ringhold::Key;
 use ringhold::client::Client;
-use ringhold_cluster::control::state::NodeNumber;
+use ringhold_cluster::state::NodeNumber;
 use ringhold_kernels::outbox::SHARDS;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use ringhold_cluster::control::{Calls, Control, Options, Start, Timing};
 use ringhold_cluster::jobs::Blocking;
-use ringhold_cluster::network::{BoxFuture, RealNetwork};
 use ringhold_storage::blocks::InMemory;
 use ringhold_storage::raft_log::RaftLog;
+use ringhold_wire::network::{BoxFuture, RealNetwork};
 use serde_json::{Value, json};
 
 use crate::Failure;

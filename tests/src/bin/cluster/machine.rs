@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use ringhold::Key;
 use ringhold::client::{Client, Options};
-use ringhold_cluster::control::admin::{self, Migrated, Status};
-use ringhold_cluster::control::state::{DeviceNumber, NodeNumber};
-use ringhold_cluster::wire::{Request, Response};
+use ringhold_cluster::state::{DeviceNumber, NodeNumber};
 use ringhold_kernels::outbox::{SHARDS, shard_of};
+use ringhold_wire::wire::admin::{self, Migrated, Status};
+use ringhold_wire::wire::{Request, Response};
 
 use crate::Failure;
 use crate::actors::{cell, pair};

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringhold_cluster::control::state::{AboutDevice, Admission, Cluster, Command, DeviceNumber, Member, State};
 use ringhold_cluster::control::{Calls, Control, Options, Timing};
 use ringhold_cluster::jobs::Blocking;
-use ringhold_cluster::network::{BoxFuture, RealNetwork};
+use ringhold_cluster::state::{AboutDevice, Admission, Cluster, Command, DeviceNumber, Member, State};
 use ringhold_kernels::outbox::SHARDS;
 use ringhold_storage::blocks::Reopening;
 use ringhold_storage::raft_log::RaftLog;
+use ringhold_wire::network::{BoxFuture, RealNetwork};
 use serde_json::json;
 
 use crate::machine::PATIENCE;

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use ringhold::client::Client;
-use ringhold_cluster::control::admin;
+use ringhold_wire::wire::admin;
 use serde_json::json;
 use tokio::task::JoinSet;
 

@@ -15,11 +15,11 @@ use ringhold::config::{Config, DeviceKind, Fallback};
 use ringhold::node::{Environment, Node};
 use ringhold::rt::MessageOf;
 use ringhold::shipped::counter;
-use ringhold_cluster::control::state;
-use ringhold_cluster::wire::{DeviceState, DeviceStatus, Request, Response};
+use ringhold_cluster::state;
 use ringhold_kernels::id::Key;
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::outbox::shard_of;
+use ringhold_wire::wire::{DeviceState, DeviceStatus, Request, Response};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 

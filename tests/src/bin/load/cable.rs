@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, Runtime, UdpPoller};
-use ringhold_cluster::network::{BoxFuture, Network, RealNetwork};
+use ringhold_wire::network::{BoxFuture, Network, RealNetwork};
 
 #[derive(Debug, Default)]
 pub struct Cable {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringhold::client::{Client, Options};
-use ringhold_cluster::wire::{Request, Response};
+use ringhold_wire::wire::{Request, Response};
 
 use crate::actors::{slow, tally};
 use crate::machine::{Cluster, PATIENCE, Settings};

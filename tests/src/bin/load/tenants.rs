@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use ringhold::Key;
 use ringhold::client::{Client, Options};
-use ringhold_cluster::tls::{Files, Identity, Role};
+use ringhold_wire::tls::{Files, Identity, Role};
 use serde_json::json;
 use tokio::task::JoinSet;
 

@@ -13,7 +13,7 @@ use ringhold::client::{Client, Options};
 use ringhold::config::Config;
 use ringhold::device::Device;
 use ringhold::node::{Environment, Node};
-use ringhold_cluster::wire::{DeviceStatus, Request, Response};
+use ringhold_wire::wire::{DeviceStatus, Request, Response};
 
 use crate::actors::{cell, meter};
 use crate::{Failure, registry};

@@ -10,10 +10,10 @@ use std::time::Instant;
 use quinn::Connection;
 use ringhold::Key;
 use ringhold::client::{Client, Options};
-use ringhold_cluster::counters::Counters;
-use ringhold_cluster::network::{Network, RealNetwork};
-use ringhold_cluster::tls::{Authority, NODE_NAME, Role};
-use ringhold_cluster::transport::{client_config, client_endpoint, server_endpoint};
+use ringhold_wire::counters::Counters;
+use ringhold_wire::network::{Network, RealNetwork};
+use ringhold_wire::tls::{Authority, NODE_NAME, Role};
+use ringhold_wire::transport::{client_config, client_endpoint, server_endpoint};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 

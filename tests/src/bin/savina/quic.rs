@@ -15,12 +15,12 @@ use ringhold::config::Config;
 use ringhold::device::host::RealDevices;
 use ringhold::node::{Environment, Node, Storage};
 use ringhold::{Key, Registry};
-use ringhold_cluster::counters::Counters;
-use ringhold_cluster::network::{Network, RealNetwork};
-use ringhold_cluster::tls::{Authority, NODE_NAME, Role};
-use ringhold_cluster::transport::{client_config, client_endpoint, server_endpoint};
 use ringhold_kernels::message::HEADER_BYTES;
 use ringhold_kernels::plain::Plain;
+use ringhold_wire::counters::Counters;
+use ringhold_wire::network::{Network, RealNetwork};
+use ringhold_wire::tls::{Authority, NODE_NAME, Role};
+use ringhold_wire::transport::{client_config, client_endpoint, server_endpoint};
 use tokio::sync::oneshot;
 
 use crate::ask::{Latency, percentiles};

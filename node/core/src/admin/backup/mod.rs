@@ -26,9 +26,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::control::admin::{BackupBegun, BackupDevice};
-use ringhold_cluster::control::state::{DeviceNumber, NodeNumber, State};
-use ringhold_cluster::wire::Failed;
+use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
+use ringhold_wire::wire::Failed;
+use ringhold_wire::wire::admin::{BackupBegun, BackupDevice};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -274,7 +274,7 @@ fn all_pinned(
     pinned: &BTreeMap<NodeNumber, Vec<PinnedDevice>>,
     has_nothing: impl Fn(NodeNumber) -> bool,
 ) -> Result<Vec<BackupDevice>, String> {
-    let of = |(number, device): (&DeviceNumber, &ringhold_cluster::control::state::Device)| {
+    let of = |(number, device): (&DeviceNumber, &ringhold_cluster::state::Device)| {
         if has_nothing(device.node) {
             return Ok(BackupDevice { device: *number, node: device.node, checkpoint: None, bytes: 0 });
         }
@@ -297,8 +297,8 @@ fn all_pinned(
 
 #[cfg(test)]
 mod tests {
-    use ringhold_cluster::control::state::{AboutDevice, Device};
     use ringhold_cluster::placement::Place;
+    use ringhold_cluster::state::{AboutDevice, Device};
 
     use super::*;
 

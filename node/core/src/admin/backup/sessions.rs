@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_cluster::control::state::DeviceNumber;
+use ringhold_cluster::state::DeviceNumber;
 use ringhold_storage::checkpoints::Pinned;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};

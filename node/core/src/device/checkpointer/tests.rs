@@ -1,6 +1,6 @@
 use ringhold_storage::blocks::InMemory;
 
-use ringhold_cluster::network::BoxFuture;
+use ringhold_wire::network::BoxFuture;
 
 use super::*;
 

@@ -1,11 +1,11 @@
 //! The way into a device's ingress rings: the three queues in which messages wait for room, and the flow control that keeps
 //! clients out while the rings are about full.
 
-use ringhold_cluster::frame::session_and_number;
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::link::{Link, Refused};
 use ringhold_kernels::message::Header;
 use ringhold_kernels::queue::Queue;
+use ringhold_wire::frame::session_and_number;
 
 use super::Sender;
 use super::flow_control::{Entry, FlowControl, LOOKED_AT, Policy};

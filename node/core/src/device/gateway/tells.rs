@@ -1,8 +1,8 @@
 //! Runs of plain tells, which are most of what comes.
 
-use ringhold_cluster::frame::{session_and_number, whole_number};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, split_first};
+use ringhold_wire::frame::{session_and_number, whole_number};
 use tokio::time::Instant;
 
 use super::DeviceGateway;

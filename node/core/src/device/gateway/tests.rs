@@ -2,13 +2,13 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use ringhold_cluster::frame::client_id;
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::checkpoint::{self, Cut, Record};
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{append, split_first};
 use ringhold_kernels::outbox::{Owners, shard_of};
 use ringhold_kernels::segment::{Segment, Shape};
+use ringhold_wire::frame::client_id;
 
 use tokio::time::Instant;
 

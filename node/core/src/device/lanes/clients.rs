@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringhold_cluster::failpoint;
-use ringhold_cluster::frame::{session_and_number, whole_number};
-use ringhold_cluster::wire;
 use ringhold_kernels::id::Key;
 use ringhold_kernels::message::{Header, append, split_first};
 use ringhold_kernels::outbox::{SHARDS, shard_of};
+use ringhold_wire::frame::{session_and_number, whole_number};
+use ringhold_wire::wire;
 
 use super::by_client::ByClient;
 use super::{Mark, NotWhole, record, u64_at};

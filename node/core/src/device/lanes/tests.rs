@@ -1,10 +1,10 @@
 //! Lanes under random losses: what was sent is taken once, in order, and nothing is retained for ever.
 
-use ringhold_cluster::frame::client_id;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::message::{Header, Kind};
 use ringhold_kernels::outbox::{SHARDS, shard_of};
+use ringhold_wire::frame::client_id;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -191,7 +191,7 @@ fn shards_that_came_from_elsewhere_have_a_mark_each() {
 fn answers_that_nobody_takes_are_bounded_and_the_oldest_goes_first() {
     let mut device = Receiver::default();
     device.connect(1);
-    let last = u64::from(ringhold_cluster::wire::ASKS_MAX) + 10;
+    let last = u64::from(ringhold_wire::wire::ASKS_MAX) + 10;
     for number in 1..=last {
         device.take(number);
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringhold_cluster::wire::RecoveryStatus;
+use ringhold_wire::wire::RecoveryStatus;
 use tokio::time::Instant;
 
 use super::super::gateway::Outcome;

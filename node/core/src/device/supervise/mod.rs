@@ -12,14 +12,14 @@ mod trial;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::network;
-use ringhold_cluster::wire::{BackendStatus, BreakerState, DeviceState};
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::link::Link;
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::outbox::Owners;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::segment::{Segment, Shape};
+use ringhold_wire::network;
+use ringhold_wire::wire::{BackendStatus, BreakerState, DeviceState};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::breaker::{self, Breakers, Verdict};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
-use ringhold_cluster::wire::DeviceState;
 use ringhold_kernels::link::Link;
+use ringhold_wire::wire::DeviceState;
 use tokio::task::JoinHandle;
 
 use super::super::checkpointer;

@@ -1,7 +1,7 @@
 //! How a node asks others to admit it to their cluster.
 
-use ringhold_cluster::control::state::Refused;
 use ringhold_cluster::peers::CallError;
+use ringhold_cluster::state::Refused;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 

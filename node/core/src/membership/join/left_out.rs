@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ringhold_cluster::control::state::{DeviceNumber, NodeNumber, Refused, State};
+use ringhold_cluster::state::{DeviceNumber, NodeNumber, Refused, State};
 use ringhold_storage::raft_log::RaftLog;
 use tokio::time::{Instant, sleep};
 

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_cluster::control::state::{
-    self, Admission, Command, Device, DeviceNumber, Member, NodeNumber, Outcome, Refused, State, id_text,
-};
 use ringhold_cluster::control::{self, Control, failover};
 use ringhold_cluster::peers::{CallError, PeerRefused};
+use ringhold_cluster::state::{
+    self, Admission, Command, Device, DeviceNumber, Member, NodeNumber, Outcome, Refused, State, id_text,
+};
 use ringhold_storage::raft_log;
 use tokio::time::{Instant, sleep};
 

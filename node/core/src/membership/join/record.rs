@@ -2,9 +2,9 @@
 
 use ringhold_cluster::control;
 use ringhold_cluster::control::offline::{LastKnown, last_known};
-use ringhold_cluster::control::state::{DeviceNumber, NodeNumber, State, id_text};
-use ringhold_cluster::network::Network;
+use ringhold_cluster::state::{DeviceNumber, NodeNumber, State, id_text};
 use ringhold_storage::raft_log::{self, RaftLog};
+use ringhold_wire::network::Network;
 
 use super::super::MembershipRecord;
 use super::super::protocol;

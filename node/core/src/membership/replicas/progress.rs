@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Weak;
 
-use ringhold_cluster::control::state::{Device, NodeNumber, State};
+use ringhold_cluster::state::{Device, NodeNumber, State};
 use ringhold_storage::checkpoints::Mark;
 
 /// The state of all replicas, and what they are to have.

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_cluster::backoff::Backoff;
-use ringhold_cluster::control::state::{Command, Device, DeviceNumber, NodeNumber};
 use ringhold_cluster::failpoint;
 use ringhold_cluster::jobs::{Jobs, on};
+use ringhold_cluster::state::{Command, Device, DeviceNumber, NodeNumber};
 use ringhold_storage::checkpoints::{self, Checkpoints, Mark};
+use ringhold_wire::backoff::Backoff;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::control::Control;
-use ringhold_cluster::control::state::{DeviceNumber, NodeNumber, State};
 use ringhold_cluster::jobs::{Jobs, on};
+use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
 use ringhold_storage::checkpoints::{Checkpoints, Error, Piece, Replica, Taken, replica_name};
 use tokio::time::sleep;
 
@@ -179,7 +179,7 @@ impl ReplicaStore {
 /// Returns whether the device, or a copy of it, belongs on this node.
 fn wants(state: &State, control: &Control, device: DeviceNumber) -> bool {
     let own = control.number() as NodeNumber;
-    let wanted = |device: &ringhold_cluster::control::state::Device| {
+    let wanted = |device: &ringhold_cluster::state::Device| {
         device.node == own || device.replicas.contains(&own) || device.in_sync.contains(&own)
     };
     state.devices.get(&device).is_some_and(wanted)

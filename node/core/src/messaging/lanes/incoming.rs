@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringhold_cluster::control::state::NodeNumber;
 use ringhold_cluster::fault::Fault;
-use ringhold_cluster::frame::{FrameHeader, LaneError};
 use ringhold_cluster::peers::lane::{DeviceMark, Envelope, LaneReader, LaneStream, LaneWriter, Messages, Taken, Wrong};
-use ringhold_cluster::wire::Close;
+use ringhold_cluster::state::NodeNumber;
 use ringhold_kernels::message::append;
+use ringhold_wire::frame::{FrameHeader, LaneError};
+use ringhold_wire::wire::Close;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 

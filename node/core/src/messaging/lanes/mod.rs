@@ -29,8 +29,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use ringhold_cluster::control::state::{NodeNumber, State};
 use ringhold_cluster::peers::lane::{Envelope, HOPS_MAX, Inbound, LANE_BYTES_MAX, Numbered, Outbound};
+use ringhold_cluster::state::{NodeNumber, State};
 use ringhold_kernels::former::Version;
 use ringhold_kernels::message::{Header, Reason, split_first};
 use ringhold_kernels::registry::Registry;

@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ringhold_cluster::control::Lease;
-use ringhold_cluster::frame::{FrameHeader, LaneError, PACKED_SINCE};
 use ringhold_cluster::peers::lane::{
     DeviceMark, Envelope, LaneReader, LaneStream, LaneWriter, Numbered, Wrong, with_payloads,
 };
 use ringhold_kernels::message::{Header, Reason};
+use ringhold_wire::frame::{FrameHeader, LaneError, PACKED_SINCE};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 

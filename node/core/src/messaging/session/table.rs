@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::{Mutex, RwLock};
-use ringhold_cluster::counters::{Counters, bump};
 use ringhold_cluster::fault::Fault;
-use ringhold_cluster::frame::session_and_number;
-use ringhold_cluster::wire::{Close, SessionStatus};
 use ringhold_kernels::message::{self, Header};
+use ringhold_wire::counters::{Counters, bump};
+use ringhold_wire::frame::session_and_number;
+use ringhold_wire::wire::{Close, SessionStatus};
 
 use super::{REVOKED, Session};
 use crate::messaging::clients::{Client, Clients, Gone};
@@ -127,7 +127,7 @@ impl Sessions {
             if is_revoked(&session.principal.serial) {
                 session.dismiss(Fault::new(Close::Again, REVOKED));
             } else if tenant_number(&session.principal.grant.tenant) != Ok(session.tenant.0) {
-                session.dismiss(Fault::new(Close::Again, ringhold_cluster::wire::RIGHTS_CHANGED));
+                session.dismiss(Fault::new(Close::Again, ringhold_wire::wire::RIGHTS_CHANGED));
             }
         }
     }

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Acquire, Ordering::Relaxed, Ordering::Release};
 
 use parking_lot::Mutex;
-use ringhold_cluster::frame::session_and_number;
-use ringhold_cluster::trace::TraceContext;
 use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
 use ringhold_kernels::message::{Header, Kind};
+use ringhold_wire::frame::session_and_number;
+use ringhold_wire::trace::TraceContext;
 
 use crate::runtime::tracer::{Caller, Origin, Tracer};
 

@@ -1,6 +1,6 @@
 //! Decides which copies of the checkpoints of a node's devices are missing. A pure decision.
 
-use ringhold_cluster::control::state::{Device, NodeNumber, State};
+use ringhold_cluster::state::{Device, NodeNumber, State};
 
 /// Returns a message for each device that this node runs, that has shards, and whose checkpoints are on fewer nodes than they
 /// should be. Only the device's node reports this: a node that is to have a copy does not know whether the device makes
@@ -37,7 +37,7 @@ fn lacks(state: &State, device: &Device) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_cluster::control::state::{AboutDevice, Admission, Cluster, Command, Member};
+    use ringhold_cluster::state::{AboutDevice, Admission, Cluster, Command, Member};
 
     use super::*;
 

@@ -18,7 +18,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use ringhold_cluster::wire::{DeviceVerdict, Verdict};
+use ringhold_wire::wire::{DeviceVerdict, Verdict};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, oneshot};

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use ringhold_cluster::jobs::Jobs;
-use ringhold_cluster::wire::{BreakerState, DeviceHealth, DeviceState, DeviceStatus, DeviceVerdict, Health, Verdict};
+use ringhold_wire::wire::{BreakerState, DeviceHealth, DeviceState, DeviceStatus, DeviceVerdict, Health, Verdict};
 
 use report::Report;
 
@@ -212,7 +212,7 @@ impl Pulse {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_cluster::wire::{BackendStatus, CheckpointStatus};
+    use ringhold_wire::wire::{BackendStatus, CheckpointStatus};
 
     use super::*;
 
@@ -324,7 +324,7 @@ mod tests {
 
     #[test]
     fn a_device_is_degraded_by_its_clock_and_its_memory() {
-        use ringhold_cluster::wire::ClockStatus;
+        use ringhold_wire::wire::ClockStatus;
         let of = |clock: ClockStatus, memory: u64| {
             let mut device = device("cuda0", DeviceState::Running, "");
             device.clock = Some(clock);
@@ -357,7 +357,7 @@ mod tests {
     impl Jobs for Stuck {
         fn rest(&self, _: Duration) {}
 
-        fn run(&self, job: Box<dyn FnOnce() + Send>) -> ringhold_cluster::network::BoxFuture<'static, ()> {
+        fn run(&self, job: Box<dyn FnOnce() + Send>) -> ringhold_wire::network::BoxFuture<'static, ()> {
             let stuck = self.0.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err();
             Box::pin(async move { if stuck { std::future::pending().await } else { job() } })
         }

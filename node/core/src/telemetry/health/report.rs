@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use ringhold_cluster::jobs::Blocking;
-use ringhold_cluster::wire::{Health, Verdict};
+use ringhold_wire::wire::{Health, Verdict};
 use tokio::task::JoinSet;
 
 use super::Pulse;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
-use ringhold_cluster::wire::Verdict;
+use ringhold_wire::wire::Verdict;
 use sd_notify::{NotifyState, notify, watchdog_enabled};
 
 use super::report::Reports;

@@ -17,9 +17,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
 use ringhold_cluster::placement::Move;
-use ringhold_cluster::wire::{ActorType, DeviceState, DeviceStatus, ShedLevel, Status, WorkerState};
 use ringhold_kernels::histogram::Counts;
 use ringhold_kernels::message::Reason;
+use ringhold_wire::wire::{ActorType, DeviceState, DeviceStatus, ShedLevel, Status, WorkerState};
 
 use super::health::copies;
 use super::health::report::Report;

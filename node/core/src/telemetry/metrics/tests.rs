@@ -1,7 +1,7 @@
-use ringhold_cluster::wire::{CheckpointStatus, ClockStatus, Counter, Health, Verdict};
 use ringhold_kernels::gpu::nvml::Usage;
 use ringhold_kernels::histogram::Histogram;
 use ringhold_kernels::link::TimingCounts;
+use ringhold_wire::wire::{CheckpointStatus, ClockStatus, Counter, Health, Verdict};
 
 use super::prometheus::encode;
 use super::*;

@@ -18,10 +18,10 @@ use std::time::Duration;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use parking_lot::Mutex;
-use ringhold_cluster::backoff::Backoff;
-use ringhold_cluster::network::{RealNetwork, chance};
-use ringhold_cluster::wire::NodeName;
 use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
+use ringhold_wire::backoff::Backoff;
+use ringhold_wire::network::{RealNetwork, chance};
+use ringhold_wire::wire::NodeName;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 

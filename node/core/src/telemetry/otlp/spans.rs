@@ -17,8 +17,8 @@ use opentelemetry_otlp::{Protocol, SpanExporter, WithExportConfig, WithHttpConfi
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanExporter as _, SpanLinks};
 use parking_lot::Mutex;
-use ringhold_cluster::trace::TraceContext;
-use ringhold_cluster::wire::NodeName;
+use ringhold_wire::trace::TraceContext;
+use ringhold_wire::wire::NodeName;
 
 use super::about;
 use super::collector::{Collector, Outcome};
