@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringhold_cluster::control::{self, Calls};
+use ringhold_cluster::control::Calls;
 use ringhold_cluster::peers::{CallError, Peers};
 use ringhold_cluster::state::{NodeNumber, Refused, State};
 use ringhold_wire::network::BoxFuture;
