@@ -52,6 +52,7 @@ impl Progress {
     }
 
     /// Prints a line for people, above the bar.
+    #[cfg(feature = "demo")]
     pub fn say(&self, line: &str) {
         match &self.bar {
             Some(bar) => bar.println(line),
