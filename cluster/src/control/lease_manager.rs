@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::failpoint::Failpoint;
-use super::held::{Dismissed, Lease};
 use super::lease::{Event, Grantor, Holder, Verdict, Voter};
 use super::network::{Answer, Links, Renewal, Request, Start};
+use super::own_lease::{Dismissed, Lease};
 use super::running::Consensus;
 use super::types::{LogId, Types};
 use super::{Role, Timing, failover};

@@ -16,7 +16,7 @@
 //! | `reverted.rs` | `Verification`: checks that a node's log has not been rolled back, before the node takes part |
 //! | `leading.rs` | which node leads, as far as this node can tell |
 //! | `lease/` | which node may run which devices, and until when: pure; `LeaseManager` (`lease_manager.rs`) carries it out |
-//! | `leases.rs`, `held.rs` | the tasks that keep leases; what a node sees of its own |
+//! | `lease_tasks.rs`, `own_lease.rs` | the tasks that keep leases; what a node sees of its own |
 //! | `ending.rs` | how a node announces an orderly shutdown |
 //! | `tasks.rs` | the runtime of openraft's tasks |
 //!
@@ -34,15 +34,15 @@ mod ending;
 mod error;
 pub mod failover;
 pub mod failpoint;
-mod held;
 mod leading;
 pub mod lease;
 mod lease_manager;
-mod leases;
+mod lease_tasks;
 mod machine;
 mod members;
 mod network;
 pub mod offline;
+mod own_lease;
 pub mod replicas;
 mod reverted;
 mod running;
@@ -70,11 +70,11 @@ use crate::jobs::Jobs;
 use crate::state::{self, State};
 use changes::Changes;
 pub use error::Error;
-pub use held::{Dismissed, Lease};
 use leading::Leading;
 use lease_manager::LeaseManager;
 pub use network::Start;
 use network::{Arriving, Links};
+pub use own_lease::{Dismissed, Lease};
 use reverted::Verification;
 pub use running::Members;
 use running::{Consensus, Maker};

@@ -155,7 +155,7 @@ impl State {
             }
         }
         // Whether other devices go on without this node's replicas is proposed by the nodes that run them. If such a node has
-        // died too, nobody proposes it: the replicas here are still complete, and the devices can fail over to them once this
+        // died too, no node proposes it: the replicas here are still complete, and the devices can fail over to them once this
         // node is back. Proposals made before this point are now stale.
         for device in self.devices.values_mut().filter(|device| device.node != node) {
             device.changes += u64::from(device.replicas.contains(&node));

@@ -382,7 +382,7 @@ impl Judge<'_> {
                     missing_from_clients[source as usize] += 1;
                 }
                 _ if with_device => missing += 1,
-                _ => wrong.push(format!("{} was lost, and nobody said so", what())),
+                _ => wrong.push(format!("{} was lost, and no loss was reported", what())),
             }
         }
         let unconfirmed: u64 = lost_with_connections.iter().sum();

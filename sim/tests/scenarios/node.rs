@@ -60,10 +60,10 @@ fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn planted_mistakes_are_noticed() {
     let plants = [
-        (Plant::Handler(PlantedFault::Skipped), "nobody said so"),
+        (Plant::Handler(PlantedFault::Skipped), "no loss was reported"),
         (Plant::Handler(PlantedFault::Repeated), "twice"),
         (Plant::Handler(PlantedFault::Stamp), "stamp"),
-        (Plant::Undelivered, "nobody said so"),
+        (Plant::Undelivered, "no loss was reported"),
         (Plant::Order, "of its sender"),
         (Plant::Reply, "heard Reply"),
         (Plant::Model, "the model says"),

@@ -71,7 +71,7 @@ impl Calls for NodeCalls {
     fn call<'a>(&'a self, to: &'a str, request: Vec<u8>, _: Duration) -> BoxFuture<'a, Result<Vec<u8>, String>> {
         Box::pin(async move {
             let there = {
-                let mut inner = self.wires.0.lock().expect("nobody panics with it");
+                let mut inner = self.wires.0.lock().expect("no thread panics with it");
                 let there = inner.there.get(to).cloned().ok_or("nobody is there")?;
                 inner.count_bytes([self.number, there.number()], request.len());
                 there
@@ -80,7 +80,7 @@ impl Calls for NodeCalls {
             self.wires
                 .0
                 .lock()
-                .expect("nobody panics with it")
+                .expect("no thread panics with it")
                 .count_bytes([there.number(), self.number], answer.len());
             Ok(answer)
         })
@@ -116,10 +116,10 @@ async fn measure(count: u64, span: Duration) -> Result<BTreeMap<&'static str, (f
     // Wait until the effects of the last change have settled.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let leader = nodes[0].leader();
-    wires.0.lock().expect("nobody panics with it").said.clear();
+    wires.0.lock().expect("no thread panics with it").said.clear();
     let began = Instant::now();
     tokio::time::sleep(span).await;
-    let said = wires.0.lock().expect("nobody panics with it").said.clone();
+    let said = wires.0.lock().expect("no thread panics with it").said.clone();
     let seconds = began.elapsed().as_secs_f64();
     let members = nodes[0].members();
     if leader.is_none() || nodes[0].leader() != leader {
@@ -129,7 +129,7 @@ async fn measure(count: u64, span: Duration) -> Result<BTreeMap<&'static str, (f
     for node in &nodes {
         node.shutdown().await;
     }
-    wires.0.lock().expect("nobody panics with it").there.clear();
+    wires.0.lock().expect("no thread panics with it").there.clear();
     let mut by_role: BTreeMap<&'static str, (f64, f64, f64)> = BTreeMap::new();
     for node in &nodes {
         let role = match () {
@@ -151,7 +151,7 @@ async fn start(number: u64, wires: &Wires) -> Result<Control, Failure> {
     let options = Options { number, log: Arc::new(log), disk: Arc::new(Blocking), calls, network, timing };
     let control = Control::start(options).await?;
     control.advertise(&address(number));
-    wires.0.lock().expect("nobody panics with it").there.insert(address(number), control.clone());
+    wires.0.lock().expect("no thread panics with it").there.insert(address(number), control.clone());
     Ok(control)
 }
 
