@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::RwLock;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
 
@@ -141,12 +142,16 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_its_clients_go_o
 
     const KEYS: u64 = 20;
     let done = AtomicBool::new(false);
+    // A command ends with exit code 3, before it sends anything, if the node that it asks for the actor types stops just then. So
+    // the sender is not given the address of a node while that restarts.
+    let serving = RwLock::new(all.clone());
     let sent = thread::scope(|scope| {
         let sending = scope.spawn(|| {
             let mut sent = 0;
             while !done.load(SeqCst) {
                 let key = (sent % KEYS).to_string();
-                old(&all, &["actor", "tell", "counter", &key, "{\"Add\": {\"amount\": 1}}"]).ends(0);
+                old(&serving.read().unwrap(), &["actor", "tell", "counter", &key, "{\"Add\": {\"amount\": 1}}"])
+                    .ends(0);
                 sent += 1;
             }
             sent
@@ -164,8 +169,11 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_its_clients_go_o
             Ran::of(&mut checked, &check).ends(0).prints("goes on with all that the node has");
             now(&["node", "drain", &id]);
             now(&["cluster", "rebalance", "--yes"]);
+            let others: Vec<_> = all.split(',').filter(|at| *at != members[number].listen).collect();
+            *serving.write().unwrap() = others.join(",");
             nodes.remove(number).stop();
             nodes.insert(number, members[number].start(testkit::ringhold(), &[]));
+            *serving.write().unwrap() = all.clone();
             now(&["node", "drain", &id, "--undo"]);
         }
         now(&["cluster", "rebalance", "--yes"]);
