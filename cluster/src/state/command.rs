@@ -50,6 +50,10 @@ pub enum Command {
     Revoke { serial: Vec<u8>, expires_s: u64, now_s: u64 },
     /// Adds a tenant, or gives it another quota.
     SetTenant { name: String, quota: Quota },
+    /// Removes a tenant. Refused unless its quota is 0 actors.
+    RemoveTenant { number: u8 },
+    /// Sets how many actors a tenant may have. Unlike `SetTenant`, it cannot add a tenant that has just been removed.
+    LimitTenant { number: u8, actors: Option<u64> },
 }
 
 /// A request of a node to be admitted.

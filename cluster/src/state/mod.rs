@@ -42,7 +42,7 @@ pub use ringhold_wire::numbers::{DeviceNumber, NodeNumber, Ranges, ranges};
 pub use ringhold_wire::wire::admin::Quota;
 pub use settings::{SETTINGS, Setting, Settings};
 pub use shards::Shard;
-pub use tenants::{TENANTS_SINCE, Tenant};
+pub use tenants::{REMOVES_TENANTS_SINCE, TENANTS_SINCE, Tenant};
 pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
 
 /// The newest version that this build knows of [`State`], of [`Command`], and of the messages between control planes.
@@ -53,7 +53,8 @@ pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
 /// Version 2 adds [`Command::Revoke`] and [`Command::SetTenant`], and lets an address pass from one member to another. Everything
 /// else is encoded as in version 1.
 ///
-/// Version 3 adds the setting `rebalance`, and a place for [facts](State::tokens) of later versions. Nothing is encoded differently.
+/// Version 3 adds the setting `rebalance`, [`Command::RemoveTenant`], [`Command::LimitTenant`], and a place for
+/// [facts](State::tokens) of later versions. Everything else is encoded as in version 2.
 pub const VERSION: u16 = 3;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all nodes read a
 /// newer one, so a build reads every version before its own.
@@ -137,6 +138,8 @@ impl State {
             Command::Restore(state) => self.restore(*state),
             Command::Revoke { serial, expires_s, now_s } => self.revoke(&serial, expires_s, now_s),
             Command::SetTenant { name, quota } => self.set_tenant(&name, quota),
+            Command::RemoveTenant { number } => self.remove_tenant(number),
+            Command::LimitTenant { number, actors } => self.limit_tenant(number, actors),
         }
     }
 

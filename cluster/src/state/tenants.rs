@@ -2,6 +2,9 @@
 //!
 //! They lie among the [tokens](State::tokens), as revoked certificates do, so that the state is encoded as in earlier versions: behind a
 //! prefix byte the tenant's number, the field, and the name of the tenant, where that is the field.
+//!
+//! A removed tenant leaves a tombstone with its number and name. Checkpoints and messages know an actor's tenant by the number alone, so
+//! no other tenant may ever get it.
 
 use ringhold_kernels::tenant::TENANTS_MAX;
 use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
@@ -11,12 +14,16 @@ use super::{Outcome, Quota, Refused, State};
 
 /// The first version in which a cluster has tenants: an earlier release would let them use each other's actors.
 pub const TENANTS_SINCE: u16 = 2;
+/// The first version in which a tenant can be removed.
+pub const REMOVES_TENANTS_SINCE: u16 = 3;
 
 pub(super) const TENANT: u8 = 0xfe;
 const NAME: u8 = 0;
 const ACTORS: u8 = 1;
 const MEMORY: u8 = 2;
 const MESSAGES: u8 = 3;
+/// The tombstone: it has the name, and replaces all other fields.
+const REMOVED: u8 = 4;
 
 /// A tenant other than the default one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,16 +56,37 @@ impl State {
         tenants
     }
 
-    /// Returns the number of the tenant that a certificate names; the default one's is 0. A cluster without tenants treats all clients
-    /// alike.
+    /// Returns the tenants that were removed, by number. Their quota is no actor at all.
+    pub fn removed_tenants(&self) -> Vec<Tenant> {
+        let quota = Quota { actors: Some(0), ..Quota::default() };
+        let removed = self.tokens.range(vec![TENANT]..vec![REVOKED]).filter_map(|(key, _)| match &key[..] {
+            [_, number, REMOVED, name @ ..] => {
+                Some(Tenant { number: *number, name: String::from_utf8_lossy(name).into_owned(), quota })
+            }
+            _ => None,
+        });
+        removed.collect()
+    }
+
+    /// Returns the highest number that a tenant has or had; 0 if the cluster never had one.
+    fn last_tenant(&self) -> u8 {
+        let last = self.tokens.range(vec![TENANT]..vec![REVOKED]).next_back();
+        last.and_then(|(key, _)| key.get(1).copied()).unwrap_or(0)
+    }
+
+    /// Returns the number of the tenant that a certificate names; the default one's is 0. A cluster that never had a tenant treats all
+    /// clients alike.
     ///
     /// # Errors
-    /// The cluster has tenants, and this is none of them.
+    /// The cluster has or had tenants, and this is none of its present ones.
     pub fn tenant_number(&self, name: &str) -> Result<u8, String> {
         let tenants = self.tenants();
         match tenants.iter().find(|tenant| tenant.name == name) {
             Some(tenant) => Ok(tenant.number),
-            None if name == DEFAULT_TENANT || tenants.is_empty() => Ok(0),
+            None if name == DEFAULT_TENANT || self.last_tenant() == 0 => Ok(0),
+            None if self.removed_tenants().iter().any(|removed| removed.name == name) => {
+                Err(format!("the tenant `{name}` was removed from the cluster"))
+            }
             None => Err(format!("the cluster has no tenant `{name}`: `ringhold cluster tenant {name}` adds it")),
         }
     }
@@ -72,10 +100,10 @@ impl State {
         }
         check_tenant(name).map_err(Refused::BadTenant)?;
         let tenants = self.tenants();
-        let next = tenants.last().map_or(1, |last| last.number + 1);
+        let next = self.last_tenant() + 1;
         let number = tenants.iter().find(|tenant| tenant.name == name).map_or(next, |tenant| tenant.number);
         if usize::from(number) >= TENANTS_MAX {
-            let what = "the tenants of a cluster, the default one included,".into();
+            let what = "the tenants of a cluster, the default one and removed ones included,".into();
             return Err(Refused::TooMany { what, count: u64::from(number) + 1, most: TENANTS_MAX as u64 });
         }
         self.tokens.insert([&[TENANT, number, NAME], name.as_bytes()].concat(), 0);
@@ -88,12 +116,100 @@ impl State {
         }
         Ok(Outcome::Done)
     }
+
+    /// Replaces a tenant by its tombstone. The state does not know actors: the proposer has counted none while the quota allowed none,
+    /// and that count holds only if the quota is still the same.
+    pub(super) fn remove_tenant(&mut self, number: u8) -> Result<Outcome, Refused> {
+        if self.removed_tenants().iter().any(|removed| removed.number == number) {
+            return Ok(Outcome::Done);
+        }
+        let Tenant { name, quota, .. } = self.tenant_to_remove(number)?;
+        if quota.actors != Some(0) {
+            let why = format!("the quota of tenant `{name}` was changed while it was being removed: try again");
+            return Err(Refused::BadTenant(why));
+        }
+        self.tokens.retain(|key, _| !key.starts_with(&[TENANT, number]));
+        self.tokens.insert([&[TENANT, number, REMOVED], name.as_bytes()].concat(), 0);
+        Ok(Outcome::Done)
+    }
+
+    /// Sets how many actors a tenant may have: none before its removal, or as many as before if that has failed.
+    pub(super) fn limit_tenant(&mut self, number: u8, actors: Option<u64>) -> Result<Outcome, Refused> {
+        let Tenant { name, quota, .. } = self.tenant_to_remove(number)?;
+        self.set_tenant(&name, Quota { actors, ..quota })
+    }
+
+    fn tenant_to_remove(&self, number: u8) -> Result<Tenant, Refused> {
+        if self.version() < Some(REMOVES_TENANTS_SINCE) {
+            let why = "no tenant can be removed while the cluster has nodes of an earlier release";
+            return Err(Refused::BadTenant(why.into()));
+        }
+        let tenant = self.tenants().into_iter().find(|tenant| tenant.number == number);
+        tenant.ok_or_else(|| Refused::BadTenant("the cluster does not have this tenant any more".into()))
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Cluster, Command, State};
+    use super::super::{Admission, Cluster, Command, Member, State};
     use super::*;
+
+    /// Returns a cluster of one node that reads versions up to `newest`, with the tenant `shop`.
+    fn with_shop(newest: u16, actors: Option<u64>) -> State {
+        let member = Member {
+            id: [1; 16],
+            incarnation: 1,
+            name: "n1".into(),
+            address: "10.0.0.1:7000".into(),
+            zone: String::new(),
+            release: "0.1.0".into(),
+            versions: (1, newest),
+            types: Default::default(),
+            draining: false,
+            lease_ms: 400,
+            committed: Default::default(),
+        };
+        let mut state = State::default();
+        for command in [
+            Command::Found { cluster: Cluster { id: [7; 16], name: "test".into() }, shards: 4 },
+            Command::Admit(Admission { cluster: [7; 16], number: None, member, devices: Vec::new(), fresh: true }),
+            Command::SetTenant { name: "shop".into(), quota: Quota { actors, ..Quota::default() } },
+        ] {
+            state.apply(command).unwrap();
+        }
+        state
+    }
+
+    #[test]
+    fn a_tenant_is_removed_only_if_it_can_create_no_actors_and_all_nodes_know_how() {
+        for (newest, actors, number) in
+            [(2, Some(0), 1), (3, None, 1), (3, Some(1), 1), (3, Some(0), 2), (3, Some(0), 0)]
+        {
+            let mut state = with_shop(newest, actors);
+            assert!(matches!(state.apply(Command::RemoveTenant { number }), Err(Refused::BadTenant(_))));
+            assert_eq!(state, with_shop(newest, actors));
+        }
+    }
+
+    #[test]
+    fn a_removed_tenant_is_refused_and_its_number_is_not_reused_even_after_a_restore() {
+        let mut state = with_shop(3, None);
+        state.apply(Command::LimitTenant { number: 1, actors: Some(0) }).unwrap();
+        state.apply(Command::RemoveTenant { number: 1 }).unwrap();
+        state.apply(Command::LimitTenant { number: 1, actors: None }).unwrap_err();
+        state.apply(Command::UseToken { serial: vec![6], expires_s: 10_000_050, now_s: 10_000_000 }).unwrap();
+        let restored = state.clone().for_new_cluster(Cluster { id: [1; 16], name: "new".into() });
+        let mut restored = State::from_bytes(&restored.to_bytes().unwrap()).unwrap();
+        for state in [&mut state, &mut restored] {
+            assert_eq!((state.tenants(), state.tenant_number(DEFAULT_TENANT)), (Vec::new(), Ok(0)));
+            assert!(state.tenant_number("shop").unwrap_err().contains("was removed"));
+            assert!(state.tenant_number("bank").unwrap_err().contains("has no tenant"));
+            state.apply(Command::SetTenant { name: "shop".into(), quota: Quota::default() }).unwrap();
+            assert_eq!(state.tenants(), [Tenant { number: 2, name: "shop".into(), quota: Quota::default() }]);
+        }
+        state.apply(Command::RemoveTenant { number: 1 }).unwrap();
+        assert_eq!(state.tenant_number("shop"), Ok(2), "a repeated removal leaves the new tenant alone");
+    }
 
     #[test]
     fn tenants_keep_their_numbers_and_outlive_tokens_and_restores() {

@@ -61,6 +61,10 @@ pub enum Request {
     /// What the leader does so that each device has its share of the shards. Only for nodes whose [`Status::settings`] have
     /// `rebalance`.
     Balancing,
+    /// Removes a tenant that has no actors.
+    RemoveTenant { name: String },
+    /// What the node's own devices have of the tenant with this number, for a removal that another node runs.
+    TenantCount { number: u8 },
 }
 
 /// The answer to a [`Request`].
@@ -99,6 +103,7 @@ pub enum Response {
         silent: Vec<NodeNumber>,
     },
     Balancing(Box<Balance>),
+    TenantCount(TenantCount),
 }
 
 /// How the shards of a cluster are spread, and what its leader does about it.
@@ -163,6 +168,16 @@ pub struct Tenant {
     pub name: String,
     pub quota: Quota,
     pub uses: wire::TenantUse,
+}
+
+/// The actors of a tenant on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TenantCount {
+    pub actors: u64,
+    /// The shards that were counted: those that the node's running devices serve.
+    pub shards: Vec<Range<u32>>,
+    /// Whether the quota lets one of these devices create an actor of the tenant.
+    pub may_create: bool,
 }
 
 /// A revoked certificate.

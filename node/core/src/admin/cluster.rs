@@ -78,6 +78,8 @@ impl ClusterAdmin<'_> {
             Request::Statuses
             | Request::Latencies
             | Request::Tenants
+            | Request::RemoveTenant { .. }
+            | Request::TenantCount { .. }
             | Request::Plan
             | Request::Loads
             | Request::Balancing
@@ -106,7 +108,7 @@ impl ClusterAdmin<'_> {
         }
     }
 
-    async fn change(&self, command: Command) -> Result<Response, Failed> {
+    pub(super) async fn change(&self, command: Command) -> Result<Response, Failed> {
         match self.0.control().propose(command, CHANGE_LIMIT).await {
             Ok(Ok(_)) => Ok(Response::Done),
             Ok(Err(refused)) => Err(Failed::text(refused.to_string())),
@@ -156,7 +158,7 @@ impl ClusterAdmin<'_> {
     }
 
     /// Checks that all members read this version of commands. `why` says what would be wrong otherwise.
-    fn all_read(&self, version: u16, why: &str) -> Result<(), Failed> {
+    pub(super) fn all_read(&self, version: u16, why: &str) -> Result<(), Failed> {
         let state = self.0.state();
         let former = state.nodes.values().filter(|member| member.versions.1 < version);
         let former: Vec<String> = former.map(|member| format!("`{}`", member.name)).collect();

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use ringhold_cluster::jobs::Jobs;
 use ringhold_cluster::peers::lane::Envelope;
 use ringhold_kernels::hlc::Hlc;
+use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_storage::dead_letters::{self, DeadLetter, Filter, Listed, Removal};
 use ringhold_wire::frame::client_id;
@@ -24,7 +25,7 @@ use crate::messaging::{OWN_SESSION, Router, SETTLE_EVERY};
 const DISK_LIMIT: Duration = Duration::from_secs(10);
 /// How many requests for dead letters may wait for the disk at a time.
 const READERS_MAX: usize = 4;
-/// How many letters are read at once to be sent again.
+/// How many letters are read at once, to be sent again or searched.
 const RETRIED_AT_ONCE: usize = 256;
 
 /// Converts the result of any of these requests into a response.
@@ -77,6 +78,23 @@ impl Letters {
         let numbers: BTreeSet<u64> = self.read(from_wire(filter)?, 0).await?.numbers.into_iter().collect();
         let done = self.router.letters.store().remove(&numbers, Removal::Dropped);
         Ok(LettersDone { matching: numbers.len() as u64, done, left: Vec::new() })
+    }
+
+    /// Drops the letters to and from the actors of the tenants with these numbers. Returns how many there were.
+    pub(super) async fn remove_of_tenants(&self, tenants: &[u8]) -> Result<u64, Failed> {
+        let _one = self.handling.lock().await;
+        let is_theirs = |actor: ActorId| {
+            self.router.registry.tenant_of(actor.type_id).is_some_and(|tenant| tenants.contains(&tenant.0))
+        };
+        let mut done = 0;
+        for numbers in self.read(Filter::default(), 0).await?.numbers.chunks(RETRIED_AT_ONCE) {
+            let filter = Filter { numbers: Some(numbers.iter().copied().collect()), ..Filter::default() };
+            let mut letters = self.read(filter, numbers.len()).await?.letters;
+            letters.retain(|(_, letter)| is_theirs(letter.header.to()) || is_theirs(letter.header.from()));
+            let theirs = letters.into_iter().map(|(number, _)| number).collect();
+            done += self.router.letters.store().remove(&theirs, Removal::Dropped);
+        }
+        Ok(done)
     }
 
     /// Sends letters again, the oldest first. A letter that its device does not accept stays where it is.

@@ -33,6 +33,8 @@ impl Admin {
             admin::Request::Statuses => Ok(self.statuses(cluster).await),
             admin::Request::Latencies => Ok(self.all_latencies(cluster).await),
             admin::Request::Tenants => Ok(self.tenants(cluster).await),
+            admin::Request::RemoveTenant { name } => self.remove_tenant(&name).await,
+            admin::Request::TenantCount { number } => self.tenant_count(number).await,
             admin::Request::Plan => Ok(admin::Response::Plans(self.plan(cluster).await)),
             admin::Request::Loads => Ok(admin::Response::Loads(self.loads())),
             admin::Request::Balancing => self.balancing(cluster).await,

@@ -122,8 +122,9 @@ impl Cluster {
         let (mut seen, mut before) = (self.changes(), Arc::new(State::default()));
         loop {
             let state = self.state();
-            let names = |state: &State| state.tenants().into_iter().map(|tenant| tenant.name).collect::<Vec<_>>();
-            if !state.revoked().eq(before.revoked()) || names(&state) != names(&before) {
+            // Numbers are not reused, so these two counts change whenever a tenant is added or removed.
+            let tenants = |state: &State| (state.tenants().len(), state.removed_tenants().len());
+            if !state.revoked().eq(before.revoked()) || tenants(&state) != tenants(&before) {
                 // The client that asked for it may use the certificate itself, and is to have its answer.
                 sleep(REVOKED_GRACE).await;
                 self.peers.end_revoked();

@@ -104,8 +104,9 @@ pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>) {
                 device.gateway.lock().watch_memory(used_percent);
             }
         }
-        let agreed = router.cluster.state().tenants();
-        router.sessions.tenants().share_quotas(agreed, &router.routes);
+        let state = router.cluster.state();
+        // Removed tenants keep a quota of no actors, which stops their messages that are still under way.
+        router.sessions.tenants().share_quotas([state.tenants(), state.removed_tenants()].concat(), &router.routes);
         let devices = router.routes.present().map(|device| device.signals()).collect();
         let (level, pressure) = shed.step(origin.elapsed(), &Signals { memory, devices });
         if level != before {

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use ringhold_cluster::state::Quota;
+use ringhold_kernels::tenant::TENANTS_MAX;
 use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
 use ringhold_wire::wire::admin::{Request, Response, Tenant};
 use serde_json::json;
@@ -16,7 +17,7 @@ use crate::cli::values::{Limit, count_limit, size_limit};
 /// A tenant, and its quotas.
 #[derive(Args)]
 pub struct Options {
-    /// The tenant to add or to change; without a name, all are listed
+    /// The tenant to add, change or remove; without a name, all are listed
     name: Option<String>,
 
     /// How many actors it may have: a number, or `none` for no limit
@@ -31,7 +32,11 @@ pub struct Options {
     #[arg(long, value_name = "COUNT", value_parser = count_limit, requires = "name")]
     messages: Option<Limit>,
 
-    /// Add it without asking
+    /// Remove it. It must have no actors: `ringhold actor delete --tenant NAME --all` deletes them
+    #[arg(long, requires = "name", conflicts_with_all = ["actors", "memory", "messages"])]
+    remove: bool,
+
+    /// Add or remove it without asking
     #[arg(long)]
     yes: bool,
 }
@@ -40,9 +45,13 @@ pub fn tenant(globals: &Globals, options: &Options, output: Output) -> Result<u8
     if let Some(name) = &options.name {
         check_tenant(name).map_err(Failure::usage)?;
         if name == DEFAULT_TENANT {
+            let what = if options.remove { "cannot be removed" } else { "has no quotas" };
             return Err(Failure::usage(format!(
-                "`{DEFAULT_TENANT}` is every client whose certificate names no other tenant, and has no quotas"
+                "`{DEFAULT_TENANT}` is every client whose certificate names no other tenant, and {what}"
             )));
+        }
+        if options.remove {
+            return connect::run(globals, async |node: &Connection| remove(node, name, options.yes, output).await);
         }
     }
     connect::run(globals, async |node: &Connection| {
@@ -54,7 +63,7 @@ pub fn tenant(globals: &Globals, options: &Options, output: Output) -> Result<u8
                     if tenants.is_empty() { ", and clients of tenants that are not added are refused" } else { "" };
                 let what = format!(
                     "the cluster has no tenant `{name}`. Once it is added, its clients have actors of their own and reach no \
-                     others{first}; it cannot be removed again"
+                     others{first}"
                 );
                 output.confirm(&what, "Add it?")?;
             }
@@ -69,6 +78,24 @@ pub fn tenant(globals: &Globals, options: &Options, output: Output) -> Result<u8
         output.result(json!({"tenants": tenants, "silent": silent}), || text(&tenants, &silent));
         Ok(exit::OK)
     })
+}
+
+async fn remove(node: &Connection, name: &str, yes: bool, output: Output) -> Result<u8, Failure> {
+    if !yes {
+        if !tenants(node).await?.0.iter().any(|tenant| tenant.name == name) {
+            let why = format!("the cluster has no tenant `{name}`: `ringhold cluster tenant` lists them");
+            return Err(Failure::new(exit::FAILED, why));
+        }
+        let what = format!(
+            "once tenant `{name}` is removed, its clients are refused and its dead letters are dropped. It still counts towards the \
+             {} tenants that a cluster can have",
+            TENANTS_MAX - 1
+        );
+        output.confirm(&what, "Remove it?")?;
+    }
+    change(node, Request::RemoveTenant { name: name.into() }).await?;
+    output.result(json!({"removed": name}), || format!("removed tenant `{name}`\n"));
+    Ok(exit::OK)
 }
 
 async fn tenants(node: &Connection) -> Result<(Vec<Tenant>, Vec<u32>), Failure> {
@@ -92,7 +119,7 @@ impl Options {
 
 fn text(tenants: &[Tenant], silent: &[u32]) -> String {
     if tenants.is_empty() {
-        return "all clients share all actors: there are no tenants\n".into();
+        return "there are no tenants\n".into();
     }
     let mut table = Table::new(["TENANT", ">ACTORS", ">OF", ">MEMORY", ">OF", ">MESSAGES/S", ">OF"]);
     let of = |limit: Option<u64>, text: fn(u64) -> String| limit.map_or("any".into(), text);

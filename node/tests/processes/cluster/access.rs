@@ -139,3 +139,68 @@ fn tenants_have_actors_of_their_own_and_no_more_than_they_may() {
     let client = |tls| Tenant { node: &a, tls };
     assert_eq!((client(shop).add(7, 1), client(all).add(7, 1)), (Ok(4), Ok(8)));
 }
+
+#[test]
+fn a_tenant_without_actors_is_removed_with_its_clients_and_dead_letters() {
+    let place = Place::new();
+    let a = place.start("a", &[]);
+    let b = place.join("b", &a);
+    let tls = place.folder("shop");
+    let shop = Tenant { node: &a, tls: tls.to_str().unwrap().into() };
+    a.json(&["cluster", "certificate", "--role", "operate", "--tenant", "shop", "--out", &shop.tls]);
+    a.json(&["actor", "ask", "counter", "7", r#"{"Add": {"amount": 5}}"#]);
+    let remove = ["cluster", "tenant", "shop", "--remove", "--yes"];
+    assert!(a.fails(&remove).contains("the cluster has no tenant `shop`"));
+    assert!(a.fails(&["cluster", "tenant", "default", "--remove", "--yes"]).contains("cannot be removed"));
+    a.json(&["cluster", "tenant", "shop", "--yes"]);
+    assert_eq!(shop.add(7, 2), Ok(2));
+    assert!(a.fails(&remove[..4]).contains("--yes"));
+    assert!(shop.run(&remove).2.contains("only clients of the tenant `default` may remove a tenant"));
+
+    // The node that is asked has no shards: it counts on the other one.
+    let refused = b.fails(&remove);
+    assert!(refused.contains("it has 1 actor") && refused.contains("actor delete --tenant shop --all"), "{refused}");
+    assert_eq!(b.json(&["cluster", "tenant"])["tenants"][0]["quota"]["actors"], Value::Null);
+
+    // A client that stays connected leaves a dead letter; another one is the default tenant's.
+    let runtime = Runtime::new().unwrap();
+    let identity = Identity::load(Files::client(&tls), Role::Client, &RealNetwork).unwrap();
+    let options = Options::new(a.address.clone(), identity).with::<counter::Actor>();
+    let connected = runtime.block_on(Client::connect(options)).unwrap();
+    let ask = || runtime.block_on(connected.ask_with(7u64, counter::Message::Add { amount: 1 }, PATIENCE));
+    assert!(ask().is_ok());
+    a.json(&["cluster", "tenant", "shop", "--actors", "1"]);
+    let letters = || a.json(&["deadletter", "list"])["letters"].as_array().unwrap().clone();
+    let mut key = 100u64;
+    testkit::until("the quota is used up", || {
+        key += 1;
+        shop.add(key, 1).err()
+    });
+    runtime.block_on(connected.tell(key, counter::Message::Add { amount: 1 })).unwrap();
+    a.json(&["actor", "tell", "rod", "run", r#"{"Flow": {"steps": 4000000000}}"#]);
+    testkit::until("the actor is stopped", || (a.run(&["actor", "stop", "rod", "run", "--yes"]).0 == 0).then_some(()));
+    let has = |reason: &str| letters().iter().any(|letter| letter["reason"] == reason);
+    testkit::until("both have a dead letter", || (has("over_quota") && has("stopped")).then_some(()));
+    for key in (101..key).chain([7]) {
+        a.json(&["actor", "delete", "counter", &key.to_string(), "--tenant", "shop", "--yes"]);
+    }
+
+    assert_eq!(b.json(&remove)["removed"], "shop");
+    assert!(ask().is_err(), "a client that is still connected creates no actor");
+    testkit::until("the client is cut off", || ask().unwrap_err().to_string().contains("was removed").then_some(()));
+    // It was the last tenant, and its certificates do not fall into the default one.
+    assert!(shop.add(7, 1).unwrap_err().contains("the tenant `shop` was removed"));
+    testkit::until("its dead letters are dropped", || (!has("over_quota")).then_some(()));
+    assert!(has("stopped"), "the letters of others stay");
+    let is_removal = |line: &&Value| line["what"]["Cluster"]["RemoveTenant"]["name"] == "shop";
+    audited(&b, |lines| lines.iter().filter(is_removal).find(|line| line["outcome"] == "done").map(|_| ()));
+
+    a.json(&["cluster", "tenant", "shop", "--yes"]);
+    assert_eq!(shop.add(7, 1), Ok(1), "a tenant of the same name is a new one");
+    a.json(&["actor", "delete", "counter", "7", "--tenant", "shop", "--yes"]);
+
+    // The shards of a node that is away may have actors of the tenant.
+    b.kill();
+    let refused = a.fails(&remove);
+    assert!(refused.contains("these nodes did not answer: `b`"), "{refused}");
+}
