@@ -1,0 +1,203 @@
+//! Exports columns through Arrow's C data interface: <https://arrow.apache.org/docs/format/CDataInterface.html>.
+//!
+//! Each struct owns what it points to through its `private_data`, and never points into itself. So a consumer may move a struct,
+//! or any child out of its parent, and release each on its own.
+
+use std::ffi::{CString, c_char, c_void};
+use std::ptr;
+
+use super::buffer::Buffer;
+use super::{Column, DataType};
+
+const FLAG_NULLABLE: i64 = 2;
+
+/// The C struct `ArrowSchema`: the names and types of columns.
+///
+/// Give a consumer a pointer to it, or write it to the place that a consumer provides. Dropping it releases it, unless a consumer
+/// has done so or has moved it.
+#[derive(Debug)]
+#[repr(C)]
+pub struct ArrowSchema {
+    format: *const c_char,
+    name: *const c_char,
+    metadata: *const c_char,
+    flags: i64,
+    n_children: i64,
+    children: *mut *mut ArrowSchema,
+    dictionary: *mut ArrowSchema,
+    release: Option<unsafe extern "C" fn(*mut ArrowSchema)>,
+    private_data: *mut c_void,
+}
+
+/// The C struct `ArrowArray`: the values of columns. It is handed on and released like an [`ArrowSchema`].
+#[derive(Debug)]
+#[repr(C)]
+pub struct ArrowArray {
+    length: i64,
+    null_count: i64,
+    offset: i64,
+    n_buffers: i64,
+    n_children: i64,
+    buffers: *mut *const c_void,
+    children: *mut *mut ArrowArray,
+    dictionary: *mut ArrowArray,
+    release: Option<unsafe extern "C" fn(*mut ArrowArray)>,
+    private_data: *mut c_void,
+}
+
+const _: () = assert!(size_of::<ArrowSchema>() == 72 && size_of::<ArrowArray>() == 80);
+
+// SAFETY: each is the only owner of what it points to, which is plain memory, and a shared reference gives no access to that.
+unsafe impl Send for ArrowSchema {}
+// SAFETY: as above.
+unsafe impl Sync for ArrowSchema {}
+// SAFETY: as above.
+unsafe impl Send for ArrowArray {}
+// SAFETY: as above.
+unsafe impl Sync for ArrowArray {}
+
+struct SchemaMemory {
+    format: CString,
+    name: CString,
+    children: Children<ArrowSchema>,
+}
+
+struct ArrayMemory {
+    pointers: Vec<*const c_void>,
+    _buffers: [Buffer; 3],
+    children: Children<ArrowArray>,
+}
+
+/// The children of a struct, each in a box of its own.
+struct Children<T>(Vec<*mut T>);
+
+impl ArrowSchema {
+    pub(super) fn new(column: &Column) -> ArrowSchema {
+        let c_text = |text: &str| CString::new(text.replace('\0', "")).expect("its zero bytes were removed");
+        let memory = Box::into_raw(Box::new(SchemaMemory {
+            format: c_text(&format_of(column.data_type)),
+            name: c_text(&column.name),
+            children: Children::new(column.children.iter().map(ArrowSchema::new)),
+        }));
+        // SAFETY: the box was just made, and nothing else points to it.
+        let owned = unsafe { &mut *memory };
+        ArrowSchema {
+            format: owned.format.as_ptr(),
+            name: owned.name.as_ptr(),
+            metadata: ptr::null(),
+            // Whatever its type, a value is null if its parent is, or if its bytes are invalid.
+            flags: FLAG_NULLABLE,
+            n_children: owned.children.0.len() as i64,
+            children: owned.children.0.as_mut_ptr(),
+            dictionary: ptr::null_mut(),
+            release: Some(release_schema),
+            private_data: memory.cast(),
+        }
+    }
+}
+
+impl ArrowArray {
+    pub(super) fn new(column: Column) -> ArrowArray {
+        let address = |buffer: &Buffer| buffer.as_slice::<u8>().as_ptr().cast::<c_void>();
+        let validity = if column.null_count > 0 { address(&column.validity) } else { ptr::null() };
+        let pointers = match column.data_type {
+            DataType::Struct | DataType::FixedSizeList(_) => vec![validity],
+            DataType::List => vec![validity, address(&column.offsets)],
+            DataType::Text => vec![validity, address(&column.offsets), address(&column.data)],
+            _ => vec![validity, address(&column.data)],
+        };
+        let memory = Box::into_raw(Box::new(ArrayMemory {
+            pointers,
+            _buffers: [column.validity, column.offsets, column.data],
+            children: Children::new(column.children.into_iter().map(ArrowArray::new)),
+        }));
+        // SAFETY: the box was just made, and nothing else points to it.
+        let owned = unsafe { &mut *memory };
+        ArrowArray {
+            length: column.len as i64,
+            null_count: column.null_count as i64,
+            offset: 0,
+            n_buffers: owned.pointers.len() as i64,
+            n_children: owned.children.0.len() as i64,
+            buffers: owned.pointers.as_mut_ptr(),
+            children: owned.children.0.as_mut_ptr(),
+            dictionary: ptr::null_mut(),
+            release: Some(release_array),
+            private_data: memory.cast(),
+        }
+    }
+}
+
+/// # Safety
+/// `schema` was made by [`ArrowSchema::new`], and has been neither released nor moved from.
+unsafe extern "C" fn release_schema(schema: *mut ArrowSchema) {
+    // SAFETY: such a struct is the only owner of its box.
+    unsafe {
+        drop(Box::from_raw((*schema).private_data.cast::<SchemaMemory>()));
+        (*schema).release = None;
+    }
+}
+
+/// # Safety
+/// `array` was made by [`ArrowArray::new`], and has been neither released nor moved from.
+unsafe extern "C" fn release_array(array: *mut ArrowArray) {
+    // SAFETY: such a struct is the only owner of its box.
+    unsafe {
+        drop(Box::from_raw((*array).private_data.cast::<ArrayMemory>()));
+        (*array).release = None;
+    }
+}
+
+impl Drop for ArrowSchema {
+    fn drop(&mut self) {
+        if let Some(release) = self.release {
+            // SAFETY: a consumer that releases or moves the struct clears its callback.
+            unsafe { release(self) }
+        }
+    }
+}
+
+impl Drop for ArrowArray {
+    fn drop(&mut self) {
+        if let Some(release) = self.release {
+            // SAFETY: a consumer that releases or moves the struct clears its callback.
+            unsafe { release(self) }
+        }
+    }
+}
+
+impl<T> Children<T> {
+    fn new(children: impl Iterator<Item = T>) -> Children<T> {
+        Children(children.map(|child| Box::into_raw(Box::new(child))).collect())
+    }
+}
+
+impl<T> Drop for Children<T> {
+    fn drop(&mut self) {
+        for child in &self.0 {
+            // SAFETY: each is a box from `new`. A consumer may move a child's contents out, but the box stays the parent's.
+            drop(unsafe { Box::from_raw(*child) });
+        }
+    }
+}
+
+fn format_of(data_type: DataType) -> String {
+    let format = match data_type {
+        DataType::Bool => "b",
+        DataType::U8 => "C",
+        DataType::U16 => "S",
+        DataType::U32 => "I",
+        DataType::U64 => "L",
+        DataType::I8 => "c",
+        DataType::I16 => "s",
+        DataType::I32 => "i",
+        DataType::I64 => "l",
+        DataType::F32 => "f",
+        DataType::F64 => "g",
+        DataType::Text => "u",
+        DataType::List => "+l",
+        DataType::Struct => "+s",
+        DataType::FixedSizeList(len) => return format!("+w:{len}"),
+    };
+    format.into()
+}

@@ -1,0 +1,315 @@
+//! Turns packed rows into columns.
+//!
+//! Rows are taken in blocks that fit the processor's cache. For each block, a column is given the offsets of its values, so its
+//! type is looked at once a block. [`Column::of_type`] and [`Column::append_values`] have the same cases in the same order.
+
+use ringhold_kernels::collections::Shape;
+use ringhold_kernels::id::ActorId;
+use ringhold_kernels::outbox::shard_of;
+use ringhold_kernels::schema::{Enum, Field, Type, Variant};
+
+use super::buffer::Buffer;
+use super::{Column, Columns, DataType};
+use crate::name::{NameBuffer, name_of};
+use crate::path::Kind;
+use crate::selection::Selection;
+use crate::{bytes_at, is_no_actor, key_at, text_at, u32_at};
+
+const BLOCK_VALUES: usize = 1024;
+
+/// The offset of a value that is null.
+const NULL: usize = usize::MAX;
+
+const TYPE_ID_AT: usize = std::mem::offset_of!(ActorId, type_id);
+
+impl Columns {
+    pub(crate) fn build(selection: &Selection, bytes: &[u8]) -> Columns {
+        let (row_bytes, len) = (selection.row_bytes(), bytes.len() / selection.row_bytes());
+        let columns = selection.columns.iter().map(|column| Column::of_kind(&column.name, &column.kind, len));
+        let mut batch = Column { len, ..Column::nested("", DataType::Struct, columns) };
+        let mut places = Vec::with_capacity(BLOCK_VALUES);
+        for block in bytes.chunks(row_bytes * BLOCK_VALUES) {
+            for (column, packed) in batch.children.iter_mut().zip(&selection.columns) {
+                let place = |(i, row)| packed.locate(row).map_or(NULL, |at| i * row_bytes + at);
+                places.clear();
+                places.extend(block.chunks_exact(row_bytes).enumerate().map(place));
+                column.append(&packed.kind, block, &places);
+            }
+        }
+        Columns { batch }
+    }
+}
+
+/// Empty columns. `capacity` is the number of values to make room for.
+impl Column {
+    fn of_kind(name: &str, kind: &Kind, capacity: usize) -> Column {
+        match kind {
+            Kind::Value(ty) => Column::of_type(name, ty, capacity),
+            Kind::Key | Kind::ActorKey => Column::of_type(name, &Type::U64, capacity),
+            Kind::Shard | Kind::ActorType | Kind::Length { .. } => Column::of_type(name, &Type::U32, capacity),
+            Kind::Name => Column::nested(name, DataType::Text, []),
+        }
+    }
+
+    fn of_type(name: &str, ty: &Type, capacity: usize) -> Column {
+        let number = |data_type| Column {
+            data: Buffer::with_capacity(capacity * ty.size()),
+            ..Column::nested(name, data_type, [])
+        };
+        match ty {
+            Type::U8 => number(DataType::U8),
+            Type::I8 => number(DataType::I8),
+            Type::U16 => number(DataType::U16),
+            Type::I16 => number(DataType::I16),
+            Type::U32 => number(DataType::U32),
+            Type::I32 => number(DataType::I32),
+            Type::F32 => number(DataType::F32),
+            Type::U64 => number(DataType::U64),
+            Type::I64 => number(DataType::I64),
+            Type::F64 => number(DataType::F64),
+            Type::Bool => Column::nested(name, DataType::Bool, []),
+            Type::ActorId => {
+                let parts = ID_PARTS.iter().map(|(name, kind)| Column::of_kind(name, kind, capacity));
+                Column::nested(name, DataType::Struct, parts)
+            }
+            Type::Array(item, len) => {
+                let items = Column::of_type("item", item, capacity * *len as usize);
+                Column::nested(name, DataType::FixedSizeList(*len), [items])
+            }
+            Type::Struct(text) if text.text_bytes().is_some() => Column::nested(name, DataType::Text, []),
+            Type::Struct(of) if let Some(shape) = Shape::of(of) => {
+                let part = |name, part: usize| Column::of_type(name, shape.columns[part].1, 0);
+                let entry = || Column::nested("item", DataType::Struct, [part("key", 0), part("value", 1)]);
+                Column::nested(name, DataType::List, [if shape.is_map() { entry() } else { part("item", 0) }])
+            }
+            Type::Struct(of) => Column::of_fields(name, &of.fields, capacity),
+            Type::Enum(option) if let Some(held) = option.optional() => match is_option(&held.ty) {
+                true => Column::nested(name, DataType::Struct, [Column::of_type("Some", &held.ty, capacity)]),
+                false => Column::of_type(name, &held.ty, capacity),
+            },
+            Type::Enum(of) if with_fields(of).next().is_none() => Column::nested(name, DataType::Text, []),
+            Type::Enum(of) => {
+                let mut kind = String::from("kind");
+                while of.variants.iter().any(|variant| variant.name == kind) {
+                    kind.insert(0, '_');
+                }
+                let variants = with_fields(of).map(|(_, variant)| match variant.held() {
+                    Some(held) => Column::of_type(&variant.name, &held.ty, capacity),
+                    None => Column::of_fields(&variant.name, &variant.fields, capacity),
+                });
+                let kind = Column::nested(&kind, DataType::Text, []);
+                Column::nested(name, DataType::Struct, std::iter::once(kind).chain(variants))
+            }
+        }
+    }
+
+    fn of_fields(name: &str, fields: &[Field], capacity: usize) -> Column {
+        let fields = fields.iter().map(|field| Column::of_type(&field.name, &field.ty, capacity));
+        Column::nested(name, DataType::Struct, fields)
+    }
+
+    fn nested(name: &str, data_type: DataType, children: impl IntoIterator<Item = Column>) -> Column {
+        let mut column = Column {
+            name: name.into(),
+            data_type,
+            len: 0,
+            null_count: 0,
+            validity: Buffer::default(),
+            offsets: Buffer::default(),
+            data: Buffer::default(),
+            children: children.into_iter().collect(),
+        };
+        if matches!(data_type, DataType::Text | DataType::List) {
+            column.push_offset(0);
+        }
+        column
+    }
+}
+
+/// The fields of the struct that an `ActorId` becomes. Each is read at the offset of the id, which begins with its key.
+const ID_PARTS: [(&str, Kind); 3] = [("type", Kind::ActorType), ("key", Kind::ActorKey), ("name", Kind::Name)];
+
+/// Appending. `places` has the offset in `bytes` of each value, or [`NULL`].
+impl Column {
+    fn append(&mut self, kind: &Kind, bytes: &[u8], places: &[usize]) {
+        match kind {
+            Kind::Value(ty) => self.append_values(ty, bytes, places),
+            Kind::Key | Kind::ActorKey => self.append_numbers::<8>(places, |at| bytes_at(bytes, at)),
+            Kind::ActorType => self.append_numbers::<4>(places, |at| bytes_at(bytes, at + TYPE_ID_AT)),
+            Kind::Shard => self.append_numbers(places, |at| (shard_of(key_at(bytes, at)) as u32).to_le_bytes()),
+            Kind::Length { capacity } => {
+                self.append_numbers(places, |at| u32_at(bytes, at).min(*capacity).to_le_bytes());
+            }
+            Kind::Name => {
+                let mut buffer = NameBuffer::default();
+                let mut push = |at: usize| {
+                    let name = if at == NULL { None } else { name_of(key_at(bytes, at), &mut buffer) };
+                    self.push_text(name.unwrap_or_default());
+                    name.map_or(NULL, |_| at)
+                };
+                let named: Vec<usize> = places.iter().map(|at| push(*at)).collect();
+                self.count(&named);
+            }
+        }
+    }
+
+    fn append_values(&mut self, ty: &Type, bytes: &[u8], places: &[usize]) {
+        match ty {
+            Type::U8 | Type::I8 => self.append_numbers::<1>(places, |at| bytes_at(bytes, at)),
+            Type::U16 | Type::I16 => self.append_numbers::<2>(places, |at| bytes_at(bytes, at)),
+            Type::U32 | Type::I32 | Type::F32 => self.append_numbers::<4>(places, |at| bytes_at(bytes, at)),
+            Type::U64 | Type::I64 | Type::F64 => self.append_numbers::<8>(places, |at| bytes_at(bytes, at)),
+            Type::Bool => self.append_bools(bytes, &keep(places, 0, |at| bytes[at] <= 1)),
+            Type::ActorId => {
+                let places = keep(places, 0, |at| !is_no_actor(bytes, at));
+                self.children
+                    .iter_mut()
+                    .zip(&ID_PARTS)
+                    .for_each(|(child, (_, kind))| child.append(kind, bytes, &places));
+                self.count(&places);
+            }
+            Type::Array(item, len) => {
+                let size = item.size();
+                let items = places.iter().flat_map(|at| (0..*len as usize).map(|i| at.saturating_add(i * size)));
+                self.children[0].append_in_blocks(item, bytes, items);
+                self.count(places);
+            }
+            Type::Struct(text) if let Some(capacity) = text.text_bytes() => {
+                for at in places {
+                    let text = if *at == NULL { &[] } else { text_at(bytes, *at, capacity) };
+                    self.push_text(&String::from_utf8_lossy(text));
+                }
+                self.count(places);
+            }
+            Type::Struct(of) if let Some(shape) = Shape::of(of) => self.append_collections(&shape, bytes, places),
+            Type::Struct(of) => self.append_fields(&of.fields, bytes, places),
+            Type::Enum(option) if let Some(held) = option.optional() => {
+                let places = keep(places, held.offset, |at| u32_at(bytes, at) == 1);
+                if is_option(&held.ty) {
+                    self.children[0].append_values(&held.ty, bytes, &places);
+                    self.count(&places);
+                } else {
+                    self.append_values(&held.ty, bytes, &places);
+                }
+            }
+            Type::Enum(of) => {
+                let places = keep(places, 0, |at| (u32_at(bytes, at) as usize) < of.variants.len());
+                match self.data_type {
+                    DataType::Text => self.append_variant_names(of, bytes, &places),
+                    _ => self.append_variants(of, bytes, &places),
+                }
+            }
+        }
+    }
+
+    fn append_numbers<const N: usize>(&mut self, places: &[usize], read: impl Fn(usize) -> [u8; N]) {
+        let (numbers, _) = self.data.extend_zeroed(places.len() * N).as_chunks_mut::<N>();
+        for (number, at) in numbers.iter_mut().zip(places).filter(|(_, at)| **at != NULL) {
+            *number = read(*at);
+        }
+        self.count(places);
+    }
+
+    fn append_bools(&mut self, bytes: &[u8], places: &[usize]) {
+        let bits = self.data.grow_to((self.len + places.len()).div_ceil(8), 0);
+        for (i, at) in (self.len..).zip(places).filter(|(_, at)| **at != NULL) {
+            bits[i / 8] |= bytes[*at] << (i % 8);
+        }
+        self.count(places);
+    }
+
+    fn append_fields(&mut self, fields: &[Field], bytes: &[u8], places: &[usize]) {
+        for (child, field) in self.children.iter_mut().zip(fields) {
+            child.append_values(&field.ty, bytes, &keep(places, field.offset, |_| true));
+        }
+        self.count(places);
+    }
+
+    fn append_variant_names(&mut self, of: &Enum, bytes: &[u8], places: &[usize]) {
+        for at in places {
+            self.push_text(if *at == NULL { "" } else { &of.variants[u32_at(bytes, *at) as usize].name });
+        }
+        self.count(places);
+    }
+
+    fn append_variants(&mut self, of: &Enum, bytes: &[u8], places: &[usize]) {
+        self.children[0].append_variant_names(of, bytes, places);
+        for (child, (tag, variant)) in self.children[1..].iter_mut().zip(with_fields(of)) {
+            let has_tag = |at| u32_at(bytes, at) as usize == tag;
+            match variant.held() {
+                Some(held) => child.append_values(&held.ty, bytes, &keep(places, held.offset, has_tag)),
+                None => child.append_fields(&variant.fields, bytes, &keep(places, 0, has_tag)),
+            }
+        }
+        self.count(places);
+    }
+
+    fn append_collections(&mut self, shape: &Shape, bytes: &[u8], places: &[usize]) {
+        let mut end = self.children[0].len;
+        for at in places {
+            end += if *at == NULL { 0 } else { shape.slots(&bytes[*at..]).len() };
+            self.push_offset(end);
+        }
+        let items = &mut self.children[0];
+        let parts = if shape.is_map() { &mut items.children[..] } else { std::slice::from_mut(items) };
+        for (i, part) in parts.iter_mut().enumerate() {
+            let of_one = |at: &usize| {
+                let at = *at;
+                shape.slots(&bytes[at..]).map(move |slot| at + shape.offset(i, slot))
+            };
+            part.append_in_blocks(shape.columns[i].1, bytes, places.iter().filter(|at| **at != NULL).flat_map(of_one));
+        }
+        // The entries of a map are a struct, which is never null.
+        self.children[0].len = end;
+        self.count(places);
+    }
+
+    /// Appends any number of values, with the offsets of only one block in memory.
+    fn append_in_blocks(&mut self, ty: &Type, bytes: &[u8], places: impl Iterator<Item = usize>) {
+        let mut block = Vec::with_capacity(BLOCK_VALUES);
+        places.for_each(|at| {
+            block.push(at);
+            if block.len() == BLOCK_VALUES {
+                self.append_values(ty, bytes, &block);
+                block.clear();
+            }
+        });
+        self.append_values(ty, bytes, &block);
+    }
+
+    fn push_text(&mut self, text: &str) {
+        self.data.extend_zeroed(text.len()).copy_from_slice(text.as_bytes());
+        self.push_offset(self.data.len());
+    }
+
+    fn push_offset(&mut self, offset: usize) {
+        let offset = i32::try_from(offset).expect("a column has less than 2 GiB of text, and fewer items");
+        self.offsets.extend_zeroed(size_of::<i32>()).copy_from_slice(&offset.to_le_bytes());
+    }
+
+    /// Records that these values were appended, and which of them are null.
+    fn count(&mut self, places: &[usize]) {
+        self.null_count += places.iter().filter(|at| **at == NULL).count();
+        if self.null_count > 0 {
+            let bits = self.validity.grow_to((self.len + places.len()).div_ceil(8), 0xff);
+            for (i, at) in (self.len..).zip(places) {
+                bits[i / 8] &= !(u8::from(*at == NULL) << (i % 8));
+            }
+        }
+        self.len += places.len();
+    }
+}
+
+/// Adds an offset to the places that pass a test, and makes the others null.
+fn keep(places: &[usize], offset: u32, test: impl Fn(usize) -> bool) -> Vec<usize> {
+    places.iter().map(|at| if *at != NULL && test(*at) { at + offset as usize } else { NULL }).collect()
+}
+
+fn is_option(ty: &Type) -> bool {
+    matches!(ty, Type::Enum(of) if of.optional().is_some())
+}
+
+/// Iterates over the variants that have fields, with their tags.
+fn with_fields(of: &Enum) -> impl Iterator<Item = (usize, &Variant)> {
+    of.variants.iter().enumerate().filter(|(_, variant)| !variant.fields.is_empty())
+}

@@ -1,0 +1,172 @@
+//! Rows as columns, in Arrow's memory layout: <https://arrow.apache.org/docs/format/Columnar.html>.
+
+mod arrow;
+mod buffer;
+mod build;
+
+use std::ops::Range;
+
+pub use arrow::{ArrowArray, ArrowSchema};
+
+use self::buffer::Buffer;
+
+/// The columns of a batch of rows. Their types depend on the selection alone, so all batches of a table have the same.
+#[derive(Clone, Debug)]
+pub struct Columns {
+    /// A struct without nulls, which is how Arrow's C data interface represents a record batch.
+    batch: Column,
+}
+
+/// One column, or a part of a nested one.
+///
+/// Methods that take a position panic unless it is below [`Column::len`].
+#[derive(Clone, Debug)]
+pub struct Column {
+    name: String,
+    data_type: DataType,
+    len: usize,
+    null_count: usize,
+    /// A bit for each value, set unless it is null. It is empty while there are no nulls.
+    validity: Buffer,
+    /// For text and lists: where each value begins, and where the last ends, as `i32`.
+    offsets: Buffer,
+    /// Numbers, the bits of bools, or the bytes of text.
+    data: Buffer,
+    children: Vec<Column>,
+}
+
+/// The Arrow type of a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DataType {
+    Bool,
+    U8,
+    U16,
+    U32,
+    U64,
+    I8,
+    I16,
+    I32,
+    I64,
+    F32,
+    F64,
+    /// UTF-8.
+    Text,
+    /// Each value is this many items of the only child.
+    FixedSizeList(u32),
+    /// Each value is some items of the only child.
+    List,
+    /// Each value is the one at the same position in every child.
+    Struct,
+}
+
+/// The numbers that a column can have.
+pub trait Primitive: Copy + sealed::Sealed {
+    const DATA_TYPE: DataType;
+}
+
+mod sealed {
+    pub trait Sealed {}
+}
+
+macro_rules! primitives {
+    ($($ty:ident: $data_type:ident),*) => {$(
+        impl sealed::Sealed for $ty {}
+        impl Primitive for $ty {
+            const DATA_TYPE: DataType = DataType::$data_type;
+        }
+    )*};
+}
+primitives!(u8: U8, u16: U16, u32: U32, u64: U64, i8: I8, i16: I16, i32: I32, i64: I64, f32: F32, f64: F64);
+
+impl Columns {
+    /// Returns the number of rows.
+    pub fn len(&self) -> usize {
+        self.batch.len
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.batch.is_empty()
+    }
+
+    /// Returns the column that has this name in [`Selection::names`](crate::Selection::names).
+    pub fn get(&self, name: &str) -> Option<&Column> {
+        self.batch.child(name)
+    }
+
+    /// Iterates over the columns, in the order of the selection.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Column> {
+        self.batch.children.iter()
+    }
+
+    /// Hands the columns on as a record batch of Arrow's C data interface, without copying their values.
+    pub fn into_arrow(self) -> (ArrowSchema, ArrowArray) {
+        (ArrowSchema::new(&self.batch), ArrowArray::new(self.batch))
+    }
+}
+
+impl Column {
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn data_type(&self) -> DataType {
+        self.data_type
+    }
+
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    pub fn null_count(&self) -> usize {
+        self.null_count
+    }
+
+    pub fn is_null(&self, i: usize) -> bool {
+        assert!(i < self.len, "value {i} of {}", self.len);
+        self.null_count > 0 && !self.validity.bit(i)
+    }
+
+    /// Returns all numbers, with zero for each null. Returns `None` unless the column's type is exactly `T`.
+    pub fn values<T: Primitive>(&self) -> Option<&[T]> {
+        (self.data_type == T::DATA_TYPE).then(|| self.data.as_slice())
+    }
+
+    /// Returns a bool, or `None` if it is null or the column has another type.
+    pub fn bool(&self, i: usize) -> Option<bool> {
+        (!self.is_null(i) && self.data_type == DataType::Bool).then(|| self.data.bit(i))
+    }
+
+    /// Returns a text, or `None` if it is null or the column has another type.
+    pub fn text(&self, i: usize) -> Option<&str> {
+        (!self.is_null(i) && self.data_type == DataType::Text)
+            .then(|| std::str::from_utf8(&self.data.as_slice()[self.range(i)]).expect("only UTF-8 is appended"))
+    }
+
+    /// Returns the positions of a list's items in the only child, or `None` if it is null or the column has another type.
+    pub fn items(&self, i: usize) -> Option<Range<usize>> {
+        match self.data_type {
+            _ if self.is_null(i) => None,
+            DataType::FixedSizeList(len) => Some(i * len as usize..(i + 1) * len as usize),
+            DataType::List => Some(self.range(i)),
+            _ => None,
+        }
+    }
+
+    /// Returns the fields of a struct, or the one column with the items of a list.
+    pub fn children(&self) -> &[Column] {
+        &self.children
+    }
+
+    pub fn child(&self, name: &str) -> Option<&Column> {
+        self.children.iter().find(|child| child.name == name)
+    }
+
+    fn range(&self, i: usize) -> Range<usize> {
+        let offsets = self.offsets.as_slice::<i32>();
+        offsets[i] as usize..offsets[i + 1] as usize
+    }
+}

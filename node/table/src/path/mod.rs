@@ -1,0 +1,182 @@
+//! Paths such as `limits.daily` or `history[3]`, resolved to offsets in a row.
+
+mod resolve;
+mod syntax;
+
+use ringhold_kernels::schema::Type;
+
+pub(crate) use syntax::{Literal, PathSyntax};
+
+use crate::{is_no_actor, u32_at};
+
+/// The columns that every table has, whatever the state.
+pub(crate) const OWN_COLUMNS: [(&str, Source, Kind); 5] = [
+    ("_key", Source::Key, Kind::Key),
+    ("_name", Source::Key, Kind::Name),
+    ("_handled", Source::Handled, Kind::Value(Type::U64)),
+    ("_faults", Source::Faults, Kind::Value(Type::U32)),
+    ("_shard", Source::Key, Kind::Shard),
+];
+
+/// Where a row has a value, and what the value is.
+#[derive(Clone, Debug)]
+pub(crate) struct Path {
+    /// The path in its standard spelling, which is the name of its column.
+    pub name: String,
+    pub source: Source,
+    pub place: Place,
+    pub kind: Kind,
+}
+
+/// A part of a [`Row`](crate::Row).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Key,
+    Handled,
+    Faults,
+    State,
+}
+
+/// What the bytes at the end of a path mean.
+#[derive(Clone, Debug)]
+pub(crate) enum Kind {
+    Value(Type),
+    /// The row's key, shown as a number.
+    Key,
+    /// The row's key, shown as a name.
+    Name,
+    /// The row's key, shown as its shard.
+    Shard,
+    /// An `ActorId`, of which the key is meant.
+    ActorKey,
+    /// An `ActorId`, of which the type is meant.
+    ActorType,
+    /// The length of a `Ring` or a `Map`.
+    Length {
+        capacity: u32,
+    },
+}
+
+/// Where a state has a value.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Place {
+    /// What depends on the state's contents, each with the offset of the value that it looks at. Offsets are those in the first
+    /// slot of each collection on the way.
+    steps: Vec<(usize, Step)>,
+    offset: usize,
+}
+
+/// A condition for the value to exist.
+#[derive(Clone, Debug)]
+enum Step {
+    /// An enum has this tag.
+    Variant(u32),
+    /// An `ActorId` is set.
+    Actor,
+    /// A ring has an item at this position, which counts from the newest if it is negative.
+    Item { slots: Slots, head_at: usize, position: i64 },
+    /// A map has this key.
+    Entry { slots: Slots, keys_at: usize, key: Vec<u8> },
+}
+
+/// What rings and maps have in common.
+#[derive(Clone, Copy, Debug)]
+struct Slots {
+    len_at: usize,
+    capacity: usize,
+    value_bytes: usize,
+}
+
+impl Path {
+    /// Goes on to the value of `Some`. Returns `false`, and changes nothing, unless the path ends at an `Option`.
+    pub fn enter_option(&mut self) -> bool {
+        let Kind::Value(Type::Enum(option)) = &self.kind else { return false };
+        let Some(held) = option.optional().cloned() else { return false };
+        self.place.push(Step::Variant(1));
+        self.place.offset += held.offset as usize;
+        self.kind = Kind::Value(held.ty);
+        true
+    }
+
+    /// Returns the place that exists exactly where JSON shows something other than `null` for this path.
+    pub fn into_presence(mut self) -> Place {
+        if !self.enter_option() && matches!(self.kind, Kind::Value(Type::ActorId)) {
+            self.place.push(Step::Actor);
+        }
+        self.place
+    }
+}
+
+impl Kind {
+    pub fn size(&self) -> usize {
+        match self {
+            Kind::Value(ty) => ty.size(),
+            Kind::Key | Kind::Name | Kind::Shard => size_of::<u64>(),
+            Kind::ActorKey | Kind::ActorType => Type::ActorId.size(),
+            Kind::Length { .. } => size_of::<u32>(),
+        }
+    }
+
+    /// Names it for an error, after "is".
+    pub fn describe(&self) -> String {
+        match self {
+            Kind::Value(Type::Bool) => "a bool".into(),
+            Kind::Value(Type::ActorId) => "an actor id, a timer or an asker".into(),
+            Kind::Value(Type::Struct(text)) if text.text_bytes().is_some() => "text".into(),
+            Kind::Value(ty @ (Type::Struct(_) | Type::Enum(_) | Type::Array(..))) => format!("of type {}", ty.name()),
+            Kind::Value(number) => format!("a number ({})", number.name()),
+            Kind::Key | Kind::ActorKey => "a key".into(),
+            Kind::Name => "text".into(),
+            Kind::ActorType => "an actor type".into(),
+            Kind::Shard | Kind::Length { .. } => "a number".into(),
+        }
+    }
+}
+
+impl Place {
+    /// Returns the offset, if it is the same in every state.
+    pub fn fixed(&self) -> Option<usize> {
+        self.steps.is_empty().then_some(self.offset)
+    }
+
+    /// Returns the offset in this state, or `None` if the state does not have the value.
+    #[inline]
+    pub fn locate(&self, state: &[u8]) -> Option<usize> {
+        let mut shift = 0;
+        for (at, step) in &self.steps {
+            shift += step.shift(&state[shift + at..])?;
+        }
+        Some(shift + self.offset)
+    }
+
+    fn push(&mut self, step: Step) {
+        self.steps.push((self.offset, step));
+    }
+}
+
+impl Step {
+    /// Returns how many bytes the wanted slot is from the first, or `None` if the condition does not hold for this value.
+    #[inline]
+    fn shift(&self, value: &[u8]) -> Option<usize> {
+        match self {
+            Step::Variant(tag) => (u32_at(value, 0) == *tag).then_some(0),
+            Step::Actor => (!is_no_actor(value, 0)).then_some(0),
+            Step::Item { slots, head_at, position } => {
+                let len = slots.len(value);
+                let position = usize::try_from(if *position < 0 { len as i64 + position } else { *position }).ok()?;
+                let slot = (u32_at(value, *head_at) as usize + position) % slots.capacity;
+                (position < len).then_some(slot * slots.value_bytes)
+            }
+            Step::Entry { slots, keys_at, key } => {
+                let has_key = |slot: &usize| value[keys_at + slot * key.len()..].starts_with(key);
+                (0..slots.len(value)).find(has_key).map(|slot| slot * slots.value_bytes)
+            }
+        }
+    }
+}
+
+impl Slots {
+    fn len(&self, collection: &[u8]) -> usize {
+        self.capacity.min(u32_at(collection, self.len_at) as usize)
+    }
+}

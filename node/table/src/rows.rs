@@ -1,0 +1,108 @@
+//! A batch of packed rows, and the formats that it can be read in.
+
+use std::fmt;
+use std::sync::Arc;
+
+use ringhold_kernels::id::Key;
+use ringhold_kernels::json::TypeNames;
+use serde_json::Value;
+
+use crate::cell::Cell;
+use crate::columns::Columns;
+use crate::name::NameBuffer;
+use crate::selection::Selection;
+use crate::{Row, csv, key_at};
+
+/// Rows as [`Selection::pack`] wrote them, one after another.
+///
+/// Methods that take the position of a row panic unless it is below [`Rows::len`].
+#[derive(Clone)]
+pub struct Rows {
+    selection: Arc<Selection>,
+    bytes: Vec<u8>,
+}
+
+impl Rows {
+    /// Wraps packed rows. Returns `None` if the bytes end in the middle of a row.
+    pub fn new(selection: Arc<Selection>, bytes: Vec<u8>) -> Option<Rows> {
+        bytes.len().is_multiple_of(selection.row_bytes()).then_some(Rows { selection, bytes })
+    }
+
+    pub fn len(&self) -> usize {
+        self.bytes.len() / self.selection.row_bytes()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    pub fn selection(&self) -> &Arc<Selection> {
+        &self.selection
+    }
+
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Returns a row's key, whether or not it is a column.
+    pub fn key(&self, i: usize) -> Key {
+        key_at(self.packed(i), 0)
+    }
+
+    /// Returns a whole row, or `None` if columns were selected.
+    pub fn row(&self, i: usize) -> Option<Row<'_>> {
+        self.selection.unpack(self.packed(i))
+    }
+
+    /// Returns a row's value for each column, as [`ringhold_kernels::json`] writes it. An invalid value is null.
+    pub fn values(&self, i: usize, names: &TypeNames) -> Vec<Value> {
+        let (packed, mut name) = (self.packed(i), NameBuffer::default());
+        self.selection.columns.iter().map(|column| Cell::read(column, packed, names, &mut name).into_value()).collect()
+    }
+
+    /// Appends a line of CSV for each row; [`Selection::write_csv_header`] writes the line before them.
+    ///
+    /// Null is an empty cell, and a nested value is JSON. Text that a spreadsheet would take for a formula gets a leading
+    /// apostrophe.
+    pub fn write_csv(&self, names: &TypeNames, out: &mut Vec<u8>) {
+        let mut name = NameBuffer::default();
+        for packed in self.bytes.chunks_exact(self.selection.row_bytes()) {
+            csv::write_line(&self.selection.columns, out, |column, out| {
+                Cell::read(column, packed, names, &mut name).write_csv(out);
+            });
+        }
+    }
+
+    /// Appends a line for each row, with a JSON object of its columns.
+    pub fn write_json_lines(&self, names: &TypeNames, out: &mut Vec<u8>) {
+        let label = |(i, name)| format!("{}{}:", if i == 0 { '{' } else { ',' }, Value::from(name));
+        let labels: Vec<String> = self.selection.names().into_iter().enumerate().map(label).collect();
+        let mut name = NameBuffer::default();
+        for packed in self.bytes.chunks_exact(self.selection.row_bytes()) {
+            for (label, column) in labels.iter().zip(&self.selection.columns) {
+                out.extend_from_slice(label.as_bytes());
+                Cell::read(column, packed, names, &mut name).write_json(out);
+            }
+            out.extend_from_slice(b"}\n");
+        }
+    }
+
+    /// Copies the rows into columns with Arrow's memory layout.
+    ///
+    /// # Panics
+    /// If one column has 2 GiB of text, or 2³¹ items of rings or maps. A batch from a node is far smaller.
+    pub fn columns(&self) -> Columns {
+        Columns::build(&self.selection, &self.bytes)
+    }
+
+    fn packed(&self, i: usize) -> &[u8] {
+        assert!(i < self.len(), "row {i} of {}", self.len());
+        &self.bytes[i * self.selection.row_bytes()..][..self.selection.row_bytes()]
+    }
+}
+
+impl fmt::Debug for Rows {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Rows").field("len", &self.len()).field("columns", &self.selection.names()).finish()
+    }
+}

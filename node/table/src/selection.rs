@@ -1,0 +1,200 @@
+//! Selections: which columns are wanted, and how a row is packed for them.
+//!
+//! A packed row has, in this order and little-endian:
+//!
+//! | part | present |
+//! |---|---|
+//! | the key, `u64` | always |
+//! | handled, `u64`; faults, `u32` | each if it is a column |
+//! | the bytes of the state that columns with a fixed offset cover, each byte once | |
+//! | a byte that is 1 or 0, then the value or zeros | for each column that a state may lack: in a variant, an `Option`, a `Ring`, a `Map` |
+
+use std::ops::Range;
+
+use ringhold_kernels::schema::Type;
+
+use crate::error::Error;
+use crate::path::{Kind, Path, Place, Source};
+use crate::tokens::{Token, Tokens};
+use crate::{Row, bytes_at, csv, key_at, u32_at};
+
+const KEY_BYTES: usize = size_of::<u64>();
+const HANDLED_BYTES: usize = size_of::<u64>();
+const FAULTS_BYTES: usize = size_of::<u32>();
+
+/// Columns may overlap, but together they take no more than twice the state and this much.
+const SPARE_BYTES: usize = 64 << 10;
+
+/// The columns of a table, such as `_name, balance, limits.daily`, compiled for one state type.
+#[derive(Clone, Debug)]
+pub struct Selection {
+    pub(crate) columns: Vec<PackedColumn>,
+    is_whole: bool,
+    has_handled: bool,
+    has_faults: bool,
+    /// The parts of the state to copy: ascending, and apart from each other.
+    ranges: Vec<Range<usize>>,
+    /// The values that a state may lack, each with its size.
+    optional: Vec<(Place, usize)>,
+    row_bytes: usize,
+}
+
+/// Where a packed row has a column.
+#[derive(Clone, Debug)]
+pub(crate) struct PackedColumn {
+    pub name: String,
+    pub kind: Kind,
+    offset: usize,
+    /// Whether the byte before the value tells if there is one.
+    is_optional: bool,
+}
+
+impl Selection {
+    /// Compiles a list of columns for rows with this state. In the list, `*` stands for all fields of the state.
+    ///
+    /// `None` selects whole rows: `_key`, `_name`, `_handled`, `_faults` and all fields.
+    ///
+    /// # Errors
+    /// If the text is blank, names what the state does not have, or names a column twice.
+    pub fn parse(columns: Option<&str>, state: &Type) -> Result<Selection, Error> {
+        let Some(text) = columns else {
+            let own = Path::own_columns().filter(|own| !matches!(own.kind, Kind::Shard));
+            let everything = 0..state.size();
+            let whole = Selection::lay_out(own.chain(Path::fields(state)).collect(), vec![everything]);
+            return Ok(Selection { is_whole: true, ..whole });
+        };
+        let paths = parse_paths(text, state)?;
+        let ranges = merged_ranges(&paths);
+        Ok(Selection::lay_out(paths, ranges))
+    }
+
+    /// Returns the names of the columns. Joined by commas, they are a list that selects the same columns.
+    pub fn names(&self) -> Vec<&str> {
+        self.columns.iter().map(|column| column.name.as_str()).collect()
+    }
+
+    /// Returns the length of every packed row, which is at least 8.
+    pub fn row_bytes(&self) -> usize {
+        self.row_bytes
+    }
+
+    /// Appends the key and what the columns need of a row. A whole row is its key, handled, faults and state.
+    ///
+    /// # Panics
+    /// If the row's state is shorter than the type that the selection was compiled for.
+    pub fn pack(&self, row: &Row, out: &mut Vec<u8>) {
+        out.extend_from_slice(&row.key.0.to_le_bytes());
+        if self.has_handled {
+            out.extend_from_slice(&row.handled.to_le_bytes());
+        }
+        if self.has_faults {
+            out.extend_from_slice(&row.faults.to_le_bytes());
+        }
+        for range in &self.ranges {
+            out.extend_from_slice(&row.state[range.clone()]);
+        }
+        for (place, size) in &self.optional {
+            match place.locate(row.state) {
+                Some(at) => {
+                    out.push(1);
+                    out.extend_from_slice(&row.state[at..at + size]);
+                }
+                None => out.resize(out.len() + 1 + size, 0),
+            }
+        }
+    }
+
+    /// Appends the line of CSV that names the columns.
+    pub fn write_csv_header(&self, out: &mut Vec<u8>) {
+        csv::write_line(&self.columns, out, |column, out| csv::write_text(&column.name, out));
+    }
+
+    /// Inverts [`Selection::pack`], if the selection is of whole rows.
+    pub(crate) fn unpack<'a>(&self, packed: &'a [u8]) -> Option<Row<'a>> {
+        self.is_whole.then(|| Row {
+            key: key_at(packed, 0),
+            handled: u64::from_le_bytes(bytes_at(packed, KEY_BYTES)),
+            faults: u32_at(packed, KEY_BYTES + HANDLED_BYTES),
+            state: &packed[KEY_BYTES + HANDLED_BYTES + FAULTS_BYTES..],
+        })
+    }
+
+    /// Gives each column its offset in a packed row. The ranges cover every path with a fixed offset.
+    fn lay_out(paths: Vec<Path>, ranges: Vec<Range<usize>>) -> Selection {
+        let has = |source| paths.iter().any(|path| path.source == source);
+        let (has_handled, has_faults) = (has(Source::Handled), has(Source::Faults));
+        let faults_at = KEY_BYTES + usize::from(has_handled) * HANDLED_BYTES;
+        let state_at = faults_at + usize::from(has_faults) * FAULTS_BYTES;
+        let copied_before =
+            |at: usize| ranges.iter().map(|range| at.clamp(range.start, range.end) - range.start).sum::<usize>();
+        let mut row_bytes = state_at + copied_before(usize::MAX);
+        let (mut columns, mut optional) = (Vec::new(), Vec::new());
+        for Path { name, source, place, kind } in paths {
+            let fixed = place.fixed();
+            let offset = match (source, fixed) {
+                (Source::Key, _) => 0,
+                (Source::Handled, _) => KEY_BYTES,
+                (Source::Faults, _) => faults_at,
+                (Source::State, Some(at)) => state_at + copied_before(at),
+                (Source::State, None) => {
+                    optional.push((place, kind.size()));
+                    row_bytes += 1 + kind.size();
+                    row_bytes - kind.size()
+                }
+            };
+            columns.push(PackedColumn { name, kind, offset, is_optional: fixed.is_none() });
+        }
+        Selection { columns, is_whole: false, has_handled, has_faults, ranges, optional, row_bytes }
+    }
+}
+
+impl PackedColumn {
+    /// Returns the value's offset in a packed row, or `None` if the state did not have it.
+    #[inline]
+    pub fn locate(&self, packed: &[u8]) -> Option<usize> {
+        (!self.is_optional || packed[self.offset - 1] == 1).then_some(self.offset)
+    }
+}
+
+fn parse_paths(text: &str, state: &Type) -> Result<Vec<Path>, Error> {
+    let mut tokens = Tokens::new(text, "the list of columns", "_name, _handled")?;
+    let (mut paths, mut bytes) = (Vec::<Path>::new(), 0);
+    let bytes_max = 2 * state.size() + SPARE_BYTES;
+    loop {
+        let at = tokens.at();
+        let more =
+            if tokens.take("*") { Path::fields(state).collect() } else { vec![Path::parse(&mut tokens, state)?] };
+        for path in more {
+            if paths.iter().any(|earlier| earlier.name == path.name) {
+                return Err(tokens.error(at, format!("the column `{}` is in the list twice: remove one", path.name)));
+            }
+            bytes += path.kind.size();
+            if bytes > bytes_max {
+                let what = format!("these columns take more than {bytes_max} bytes a row: select what contains them");
+                return Err(tokens.error(at, what));
+            }
+            paths.push(path);
+        }
+        match tokens.peek() {
+            Token::End if paths.is_empty() => return Err(tokens.error(at, "the state has no fields: select `_key`")),
+            Token::End => return Ok(paths),
+            Token::Symbol(",") => tokens.skip(),
+            _ => return Err(tokens.expected("`,` or the end")),
+        }
+    }
+}
+
+/// Returns the fewest ranges of the state that are the bytes of the paths with a fixed offset.
+fn merged_ranges(paths: &[Path]) -> Vec<Range<usize>> {
+    let range = |path: &Path| path.place.fixed().map(|at| at..at + path.kind.size());
+    let mut ranges: Vec<_> = paths.iter().filter(|path| path.source == Source::State).filter_map(range).collect();
+    ranges.sort_by_key(|range| range.start);
+    ranges.dedup_by(|next, merged| {
+        let touches = next.start <= merged.end;
+        if touches {
+            merged.end = merged.end.max(next.end);
+        }
+        touches
+    });
+    ranges
+}
