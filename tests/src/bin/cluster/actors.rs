@@ -181,3 +181,32 @@ pub mod cell {
         }
     }
 }
+
+/// 64 bytes: a row of the tables.
+#[ringhold::actor]
+pub mod account {
+    pub struct State {
+        pub balance: i64,
+        pub district: u64,
+        pub opened_us: u64,
+        pub seen_us: u64,
+        pub paid_in: u64,
+        pub paid_out: u64,
+        pub payments: u64,
+        pub owner: u64,
+    }
+
+    pub enum Message {
+        Read,
+    }
+
+    pub enum Reply {
+        Balance { balance: i64 },
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        match message {
+            Message::Read => ctx.reply(Reply::Balance { balance: state.balance }),
+        }
+    }
+}

@@ -15,7 +15,7 @@ use ringhold_wire::wire::admin::{self, Migrated, Status};
 use ringhold_wire::wire::{Request, Response};
 
 use crate::Failure;
-use crate::actors::{cell, pair};
+use crate::actors::{account, cell, pair};
 
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -204,8 +204,13 @@ impl Drop for Node {
 }
 
 fn options(node: &Node) -> Result<Options, Failure> {
+    options_at(&node.address, &node.data)
+}
+
+/// Returns the options of an operator's client for the node with this address and data folder.
+pub fn options_at(address: &str, data: &Path) -> Result<Options, Failure> {
     let mut options =
-        Options::for_operator(node.address.clone(), Path::new(&node.data))?.with::<cell::Actor>().with::<pair::Actor>();
+        Options::for_operator(address, data)?.with::<cell::Actor>().with::<pair::Actor>().with::<account::Actor>();
     options.ask_deadline = PATIENCE;
     Ok(options)
 }

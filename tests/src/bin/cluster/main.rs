@@ -1,5 +1,5 @@
 //! Benchmarks a cluster: messages between nodes (compared with a bare quinn stream and other frameworks' remote actors),
-//! failover, shard migration, and the cost of the control plane.
+//! failover, shard migration, the cost of the control plane, and tables of actors (compared with PostgreSQL).
 //!
 //! `cargo run --release -p ringhold-tests --bin cluster -- [--quick] [--only SECTION]... [--runs N] [--out FOLDER]`
 //!
@@ -16,6 +16,7 @@ mod migration;
 mod peers;
 mod report;
 mod size;
+mod tables;
 mod writes;
 
 use std::path::PathBuf;
@@ -60,15 +61,18 @@ enum Section {
     Size,
     /// The traffic of an idle control plane of 3 to 100 nodes.
     Growth,
+    /// Tables of a million actors, compared with PostgreSQL; ten million; asks meanwhile; importing and deleting.
+    Tables,
 }
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 fn main() -> ExitCode {
-    // This program also serves as the nodes, their device hosts and the other end of the bare program.
+    // This program also serves as the nodes, their device hosts, the other end of the bare program, and a reader of tables.
     match std::env::args().nth(1).as_deref() {
         Some(host::ROLE | "node") => return ringhold::cli::main(registry()),
         Some(bare::ROLE) => return ended(bare::serve()),
+        Some(tables::memory::ROLE) => return ended(tables::memory::read()),
         _ => {}
     }
     let arguments = Arguments::parse();
@@ -90,6 +94,7 @@ fn registry() -> Registry {
     let mut registry = Registry::new();
     registry.register::<actors::pair::Actor>().expect("no other is called so");
     registry.register::<actors::cell::Actor>().expect("no other is called so");
+    registry.register::<actors::account::Actor>().expect("no other is called so");
     registry
 }
 
@@ -107,6 +112,7 @@ async fn measure(arguments: &Arguments) -> Result<(), Failure> {
             Section::Writes => writes::run(quick, &mut report).await,
             Section::Size => size::run(quick, &mut report).await,
             Section::Growth => growth::run(quick, &mut report).await,
+            Section::Tables => tables::run(quick, &mut report).await,
         };
         // The other sections are still worth running.
         if let Err(error) = done {
