@@ -15,7 +15,7 @@ use crate::path::Kind;
 use crate::selection::Selection;
 use crate::{bytes_at, is_no_actor, key_at, text_at, u32_at};
 
-const BLOCK_VALUES: usize = 1024;
+const BLOCK_VALUES: usize = 256;
 
 /// The offset of a value that is null.
 const NULL: usize = usize::MAX;
@@ -30,9 +30,9 @@ impl Columns {
         let mut places = Vec::with_capacity(BLOCK_VALUES);
         for block in bytes.chunks(row_bytes * BLOCK_VALUES) {
             for (column, packed) in batch.children.iter_mut().zip(&selection.columns) {
-                let place = |(i, row)| packed.locate(row).map_or(NULL, |at| i * row_bytes + at);
+                let starts = (0..block.len() / row_bytes).map(|i| i * row_bytes);
                 places.clear();
-                places.extend(block.chunks_exact(row_bytes).enumerate().map(place));
+                places.extend(starts.map(|start| packed.locate(&block[start..]).map_or(NULL, |at| start + at)));
                 column.append(&packed.kind, block, &places);
             }
         }
@@ -120,7 +120,7 @@ impl Column {
             children: children.into_iter().collect(),
         };
         if matches!(data_type, DataType::Text | DataType::List) {
-            column.push_offset(0);
+            column.push_offsets(std::iter::once(0));
         }
         column
     }
@@ -129,7 +129,7 @@ impl Column {
 /// The fields of the struct that an `ActorId` becomes. Each is read at the offset of the id, which begins with its key.
 const ID_PARTS: [(&str, Kind); 3] = [("type", Kind::ActorType), ("key", Kind::ActorKey), ("name", Kind::Name)];
 
-/// Appending. `places` has the offset in `bytes` of each value, or [`NULL`].
+/// Appending. `places` has the offset in `bytes` of each value, or `NULL`.
 impl Column {
     fn append(&mut self, kind: &Kind, bytes: &[u8], places: &[usize]) {
         match kind {
@@ -142,13 +142,9 @@ impl Column {
             }
             Kind::Name => {
                 let mut buffer = NameBuffer::default();
-                let mut push = |at: usize| {
-                    let name = if at == NULL { None } else { name_of(key_at(bytes, at), &mut buffer) };
-                    self.push_text(name.unwrap_or_default());
-                    name.map_or(NULL, |_| at)
-                };
-                let named: Vec<usize> = places.iter().map(|at| push(*at)).collect();
-                self.count(&named);
+                self.append_texts(places, |at, out| {
+                    name_of(key_at(bytes, at), &mut buffer).map(|name| out.extend_from_slice(name.as_bytes())).is_some()
+                });
             }
         }
     }
@@ -174,13 +170,13 @@ impl Column {
                 self.children[0].append_in_blocks(item, bytes, items);
                 self.count(places);
             }
-            Type::Struct(text) if let Some(capacity) = text.text_bytes() => {
-                for at in places {
-                    let text = if *at == NULL { &[] } else { text_at(bytes, *at, capacity) };
-                    self.push_text(&String::from_utf8_lossy(text));
+            Type::Struct(text) if let Some(capacity) = text.text_bytes() => self.append_texts(places, |at, out| {
+                match text_at(bytes, at, capacity) {
+                    ascii if ascii.is_ascii() => out.extend_from_slice(ascii),
+                    other => out.extend_from_slice(String::from_utf8_lossy(other).as_bytes()),
                 }
-                self.count(places);
-            }
+                true
+            }),
             Type::Struct(of) if let Some(shape) = Shape::of(of) => self.append_collections(&shape, bytes, places),
             Type::Struct(of) => self.append_fields(&of.fields, bytes, places),
             Type::Enum(option) if let Some(held) = option.optional() => {
@@ -225,11 +221,24 @@ impl Column {
         self.count(places);
     }
 
+    /// `write` appends the UTF-8 of the value at an offset, or returns `false` if that is null.
+    fn append_texts(&mut self, places: &[usize], mut write: impl FnMut(usize, &mut Vec<u8>) -> bool) {
+        let (start, mut texts, mut places) = (self.data.len(), Vec::new(), places.to_vec());
+        self.push_offsets(places.iter_mut().map(|at| {
+            if *at != NULL && !write(*at, &mut texts) {
+                *at = NULL;
+            }
+            start + texts.len()
+        }));
+        self.data.extend_zeroed(texts.len()).copy_from_slice(&texts);
+        self.count(&places);
+    }
+
     fn append_variant_names(&mut self, of: &Enum, bytes: &[u8], places: &[usize]) {
-        for at in places {
-            self.push_text(if *at == NULL { "" } else { &of.variants[u32_at(bytes, *at) as usize].name });
-        }
-        self.count(places);
+        self.append_texts(places, |at, out| {
+            out.extend_from_slice(of.variants[u32_at(bytes, at) as usize].name.as_bytes());
+            true
+        });
     }
 
     fn append_variants(&mut self, of: &Enum, bytes: &[u8], places: &[usize]) {
@@ -246,10 +255,10 @@ impl Column {
 
     fn append_collections(&mut self, shape: &Shape, bytes: &[u8], places: &[usize]) {
         let mut end = self.children[0].len;
-        for at in places {
+        self.push_offsets(places.iter().map(|at| {
             end += if *at == NULL { 0 } else { shape.slots(&bytes[*at..]).len() };
-            self.push_offset(end);
-        }
+            end
+        }));
         let items = &mut self.children[0];
         let parts = if shape.is_map() { &mut items.children[..] } else { std::slice::from_mut(items) };
         for (i, part) in parts.iter_mut().enumerate() {
@@ -277,14 +286,11 @@ impl Column {
         self.append_values(ty, bytes, &block);
     }
 
-    fn push_text(&mut self, text: &str) {
-        self.data.extend_zeroed(text.len()).copy_from_slice(text.as_bytes());
-        self.push_offset(self.data.len());
-    }
-
-    fn push_offset(&mut self, offset: usize) {
-        let offset = i32::try_from(offset).expect("a column has less than 2 GiB of text, and fewer items");
-        self.offsets.extend_zeroed(size_of::<i32>()).copy_from_slice(&offset.to_le_bytes());
+    fn push_offsets(&mut self, offsets: impl ExactSizeIterator<Item = usize>) {
+        let (words, _) = self.offsets.extend_zeroed(offsets.len() * size_of::<i32>()).as_chunks_mut();
+        for (word, offset) in words.iter_mut().zip(offsets) {
+            *word = i32::try_from(offset).expect("a column has less than 2 GiB of text, and fewer items").to_le_bytes();
+        }
     }
 
     /// Records that these values were appended, and which of them are null.
