@@ -1,10 +1,12 @@
 //! What a store knows about its checkpoints, in memory. Nothing here touches the disk.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 
+use super::history::Entries;
 use super::layout::PartInfo;
 use super::{Damage, Error, Manifest};
+use crate::blocks::hold;
 
 /// The checkpoints that a store has, and the chunks that it has yet to remove.
 ///
@@ -16,6 +18,8 @@ pub(super) struct Catalog {
     next_set: u64,
     /// Chunks to be removed.
     garbage: Vec<Garbage>,
+    /// By device. Each is told of its checkpoints for as long as it lives.
+    histories: HashMap<String, Weak<Mutex<Entries>>>,
 }
 
 #[derive(Default)]
@@ -54,7 +58,7 @@ impl Catalog {
             device.epochs.insert(epoch, stored);
         }
         devices.values_mut().for_each(Device::spread_damage);
-        Catalog { devices, pending: BTreeMap::new(), next_set, garbage: Vec::new() }
+        Catalog { devices, pending: BTreeMap::new(), next_set, garbage: Vec::new(), histories: HashMap::new() }
     }
 
     /// Returns the number for a new set of chunks.
@@ -159,8 +163,18 @@ impl Catalog {
         }
     }
 
+    /// Returns the entries of a device's history, which are empty if it had none.
+    pub(super) fn history(&mut self, device: &str) -> Arc<Mutex<Entries>> {
+        let entries = self.histories.get(device).and_then(Weak::upgrade).unwrap_or_default();
+        self.histories.insert(device.into(), Arc::downgrade(&entries));
+        entries
+    }
+
     /// Adds a durable checkpoint. It replaces those in `over`, and any of its own epoch.
     pub(super) fn commit(&mut self, manifest: &Arc<Manifest>, mut over: BTreeMap<u64, Option<Arc<Manifest>>>) {
+        if let Some(history) = self.histories.get(&manifest.device).and_then(Weak::upgrade) {
+            hold(&history).add(manifest);
+        }
         let device = self.devices.entry(manifest.device.clone()).or_default();
         let newest = device.epochs.keys().next_back().copied();
         // A checkpoint on top of the newest one leaves nothing to prune.
@@ -201,6 +215,7 @@ impl Catalog {
     /// Forgets a device whose checkpoints were all removed.
     pub(super) fn remove_device(&mut self, device: &str) {
         self.devices.remove(device);
+        self.histories.remove(device);
     }
 
     /// Marks a checkpoint's chunks as garbage.

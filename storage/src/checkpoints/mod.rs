@@ -15,6 +15,7 @@ mod compact;
 mod draft;
 mod error;
 mod forget;
+mod history;
 mod layout;
 mod mismatch;
 mod moves;
@@ -22,6 +23,7 @@ mod open;
 mod pinned;
 mod read;
 mod replica;
+mod scan;
 mod schemas;
 mod verify;
 
@@ -34,11 +36,13 @@ use catalog::Catalog;
 pub use compact::Compacted;
 pub use draft::{Draft, Written};
 pub use error::{Damage, Error};
+pub use history::{Changes, History};
 pub(crate) use layout::{ABOUT, Reader};
 pub use layout::{About, DEVICE_NAME_BYTES_MAX, FORMAT, Manifest, PARTS_MAX, Part, Type};
 pub use mismatch::{Mismatch, mismatches};
 pub use pinned::{Following, Item, Pinned};
 pub use replica::{Mark, Piece, Replica, Sending, Taken, replica_name, replica_of};
+pub use scan::{Chain, Scan, Seen};
 pub use verify::{Found, Looked};
 
 /// What can be configured.

@@ -37,6 +37,9 @@ pub struct Mark {
 }
 
 impl Mark {
+    /// Stands for the state of a device before its first checkpoint.
+    pub const EMPTY: Mark = Mark { epoch: 0, at_us: 0 };
+
     pub(super) fn of(manifest: &Manifest) -> Mark {
         Mark { epoch: manifest.epoch, at_us: manifest.at_us }
     }

@@ -1,0 +1,102 @@
+//! Scans and changes against a map. The limits are small here, so the key space is split many times.
+
+use std::collections::BTreeMap;
+
+use rand_chacha::ChaCha8Rng;
+use rand_core::{RngCore, SeedableRng};
+use ringhold_kernels::checkpoint::{self, Cut};
+use ringhold_kernels::id::ActorId;
+use ringhold_kernels::tenant::Tenant;
+
+use super::*;
+use crate::blocks::InMemory;
+use crate::checkpoints::{About, Options, Part, Type};
+
+const DEVICE: &str = "cpu0";
+const TYPE: TypeId = TypeId(7);
+
+/// How many messages each actor has handled, or `None` for one that was removed.
+type Actors = BTreeMap<Key, Option<u64>>;
+
+fn commit(store: &Checkpoints, epoch: u64, base: Option<u64>, actors: &Actors) {
+    let mut parts = [Vec::new(), Vec::new()];
+    for (key, handled) in actors {
+        let (to, id) = (&mut parts[key.0 as usize % 2], ActorId::new(TYPE, *key));
+        match handled {
+            Some(handled) => checkpoint::push_actor(to, id, *handled, 0, 300).fill(1),
+            None => checkpoint::push_removed(to, id),
+        }
+        checkpoint::push_actor(to, ActorId::new(TYPE.of_tenant(Tenant(1)), *key), 0, 0, 300);
+    }
+    let mut draft = store.begin(DEVICE, epoch, base).unwrap();
+    for (ring_pair, mut records) in (0..).zip(parts) {
+        checkpoint::push_cut(&mut records, &Cut { epoch, ring_pair, ..Cut::default() });
+        draft.append(Part::RingPair(ring_pair), &records).unwrap();
+    }
+    let of = Type { name: "t".into(), type_id: TYPE, layout_hash: 5, state_bytes: 300, actors: 0, messages: 0 };
+    draft.commit(About { at_us: epoch, ring_pairs: 2, types: vec![of], node: Vec::new() }).unwrap();
+}
+
+fn read(mut step: impl FnMut(&mut dyn FnMut(Seen<'_>)) -> Result<bool, Error>) -> Actors {
+    let mut found = Actors::new();
+    let mut note = |seen: Seen<'_>| {
+        let handled = match seen {
+            Seen::Actor { handled, layout_hash: 5, .. } => Some(handled),
+            Seen::Removed(_) => None,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(found.insert(seen.key(), handled), None, "each actor once");
+    };
+    while step(&mut note).unwrap() {}
+    found
+}
+
+#[test]
+fn tables_and_changes_are_exact_through_compactions_and_full_checkpoints() {
+    let (mut exact, mut too_old) = (0, 0);
+    for seed in 0..8 {
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        let store = Checkpoints::open(Arc::new(InMemory::default()), Options { kept: 1 }).unwrap();
+        let history = store.history(DEVICE, Mark::EMPTY).unwrap();
+        let (mut actors, mut changed, mut pinned) = (Actors::new(), Vec::new(), Vec::new());
+        for epoch in 1..=40 {
+            let mut changes = Actors::new();
+            for _ in 0..random.next_u32() % 60 {
+                // Half of the keys are in one shard, and so in one corner of the key space.
+                let number = random.next_u32() % 200;
+                let key = if number < 100 { Key(number.into()) } else { Key::near(1, number) };
+                let removes = actors.contains_key(&key) && random.next_u32() % 4 == 0;
+                changes.insert(key, (!removes).then_some(epoch));
+            }
+            actors.extend(changes.clone());
+            actors.retain(|_, handled| handled.is_some());
+            match epoch == 1 || random.next_u32() % 5 == 0 {
+                true => commit(&store, epoch, None, &actors),
+                false => commit(&store, epoch, Some(epoch - 1), &changes),
+            }
+            changed.push(changes);
+            let chain = store.chain_of(DEVICE, epoch).unwrap();
+            if random.next_u32() % 5 == 0 {
+                store.compact(DEVICE, &mut |_| ()).unwrap();
+            }
+            let since = epoch - 1 - random.next_u64() % epoch.min(if epoch % 8 == 0 { 40 } else { 3 });
+            match history.changes(TYPE, Mark { epoch: since, at_us: since }, chain.mark()) {
+                Some(found) => {
+                    let found = found.into_iter().map(|mut changes| read(|each| changes.step(each)));
+                    assert_eq!(found.collect::<Vec<_>>(), changed[since as usize..], "seed {seed}, epoch {epoch}");
+                    exact += 1;
+                }
+                None => {
+                    assert!(since + 3 < epoch, "seed {seed}: {since} is not kept at {epoch}");
+                    too_old += 1;
+                }
+            }
+            pinned.push((chain, actors.clone()));
+        }
+        for (chain, actors) in pinned.into_iter().step_by(3) {
+            let mut scan = chain.scan(TYPE);
+            assert_eq!(read(|each| scan.step(each)), actors, "seed {seed}, {:?}", chain.mark());
+        }
+    }
+    assert!(exact > 200 && too_old > 0, "{exact} and {too_old}");
+}
