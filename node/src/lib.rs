@@ -16,6 +16,7 @@ pub mod backup;
 pub mod cli;
 #[cfg(feature = "demo")]
 pub mod demo;
+mod export;
 mod progress;
 pub mod testing;
 
@@ -51,6 +52,10 @@ struct OrderBook;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/client.md")]
 struct TheClient;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/tables.md")]
+struct Tables;
 
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/embedding.md")]

@@ -1,6 +1,7 @@
 //! Nodes in the process of the test, with actor types that the tests define and a real client.
 
 mod backup;
+mod edits;
 mod embedded;
 mod many;
 mod migration;
@@ -10,6 +11,7 @@ mod ring;
 mod setup;
 mod several_nodes;
 mod shedding;
+mod tables;
 #[path = "../testkit/mod.rs"]
 mod testkit;
 mod upgrades;

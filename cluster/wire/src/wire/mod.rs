@@ -28,6 +28,8 @@
 //! | the handshake with clients | `hello.rs` |
 //! | requests and responses | `request.rs`, `status.rs`, `letters.rs` |
 //! | operators' requests about the cluster; plans for moving shards | `admin.rs`, `plan.rs` |
+//! | tables of actors, and their changes | `table.rs` |
+//! | importing and deleting actors | `edit.rs` |
 //! | the role that each request needs | `rules.rs` |
 //! | values on a stream | `control.rs` |
 //!
@@ -48,6 +50,7 @@
 pub mod admin;
 mod close;
 mod control;
+mod edit;
 mod hello;
 mod letters;
 mod limits;
@@ -56,9 +59,11 @@ mod preamble;
 mod request;
 mod rules;
 mod status;
+pub mod table;
 
 pub use close::*;
 pub use control::*;
+pub use edit::*;
 pub use hello::*;
 pub use letters::*;
 pub use limits::*;

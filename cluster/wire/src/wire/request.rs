@@ -88,6 +88,12 @@ pub enum Request {
     },
     /// As [`Request::Busy`], with the tenant of each actor.
     BusyOfTenants(Busy),
+    /// Whose actors the client reaches.
+    Tenancy,
+    /// A request for a table of actors, or for its changes.
+    Table(super::table::Request),
+    /// A step of an import, or a deletion by filter.
+    Edit(super::EditRequest),
 }
 
 impl Request {
@@ -95,6 +101,8 @@ impl Request {
     pub const fn since(&self) -> u16 {
         match self {
             Request::OfActor { .. } | Request::BusyOfTenants(_) | Request::Cluster(admin::Request::Balancing) => 8,
+            Request::Tenancy | Request::Table(_) | Request::Edit(_) => 8,
+            Request::Cluster(admin::Request::RemoveTenant { .. } | admin::Request::TenantCount { .. }) => 8,
             Request::DeadLettersOf { .. }
             | Request::Busy(_)
             | Request::StopActor { .. }
@@ -219,6 +227,20 @@ pub enum Response {
     /// By the tenant's number.
     TenantUse(Vec<(u8, TenantUse)>),
     BusyOfTenants(BusyOfTenants),
+    Tenancy(Tenancy),
+    Table(super::table::Response),
+    Edit(super::EditResponse),
+}
+
+/// Whose actors a client reaches.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tenancy {
+    /// The client's tenant. In a cluster without tenants it is the default one, whatever the certificate names.
+    pub own: String,
+    /// The other tenants, for a client of the default one. No other client may name any.
+    pub others: Vec<String>,
+    /// The types of which all tenants have the same actors.
+    pub shared: Vec<TypeId>,
 }
 
 /// What a tenant uses.

@@ -8,7 +8,7 @@ use std::fmt;
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::tenant::Tenant;
 
-use super::{Request, admin};
+use super::{EditRequest, EditScope, EditStep, Request, admin, table};
 use crate::tls::{DEFAULT_TENANT, Permission, Principal};
 
 /// What a request does, and the role that it needs.
@@ -24,6 +24,10 @@ pub struct Rule {
 impl Rule {
     const fn observe(what: &'static str) -> Rule {
         Rule { what, needs: Permission::Observe, is_audited: false }
+    }
+
+    const fn edit(what: &'static str, is_audited: bool) -> Rule {
+        Rule { what, needs: Permission::Use, is_audited }
     }
 
     const fn operate(what: &'static str) -> Rule {
@@ -79,6 +83,10 @@ impl fmt::Display for Denied {
 /// The rule for messages to actors.
 pub const MESSAGES: Rule = Rule { what: "send messages to actors", needs: Permission::Use, is_audited: false };
 
+/// The rule for naming another tenant in a request about many actors, beside the request's own.
+pub const OTHER_TENANTS: Rule =
+    Rule { what: "read or change the tables of another tenant", needs: Permission::Operate, is_audited: false };
+
 /// Declares a table of rules, and which request has which. There is no catch-all arm, so that each new request needs a rule here.
 macro_rules! rules {
     ($(#[$about:meta])* $all:ident, $request:ty { $($pattern:pat => $rule:expr,)* } $(through { $($through:pat => $other:expr,)* })?) => {
@@ -106,6 +114,10 @@ rules! {
         Request::Owners => Rule::observe("list which node owns which shard"),
         Request::ActorTypes => Rule::observe("list actor types"),
         Request::Inspect { .. } => Rule::observe("read an actor's state"),
+        Request::Table(_) => Rule::observe("read tables of actors, and their changes"),
+        Request::Edit(EditRequest { step: EditStep::Check | EditStep::Stage { .. }, .. }) => Rule::edit("send rows to import", false),
+        Request::Edit(EditRequest { step: EditStep::Import { .. }, .. }) => Rule::edit("import actors", true),
+        Request::Edit(EditRequest { step: EditStep::Delete { .. }, .. }) => Rule::edit("delete actors by filter", true),
         Request::Busy(_) => Rule::observe("list the busiest actors"),
         Request::Latencies => Rule::observe("read how long messages take on a node"),
         Request::Settle { .. } => Rule::observe("wait until no actor has anything left to do"),
@@ -123,6 +135,7 @@ rules! {
         Request::Cluster(request) => request.rule(),
         Request::DeadLettersOf { request, .. } => Request::from(request.clone()).rule(),
         Request::OfActor { actor, request } => actor.by_id(*request).rule(),
+        Request::Tenancy => Request::ActorTypes.rule(),
         Request::BusyOfTenants(busy) => Request::Busy(*busy).rule(),
     }
 }
@@ -149,6 +162,8 @@ rules! {
         admin::Request::Revoked => Rule::observe("list revoked certificates"),
         admin::Request::SetTenant { .. } => Rule::operate("add a tenant, or change its quota"),
         admin::Request::Tenants => Rule::observe("list tenants"),
+        admin::Request::RemoveTenant { .. } => Rule::operate("remove a tenant"),
+        admin::Request::TenantCount { .. } => Rule::observe("count a tenant's actors on a node"),
         admin::Request::BackUp { .. } => Rule::operate("back up the cluster"),
         admin::Request::BackupPart { .. } => Rule::part_of("fetch a part of a backup"),
         admin::Request::EndBackup { .. } => Rule::part_of("end a backup"),
@@ -166,6 +181,19 @@ impl Request {
             Request::Inspect { type_id, key } => Ok(Request::Inspect { type_id: id(type_id), key }),
             Request::StopActor { type_id, key, frees } => Ok(Request::StopActor { type_id: id(type_id), key, frees }),
             Request::Health | Request::Owners | Request::ActorTypes | Request::Settle { .. } => Ok(self),
+            Request::Tenancy => Ok(self),
+            Request::Table(mut request) => {
+                match &mut request {
+                    table::Request::Snapshot { tenant: of, .. } => *of = tenant.0,
+                    table::Request::Read { query, .. } => query.type_id = id(query.type_id),
+                    _ => {}
+                }
+                Ok(Request::Table(request))
+            }
+            Request::Edit(EditRequest { scope: EditScope::Node { .. }, .. }) => {
+                Err("only nodes ask for one node's part of an import or a deletion".into())
+            }
+            Request::Edit(edit) => Ok(Request::Edit(EditRequest { type_id: id(edit.type_id), ..edit })),
             other if tenant == Tenant::DEFAULT => Ok(other),
             other => Err(format!(
                 "only clients of the tenant `{DEFAULT_TENANT}` may {}, and the certificate that was shown is of `{name}`",
@@ -186,7 +214,7 @@ mod tests {
             let audited = if rule.is_audited { "yes" } else { "" };
             format!("| {} | `{}` | {audited} |\n", rule.what, rule.needs).replace("|  |", "| |")
         };
-        let table: String = [&[MESSAGES], RULES, CLUSTER_RULES].concat().iter().map(row).collect();
+        let table: String = [&[MESSAGES, OTHER_TENANTS], RULES, CLUSTER_RULES].concat().iter().map(row).collect();
         let documented = include_str!("../../../../docs/certificates.md");
         assert!(documented.contains(&table), "docs/certificates.md must contain these rows:\n{table}");
     }

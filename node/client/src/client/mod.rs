@@ -12,6 +12,7 @@
 //! ```
 //!
 //! For many actors at once there are [`Client::tell_all`], [`Client::ask_all`], [`Client::step`] and [`Client::wait_until`].
+//! [`Client::snapshot`] and [`Client::changes`] read the states of all actors of a type.
 //!
 //! A [`Client`] has one connection with a lane to each node whose actors it sends to; clones share them. It first
 //! connects to one of the given addresses. That node returns the table of shard owners, and the client connects to the
@@ -29,6 +30,7 @@
 mod asked;
 mod asks;
 mod connect;
+mod edit;
 mod error;
 mod link;
 mod many;
@@ -39,6 +41,7 @@ mod settle;
 mod shared;
 mod streams;
 mod stuck;
+mod table;
 mod traces;
 
 use std::marker::PhantomData;
@@ -59,14 +62,20 @@ use ringhold_wire::wire::{Request, Response, TypeLayout, Welcome};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use asked::Asked;
+pub use edit::{EditError, Edited, Existing, Import, ImportOptions};
 #[doc(hidden)]
 pub use error::each;
 pub use error::{AskError, Error};
 pub use many::{ManyError, WINDOW};
 pub use ringhold_kernels::message::Reason;
+pub use ringhold_table::{ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive, Row, Rows, Selection};
 pub use ringhold_wire::wire::Settled;
 use shared::{Pushed, Shared};
 pub use streams::{Asks, Tells};
+pub use table::{
+    ActorRow, Batches, Change, Changes, Cursor, Feed, Lacking, Query, SNAPSHOT_WITHIN, Shards, Snapshot, Start, Table,
+    TableError, TypedRows, Untyped,
+};
 pub use traces::in_trace;
 
 /// The reply type of a message's actor.

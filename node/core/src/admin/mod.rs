@@ -10,6 +10,9 @@
 //! | waiting until all is done | `settle.rs` |
 //! | moving them without being asked | `balancing.rs` |
 //! | removing a node without harm to the others | `removal.rs` |
+//! | removing a tenant | `tenant_removal.rs` |
+//! | tables of actors, and their changes | `table/` |
+//! | importing and deleting actors | `edit/` |
 //! | backups | `backup/` |
 //! | the log of operators' changes | `audit.rs` |
 
@@ -18,11 +21,14 @@ pub mod audit;
 pub(crate) mod backup;
 mod balancing;
 mod cluster;
+pub(crate) mod edit;
 mod letters;
 mod placing;
 mod removal;
 mod settle;
 mod status;
+pub(crate) mod table;
+mod tenant_removal;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,15 +47,19 @@ use crate::telemetry::health::{self, Pulse};
 use crate::telemetry::snapshot;
 use actors::Actors;
 use backup::Backups;
+use edit::Edits;
 use letters::Letters;
+use table::Tables;
 
 /// Answers operators' requests.
 pub struct Admin {
     router: Arc<Router>,
     migrator: Arc<Migrator>,
     actors: Actors,
+    edits: Edits,
     letters: Letters,
     backups: Backups,
+    pub(crate) tables: Tables,
     pulse: Arc<Pulse>,
     /// Notified when an operator asks the node to stop.
     pub drain_asked: Notify,
@@ -66,6 +76,8 @@ impl Admin {
     ) -> Admin {
         Admin {
             actors: Actors { router: router.clone() },
+            edits: Edits::new(router.clone(), migrator.clone(), jobs.clone()),
+            tables: Tables::new(router.clone(), migrator.clone(), jobs.clone()),
             letters: Letters::new(router.clone(), jobs),
             backups,
             router,
@@ -125,6 +137,11 @@ impl Requests for Admin {
                 Request::Settle { timeout_ms } => {
                     Response::Settled(self.settle(Duration::from_millis(timeout_ms)).await)
                 }
+                Request::Tenancy => Response::Failed(Failed::text("only clients have a tenant")),
+                Request::Table(request) => {
+                    self.tables.request(request).await.map_or_else(Response::Failed, Response::Table)
+                }
+                Request::Edit(request) => self.edits.answer(request).await,
                 Request::Latencies => Response::Latencies(self.latencies()),
                 Request::TenantUse => Response::TenantUse(self.router.sessions.tenants().uses()),
                 Request::LogLevel { level } => self.log_level(&level),

@@ -5,6 +5,7 @@ pub mod breaker;
 pub mod checkpointer;
 mod checkpointing;
 pub mod cuda;
+pub(crate) mod edit;
 pub mod emptied;
 pub mod exit_reason;
 pub mod faults;
@@ -24,6 +25,7 @@ pub(crate) mod quiesce;
 mod rate;
 mod restore;
 mod retained;
+pub(crate) mod snapshot;
 pub(crate) mod stamps;
 mod status;
 pub mod supervise;
@@ -148,10 +150,11 @@ pub trait Outlet: Send + Sync {
     fn committed(&self, device: &Device);
 }
 
-/// What makes another host necessary. The first three are planned.
-pub const START_REASONS: [&str; 8] = [
+/// What makes another host necessary. The first four are planned.
+pub const START_REASONS: [&str; 9] = [
     "node_start",
     "shards_moved",
+    "actors_edited",
     "backend_changed",
     "ended",
     "stalled",

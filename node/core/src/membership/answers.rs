@@ -70,8 +70,10 @@ impl PeerService for Cluster {
     fn answer(&self, from: PeerName, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, String>> {
         Box::pin(async move {
             let message = protocol::decode(&request)?;
-            let is_for_actors =
-                matches!(message, Message::MigrationRequest(_) | Message::Backup(_) | Message::Request(_));
+            let is_for_actors = matches!(
+                message,
+                Message::MigrationRequest(_) | Message::Backup(_) | Message::Request(_) | Message::Table(_)
+            );
             let reply = tokio::select! {
                 biased;
                 () = self.closed.wait(), if is_for_actors => Err(STOPPING.into()),
@@ -154,6 +156,10 @@ impl Cluster {
             }
             Message::Backup(asked) => match self.inlet.get().and_then(Weak::upgrade) {
                 Some(inlet) => Ok(Reply::Backup(inlet.backing(asked).await)),
+                None => Err("the node is starting".into()),
+            },
+            Message::Table(asked) => match self.inlet.get().and_then(Weak::upgrade) {
+                Some(inlet) => Ok(Reply::Table(inlet.table(asked).await)),
                 None => Err("the node is starting".into()),
             },
             Message::Present => Ok(Reply::Present),

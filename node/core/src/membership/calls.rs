@@ -9,7 +9,7 @@ use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::{Failed, Request, Response};
 
 use super::protocol::{BackupRequest, BackupResponse, MigrationRequest, MigrationResponse};
-use super::protocol::{Message, Reply};
+use super::protocol::{Message, Reply, TableRequest, TableResponse};
 use super::{Cluster, protocol};
 
 /// How long the node that owns an actor may take to answer. The actor's state may come in many parts, each of which waits for a
@@ -98,6 +98,24 @@ impl Cluster {
         }
     }
 
+    /// Sends another node its part of an import or a deletion. Stops waiting if that node is given up.
+    pub(crate) async fn ask_editing(&self, node: NodeNumber, request: Request) -> Result<Response, String> {
+        let state = self.state();
+        let member = state.nodes.get(&node).ok_or_else(|| Refused::NoSuchNode(node).to_string())?;
+        let (message, within) =
+            (Message::Request(Box::new(request)), ringhold_wire::wire::EDIT_WORK_LIMIT + OWNER_LIMIT);
+        let answered = tokio::select! {
+            biased;
+            answered = self.call_member(&state, node, &message, within) => answered,
+            () = self.is_given_up(node) => return Err(format!("node `{}` was given up in the meantime", member.name)),
+        };
+        match answered {
+            Ok(Reply::Response(response)) => Ok(*response),
+            Ok(_) => Err(format!("unexpected response from node `{}`", member.name)),
+            Err(why) => Err(format!("node `{}` did not answer: {why}", member.name)),
+        }
+    }
+
     /// Sends another node a backup request.
     pub(crate) async fn ask_backing(
         &self,
@@ -111,6 +129,20 @@ impl Cluster {
             Ok(Reply::Backup(answer)) => answer.map_err(|why| format!("node `{}`: {why}", member.name)),
             Ok(_) => Err(format!("unexpected response from node `{}`", member.name)),
             Err(why) => Err(format!("the call to node `{}` failed: {why}", member.name)),
+        }
+    }
+
+    /// Sends another node a request for tables.
+    pub(crate) async fn ask_table(
+        &self,
+        node: NodeNumber,
+        asked: TableRequest,
+        within: Duration,
+    ) -> Result<TableResponse, String> {
+        match self.call_member(&self.state(), node, &Message::Table(asked), within).await {
+            Ok(Reply::Table(answer)) => Ok(answer),
+            Ok(_) => Err(format!("unexpected response from node {node}")),
+            Err(why) => Err(format!("node {node} does not answer: {why}")),
         }
     }
 

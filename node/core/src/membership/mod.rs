@@ -44,6 +44,7 @@ pub use clocks::{APART_MAX, ClockDiffers};
 pub use join::keep_devices;
 pub use join::{Error, LeftOut, StoppedMember, found, has_run, restore, stopped_member};
 pub use protocol::{BackupRequest, BackupResponse, MigrationRequest, MigrationResponse, PinnedDevice, Stage};
+pub use protocol::{SnapshotStep, StepReached, TableRequest, TableResponse};
 pub use replicas::{NotReplicated, ReplicaStore, Replicator};
 pub use table::NotMoved;
 pub(crate) use table::has;
@@ -128,6 +129,9 @@ pub trait Inlet: Send + Sync {
 
     /// Answers a node that makes a backup of the cluster.
     fn backing(&self, asked: BackupRequest) -> BoxFuture<'_, Result<BackupResponse, String>>;
+
+    /// Answers a node that takes a snapshot, or forwards a client's request for a table.
+    fn table(&self, asked: TableRequest) -> BoxFuture<'_, TableResponse>;
 
     /// Returns whether the node serves clients, and so can take over devices.
     fn serves(&self) -> bool;

@@ -1,5 +1,6 @@
 //! The messages between nodes of a cluster, apart from those of Raft, which are opaque here.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ringhold_cluster::state::{AboutDevice, DeviceNumber, Member, NodeNumber, Refused};
@@ -35,6 +36,8 @@ pub enum Message {
     Issue(Issue),
     /// Asks whether the node serves clients, from one that cannot and looks for others to take over its devices.
     Serves,
+    /// Sent by a node that takes a snapshot, or that forwards a request for a table. Only in version 3 of the agreed state and later.
+    Table(TableRequest),
 }
 
 /// What the node that makes a backup asks of those that run devices: see `admin/backup/`. `id` identifies the backup.
@@ -73,6 +76,56 @@ pub struct PinnedDevice {
     /// The epoch of its checkpoint, and the time of the cut in microseconds since the Unix epoch. `None` if it has none.
     pub checkpoint: Option<(u64, u64)>,
     pub bytes: u64,
+}
+
+/// What nodes ask each other for tables: see `admin/table/`. `id` identifies an attempt at a snapshot.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum TableRequest {
+    /// Asks the leader for a snapshot.
+    Lead {
+        within_ms: u64,
+        tenant: u8,
+    },
+    Step {
+        id: u64,
+        step: SnapshotStep,
+    },
+    /// Ends an attempt. What it has pinned is kept as these snapshots, each of a tenant.
+    End {
+        id: u64,
+        snapshots: Vec<(u64, u8)>,
+    },
+    /// A client's request that this node has to answer.
+    Client(Box<wire::table::Request>),
+}
+
+/// The answer to a [`TableRequest`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum TableResponse {
+    Led(Result<wire::table::Snapshot, String>),
+    /// `None` while the step is under way.
+    Reached(Result<Option<StepReached>, String>),
+    /// The snapshots for which the node has no room.
+    Refused(Vec<u64>),
+    Client(Result<wire::table::Response, wire::Failed>),
+}
+
+/// The steps of a snapshot, in order: see `admin/table/snapshot.rs`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum SnapshotStep {
+    Still,
+    Hold,
+    Cut,
+    Pin,
+}
+
+/// How far the devices of a node have got in a snapshot.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct StepReached {
+    /// Those that take no further part, and why.
+    pub left_out: BTreeMap<DeviceNumber, String>,
+    /// Those whose checkpoint is pinned, each with its term and its shards.
+    pub pinned: Vec<(DeviceNumber, u64, Vec<Range<u32>>)>,
 }
 
 /// What nodes ask each other during a migration: see `migration/mod.rs`, and `migration/retire.rs` for the last request. `id`
@@ -148,6 +201,7 @@ pub enum Reply {
     WasRemoved(bool),
     Issued(Result<Issued, String>),
     Serves(bool),
+    Table(TableResponse),
 }
 
 /// A node that has become a member.

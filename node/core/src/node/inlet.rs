@@ -8,7 +8,10 @@ use ringhold_cluster::state::NodeNumber;
 use ringhold_wire::network::BoxFuture;
 
 use crate::admin::backup::Backups;
-use crate::membership::{BackupRequest, BackupResponse, Inlet, MigrationRequest, MigrationResponse};
+use crate::admin::table::Tables;
+use crate::membership::{
+    BackupRequest, BackupResponse, Inlet, MigrationRequest, MigrationResponse, TableRequest, TableResponse,
+};
 use crate::messaging::{Router, lanes};
 use crate::migration::Migrator;
 use crate::telemetry::health::{self, Pulse};
@@ -18,6 +21,7 @@ pub(super) struct PeerInlet {
     pub router: Arc<Router>,
     pub migrator: Arc<Migrator>,
     pub backups: Backups,
+    pub tables: Tables,
     pub pulse: Arc<Pulse>,
 }
 
@@ -32,6 +36,10 @@ impl Inlet for PeerInlet {
 
     fn backing(&self, asked: BackupRequest) -> BoxFuture<'_, Result<BackupResponse, String>> {
         Box::pin(self.backups.answer_backing(asked))
+    }
+
+    fn table(&self, asked: TableRequest) -> BoxFuture<'_, TableResponse> {
+        self.tables.answer(asked)
     }
 
     fn serves(&self) -> bool {

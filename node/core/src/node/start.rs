@@ -223,6 +223,7 @@ impl Node {
                 router: router.clone(),
                 migrator: migrator.clone(),
                 backups,
+                tables: admin.tables.clone(),
                 pulse: pulse.clone(),
             });
             router.follow();
@@ -292,6 +293,7 @@ impl Node {
             tasks.spawn("carries messages to other nodes", lanes::run(router.clone()));
             tasks.spawn("moves shards", moving);
             tasks.spawn("balances the cluster while the node leads it", admin.clone().balance());
+            tasks.spawn("drops the dead letters of removed tenants", admin.clone().drop_letters_of_removed());
             tasks.spawn("retires stand-in devices that are no longer needed", migrator.clone().retire_stand_ins());
             tasks.spawn("starts the devices that the cluster assigns to the node", adopter.run());
             for made in made {

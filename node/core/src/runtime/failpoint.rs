@@ -33,5 +33,7 @@ ringhold_cluster::failpoints! {
         SharesMarks,
         /// A node says that all is done once it is idle itself.
         SettlesAlone,
+        /// The devices of a snapshot are cut without holding their output.
+        CutsApart,
     }
 }

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use super::Shared;
 use super::connection::too_slow;
 use crate::admin::audit::{By, Change};
+use crate::admin::edit::audited;
 use crate::messaging::catalog::Catalog;
 use crate::messaging::session::Session;
 
@@ -61,7 +62,10 @@ pub(super) async fn request(
     };
     let by = By::Client { principal: session.principal(), name: session.client_name(), from: session.address() };
     let change = rule.is_audited.then(|| {
-        let what = serde_json::to_value(&request).unwrap_or_else(|_| rule.what.into());
+        let what = match &request {
+            Request::Edit(edit) => audited::what(edit, &shared.services().catalog),
+            request => serde_json::to_value(request).unwrap_or_else(|_| rule.what.into()),
+        };
         let mut change = Change::begin(shared.audit.get().cloned(), shared.network.wall_us(), &by, what);
         actor.into_iter().for_each(|actor| change.add("actor", actor));
         change
@@ -71,6 +75,7 @@ pub(super) async fn request(
         Request::Status | Request::Devices | Request::Health | Request::ActorTypes => {
             shared.services().requests.request(request).await
         }
+        Request::Tenancy => Response::Tenancy(shared.services().catalog.tenancy(session.tenant())),
         Request::Owners => Response::Owners(shared.services().ingress.owners()),
         request => match timeout(REQUEST_TURN_LIMIT, shared.waiting_requests.acquire()).await {
             Ok(_turn) => shared.services().requests.request(request).await,
@@ -93,10 +98,12 @@ pub(super) async fn request(
         if let Response::DeadLettersDone(done) = &response {
             change.add("letters", json!({"matching": done.matching, "done": done.done}));
         }
-        change.end(match &response {
+        let outcome = match &response {
             Response::Failed(why) => Err(why.text.clone()),
+            Response::Edit(edited) => audited::outcome(&mut change, edited),
             _ => Ok(()),
-        });
+        };
+        change.end(outcome);
     }
     if let Response::Status(status) = &mut response {
         status.address = shared.address.to_string();
@@ -115,6 +122,14 @@ fn resolve_tenant(request: Request, session: &Session, catalog: &Catalog) -> Res
     let own = &session.principal().grant.tenant;
     let (request, typed, named) = match request {
         Request::OfActor { actor, request } => (actor.by_id(request), Some(actor.typed), actor.tenant),
+        Request::Table(wire::table::Request::Read { device, query, read }) => {
+            let named = table_tenant(query.tenant.clone(), session)?;
+            (Request::Table(wire::table::Request::Read { device, query, read }), None, named)
+        }
+        Request::Edit(edit) => {
+            let named = table_tenant(edit.tenant.clone(), session)?;
+            (Request::Edit(edit), None, named)
+        }
         request => (request, None, None),
     };
     let tenant = match named.filter(|named| named != own) {
@@ -131,8 +146,24 @@ fn resolve_tenant(request: Request, session: &Session, catalog: &Catalog) -> Res
         },
     };
     let request = request.for_tenant(tenant, own, catalog.ids_for(tenant))?;
+    if let (Request::Edit(edit), true) = (&request, tenant != Tenant::DEFAULT)
+        && let Some((name, _)) = catalog.names_of(edit.type_id).filter(|(_, of)| of == DEFAULT_TENANT)
+    {
+        return Err(format!(
+            "all tenants share the actors of `{name}` (actors.shared), so they are imported and deleted only as those of the tenant \
+             `{DEFAULT_TENANT}`"
+        ));
+    }
     let actor = names(&request, typed, catalog);
     Ok((request, actor))
+}
+
+/// Returns the tenant that a request about many actors names, if the client's role allows that.
+fn table_tenant(named: Option<String>, session: &Session) -> Result<Option<String>, String> {
+    if named.as_ref().is_some_and(|named| *named != session.principal().grant.tenant) {
+        wire::OTHER_TENANTS.allows(session.principal()).map_err(|denied| denied.to_string())?;
+    }
+    Ok(named)
 }
 
 /// Returns what people call the actor, or the actors, that a request is to change.

@@ -30,8 +30,10 @@ pub(in crate::client) fn request_name(request: &Request) -> &'static str {
         Request::Busy(_) | Request::BusyOfTenants(_) => "its busiest actors",
         Request::StopActor { .. } => "stopping an actor",
         Request::OfActor { .. } => "actors of other tenants",
+        Request::Edit(_) => "importing or deleting actors",
         Request::Latencies => "how long messages take",
         Request::LogLevel { .. } => "a change of its log level",
+        Request::Tenancy | Request::Table(_) => "tables of actors",
         Request::TenantUse => "what tenants use",
     }
 }

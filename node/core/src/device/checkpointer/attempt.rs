@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_kernels::checkpoint::{self, Cut, Record, Splitter};
 use ringhold_storage::checkpoints::{self, About, Draft, Part, Type};
+use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::{Checkpointer, Error};
@@ -28,8 +29,19 @@ impl Checkpointer {
         outlet: &dyn Outlet,
         switch: Option<&mut Switch>,
     ) -> Result<(), Error> {
+        self.checkpoint_with(device, outlet, switch, None).await
+    }
+
+    /// Does the same, and awaits `at_cut` as soon as the device is cut.
+    pub(in crate::device) async fn checkpoint_with(
+        &self,
+        device: &Device,
+        outlet: &dyn Outlet,
+        switch: Option<&mut Switch>,
+        at_cut: Option<BoxFuture<'_, ()>>,
+    ) -> Result<(), Error> {
         let made = match self.throw_away_open_cut(device).await {
-            Ok(()) => self.make(device, outlet, switch).await,
+            Ok(()) => self.make(device, outlet, switch, at_cut).await,
             ended => ended,
         };
         if let Err(Error::Store(_)) = made {
@@ -74,7 +86,13 @@ impl Checkpointer {
         }
     }
 
-    async fn make(&self, device: &Device, outlet: &dyn Outlet, mut switch: Option<&mut Switch>) -> Result<(), Error> {
+    async fn make(
+        &self,
+        device: &Device,
+        outlet: &dyn Outlet,
+        mut switch: Option<&mut Switch>,
+        mut at_cut: Option<BoxFuture<'_, ()>>,
+    ) -> Result<(), Error> {
         let began = Instant::now();
         // If the workers cannot switch, the shards that leave are taken from a full cut.
         let switches = device.serving.lock().switches;
@@ -141,6 +159,9 @@ impl Checkpointer {
                 continue;
             }
             awaiting.nothing();
+            if let Some(at_cut) = at_cut.take() {
+                at_cut.await;
+            }
             bytes += collected as u64;
             for part in &mut parts {
                 part.look(leaving.as_ref().map(|leaving| &leaving.shards))?;

@@ -1,0 +1,300 @@
+//! Follows the changes of a table: asks each device in turn what its checkpoints have changed since the cursor.
+//!
+//! Each shard is in the position of at most one device. A device drops those that have left it, after their last changes there. Shards
+//! that are in no position are asked of all devices, and their owner begins with their whole table.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::marker::PhantomData;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringhold_kernels::actor::Actor;
+use ringhold_kernels::id::Key;
+use ringhold_kernels::outbox::{SHARDS, shard_of};
+use ringhold_kernels::schema::Schema;
+use ringhold_table::{Rows, Selection};
+use ringhold_wire::numbers::DeviceNumber;
+use ringhold_wire::wire::table::{self, Device, Part, Position, Read, Request, Response, Run};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use super::{
+    ActorRow, Cursor, DeviceReader, Feed, Lacking, PAGE_LIMIT, SNAPSHOT_WITHIN, TableError, Untyped, is_overloaded,
+    typed,
+};
+use crate::client::{Client, Error};
+
+/// How often the devices are asked.
+const ROUND_EVERY: Duration = Duration::from_millis(100);
+
+/// Where changes begin.
+#[derive(Clone, Debug)]
+pub enum Start {
+    /// After the last checkpoint of each device.
+    Now,
+    /// With the whole table.
+    Whole,
+    /// Where an earlier reader had got to. If that is too long ago, with the whole table.
+    After(Cursor),
+}
+
+/// What [`Changes::next`] returns.
+#[derive(Clone, Debug)]
+pub enum Change {
+    /// Actors that have changed, and match. An actor has one row for each checkpoint in which it changed, in their order.
+    Rows(Rows),
+    /// Actors that no longer exist, whatever the filter.
+    Deleted(Vec<Key>),
+    /// Actors that have changed and do not match, if [`Feed::unmatched`] asks for them.
+    Unmatched(Vec<Key>),
+    /// Forget the actors of these shards: all that match follow as rows.
+    Reset(Shards),
+    /// The [cursor](Changes::cursor) now covers all changes before this one.
+    Progress,
+    /// A device cannot be read. This is said once, and its changes follow when it is back.
+    Behind(Lacking),
+}
+
+/// Some of the shards.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shards(Vec<Range<u32>>);
+
+impl Shards {
+    /// Returns whether the actor with this key is in one of them.
+    pub fn has(&self, key: Key) -> bool {
+        let shard = shard_of(key) as u32;
+        self.0.get(self.0.partition_point(|range| range.end <= shard)).is_some_and(|range| range.contains(&shard))
+    }
+
+    /// Returns their numbers, in order.
+    pub fn ranges(&self) -> &[Range<u32>] {
+        &self.0
+    }
+
+    pub fn is_all(&self) -> bool {
+        self.0.iter().map(Range::len).sum::<usize>() == SHARDS
+    }
+}
+
+/// The changes of a table, as they come.
+pub struct Changes<A> {
+    selection: Arc<Selection>,
+    cursor: Cursor,
+    /// Each with the cursor that holds from then on, if that is a new one.
+    queue: mpsc::Receiver<Result<(Change, Option<Cursor>), TableError>>,
+    actor: PhantomData<fn() -> A>,
+    _following: JoinSet<()>,
+}
+
+impl Client {
+    /// Returns the changes of the actors of a type.
+    pub fn changes<A: Actor>(&self) -> Feed<A> {
+        Feed::new(self.clone(), A::schema())
+    }
+
+    /// Does the same for a type that is known only by its schema.
+    pub fn changes_of(&self, schema: &Schema) -> Feed<Untyped> {
+        Feed::new(self.clone(), schema.clone())
+    }
+}
+
+impl<A> Feed<A> {
+    /// Also reports the keys of actors that change and do not match the filter. A copy of a filtered table needs them.
+    pub fn unmatched(mut self) -> Self {
+        self.unmatched = true;
+        self
+    }
+
+    /// Begins to follow the changes. From [`Start::Now`], none is missed that is made after this has returned.
+    ///
+    /// # Errors
+    /// If the query is wrong, or the cursor is of another table. From now, also if a device cannot be read.
+    pub async fn start(self, start: Start) -> Result<Changes<A>, TableError> {
+        let (selection, table::Query { type_id, tenant, .. }) = (self.checked()?, self.query.clone());
+        let cursor = match &start {
+            Start::After(cursor) if (cursor.type_id, &cursor.tenant) != (type_id, &tenant) => {
+                let name = &self.schema.name;
+                return Err(TableError::Cursor(format!(
+                    "the cursor is of another actor type than `{name}`, or of another tenant: use one for each table"
+                )));
+            }
+            Start::After(cursor) => cursor.clone(),
+            Start::Now | Start::Whole => Cursor { type_id, tenant, devices: BTreeMap::new() },
+        };
+        let (to, queue) = mpsc::channel(2);
+        let Feed { from: client, query, unmatched, .. } = self;
+        let behind = BTreeSet::new();
+        let mut follower = Follower { client, query, unmatched, selection: selection.clone(), cursor, behind, to };
+        if matches!(start, Start::Now) {
+            follower.skip_to_now().await?;
+        }
+        let (cursor, mut following) = (follower.cursor.clone(), JoinSet::new());
+        following.spawn(follower.run());
+        Ok(Changes { selection, cursor, queue, actor: PhantomData, _following: following })
+    }
+}
+
+impl<A> Changes<A> {
+    /// Waits for the next change. It goes on by itself after a node or the connection has failed; changes since the last
+    /// [`Change::Progress`] may then come again, in their order.
+    ///
+    /// # Errors
+    /// If a node refuses the query, or the client is closed. No more changes come then.
+    pub async fn next(&mut self) -> Result<Change, TableError> {
+        let (change, cursor) = self.queue.recv().await.ok_or(Error::Closed)??;
+        if let Some(cursor) = cursor {
+            self.cursor = cursor;
+        }
+        Ok(change)
+    }
+
+    /// Returns from where to go on after a break: see [`Change::Progress`].
+    pub fn cursor(&self) -> &Cursor {
+        &self.cursor
+    }
+
+    pub fn selection(&self) -> &Arc<Selection> {
+        &self.selection
+    }
+}
+
+impl<A: Actor> Changes<A> {
+    /// Converts the rows of a change to the actor's own type.
+    ///
+    /// # Errors
+    /// If only some columns were asked for.
+    pub fn typed(&self, rows: &Rows) -> Result<Vec<ActorRow<A>>, TableError> {
+        typed(rows)
+    }
+}
+
+/// The task that asks the devices.
+struct Follower {
+    client: Client,
+    query: table::Query,
+    unmatched: bool,
+    selection: Arc<Selection>,
+    cursor: Cursor,
+    /// The devices that could not be read the last time.
+    behind: BTreeSet<DeviceNumber>,
+    to: mpsc::Sender<Result<(Change, Option<Cursor>), TableError>>,
+}
+
+impl Follower {
+    async fn run(mut self) {
+        loop {
+            let began = Instant::now();
+            match self.round().await {
+                Err(TableError::Client(error)) if !error.is_final() || is_overloaded(&error) => {}
+                Err(error) => return drop(self.to.send(Err(error)).await),
+                Ok(()) => {}
+            }
+            sleep_until(began + ROUND_EVERY).await;
+        }
+    }
+
+    async fn round(&mut self) -> Result<(), TableError> {
+        for device in self.devices().await? {
+            match self.read(&device, false).await {
+                Ok(has_moved_on) => {
+                    self.behind.remove(&device.number);
+                    if has_moved_on {
+                        self.send(Change::Progress, Some(self.cursor.clone())).await?;
+                    }
+                }
+                Err(TableError::Incomplete(lacking)) => {
+                    for lacking in lacking.into_iter().filter(|_| self.behind.insert(device.number)).collect::<Vec<_>>()
+                    {
+                        self.send(Change::Behind(lacking), None).await?;
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the present position of every shard.
+    async fn skip_to_now(&mut self) -> Result<(), TableError> {
+        let until = Instant::now() + SNAPSHOT_WITHIN;
+        loop {
+            let (began, mut lacking) = (Instant::now(), Vec::new());
+            for device in self.devices().await? {
+                if self.wanted().is_empty() {
+                    break;
+                }
+                match self.read(&device, true).await {
+                    Err(TableError::Incomplete(of_device)) => lacking.extend(of_device),
+                    read => drop(read?),
+                }
+            }
+            if self.wanted().is_empty() {
+                return Ok(());
+            }
+            if Instant::now() >= until {
+                let waited = Error::Timeout { doing: "the changes of devices that are busy", waited: SNAPSHOT_WITHIN };
+                return Err(if lacking.is_empty() { waited.into() } else { TableError::Incomplete(lacking) });
+            }
+            sleep_until(began + ROUND_EVERY).await;
+        }
+    }
+
+    /// Returns the devices of the cluster, and forgets the positions of others.
+    async fn devices(&mut self) -> Result<Vec<Device>, TableError> {
+        let Response::Devices(devices) = self.client.ask_table(Request::Devices, PAGE_LIMIT).await? else {
+            return Err(self.client.broken("a list of devices"));
+        };
+        self.cursor.devices.retain(|number, _| devices.iter().any(|device| device.number == *number));
+        Ok(devices)
+    }
+
+    /// Returns the shards that are in no position.
+    fn wanted(&self) -> Vec<Run> {
+        let mut is_known = vec![false; SHARDS];
+        let known = self.cursor.devices.values().flat_map(|position| Run::unpack(&position.shards));
+        known.for_each(|(shard, _)| is_known[shard] = true);
+        Run::pack((0..SHARDS).filter(|shard| !is_known[*shard]).map(|shard| (shard, 0)))
+    }
+
+    /// Passes on what is new of a device, or skips it. Returns whether the device's position has changed.
+    async fn read(&mut self, device: &Device, from_now: bool) -> Result<bool, TableError> {
+        let (since, wanted) = (self.cursor.devices.get(&device.number).cloned().unwrap_or_default(), self.wanted());
+        if since.shards.is_empty() && wanted.is_empty() {
+            return Ok(false);
+        }
+        let read = Read::Changes { since: since.clone(), wanted, from_now, unmatched: self.unmatched };
+        let mut reader = DeviceReader::new(&self.client, device, &self.query, read);
+        let mut reached: Option<Position> = None;
+        while let Some(page) = reader.page().await? {
+            for part in page.parts.into_iter().filter(|_| !from_now) {
+                let change = match part {
+                    Part::Rows(bytes) => Change::Rows(self.client.rows_of(&self.selection, bytes)?),
+                    Part::Deleted(keys) => Change::Deleted(keys.into_iter().map(Key).collect()),
+                    Part::Unmatched(keys) => Change::Unmatched(keys.into_iter().map(Key).collect()),
+                    Part::Reset(shards) => {
+                        // If their table breaks off, they have to begin anew, whichever checkpoints their owner has then.
+                        let shards = Shards(shards);
+                        for position in self.cursor.devices.values_mut() {
+                            let stays = |(shard, _): &(usize, u32)| !shards.has(Key::of_shard(*shard as u32));
+                            position.shards = Run::pack(Run::unpack(&position.shards).filter(stays));
+                        }
+                        self.send(Change::Reset(shards), Some(self.cursor.clone())).await?;
+                        continue;
+                    }
+                };
+                self.send(change, None).await?;
+            }
+            reached = page.position;
+        }
+        let reached = reached.ok_or_else(|| self.client.broken("the end of the changes"))?;
+        let has_moved_on = reached != since;
+        self.cursor.devices.insert(device.number, reached);
+        Ok(has_moved_on)
+    }
+
+    async fn send(&self, change: Change, cursor: Option<Cursor>) -> Result<(), TableError> {
+        self.to.send(Ok((change, cursor))).await.map_err(|_| Error::Closed.into())
+    }
+}

@@ -1,0 +1,198 @@
+//! Tables of actors: a [`Snapshot`] of the cluster, its [`Table`]s, and a [`Feed`] of their changes.
+//!
+//! A task reads the pages of the devices and hands them over through a short queue. So memory is bounded, and a `next` that is
+//! cancelled loses nothing.
+
+mod batches;
+mod changes;
+mod snapshot;
+
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringhold_kernels::actor::Actor;
+use ringhold_kernels::id::Key;
+use ringhold_kernels::plain::Plain;
+use ringhold_kernels::schema::Schema;
+use ringhold_table::{Filter, Rows, Selection, state_hash};
+use ringhold_wire::wire::table::{self, Device, Page, Read};
+use ringhold_wire::wire::{self, Failed};
+use tokio::time::{Instant, sleep};
+
+use super::{BACKOFF_MIN, Client, Error, Reason};
+pub use batches::{Batches, TypedRows};
+pub use changes::{Change, Changes, Shards, Start};
+pub use ringhold_wire::wire::table::{Cursor, Lacking};
+pub use snapshot::{SNAPSHOT_WITHIN, Snapshot};
+
+/// How long a node may take for a page.
+const PAGE_LIMIT: Duration = Duration::from_secs(30);
+
+/// Why a table or its changes cannot be read.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum TableError {
+    #[error(transparent)]
+    Client(#[from] Error),
+    /// The filter, the order or the columns are wrong.
+    #[error(transparent)]
+    Query(#[from] ringhold_table::Error),
+    /// The actors of these devices cannot be read now.
+    #[error("the table would lack the actors of {}", .0.iter().map(Lacking::to_string).collect::<Vec<_>>().join("; and of "))]
+    Incomplete(Vec<Lacking>),
+    #[error("{0}")]
+    Cursor(String),
+}
+
+/// An actor type that is known only by its schema.
+#[derive(Clone, Copy, Debug)]
+pub enum Untyped {}
+
+/// An actor in a table.
+pub struct ActorRow<A: Actor> {
+    pub key: Key,
+    /// How many messages it has handled, and how many of them ended in a fault.
+    pub handled: u64,
+    pub faults: u32,
+    pub state: Box<A::State>,
+}
+
+/// Which actors of the type `A` to read, and what of them: a [`Table`] or a [`Feed`]. Its texts are checked when it is read.
+#[must_use]
+pub struct Query<A, From> {
+    from: From,
+    schema: Arc<Schema>,
+    query: table::Query,
+    order: Option<String>,
+    limit: u64,
+    unmatched: bool,
+    actor: PhantomData<fn() -> A>,
+}
+
+/// The actors of one type in a [`Snapshot`].
+pub type Table<A> = Query<A, Snapshot>;
+/// The changes of the actors of one type.
+pub type Feed<A> = Query<A, Client>;
+
+impl<A, From: Clone> Clone for Query<A, From> {
+    fn clone(&self) -> Self {
+        let (from, schema, query) = (self.from.clone(), self.schema.clone(), self.query.clone());
+        Query { from, schema, query, order: self.order.clone(), ..*self }
+    }
+}
+
+impl<A, From> Query<A, From> {
+    fn new(from: From, schema: Schema) -> Self {
+        let (type_id, state_hash) = (schema.type_id(), state_hash(&schema.state));
+        let query = table::Query { type_id, state_hash, tenant: None, filter: None, columns: None };
+        Query {
+            from,
+            schema: Arc::new(schema),
+            query,
+            order: None,
+            limit: u64::MAX,
+            unmatched: false,
+            actor: PhantomData,
+        }
+    }
+
+    /// Selects the actors that match a filter such as `balance < 0 and not closed`, in place of an earlier one.
+    pub fn filter(mut self, filter: impl Into<String>) -> Self {
+        self.query.filter = Some(filter.into());
+        self
+    }
+
+    /// Reads only these columns, such as `_name,balance`. Typed rows need them all.
+    pub fn columns(mut self, columns: impl Into<String>) -> Self {
+        self.query.columns = Some(columns.into());
+        self
+    }
+
+    /// Reads the actors of another tenant, which takes the role `operate`.
+    pub fn tenant(mut self, name: impl Into<String>) -> Self {
+        self.query.tenant = Some(name.into());
+        self
+    }
+
+    /// Checks the filter, and returns the columns.
+    fn checked(&self) -> Result<Arc<Selection>, TableError> {
+        self.query.filter.as_deref().map(|filter| Filter::parse(filter, &self.schema.state)).transpose()?;
+        Ok(Arc::new(Selection::parse(self.query.columns.as_deref(), &self.schema.state)?))
+    }
+}
+
+/// Reads the pages of one device.
+struct DeviceReader {
+    client: Client,
+    device: Device,
+    /// The request for the next page; `None` after the last.
+    next: Option<table::Request>,
+    pages: u64,
+}
+
+impl DeviceReader {
+    fn new(client: &Client, device: &Device, query: &table::Query, read: Read) -> DeviceReader {
+        let next = Some(table::Request::Read { device: device.clone(), query: query.clone(), read });
+        DeviceReader { client: client.clone(), device: device.clone(), next, pages: 0 }
+    }
+
+    /// Returns the next page. A device that cannot be read is [`TableError::Incomplete`].
+    async fn page(&mut self) -> Result<Option<Page>, TableError> {
+        let Some(request) = self.next.take() else { return Ok(None) };
+        match self.client.ask_table(request, PAGE_LIMIT).await? {
+            table::Response::Page(page) => {
+                self.pages += 1;
+                self.next =
+                    page.more.map(|reader| table::Request::More { node: self.device.node, reader, page: self.pages });
+                Ok(Some(page))
+            }
+            table::Response::Unavailable(why) => {
+                Err(TableError::Incomplete(vec![self.device.lacking(Vec::new(), why)]))
+            }
+            _ => Err(self.client.broken("a page")),
+        }
+    }
+}
+
+impl Client {
+    /// Sends a request, and again if its connection ends, as one does whenever shards leave its node, or if the node has too many.
+    async fn ask_table(&self, request: table::Request, limit: Duration) -> Result<table::Response, Error> {
+        let began = Instant::now();
+        loop {
+            let error = match self.request(wire::Request::Table(request.clone()), limit).await {
+                Ok(wire::Response::Table(response)) => return Ok(response),
+                Ok(other) => return Err(self.strange(&other)),
+                Err(error) => error,
+            };
+            if began.elapsed() >= limit || !(matches!(error, Error::ConnectionLost { .. }) || is_overloaded(&error)) {
+                return Err(error);
+            }
+            sleep(BACKOFF_MIN).await;
+        }
+    }
+
+    fn broken(&self, expected: &str) -> TableError {
+        Error::Protocol { address: self.address(), detail: format!("its answer is not {expected}") }.into()
+    }
+
+    fn rows_of(&self, selection: &Arc<Selection>, bytes: Vec<u8>) -> Result<Rows, TableError> {
+        Rows::new(selection.clone(), bytes).ok_or_else(|| self.broken("rows of the table"))
+    }
+}
+
+fn is_overloaded(error: &Error) -> bool {
+    matches!(error, Error::Failed(failed) if failed.reason() == Some(Reason::Overloaded))
+}
+
+/// Converts whole rows to the actor's own type.
+fn typed<A: Actor>(rows: &Rows) -> Result<Vec<ActorRow<A>>, TableError> {
+    let failed = |text: String| TableError::from(Error::Failed(Failed::text(text)));
+    let each = |at| {
+        let row = rows.row(at).ok_or_else(|| failed("typed rows need all columns: leave out `columns`".into()))?;
+        let state = A::State::boxed(row.state);
+        let state =
+            state.ok_or_else(|| failed(format!("the state of `{}` {} is not one of its type", A::NAME, row.key)))?;
+        Ok(ActorRow { key: row.key, handled: row.handled, faults: row.faults, state })
+    };
+    (0..rows.len()).map(each).collect()
+}

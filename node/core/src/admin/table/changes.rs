@@ -1,0 +1,152 @@
+//! Reads the changes of one device since a client's position: checkpoint by checkpoint, up to the last that is committed.
+//!
+//! A position names the shards that it is for. The changes of a shard that has left since are still read, but not its removals, since
+//! the device has removed all its actors. It is then no longer in the position, and the client asks the other devices for it. The one
+//! that owns it begins with its whole table, and so does one that no longer has the position's checkpoint.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use ringhold_cluster::state::{DeviceNumber, State, ranges};
+use ringhold_storage::checkpoints::{Changes, Mark, Scan, Seen};
+use ringhold_wire::wire::table::{Device, Page, Part, Position, Run};
+use tokio::time::timeout;
+
+use super::reader::{NoPage, PAGE_BYTES, PAGE_CHUNKS, Pages};
+use super::selector::Selector;
+use super::{NO_CHECKPOINTS, Tables};
+use crate::membership::shards::ShardSet;
+
+/// How long a request waits for a checkpoint in progress. After that, nothing is new.
+const CHECKPOINT_LIMIT: Duration = Duration::from_millis(200);
+
+/// See [`Read::Changes`](ringhold_wire::wire::table::Read::Changes).
+pub(super) struct Asked {
+    pub since: Position,
+    pub wanted: Vec<Run>,
+    pub from_now: bool,
+    pub unmatched: bool,
+}
+
+pub(super) struct ChangesReader {
+    selector: Selector,
+    unmatched: bool,
+    /// Oldest first.
+    checkpoints: VecDeque<Changes>,
+    /// The shards of the client's position, and those of them that have not moved since.
+    known: ShardSet,
+    stayed: ShardSet,
+    /// The shards that begin anew, their table, and whether the client has been told.
+    reset: Option<(ShardSet, Scan, bool)>,
+    /// The position after all that.
+    position: Position,
+}
+
+impl Tables {
+    pub(super) async fn open_changes(
+        &self,
+        named: &Device,
+        selector: Selector,
+        Asked { since, wanted, from_now, unmatched }: Asked,
+    ) -> Result<ChangesReader, NoPage> {
+        let device = self.router.routes.present().find(|device| device.number == named.number);
+        let device = device.ok_or_else(|| NoPage::Unavailable("it does not run there now".into()))?;
+        if !device.checkpointing.is_on() {
+            let why = named.lacking(Vec::new(), NO_CHECKPOINTS.into());
+            return Err(NoPage::Refused(format!("no changes can be read of {why}")));
+        }
+        if let Some(why) = device.given_up() {
+            return Err(NoPage::Unavailable(format!("it was given up: {why}")));
+        }
+        let shards_of = |runs: &[Run]| Run::unpack(runs).map(|(shard, _)| shard).collect::<ShardSet>();
+        let (known, none) = (shards_of(&since.shards), ShardSet::from_iter([]));
+        let checkpoints = VecDeque::new();
+        let mut reader =
+            ChangesReader { selector, unmatched, checkpoints, known, stayed: none, reset: None, position: since };
+        // Migrations hold this too, so the checkpoint and the shards belong together.
+        let Ok(one) = timeout(CHECKPOINT_LIMIT, device.checkpointing.hold()).await else { return Ok(reader) };
+        let unavailable = |why: crate::device::checkpointer::Error| NoPage::Unavailable(why.to_string());
+        let Some(committed) = device.committed(&one).map_err(unavailable)? else {
+            device.checkpointing.hurry();
+            return Ok(reader);
+        };
+        let history = device.history(&one, &committed).map_err(unavailable)?;
+        let state = self.router.cluster.state();
+        drop(one);
+
+        let generation = |shard| generation(&state, named.number, shard).filter(|_| committed.shards.contains(shard));
+        let Position { epoch, at_us, shards } = &reader.position;
+        let stayed = Run::unpack(shards).filter(|(shard, then)| generation(*shard) == Some(*then));
+        reader.stayed = stayed.map(|(shard, _)| shard).collect();
+        let mut new: ShardSet = shards_of(&wanted).iter().filter(|shard| generation(*shard).is_some()).collect();
+        let (type_id, until) = (reader.selector.type_id, committed.chain.mark());
+        match history.changes(type_id, Mark { epoch: *epoch, at_us: *at_us }, until) {
+            Some(checkpoints) if !reader.known.is_empty() => reader.checkpoints = checkpoints.into(),
+            _ => new = new.or(&reader.stayed),
+        }
+        let shards = Run::pack(new.or(&reader.stayed).iter().filter_map(|shard| Some((shard, generation(shard)?))));
+        reader.position = Position { epoch: until.epoch, at_us: until.at_us, shards };
+        if !new.is_empty() && !from_now {
+            reader.reset = Some((new, committed.chain.scan(type_id), false));
+        }
+        self.sessions.keep_history(named.number, history);
+        Ok(reader)
+    }
+}
+
+/// Returns a number that changes when a shard moves, and not when its device fails over. `None` if the device does not own it.
+fn generation(state: &State, device: DeviceNumber, shard: usize) -> Option<u32> {
+    let shard = state.shards.get(shard).filter(|shard| shard.owner == Some(device))?;
+    Some(shard.term.wrapping_sub(state.devices.get(&device)?.term) as u32)
+}
+
+impl Pages for ChangesReader {
+    fn fill(&mut self, page: &mut Page) -> Result<bool, NoPage> {
+        let ChangesReader { selector, unmatched, checkpoints, known, stayed, reset, position } = self;
+        let mut bytes = 0;
+        for _ in 0..PAGE_CHUNKS {
+            // A checkpoint has each actor once, so the order among these three does not matter.
+            let (mut rows, mut deleted, mut others) = (Vec::new(), Vec::new(), Vec::new());
+            if let Some(checkpoint) = checkpoints.front_mut() {
+                let is_more = checkpoint.step(|seen| match seen {
+                    Seen::Removed(key) => deleted.extend(stayed.has(key).then_some(key.0)),
+                    Seen::Actor { key, .. } if known.has(key) => {
+                        let matches = selector.select(seen, |row, selection| selection.pack(row, &mut rows));
+                        others.extend((!matches && *unmatched).then_some(key.0));
+                    }
+                    Seen::Actor { .. } => {}
+                })?;
+                if !is_more {
+                    checkpoints.pop_front();
+                }
+            } else if let Some((shards, scan, is_told)) = reset {
+                if !std::mem::replace(is_told, true) {
+                    page.parts.push(Part::Reset(ranges(shards.iter().map(|shard| shard as u32))));
+                }
+                let is_more = scan.step(|seen| {
+                    if shards.has(seen.key()) {
+                        selector.select(seen, |row, selection| selection.pack(row, &mut rows));
+                    }
+                })?;
+                if !is_more {
+                    *reset = None;
+                }
+            } else {
+                page.position = Some(position.clone());
+                return Ok(false);
+            }
+            selector.check()?;
+            bytes += rows.len() + 8 * (deleted.len() + others.len());
+            match page.parts.last_mut() {
+                Some(Part::Rows(before)) => before.extend(rows),
+                _ => page.parts.extend((!rows.is_empty()).then_some(Part::Rows(rows))),
+            }
+            page.parts.extend((!deleted.is_empty()).then_some(Part::Deleted(deleted)));
+            page.parts.extend((!others.is_empty()).then_some(Part::Unmatched(others)));
+            if bytes >= PAGE_BYTES {
+                break;
+            }
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,63 @@
+//! What is read page by page. The last page is kept, because its answer may be lost with the client's connection.
+
+use ringhold_storage::checkpoints;
+use ringhold_wire::wire::table::Page;
+
+/// A page ends once it has this many bytes, or once this many chunks of 32 KiB were read for it.
+pub(super) const PAGE_BYTES: usize = 256 << 10;
+pub(super) const PAGE_CHUNKS: usize = 256;
+
+/// A source of pages, which may wait for the disk.
+pub(super) trait Pages: Send {
+    /// Fills the next page. Returns whether there are more.
+    fn fill(&mut self, page: &mut Page) -> Result<bool, NoPage>;
+}
+
+/// Why there is no page.
+#[derive(Clone)]
+pub(super) enum NoPage {
+    /// Reading again is of no use.
+    Refused(String),
+    Unavailable(String),
+}
+
+impl From<checkpoints::Error> for NoPage {
+    fn from(error: checkpoints::Error) -> NoPage {
+        NoPage::Unavailable(error.to_string())
+    }
+}
+
+pub(super) struct Reader {
+    id: u64,
+    /// `None` after the last page, and after a failure.
+    pages: Option<Box<dyn Pages>>,
+    /// With its number.
+    last: Option<(u64, Result<Page, NoPage>)>,
+}
+
+impl Reader {
+    pub fn new(id: u64, pages: Box<dyn Pages>) -> Reader {
+        Reader { id, pages: Some(pages), last: None }
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.pages.is_none()
+    }
+
+    /// Returns the next page, or the last one again.
+    pub fn page(&mut self, number: u64) -> Result<Page, NoPage> {
+        let next = match &self.last {
+            Some((last, page)) if *last == number => return page.clone(),
+            last => last.as_ref().map_or(0, |(last, _)| last + 1),
+        };
+        let Some(mut pages) = self.pages.take_if(|_| number == next) else {
+            return Err(NoPage::Refused(format!("page {number} is not the next")));
+        };
+        let mut page = Page::default();
+        let read = pages.fill(&mut page).map(|has_more| {
+            self.pages = has_more.then_some(pages);
+            Page { more: has_more.then_some(self.id), ..page }
+        });
+        self.last.insert((number, read)).1.clone()
+    }
+}

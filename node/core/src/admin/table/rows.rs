@@ -1,0 +1,169 @@
+//! Reads the table of one device: counts its rows, or returns them as they are stored, or sorted.
+//!
+//! Sorting keeps only the first rows that fit into [`SORTED_BYTES`]. If more are wanted, the checkpoint is read again for the next ones.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use ringhold_storage::checkpoints::Scan;
+use ringhold_table::Order;
+use ringhold_wire::wire::table::{Page, Part};
+
+use super::reader::{NoPage, PAGE_BYTES, PAGE_CHUNKS, Pages};
+use super::selector::Selector;
+use crate::device::snapshot::Committed;
+
+/// The rows that one reading sorts; half as many again are gathered before the surplus is dropped.
+const SORTED_BYTES: usize = 16 << 20;
+/// What a row takes there beside its bytes.
+const ENTRY_BYTES: usize = 32;
+
+pub(super) struct TableReader {
+    of: Arc<Committed>,
+    selector: Selector,
+    scan: Scan,
+    /// How many more rows may be returned; `None` if they are only counted.
+    left: Option<u64>,
+    matched: u64,
+    sorting: Option<Sorting>,
+}
+
+/// Entries are a sort key and a row.
+struct Sorting {
+    order: Order,
+    first: First,
+    /// The result of the last reading, as far as it has not been returned.
+    sorted: VecDeque<Box<[u8]>>,
+    /// The last entry of the readings so far.
+    after: Option<Box<[u8]>>,
+    /// Whether there may be entries after it.
+    has_more: bool,
+}
+
+/// Keeps the smallest of the entries that it is offered.
+struct First {
+    most: usize,
+    entries: Vec<Box<[u8]>>,
+    /// An entry that is too large already.
+    bound: Option<Box<[u8]>>,
+}
+
+impl TableReader {
+    pub fn counting(of: Arc<Committed>, selector: Selector) -> TableReader {
+        TableReader { scan: of.chain.scan(selector.type_id), of, selector, left: None, matched: 0, sorting: None }
+    }
+
+    /// # Errors
+    /// What is wrong with the order.
+    pub fn new(of: Arc<Committed>, selector: Selector, order: Option<&str>, limit: u64) -> Result<TableReader, String> {
+        let order = order.map(|text| Order::parse(text, &selector.actor_type().schema.state));
+        let sorting = order.transpose().map_err(|why| why.to_string())?.map(|order| {
+            let fit = SORTED_BYTES / (order.key_bytes() + selector.selection.row_bytes() + ENTRY_BYTES);
+            let first = First { most: limit.min(fit as u64).max(1) as usize, entries: Vec::new(), bound: None };
+            Sorting { order, first, sorted: VecDeque::new(), after: None, has_more: true }
+        });
+        Ok(TableReader { left: Some(limit), sorting, ..TableReader::counting(of, selector) })
+    }
+
+    fn fill_unsorted(&mut self, rows: &mut Vec<u8>) -> Result<bool, NoPage> {
+        let TableReader { of, selector, scan, left, matched, .. } = self;
+        for _ in 0..PAGE_CHUNKS {
+            let is_more = scan.step(|seen| {
+                if *left != Some(0) && of.shards.has(seen.key()) {
+                    *matched += u64::from(selector.select(seen, |row, selection| {
+                        if let Some(left) = left {
+                            *left -= 1;
+                            selection.pack(row, rows);
+                        }
+                    }));
+                }
+            })?;
+            if !is_more || *left == Some(0) {
+                return Ok(false);
+            }
+            if rows.len() >= PAGE_BYTES {
+                break;
+            }
+        }
+        Ok(true)
+    }
+
+    fn fill_sorted(&mut self, rows: &mut Vec<u8>) -> Result<bool, NoPage> {
+        let TableReader { of, selector, scan, left: Some(left), matched, sorting: Some(sorting) } = self else {
+            return Ok(false);
+        };
+        let Sorting { order, first, sorted, after, has_more } = sorting;
+        let mut entry = Vec::new();
+        for _ in 0..PAGE_CHUNKS {
+            if !sorted.is_empty() || !*has_more {
+                break;
+            }
+            let is_more = scan.step(|seen| {
+                let matches = of.shards.has(seen.key())
+                    && selector.select(seen, |row, selection| {
+                        entry.clear();
+                        order.push_key(row, &mut entry);
+                        // Keys are unique, so they alone decide.
+                        if after.as_ref().is_none_or(|after| entry[..] > after[..]) && first.takes(&entry) {
+                            selection.pack(row, &mut entry);
+                            first.push(&entry);
+                        }
+                    });
+                *matched += u64::from(matches && after.is_none());
+            })?;
+            if !is_more {
+                (*sorted, *has_more) = first.take();
+                (*after, *scan) = (sorted.back().cloned(), of.chain.scan(selector.type_id));
+            }
+        }
+        while *left > 0
+            && rows.len() < PAGE_BYTES
+            && let Some(entry) = sorted.pop_front()
+        {
+            rows.extend_from_slice(&entry);
+            *left -= 1;
+        }
+        let is_counted = after.is_some() || !*has_more;
+        Ok(!is_counted || *left > 0 && (*has_more || !sorted.is_empty()))
+    }
+}
+
+impl Pages for TableReader {
+    fn fill(&mut self, page: &mut Page) -> Result<bool, NoPage> {
+        let mut rows = Vec::new();
+        let has_more =
+            if self.sorting.is_some() { self.fill_sorted(&mut rows) } else { self.fill_unsorted(&mut rows) }?;
+        self.selector.check()?;
+        page.matched = self.matched;
+        page.parts.extend((!rows.is_empty()).then_some(Part::Rows(rows)));
+        Ok(has_more)
+    }
+}
+
+impl First {
+    /// Returns whether an entry with this key may be among the smallest.
+    fn takes(&self, key: &[u8]) -> bool {
+        self.bound.as_ref().is_none_or(|bound| key < &bound[..])
+    }
+
+    fn push(&mut self, entry: &[u8]) {
+        self.entries.push(entry.into());
+        if self.entries.len() > self.most + self.most / 2 {
+            self.drop_surplus();
+        }
+    }
+
+    fn drop_surplus(&mut self) {
+        if self.entries.len() > self.most {
+            self.entries.select_nth_unstable(self.most);
+            self.bound = self.entries.drain(self.most..).next();
+        }
+    }
+
+    /// Returns the smallest entries in order, and whether there were others. It is empty afterwards.
+    fn take(&mut self) -> (VecDeque<Box<[u8]>>, bool) {
+        self.drop_surplus();
+        self.entries.sort_unstable();
+        (std::mem::take(&mut self.entries).into(), self.bound.take().is_some())
+    }
+}

@@ -1,0 +1,89 @@
+//! A client's query, checked against the node's actor type.
+
+use std::sync::Arc;
+
+use ringhold_kernels::id::TypeId;
+use ringhold_kernels::registry::{ActorType, Registry};
+use ringhold_storage::checkpoints::Seen;
+use ringhold_table::{Filter, Row, Selection, state_hash};
+use ringhold_wire::wire::table::Query;
+
+use super::reader::NoPage;
+
+/// Which actors are wanted, and what of them.
+pub(super) struct Selector {
+    /// With its tenant's mark.
+    pub type_id: TypeId,
+    pub selection: Selection,
+    filter: Option<Filter>,
+    registry: Arc<Registry>,
+    /// The present layout of the type, and the size of its state.
+    layout_hash: u64,
+    state_bytes: usize,
+    /// Why the first actor that could not be converted could not.
+    failure: Option<String>,
+}
+
+impl Selector {
+    /// # Errors
+    /// What is wrong with the query, for people. `node` is the name of this node.
+    pub fn new(query: &Query, registry: &Arc<Registry>, node: &str) -> Result<Selector, String> {
+        let of = registry.get(query.type_id).ok_or_else(|| format!("node `{node}` does not have this actor type"))?;
+        let state = &of.schema.state;
+        if state_hash(state) != query.state_hash {
+            return Err(format!(
+                "on node `{node}` the state of `{}` has another layout (version {}) than the one that was asked for: a table \
+                 needs the same on all nodes and in the program that reads it. Finish the upgrade, and try again",
+                of.schema.name, of.version
+            ));
+        }
+        let filter = query.filter.as_deref().map(|text| Filter::parse(text, state));
+        Ok(Selector {
+            type_id: query.type_id,
+            filter: filter.transpose().map_err(|why| why.to_string())?,
+            selection: Selection::parse(query.columns.as_deref(), state).map_err(|why| why.to_string())?,
+            registry: registry.clone(),
+            layout_hash: of.layout_hash,
+            state_bytes: of.state_bytes,
+            failure: None,
+        })
+    }
+
+    pub fn actor_type(&self) -> &ActorType {
+        self.registry.get(self.type_id).expect("it was there when the query was checked")
+    }
+
+    /// Calls `then` with an actor's row, in the present layout, if it matches. Returns whether it does.
+    #[inline]
+    pub fn select(&mut self, seen: Seen<'_>, then: impl FnOnce(&Row<'_>, &Selection)) -> bool {
+        let Seen::Actor { key, handled, faults, mut state, layout_hash } = seen else { return false };
+        let converted;
+        if layout_hash != self.layout_hash || state.len() != self.state_bytes {
+            converted = self.convert(state, layout_hash);
+            match &converted {
+                Ok(present) => state = present,
+                Err(why) => {
+                    self.failure.get_or_insert_with(|| format!("actor {key} cannot be read: {why}"));
+                    return false;
+                }
+            }
+        }
+        let row = Row { key, handled, faults, state };
+        let matches = self.filter.as_ref().is_none_or(|filter| filter.matches(&row));
+        if matches {
+            then(&row, &self.selection);
+        }
+        matches
+    }
+
+    #[cold]
+    fn convert(&self, state: &[u8], layout_hash: u64) -> Result<Vec<u8>, String> {
+        let version = self.actor_type().former(layout_hash).ok_or("its layout is no version of its type")?;
+        version.state(state).map_err(|why| why.to_string())
+    }
+
+    /// Fails if an actor was left out because it could not be converted.
+    pub fn check(&mut self) -> Result<(), NoPage> {
+        self.failure.take().map_or(Ok(()), |why| Err(NoPage::Refused(why)))
+    }
+}

@@ -1,0 +1,73 @@
+//! A device's part in tables: a checkpoint that is cut at one moment with those of other devices, and the last one that is committed.
+
+use ringhold_cluster::failpoint;
+use ringhold_storage::checkpoints::{Chain, History};
+use tokio::sync::{OwnedMutexGuard, oneshot};
+
+use super::checkpointer::Error;
+use super::quiesce::Holding;
+use super::{Device, Outlet};
+use crate::membership::shards::ShardSet;
+use crate::runtime::failpoint::Failpoint;
+
+/// A committed checkpoint of a device.
+pub(crate) struct Committed {
+    pub chain: Chain,
+    /// The shards that the device owns. The checkpoint may also have old actors of others.
+    pub shards: ShardSet,
+}
+
+impl Device {
+    /// Makes a checkpoint, and lets nothing leave the device from before its cut until `flow` resolves. Calls `is_cut` in between.
+    /// `_one` is the guard of [`Checkpointing::hold`](super::Checkpointing::hold).
+    pub(crate) async fn checkpoint_in_step(
+        &self,
+        _one: &OwnedMutexGuard<()>,
+        outlet: &dyn Outlet,
+        is_cut: impl FnOnce() + Send + 'static,
+        flow: impl Future<Output = ()>,
+    ) -> Result<(), Error> {
+        {
+            let mut gateway = self.gateway.lock();
+            if gateway.journal.holds_to_end() {
+                return Err(Error::HostEnded);
+            }
+            let mut holds = true;
+            failpoint!(Failpoint::CutsApart => holds = false);
+            if holds {
+                gateway.journal.hold_all();
+            }
+        }
+        let (holding, (released, is_released)) = (Holding { device: self, outlet }, oneshot::channel::<()>());
+        let release = async {
+            flow.await;
+            drop((holding, released));
+        };
+        // What is still held when the cut is closed would wait for the disk, and later output would overtake it.
+        let at_cut = Box::pin(async {
+            is_cut();
+            let _ = is_released.await;
+        });
+        let made = self.checkpointing.required().checkpoint_with(self, outlet, None, Some(at_cut));
+        tokio::join!(biased; release, made).1
+    }
+
+    /// Pins the last checkpoint that is committed. Returns `None` if it lacks shards that have just arrived.
+    pub(crate) fn committed(&self, _one: &OwnedMutexGuard<()>) -> Result<Option<Committed>, Error> {
+        let checkpointer = self.checkpointing.required();
+        let (epoch, shards) = {
+            let gateway = self.gateway.lock();
+            if gateway.adoptions.missing_after().is_some() {
+                return Ok(None);
+            }
+            (gateway.journal.epoch(), self.shards.owned_by(self.index))
+        };
+        Ok(Some(Committed { chain: checkpointer.options.store.chain_of(&checkpointer.stored_as, epoch)?, shards }))
+    }
+
+    /// Returns the history of the device's checkpoints, which has the one that is committed.
+    pub(crate) fn history(&self, _one: &OwnedMutexGuard<()>, committed: &Committed) -> Result<History, Error> {
+        let checkpointer = self.checkpointing.required();
+        Ok(checkpointer.options.store.history(&checkpointer.stored_as, committed.chain.mark())?)
+    }
+}
