@@ -56,6 +56,8 @@ impl DeviceHost for RingHost {
 
     fn start(&mut self, segment: &Arc<Segment>) -> io::Result<Option<u32>> {
         let plan = Plan::divide(BYTES, THREADS, &self.registry, segment.shape());
+        let table_bytes = plan.table_bytes(segment.shape().workers);
+        segment.kernel().table_bytes_max.store(table_bytes, std::sync::atomic::Ordering::Relaxed);
         let source = ring_kernel::source(&self.registry, segment.shape(), &plan).map_err(io::Error::other)?;
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
         let program = Program::compile(&source, &[], folder).map_err(io::Error::other)?;

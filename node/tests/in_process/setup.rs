@@ -15,6 +15,7 @@ use ringhold_cluster::state::Command;
 use ringhold_storage::blocks::{self, Blocks, InMemory};
 use ringhold_storage::checkpoints::{self, Checkpoints};
 use ringhold_storage::dead_letters::{self, DeadLetters};
+use ringhold_storage::folder::DataFolder;
 use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::tls::{Authority, Identity, Role};
@@ -44,6 +45,8 @@ pub struct Setup {
     /// `None` for a node that makes no checkpoints.
     pub checkpoints: Option<Arc<dyn Blocks>>,
     pub letters: Arc<dyn DeadLetters>,
+    /// Where the node writes its audit log; `None` for nowhere.
+    pub folder: Option<std::path::PathBuf>,
     id: u8,
     identity: Identity,
     log: Arc<InMemory>,
@@ -62,6 +65,7 @@ impl Setup {
             jobs: Arc::new(Blocking),
             checkpoints: Some(Arc::new(InMemory::default())),
             letters: Arc::new(dead_letters::InMemory::new(10_000)),
+            folder: None,
             id,
             identity: authority.identity(Role::Node, &RealNetwork).unwrap(),
             log: Arc::default(),
@@ -77,7 +81,7 @@ impl Setup {
             checkpoints: self.checkpoints.clone().map(open),
             jobs: self.jobs.clone(),
             control: Arc::new(RaftLog::open(self.log.clone(), Path::new("in memory")).unwrap()),
-            folder: None,
+            folder: self.folder.as_ref().map(|path| DataFolder::open(path, || [self.id; 16]).unwrap()),
         };
         let environment = Environment { network: self.network.clone(), devices: self.devices.clone(), storage };
         // Boxed, so that this large future is not a part of every test's own.

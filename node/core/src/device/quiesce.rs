@@ -8,6 +8,8 @@
 //! Nothing is parked in such workers: what they had sent to the shards, and had not left them, is in the checkpoint, and comes
 //! back behind what arrives (`read` in `restore.rs`).
 //!
+//! An [edit](super::edit) quiesces a device of any kind in the same way, to start it from an amended checkpoint.
+//!
 //! A migration prevents other checkpoints while it lasts (`Checkpointing::hold`). A device that is still quiesced after that
 //! resumes by itself, so it is never quiesced for ever.
 
@@ -28,10 +30,40 @@ use super::{Device, Outlet};
 /// How often to check whether the device is quiesced, or runs again.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-/// Whether a device is quiesced while its shards move. A migration asks for each change, and the supervision carries it out.
+/// What the status of a device says while it is quiesced for an edit.
+pub(crate) const QUIESCED_FOR_EDIT: &str = "it is quiesced while actors are imported or deleted";
+
+/// Why a device is quiesced.
+#[derive(Clone, Copy, Default)]
+pub(super) enum QuiesceCause {
+    #[default]
+    Move,
+    Edit,
+}
+
+impl QuiesceCause {
+    /// Returns one of the [`START_REASONS`](super::START_REASONS), for the next host.
+    pub fn start_reason(self) -> &'static str {
+        match self {
+            QuiesceCause::Move => "shards_moved",
+            QuiesceCause::Edit => "actors_edited",
+        }
+    }
+
+    /// Returns what the device's status says.
+    pub fn detail(self) -> &'static str {
+        match self {
+            QuiesceCause::Move => "it is quiesced while shards move",
+            QuiesceCause::Edit => QUIESCED_FOR_EDIT,
+        }
+    }
+}
+
+/// Whether a device is quiesced. A migration or an edit asks for each change, and the supervision carries it out.
 #[derive(Default)]
 pub(super) struct Quiescence {
     phase: Mutex<Phase>,
+    cause: Mutex<QuiesceCause>,
     changed: Notify,
 }
 
@@ -74,6 +106,11 @@ impl Quiescence {
         }
     }
 
+    /// Returns why the device is quiesced, or was the last time.
+    pub fn cause(&self) -> QuiesceCause {
+        *self.cause.lock()
+    }
+
     /// Records that the host has ended as requested. The caller has locked the gateway.
     pub fn mark_quiesced(&self) {
         *self.phase.lock() = Phase::Quiesced;
@@ -97,9 +134,9 @@ impl Quiescence {
 }
 
 /// Holds the output of the device until this is dropped.
-struct Holding<'a> {
-    device: &'a Device,
-    outlet: &'a dyn Outlet,
+pub(super) struct Holding<'a> {
+    pub device: &'a Device,
+    pub outlet: &'a dyn Outlet,
 }
 
 impl Drop for Holding<'_> {
@@ -118,7 +155,7 @@ impl Device {
         outlet.carry(self, &mut out);
     }
 
-    /// Whether the device has no host, or one that is not up yet, only because its shards move.
+    /// Whether the device has no host, or one that is not up yet, only because its shards move or its actors are edited.
     pub(crate) fn is_quiesced(&self) -> bool {
         matches!(*self.quiescence.phase.lock(), Phase::Quiesced | Phase::Resuming)
     }
@@ -172,6 +209,18 @@ impl Device {
         let mut cut = Switch::new(switch.owners.clone());
         cut.leaving = switch.leaving.take();
         checkpointer.checkpoint(self, outlet, Some(&mut cut)).await?;
+        self.end_host(QuiesceCause::Move).await?;
+        drop(holding);
+        (switch.left, switch.done) = (cut.left, true);
+        Ok(())
+    }
+
+    /// Ends the host, whose output since the last checkpoint is held. The caller holds all other checkpoints.
+    ///
+    /// # Errors
+    /// If the device has ended for good.
+    pub(super) async fn end_host(&self, cause: QuiesceCause) -> Result<(), Error> {
+        *self.quiescence.cause.lock() = cause;
         *self.quiescence.phase.lock() = Phase::Requested;
         self.quiescence.changed.notify_one();
         loop {
@@ -179,33 +228,25 @@ impl Device {
                 let gateway = self.gateway.lock();
                 let mut phase = self.quiescence.phase.lock();
                 if *phase == Phase::Quiesced {
-                    break;
+                    return Ok(());
                 }
                 if self.lifecycle.has_ended() {
                     *phase = Phase::No;
                     return Err(Error::HostEnded);
                 }
                 if !gateway.has_host() {
-                    // It has ended by itself. The next one starts from this checkpoint, once the migration is over.
+                    // It has ended by itself. The next one starts from this checkpoint, once the caller lets it.
                     *phase = Phase::No;
-                    break;
+                    return Ok(());
                 }
             }
             sleep(LOOK_EVERY).await;
         }
-        drop(holding);
-        (switch.left, switch.done) = (cut.left, true);
-        Ok(())
     }
 
-    /// Starts the next host, and waits until it is up.
-    ///
-    /// # Errors
-    /// If that host has ended before. The one after it starts in the same way.
-    async fn resume_host(&self, outlet: &dyn Outlet, switch: &mut Switch) -> Result<(), Error> {
+    /// Starts the next host after [`Device::end_host`], and waits until it is up or has ended.
+    pub(super) async fn start_next_host(&self) {
         {
-            let mut gateway = self.gateway.lock();
-            gateway.link().set_owners(switch.owners.clone());
             let mut phase = self.quiescence.phase.lock();
             if *phase == Phase::Quiesced {
                 *phase = Phase::Resuming;
@@ -215,6 +256,15 @@ impl Device {
         while self.is_quiesced() && !self.lifecycle.has_ended() {
             sleep(LOOK_EVERY).await;
         }
+    }
+
+    /// Starts the next host, and waits until it is up.
+    ///
+    /// # Errors
+    /// If that host has ended before. The one after it starts in the same way.
+    async fn resume_host(&self, outlet: &dyn Outlet, switch: &mut Switch) -> Result<(), Error> {
+        self.gateway.lock().link().set_owners(switch.owners.clone());
+        self.start_next_host().await;
         if !self.has_running_host() {
             return Err(Error::HostEnded);
         }

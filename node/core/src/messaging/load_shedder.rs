@@ -22,6 +22,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 pub struct LoadShedder {
     level: AtomicU8,
     now: Mutex<Pressure>,
+    memory_left: Mutex<Option<u64>>,
     sessions: AtomicU64,
     tells: AtomicU64,
     asks: AtomicU64,
@@ -30,6 +31,11 @@ pub struct LoadShedder {
 impl LoadShedder {
     pub fn level(&self) -> Level {
         Level::from_u8(self.level.load(Relaxed))
+    }
+
+    /// Returns how many more bytes of memory the node may use before it sheds load; `None` if it has no limit.
+    pub(crate) fn memory_left(&self) -> Option<u64> {
+        *self.memory_left.lock()
     }
 
     /// Returns a message from outside as it may be admitted at this level, or why it is refused.
@@ -99,6 +105,8 @@ pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>) {
     loop {
         let hosts = router.devices().iter().filter_map(|device| device.running_pid());
         let memory = memory_max.map(|max| max.without_empty_node(memory::in_use(hosts)));
+        let sheds_from = |max: Limit| max.bytes / 100 * Level::Sessions.begins_at_percent();
+        *router.shedder.memory_left.lock() = memory.map(|(used, max)| sheds_from(max).saturating_sub(used));
         for device in router.routes.present() {
             if let Some(used_percent) = device.memory_percent() {
                 device.gateway.lock().watch_memory(used_percent);

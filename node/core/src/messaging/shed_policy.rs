@@ -46,7 +46,7 @@ impl Level {
     }
 
     /// Returns the pressure at which the level begins.
-    const fn begins_at_percent(self) -> u64 {
+    pub(super) const fn begins_at_percent(self) -> u64 {
         match self {
             Level::Nothing => 0,
             Level::Sessions => 80,

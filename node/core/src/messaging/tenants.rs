@@ -177,7 +177,7 @@ impl Rate {
 }
 
 /// Returns the part of a quota that belongs to so many shards.
-fn part(quota: Option<u64>, shards: usize) -> u64 {
+pub(crate) fn part(quota: Option<u64>, shards: usize) -> u64 {
     quota.map_or(u64::MAX, |all| (u128::from(all) * shards as u128).div_ceil(SHARDS as u128) as u64)
 }
 

@@ -168,6 +168,9 @@ impl Requests for Script {
             Request::Devices => Response::Devices(vec![device]),
             Request::Latencies => Response::Latencies(Latencies::default()),
             Request::LogLevel { level } => Response::LogLevel(level),
+            Request::Tenancy | Request::Table(_) | Request::Edit(_) => {
+                Response::Failed(Failed::text("the node has no tables"))
+            }
             Request::TenantUse => Response::TenantUse(Vec::new()),
             Request::ActorTypes => Response::ActorTypes(schemas().map(actor_type).into()),
             Request::Inspect { type_id, key: k } if Key::from(k) == key("alice") => {

@@ -151,6 +151,12 @@ impl Journal {
         self.retention.epoch
     }
 
+    /// Makes an amendment of the last checkpoint the one that the next host starts from. The present host must end before its next
+    /// cut.
+    pub fn continue_from(&mut self, epoch: u64) {
+        self.retention.epoch = epoch;
+    }
+
     /// Pushes a message into a ring and retains it. The ring counts as full while earlier messages wait to be replayed.
     #[inline]
     pub(super) fn push(

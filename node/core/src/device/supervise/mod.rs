@@ -69,7 +69,7 @@ enum HostEvent {
     /// The host on trial has ended.
     Tried(Over),
     Request(Request),
-    /// The device must quiesce, because its shards move.
+    /// The device must quiesce, because its shards move or its actors are edited.
     Quiesce,
 }
 
@@ -267,7 +267,10 @@ impl Supervision {
     async fn quiesce(&mut self) {
         let device = self.device.clone();
         let backend = &mut self.backends[self.breakers.current()];
-        end(backend, || _ = device.leave()).await;
+        match backend.limits.can_be_killed {
+            true => end(backend, || _ = device.leave()).await,
+            false => end_threads(&device, backend, &self.failure).await,
+        }
         let mut out = Outcome::default();
         {
             let _carry = device.pump.hold();
@@ -278,9 +281,9 @@ impl Supervision {
             self.outlet.carry(&device, &mut out);
         }
         self.abandon_trial().await;
-        self.next_start = "shards_moved";
+        self.next_start = device.quiescence.cause().start_reason();
         self.supervisor.mark_quiesced();
-        tracing::info!(device = device.name, "device is quiesced while shards move");
+        tracing::info!(device = device.name, "the host has ended: {}", device.quiescence.cause().detail());
     }
 
     /// Polls the host.
@@ -533,7 +536,7 @@ impl Supervision {
             self.ended_how = detail;
         }
         report.detail = match self.device.is_quiesced() {
-            true => "it is quiesced while shards move".into(),
+            true => self.device.quiescence.cause().detail().into(),
             false => self.ended_how.clone(),
         };
     }
@@ -550,6 +553,19 @@ async fn end(backend: &mut Backend, ask: impl FnOnce()) {
     }
     backend.host.kill();
     backend.host.over().await;
+}
+
+/// Ends a host that cannot be killed. A handler that does not return fails the node, as it does at any other time.
+async fn end_threads(device: &Device, backend: &mut Backend, failure: &NodeFailure) {
+    device.gateway.lock().link().stop_at_once();
+    let Limits { stalled_after, deadlines, start_timeout, .. } = &backend.limits;
+    let limit = *deadlines.values().fold(stalled_after, Ord::max) + *start_timeout;
+    if timeout(limit, backend.host.over()).await.is_err() {
+        let (name, hands) = (&device.name, device.describe(&device.gateway.lock().hands()));
+        failure
+            .fail(format!("device `{name}` is stuck: its threads have not ended within {} s{hands}", limit.as_secs()));
+        backend.host.over().await;
+    }
 }
 
 /// Sends the host of this term its initial state, if the device makes checkpoints. A task of its own does that, and ends once all

@@ -143,6 +143,10 @@ fn device(status: &DeviceStatus, memory: Option<u64>) -> DeviceHealth {
             (DeviceVerdict::Degraded, format!("it runs on {}; {} {how}: {}", status.backend, own.name, own.why))
         }
         (DeviceState::Starting, _) => (DeviceVerdict::Down, because("it is starting")),
+        // Its messages wait. A client that may edit actors must not be able to take the node out of service.
+        (DeviceState::Restarting, _) if status.detail == crate::device::quiesce::QUIESCED_FOR_EDIT => {
+            (DeviceVerdict::Degraded, status.detail.clone())
+        }
         (DeviceState::Restarting, _) => (DeviceVerdict::Down, because("it is being restarted")),
         (DeviceState::Stalled, _) => (DeviceVerdict::Down, because("it is stalled")),
         (DeviceState::Stopping, _) => (DeviceVerdict::Down, because("it is stopping")),

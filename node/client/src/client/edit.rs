@@ -1,0 +1,322 @@
+//! Imports actors into a running cluster, and deletes those that match a filter.
+//!
+//! Each device that has something to change pauses once for a deletion, and once for each batch of an import. Its messages wait
+//! meanwhile, and none is lost. An edit is atomic on each device and not across devices: after a failure, repeat it.
+
+use std::fmt;
+use std::time::Duration;
+
+use ringhold_kernels::carry::differences;
+use ringhold_kernels::schema::Schema;
+use ringhold_table::{Filter, Row, state_hash};
+use ringhold_wire::wire::{
+    EDIT_WORK_LIMIT, EditOutcome, EditRequest, EditResponse, EditScope, EditStep, Failed, IMPORT_PIECE_BYTES, Request,
+    Response,
+};
+pub use ringhold_wire::wire::{Edited, Existing};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::{Client, Error, TableError};
+
+/// How long an import waits for unavailable shards, unless its options say otherwise.
+const IMPORT_LIMIT: Duration = Duration::from_secs(60);
+/// How many pieces of a batch are in flight at a time. The client's other requests need streams too.
+const PIECES_IN_FLIGHT: usize = 8;
+/// How much longer than the node the client waits, so that it learns why the node gave up.
+const GRACE: Duration = Duration::from_secs(10);
+/// The pause before a deletion or a batch is sent again.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How much of [`ImportOptions::source`] is sent.
+const SOURCE_CHARS_MAX: usize = 1_024;
+
+/// How rows are imported.
+#[derive(Clone, Debug)]
+pub struct ImportOptions {
+    /// The tenant whose actors they become; `None` for that of the client. Another one needs the role `operate`.
+    pub tenant: Option<String>,
+    pub existing: Existing,
+    /// Where the rows are from, for the audit log.
+    pub source: String,
+    /// How long each batch waits for nodes and shards that are unavailable.
+    pub limit: Duration,
+}
+
+impl Default for ImportOptions {
+    fn default() -> ImportOptions {
+        ImportOptions { tenant: None, existing: Existing::Keep, source: String::new(), limit: IMPORT_LIMIT }
+    }
+}
+
+/// Why an import or a deletion is incomplete.
+#[derive(Debug)]
+pub struct EditError {
+    /// What is known to be done, and durable. A node that did not answer may have done more.
+    pub done: Edited,
+    pub cause: TableError,
+}
+
+impl fmt::Display for EditError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Edited { created, replaced, deleted, .. } = self.done;
+        let counts = [(created, "created"), (replaced, "replaced"), (deleted, "deleted")];
+        let done: Vec<String> = counts.iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{n} {what}")).collect();
+        match done.is_empty() {
+            true => write!(f, "{}", self.cause),
+            false => write!(
+                f,
+                "{}. Some actors were changed before that ({}): repeat it for the rest",
+                self.cause,
+                done.join(", ")
+            ),
+        }
+    }
+}
+
+impl std::error::Error for EditError {}
+
+impl Client {
+    /// Deletes the actors of a type that match a filter, or with `None` all of them. Once this has returned, that is durable.
+    ///
+    /// Each actor is judged by its state when its device is paused. Its timers and queued messages to itself are dropped; a later
+    /// message creates it anew. `tenant` is as in [`ImportOptions`]. `limit` is how long to wait for nodes and shards that are
+    /// unavailable. If a node fails meanwhile, the count may lack actors that it had deleted.
+    ///
+    /// # Errors
+    /// If the filter is invalid, the node has another layout of the type, the client may not do this, or a shard is unavailable.
+    pub async fn delete_where(
+        &self,
+        schema: &Schema,
+        filter: Option<&str>,
+        tenant: Option<&str>,
+        limit: Duration,
+    ) -> Result<Edited, EditError> {
+        if let Some(Err(why)) = filter.map(|text| Filter::parse(text, &schema.state)) {
+            return Err(EditError { done: Edited::default(), cause: TableError::Query(why) });
+        }
+        let mut editor = Editor::new(self, schema, tenant.map(Into::into), limit);
+        let deleted = editor.carry_out(EditStep::Delete { filter: filter.map(Into::into) }, &[]).await;
+        deleted.map(|()| editor.done).map_err(|cause| editor.error(cause))
+    }
+
+    /// Begins an import of rows whose states have the layout of `schema`: that of the node, or a former version, which the node
+    /// converts.
+    pub fn import(&self, schema: &Schema, options: ImportOptions) -> Import {
+        let ImportOptions { tenant, existing, source, limit } = options;
+        Import {
+            editor: Editor::new(self, schema, tenant, limit),
+            existing,
+            source: source.chars().take(SOURCE_CHARS_MAX).collect(),
+            state_bytes: schema.state.size(),
+            rows_max: None,
+            rows: 0,
+            bytes: Vec::new(),
+            failed: None,
+        }
+    }
+}
+
+/// An import in progress. It gathers rows into batches of up to 128 MiB; [`Import::finish`] imports the last one.
+///
+/// Askers and timers in the states are cleared, because the asks and delayed messages that they stand for are not imported. If a
+/// node fails meanwhile, rows that it had imported are sent again, and then count as kept or replaced.
+#[must_use = "rows are imported only by `push` and `finish`"]
+pub struct Import {
+    editor: Editor,
+    existing: Existing,
+    source: String,
+    state_bytes: usize,
+    /// How many rows the node takes in this batch, once it has been asked.
+    rows_max: Option<u64>,
+    rows: u64,
+    bytes: Vec<u8>,
+    /// Why a row or a batch was not imported. Nothing is after that, so that the import cannot look complete.
+    failed: Option<Error>,
+}
+
+impl Import {
+    /// Adds a row. If that fills the batch, imports it.
+    ///
+    /// # Errors
+    /// If the node has no such layout, a row is invalid, a quota or a device's memory would be exceeded, the client may not do
+    /// this, or a shard is unavailable. All later calls fail too.
+    pub async fn push(&mut self, row: Row<'_>) -> Result<(), EditError> {
+        if self.failed.is_none() {
+            self.failed = self.try_push(row).await.err();
+        }
+        self.failed.clone().map_or(Ok(()), |cause| Err(self.editor.error(cause)))
+    }
+
+    /// Imports the remaining rows. Once this has returned, all rows are durable.
+    ///
+    /// # Errors
+    /// As [`Import::push`].
+    pub async fn finish(mut self) -> Result<Edited, EditError> {
+        let finished = match self.failed.take() {
+            Some(cause) => Err(cause),
+            None if self.rows > 0 => self.import_batch().await,
+            // Without any rows, the layout and the client's rights are still checked.
+            None if self.editor.done == Edited::default() => self.editor.rows_max().await.map(drop),
+            None => Ok(()),
+        };
+        finished.map(|()| self.editor.done).map_err(|cause| self.editor.error(cause))
+    }
+
+    async fn try_push(&mut self, Row { key, handled, faults, state }: Row<'_>) -> Result<(), Error> {
+        if state.len() != self.state_bytes {
+            let (name, has, wanted) = (&self.editor.schema.name, state.len(), self.state_bytes);
+            return Err(failed(format!(
+                "the row of {name} {key} has a state of {has} bytes, and its schema has {wanted}"
+            )));
+        }
+        let rows_max = match self.rows_max {
+            Some(rows_max) => rows_max,
+            None => *self.rows_max.insert(self.editor.rows_max().await?),
+        };
+        for part in [&key.0.to_le_bytes()[..], &handled.to_le_bytes(), &faults.to_le_bytes(), state] {
+            self.bytes.extend_from_slice(part);
+        }
+        self.rows += 1;
+        if self.rows >= rows_max { self.import_batch().await } else { Ok(()) }
+    }
+
+    async fn import_batch(&mut self) -> Result<(), Error> {
+        let mut batch = [0; 8];
+        self.editor.client.shared().options.network.random(&mut batch);
+        let (batch, existing, source) = (u64::from_le_bytes(batch), self.existing, self.source.clone());
+        self.editor.carry_out(EditStep::Import { batch, existing, source }, &self.bytes).await?;
+        self.bytes.clear();
+        (self.rows, self.rows_max) = (0, None);
+        Ok(())
+    }
+}
+
+/// Sends the steps of one edit, and adds up what they have done.
+struct Editor {
+    client: Client,
+    schema: Schema,
+    /// What all requests have in common.
+    request: EditRequest,
+    limit: Duration,
+    done: Edited,
+}
+
+/// Why an attempt at a step has failed.
+enum Setback {
+    /// Another may succeed, perhaps at another node.
+    Passing(Error),
+    Final(Error),
+}
+
+impl Editor {
+    fn new(client: &Client, schema: &Schema, tenant: Option<String>, limit: Duration) -> Editor {
+        let request = EditRequest {
+            type_id: schema.type_id(),
+            layout_hash: schema.layout_hash(),
+            state_hash: state_hash(&schema.state),
+            tenant,
+            scope: EditScope::Cluster { limit_ms: limit.as_millis().try_into().unwrap_or(u64::MAX) },
+            step: EditStep::Check,
+        };
+        Editor { client: client.clone(), schema: schema.clone(), request, limit, done: Edited::default() }
+    }
+
+    fn error(&self, cause: Error) -> EditError {
+        EditError { done: self.done, cause: TableError::Client(cause) }
+    }
+
+    /// Asks how many rows the next batch may have.
+    async fn rows_max(&self) -> Result<u64, Error> {
+        match self.until_answered(EditStep::Check, &[]).await? {
+            EditResponse::Checked { rows_max } => Ok(rows_max),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Deletes actors, or imports a batch of these rows.
+    async fn carry_out(&mut self, step: EditStep, rows: &[u8]) -> Result<(), Error> {
+        let EditResponse::Ended(EditOutcome { edited, failure, .. }) = self.until_answered(step, rows).await? else {
+            return Err(unexpected());
+        };
+        self.done += edited;
+        failure.map_or(Ok(()), |why| Err(failed(why.to_string())))
+    }
+
+    /// Repeats a step until a node has answered it, or the limit has passed since the first setback.
+    async fn until_answered(&self, step: EditStep, rows: &[u8]) -> Result<EditResponse, Error> {
+        let mut since = None;
+        loop {
+            match self.attempt(step.clone(), rows).await {
+                Ok(response) => return Ok(response),
+                Err(Setback::Passing(_)) if since.get_or_insert_with(Instant::now).elapsed() < self.limit => {
+                    sleep(RETRY_PAUSE).await;
+                }
+                Err(Setback::Passing(error) | Setback::Final(error)) => return Err(error),
+            }
+        }
+    }
+
+    async fn attempt(&self, step: EditStep, rows: &[u8]) -> Result<EditResponse, Setback> {
+        if let EditStep::Import { batch, .. } = step {
+            self.stage(batch, rows).await?;
+        }
+        let is_delete = matches!(step, EditStep::Delete { .. });
+        match self.send(step).await? {
+            EditResponse::OtherLayout { schema, advice } => {
+                let (name, differences) = (&schema.name, differences(&self.schema, &schema).join("; "));
+                Err(Setback::Final(failed(match is_delete {
+                    true => format!(
+                        "the node has another layout of `{name}` ({differences}): use the node's version of the type"
+                    ),
+                    false => format!(
+                        "the rows have a layout of `{name}` that the node does not know ({differences}). For a node that converts \
+                         them, {advice}"
+                    ),
+                })))
+            }
+            response => Ok(response),
+        }
+    }
+
+    async fn stage(&self, batch: u64, rows: &[u8]) -> Result<(), Setback> {
+        let mut in_flight = JoinSet::new();
+        let mut pieces = (0..).zip(rows.chunks(IMPORT_PIECE_BYTES));
+        // The first piece begins the batch, so it goes alone.
+        let mut window = 1;
+        loop {
+            for (number, piece) in pieces.by_ref().take(window - in_flight.len()) {
+                let step = EditStep::Stage { batch, batch_bytes: rows.len() as u64, number, bytes: piece.into() };
+                in_flight.spawn(self.send(step));
+            }
+            let Some(staged) = in_flight.join_next().await else { return Ok(()) };
+            staged.map_err(|_| Setback::Final(Error::Closed))??;
+            window = PIECES_IN_FLIGHT;
+        }
+    }
+
+    fn send(&self, step: EditStep) -> impl Future<Output = Result<EditResponse, Setback>> + use<> {
+        let work = match step {
+            EditStep::Check | EditStep::Stage { .. } => Duration::ZERO,
+            EditStep::Import { .. } | EditStep::Delete { .. } => EDIT_WORK_LIMIT,
+        };
+        let limit = self.limit.saturating_add(work + GRACE);
+        let (client, request) = (self.client.clone(), Request::Edit(EditRequest { step, ..self.request.clone() }));
+        async move {
+            match client.request(request, limit).await {
+                Ok(Response::Edit(EditResponse::NotStaged(why))) => Err(Setback::Passing(failed(why))),
+                Ok(Response::Edit(response)) => Ok(response),
+                Ok(_) => Err(Setback::Final(unexpected())),
+                Err(lost @ Error::ConnectionLost { .. }) => Err(Setback::Passing(lost)),
+                Err(error) => Err(Setback::Final(error)),
+            }
+        }
+    }
+}
+
+fn failed(text: String) -> Error {
+    Error::Failed(Failed::text(text))
+}
+
+fn unexpected() -> Error {
+    failed("unexpected response from the node: use a client and a node of the same release".into())
+}

@@ -1,0 +1,41 @@
+//! What the audit log says of an import or a deletion: the type, the tenant, the filter or the source, and what was changed.
+
+use ringhold_kernels::id::Key;
+use ringhold_wire::wire::{EditRequest, EditResponse, EditStep, Existing};
+use serde_json::{Value, json};
+
+use crate::admin::audit::Change;
+use crate::messaging::catalog::Catalog;
+
+/// How much of a filter or a source the log keeps: all of a valid filter.
+const TEXT_CHARS_MAX: usize = 4 << 10;
+
+/// Describes a request whose type id is that of the tenant's actors.
+pub(crate) fn what(request: &EditRequest, catalog: &Catalog) -> Value {
+    let (type_name, tenant) = catalog.names_of(request.type_id).unzip();
+    let short = |text: &String| text.chars().take(TEXT_CHARS_MAX).collect::<String>();
+    match &request.step {
+        EditStep::Delete { filter } => {
+            json!({"DeleteActors": {"type": type_name, "tenant": tenant, "where": filter.as_ref().map(short)}})
+        }
+        EditStep::Import { existing, source, .. } => {
+            let (source, replace) = (short(source), *existing == Existing::Replace);
+            json!({"ImportActors": {"type": type_name, "tenant": tenant, "source": source, "replace": replace}})
+        }
+        EditStep::Check | EditStep::Stage { .. } => json!({"PrepareImport": {"type": type_name, "tenant": tenant}}),
+    }
+}
+
+/// Adds to a line what was changed, and returns why that is not everything.
+pub(crate) fn outcome(change: &mut Change, response: &EditResponse) -> Result<(), String> {
+    match response {
+        EditResponse::Ended(outcome) => {
+            change.add("actors", json!(outcome.edited));
+            change.add("keys", outcome.keys.iter().map(|key| Key::from(*key).to_string()).collect());
+            outcome.failure.as_ref().map_or(Ok(()), |why| Err(why.to_string()))
+        }
+        EditResponse::NotStaged(why) => Err(why.clone()),
+        EditResponse::OtherLayout { .. } => Err("the client knows another layout of the type".into()),
+        EditResponse::Checked { .. } | EditResponse::Staged => Ok(()),
+    }
+}

@@ -1,0 +1,142 @@
+//! Imports actors into a running device, or deletes some, by *amending* a checkpoint.
+//!
+//! Workers know nothing of it, so it is the same for every kind of device:
+//!
+//! 1. The edit is planned on a fresh checkpoint while the device runs. If it changes nothing or is refused, that is all.
+//! 2. The device's output is held, and it is cut again. The edit is planned on this cut.
+//! 3. An incremental checkpoint is committed on top of it: the changed actors, and everything else that the cut has.
+//! 4. The host ends, and the next one starts from the amendment, as after [a move of shards](super::quiesce).
+//!
+//! Nothing that the old host did after the cut was visible outside, and the new one is given those messages again. If the node
+//! fails, the device starts from the cut or from the amendment, so it has all of the edit or none.
+
+mod plan;
+mod room;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::quiesce::{Holding, QuiesceCause};
+use super::{Device, Outlet, checkpointer};
+pub(crate) use plan::{Edit, EditAction, EditPlan, ImportedActors};
+pub(crate) use room::Allowance;
+use room::Room;
+
+/// Why a device has not carried out an edit.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EditError {
+    #[error("it does not run now")]
+    NotRunning,
+    #[error("shards are moving")]
+    ShardsMove,
+    #[error("its checkpoint failed: {0}")]
+    Checkpoint(#[from] checkpointer::Error),
+    /// The device may still start from the amendment, if its node fails before the next checkpoint.
+    #[error("the changed actors could not be made durable: {0}")]
+    NotDurable(checkpointer::Error),
+    #[error("{0}")]
+    NoRoom(String),
+}
+
+impl From<ringhold_storage::checkpoints::Error> for EditError {
+    fn from(error: ringhold_storage::checkpoints::Error) -> EditError {
+        EditError::Checkpoint(error.into())
+    }
+}
+
+impl Device {
+    /// Carries out an edit, and makes it durable. `paused` is set to how long the device's output was held, whatever the outcome.
+    /// `allowance` returns what the device may take on at that moment.
+    ///
+    /// Checkpoints must be on. The caller keeps the device's shards from moving, and runs this to its end.
+    pub(crate) async fn edit(
+        &self,
+        edit: Arc<Edit>,
+        allowance: impl Fn() -> Allowance,
+        outlet: &dyn Outlet,
+        paused: &mut Duration,
+    ) -> Result<Arc<EditPlan>, EditError> {
+        self.check_editable()?;
+        self.checkpoint(outlet).await?;
+        let plan = self.plan(&edit, allowance()).await?;
+        if plan.changes_nothing() {
+            return Ok(plan);
+        }
+        drop(plan);
+        let _one = self.checkpointing.hold().await;
+        self.check_editable()?;
+        let began = Instant::now();
+        let amended = self.amend(edit, allowance, outlet).await;
+        *paused = began.elapsed();
+        amended
+    }
+
+    fn check_editable(&self) -> Result<(), EditError> {
+        if !self.has_running_host() || self.is_retired() {
+            return Err(EditError::NotRunning);
+        }
+        let gateway = self.gateway.lock();
+        match (gateway.journal.holds_to_end(), gateway.waits_for_decision()) {
+            (true, _) => Err(EditError::NotRunning),
+            (false, true) => Err(EditError::ShardsMove),
+            (false, false) => Ok(()),
+        }
+    }
+
+    /// Plans an edit on the last checkpoint.
+    async fn plan(&self, edit: &Arc<Edit>, allowance: Allowance) -> Result<Arc<EditPlan>, EditError> {
+        let (epoch, segment) = {
+            let mut gateway = self.gateway.lock();
+            // The checkpoint lacks actors that the device has.
+            if gateway.adoptions.missing_after().is_some() {
+                return Err(EditError::ShardsMove);
+            }
+            (gateway.journal.epoch(), gateway.link().segment().clone())
+        };
+        let (edit, room) = (edit.clone(), Room::new(self.registry.clone(), &segment, edit.type_id, allowance));
+        self.checkpointing.on_store(move |store, name| edit.plan(store, name, epoch, room).map(Arc::new)).await
+    }
+
+    /// Steps 2 to 4. The caller holds all other checkpoints.
+    async fn amend(
+        &self,
+        edit: Arc<Edit>,
+        allowance: impl Fn() -> Allowance,
+        outlet: &dyn Outlet,
+    ) -> Result<Arc<EditPlan>, EditError> {
+        let checkpointer = self.checkpointing.required();
+        self.gateway.lock().journal.hold_all();
+        let holding = Holding { device: self, outlet };
+        checkpointer.checkpoint(self, outlet, None).await?;
+        let plan = self.plan(&edit, allowance()).await?;
+        if plan.changes_nothing() {
+            return Ok(plan);
+        }
+        let (epoch, planned) = (checkpointer.next_epoch.fetch_add(1, SeqCst), plan.clone());
+        let committed =
+            match self.checkpointing.on_store(move |store, name| edit.write(&planned, store, name, epoch)).await {
+                Ok(()) => checkpointer.copied().await,
+                Err(why) => Err(why.into()),
+            };
+        if let Err(why) = committed {
+            // The amendment may exist all the same. A full checkpoint supersedes it, and is made even if the device is idle.
+            checkpointer.stale.store(true, SeqCst);
+            checkpointer.refused.lock().get_or_insert_with(Instant::now);
+            self.checkpointing.hurry();
+            return Err(EditError::NotDurable(why));
+        }
+        self.gateway.lock().journal.continue_from(epoch);
+        checkpointer.figures.lock().epoch = epoch;
+        // The edit is durable: if the device has ended for good, or its next host fails, a later one starts from it.
+        if self.end_host(QuiesceCause::Edit).await.is_ok() {
+            drop(holding);
+            self.start_next_host().await;
+        }
+        outlet.committed(self);
+        outlet.room();
+        Ok(plan)
+    }
+}

@@ -1,0 +1,212 @@
+//! What an edit changes in a checkpoint, and the amendment that says so.
+
+use std::collections::{HashMap, HashSet};
+
+use ringhold_kernels::checkpoint::{self, Cut, Record};
+use ringhold_kernels::id::{ActorId, Key, TypeId};
+use ringhold_kernels::message::Header;
+use ringhold_storage::checkpoints::{self, Checkpoints, Part};
+use ringhold_table::{Filter, Row};
+use ringhold_wire::wire::{EDITED_KEYS_MAX, Edited, Existing};
+
+use super::EditError;
+use super::room::Room;
+use crate::membership::shards::ShardSet;
+
+/// How many bytes of records are passed to the store at a time.
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// A change to the actors of one type of one tenant, in shards that one device owns.
+pub(crate) struct Edit {
+    pub type_id: TypeId,
+    pub shards: ShardSet,
+    pub action: EditAction,
+}
+
+pub(crate) enum EditAction {
+    /// Deletes the actors that match, or all.
+    Delete(Option<Filter>),
+    Import(ImportedActors),
+}
+
+/// Actors to import, each once, with valid states of the present layout.
+pub(crate) struct ImportedActors {
+    existing: Existing,
+    state_bytes: usize,
+    /// The key and the counts of handled messages and of faults, in the order of `states`.
+    heads: Vec<(Key, u64, u32)>,
+    states: Vec<u8>,
+    places: HashMap<Key, usize>,
+    /// Rows whose key an earlier row had.
+    repeated: u64,
+}
+
+impl ImportedActors {
+    pub fn new(existing: Existing, state_bytes: usize) -> ImportedActors {
+        let (heads, states, places) = Default::default();
+        ImportedActors { existing, state_bytes, heads, states, places, repeated: 0 }
+    }
+
+    /// Adds a row. If an earlier one had its key, that counts as an existing actor.
+    pub fn push(&mut self, Row { key, handled, faults, state }: Row<'_>) {
+        assert_eq!(state.len(), self.state_bytes, "the caller has checked the state");
+        let place = *self.places.entry(key).or_insert(self.heads.len());
+        if place == self.heads.len() {
+            self.heads.push((key, handled, faults));
+            return self.states.extend_from_slice(state);
+        }
+        self.repeated += 1;
+        if self.existing == Existing::Replace {
+            self.heads[place] = (key, handled, faults);
+            self.states[place * self.state_bytes..][..self.state_bytes].copy_from_slice(state);
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.heads.is_empty()
+    }
+}
+
+/// What an [`Edit`] does to one checkpoint.
+pub(crate) struct EditPlan {
+    pub edited: Edited,
+    /// The epoch of that checkpoint.
+    base: u64,
+    /// The actors that get a record in the amendment, in order.
+    changed: Vec<Key>,
+    /// The records of the checkpoint that are not of actors and that stay, part by part.
+    rest: Vec<(Part, Vec<u8>)>,
+    cuts: Vec<(Part, Cut)>,
+}
+
+impl EditPlan {
+    pub fn changes_nothing(&self) -> bool {
+        self.changed.is_empty()
+    }
+
+    /// Returns the first few of the actors that change.
+    pub fn some_keys(&self) -> impl Iterator<Item = Key> {
+        self.changed.iter().copied().take(EDITED_KEYS_MAX)
+    }
+}
+
+impl Edit {
+    /// Finds what the edit changes in the checkpoint with the epoch `base`.
+    ///
+    /// # Errors
+    /// If that cannot be read, or there is no room for the new actors.
+    pub(super) fn plan(
+        &self,
+        store: &Checkpoints,
+        device: &str,
+        base: u64,
+        mut room: Room,
+    ) -> Result<EditPlan, EditError> {
+        let (edited, changed, rest, cuts) = Default::default();
+        let mut plan = EditPlan { edited, base, changed, rest, cuts };
+        // The actors of the checkpoint that the edit is about.
+        let mut found = HashSet::new();
+        let ends_found = !matches!(&self.action, EditAction::Import(actors) if actors.existing == Existing::Keep);
+        store.visit::<EditError>(device, base, |part, record, bytes| {
+            // Actors are visited before all other records.
+            let is_ended = |header: &Header| {
+                let to = header.to();
+                ends_found && header.from() == to && to.type_id == self.type_id && found.contains(&to.key)
+            };
+            match record {
+                Record::Actor { id, handled, faults, state } => {
+                    room.count(id);
+                    if id.type_id == self.type_id && self.is_about(&Row { key: id.key, handled, faults, state }) {
+                        found.insert(id.key);
+                    }
+                }
+                // They would bring a deleted actor back, or act on a state that they were not meant for.
+                Record::Queued { header, .. } | Record::Timer { header, .. } if is_ended(&header) => {}
+                Record::Cut(cut) => plan.cuts.push((part, cut)),
+                _ => match plan.rest.last_mut() {
+                    Some((last, records)) if *last == part => records.extend_from_slice(bytes),
+                    _ => plan.rest.push((part, bytes.to_vec())),
+                },
+            }
+            Ok(())
+        })?;
+        match &self.action {
+            EditAction::Delete(_) => {
+                plan.edited.deleted = found.len() as u64;
+                plan.changed.extend(found);
+                // A set has no order, and a run must be reproducible.
+                plan.changed.sort_unstable_by_key(|key| key.0);
+            }
+            EditAction::Import(actors) => {
+                for &(key, ..) in &actors.heads {
+                    let is_new = !found.contains(&key);
+                    if is_new {
+                        plan.edited.created += 1;
+                        room.count(ActorId::new(self.type_id, key));
+                    }
+                    if is_new || ends_found {
+                        plan.changed.push(key);
+                    }
+                }
+                let existing = found.len() as u64 + actors.repeated;
+                match actors.existing {
+                    Existing::Keep => plan.edited.kept = existing,
+                    Existing::Replace => plan.edited.replaced = existing,
+                }
+                room.check(plan.edited.created).map_err(EditError::NoRoom)?;
+            }
+        }
+        Ok(plan)
+    }
+
+    fn is_about(&self, row: &Row<'_>) -> bool {
+        self.shards.has(row.key)
+            && match &self.action {
+                EditAction::Delete(filter) => filter.as_ref().is_none_or(|filter| filter.matches(row)),
+                EditAction::Import(actors) => actors.places.contains_key(&row.key),
+            }
+    }
+
+    /// Commits the amendment, as the checkpoint with this epoch. It names each actor at most once.
+    ///
+    /// # Errors
+    /// If the disk fails. The amendment may exist then.
+    pub(super) fn write(
+        &self,
+        plan: &EditPlan,
+        store: &Checkpoints,
+        device: &str,
+        epoch: u64,
+    ) -> Result<(), checkpoints::Error> {
+        // With the time of the cut, from which its timers count.
+        let about = store.about(&store.chain(device, plan.base)?[0])?;
+        let (mut draft, mut records) = (store.begin(device, epoch, Some(plan.base))?, Vec::new());
+        for key in &plan.changed {
+            let id = ActorId::new(self.type_id, *key);
+            match &self.action {
+                EditAction::Delete(_) => checkpoint::push_removed(&mut records, id),
+                EditAction::Import(ImportedActors { state_bytes, heads, states, places, .. }) => {
+                    let place = places[key];
+                    let (_, handled, faults) = heads[place];
+                    checkpoint::push_actor(&mut records, id, handled, faults, *state_bytes)
+                        .copy_from_slice(&states[place * state_bytes..][..*state_bytes]);
+                }
+            }
+            if records.len() >= CHUNK_BYTES {
+                // A start routes each actor by its key, whichever part has it.
+                draft.append(Part::RingPair(0), &records)?;
+                records.clear();
+            }
+        }
+        draft.append(Part::RingPair(0), &records)?;
+        for (part, records) in &plan.rest {
+            draft.append(*part, records)?;
+        }
+        for (part, cut) in &plan.cuts {
+            records.clear();
+            checkpoint::push_cut(&mut records, &Cut { epoch, ..*cut });
+            draft.append(*part, &records)?;
+        }
+        draft.commit(about).map(drop)
+    }
+}

@@ -1,0 +1,153 @@
+//! Whether a device has room for imported actors. A host that starts from a checkpoint enforces no quota, and fails if the
+//! actors do not fit, so this is checked before they are in one.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use ringhold_kernels::id::{ActorId, TypeId};
+use ringhold_kernels::outbox::{Owners, shard_of};
+use ringhold_kernels::registry::{ActorType, Registry};
+use ringhold_kernels::ring_kernel::{Plan, THREADS_MIN};
+use ringhold_kernels::segment::{Segment, Shape};
+use ringhold_kernels::table::SLOT_BYTES;
+use ringhold_kernels::tenant::Tenant;
+
+/// How much of a ring kernel's memory for actors an import may fill. The rest is for actors that messages create.
+const KERNEL_FILLED_PERCENT: u64 = 80;
+/// What an actor of a CPU device takes of its worker's index, at most.
+const INDEX_BYTES: u64 = 32;
+
+/// What a device may take on.
+pub(crate) struct Allowance {
+    /// The name of the tenant whose actors are imported.
+    pub tenant: String,
+    /// The device's part of that tenant's quota.
+    pub actors_max: u64,
+    pub bytes_max: u64,
+    /// How much more memory the node may use before it sheds load; `None` if it has no limit.
+    pub node_bytes: Option<u64>,
+}
+
+/// Counts the actors that a device would have after an import.
+pub(super) struct Room {
+    registry: Arc<Registry>,
+    allowance: Allowance,
+    imported: TypeId,
+    tenant: Option<Tenant>,
+    owners: Owners,
+    /// How a ring kernel has divided its memory; `None` for a CPU device.
+    kernel: Option<Plan>,
+    /// Actors of all tenants, by worker and then by type.
+    actors: Vec<Vec<u64>>,
+    /// Those of the tenant, by type.
+    of_tenant: Vec<u64>,
+    /// The last type id that was counted, its index, and whether it is the tenant's. Actors of one type come in long runs.
+    last: Option<(TypeId, usize, bool)>,
+}
+
+impl Room {
+    pub fn new(registry: Arc<Registry>, segment: &Segment, imported: TypeId, allowance: Allowance) -> Room {
+        let (shape, types) = (segment.shape(), registry.types().len());
+        let table_bytes = segment.kernel().table_bytes_max.load(Relaxed);
+        Room {
+            allowance,
+            imported,
+            tenant: registry.tenant_of(imported),
+            owners: segment.owners(),
+            kernel: (table_bytes > 0).then(|| plan_with(table_bytes, &registry, shape)),
+            actors: vec![vec![0; types]; shape.workers as usize],
+            of_tenant: vec![0; types],
+            last: None,
+            registry,
+        }
+    }
+
+    /// Counts an actor, unless its shard has left the device.
+    pub fn count(&mut self, ActorId { key, type_id }: ActorId) {
+        if self.last.is_none_or(|(last, ..)| last != type_id) {
+            let is_tenants = self.registry.tenant_of(type_id) == self.tenant;
+            let own = self.registry.plain(type_id);
+            let index = self.registry.types().iter().position(|of| of.type_id == own);
+            self.last = index.map(|index| (type_id, index, is_tenants));
+        }
+        let worker = self.actors.get_mut(usize::from(self.owners.of_shard(shard_of(key))));
+        if let (Some(worker), Some((_, index, is_tenants))) = (worker, self.last) {
+            worker[index] += 1;
+            self.of_tenant[index] += u64::from(is_tenants);
+        }
+    }
+
+    /// Checks that all counted actors fit, of which `created` are new.
+    ///
+    /// # Errors
+    /// What is exceeded, and what to do.
+    pub fn check(&self, created: u64) -> Result<(), String> {
+        if created == 0 {
+            return Ok(());
+        }
+        self.check_quota(created)?;
+        match &self.kernel {
+            Some(plan) => self.check_kernel(plan, created),
+            None => self.check_node(created),
+        }
+    }
+
+    fn slot_bytes(&self, of: &ActorType) -> u64 {
+        let spare = if self.kernel.is_some() { of.cuda_spare_bytes } else { 0 };
+        (SLOT_BYTES + of.state_bytes.next_multiple_of(8) + spare) as u64
+    }
+
+    fn check_quota(&self, created: u64) -> Result<(), String> {
+        let Allowance { tenant, actors_max, bytes_max, .. } = &self.allowance;
+        let actors: u64 = self.of_tenant.iter().sum();
+        let bytes: u64 = self.of_tenant.iter().zip(self.registry.types()).map(|(n, of)| n * self.slot_bytes(of)).sum();
+        let over = match (actors > *actors_max, bytes > *bytes_max) {
+            (true, _) => format!("{actors} actors there, and its quota allows {actors_max}"),
+            (false, true) => format!("{bytes} bytes of actors there, and its quota allows {bytes_max}"),
+            (false, false) => return Ok(()),
+        };
+        Err(format!("with {created} new actors, tenant `{tenant}` would have {over}: raise the quota, or import fewer"))
+    }
+
+    /// Each worker has an index of its own, which is full at three quarters, and whole pages for each type.
+    fn check_kernel(&self, plan: &Plan, created: u64) -> Result<(), String> {
+        let pages_of = |(actors, of): (&u64, &ActorType)| actors.div_ceil(plan.page_bytes / self.slot_bytes(of));
+        let pages: u64 =
+            self.actors.iter().flat_map(|worker| worker.iter().zip(self.registry.types())).map(pages_of).sum();
+        let fullest: u64 = self.actors.iter().map(|worker| worker.iter().sum()).max().unwrap_or(0);
+        let percent = (pages * 100 / u64::from(plan.pages)).max(fullest * 100 / u64::from(plan.index_slots / 4 * 3));
+        match percent <= KERNEL_FILLED_PERCENT {
+            true => Ok(()),
+            false => Err(format!(
+                "with {created} new actors, its memory for actors would be {percent} % full, and an import fills at most \
+                 {KERNEL_FILLED_PERCENT} %: give the device more (`memory_bytes`), add devices, or import fewer"
+            )),
+        }
+    }
+
+    fn check_node(&self, created: u64) -> Result<(), String> {
+        let needed = created * self.registry.get(self.imported).map_or(0, |of| self.slot_bytes(of) + INDEX_BYTES);
+        match self.allowance.node_bytes {
+            Some(left) if needed > left => Err(format!(
+                "{created} new actors take {needed} bytes, and the node has {left} left before it sheds load: give it more \
+                 memory (`limits.memory_bytes`), add nodes, or import fewer"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns the plan of a ring kernel that reports this much memory for actors. Pages and index both grow with the device's memory,
+/// so their sum determines each.
+fn plan_with(table_bytes: u64, registry: &Registry, shape: &Shape) -> Plan {
+    let plan = |bytes| Plan::divide(bytes, THREADS_MIN, registry, shape);
+    let (mut low, mut high) = (0u64, 1 << 50);
+    while low < high {
+        let middle = low.midpoint(high);
+        match plan(middle).table_bytes(shape.workers) < table_bytes {
+            true => low = middle + 1,
+            false => high = middle,
+        }
+    }
+    plan(low)
+}
