@@ -28,6 +28,8 @@ pub enum Stream {
     Client = 1 << 32,
     /// What clients look at. Each adds its own number.
     ObservedTime = 3 << 32,
+    /// Snapshots, feeds and edits. Each adds its own number.
+    Tables = 4 << 32,
 }
 
 /// Numbers that a seed and a stream determine.

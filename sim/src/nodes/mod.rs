@@ -4,6 +4,7 @@ mod mishaps;
 pub mod plan;
 mod rally;
 mod site;
+pub mod tables;
 mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::plan::{Bias, Plan};
 use self::site::{Order, Running, Site};
+use self::tables::Tables;
 use crate::network::{Machine, Net};
 use crate::observed::{self, PlantedFault};
 use crate::random::{Random, Stream};
@@ -96,12 +98,20 @@ pub struct Figures {
     pub migrations_called_off: u64,
     pub writes_lost: u64,
     pub datagrams: u64,
+    /// Tables that were compared with the model, how many of these were partial, and snapshots or reads that failed.
+    pub tables: u64,
+    pub tables_partial: u64,
+    pub tables_failed: u64,
+    /// Rows that feeds reported.
+    pub changes: u64,
+    /// Imports and deletions that were acknowledged.
+    pub edits: u64,
     /// The longest wait for all answers, among the clients that started after a node had died for good.
     pub failover_ms: u64,
 }
 
 impl Figures {
-    pub fn named(&self) -> [(&'static str, u64); 20] {
+    pub fn named(&self) -> [(&'static str, u64); 25] {
         [
             ("answers", self.answers),
             ("reconnects", self.reconnects),
@@ -122,6 +132,11 @@ impl Figures {
             ("called_off", self.migrations_called_off),
             ("writes_lost", self.writes_lost),
             ("datagrams", self.datagrams),
+            ("tables", self.tables),
+            ("tables_partial", self.tables_partial),
+            ("tables_failed", self.tables_failed),
+            ("changes", self.changes),
+            ("edits", self.edits),
             ("failover_ms", self.failover_ms),
         ]
     }
@@ -244,6 +259,10 @@ impl World {
         for client in self.plan.clients.clone() {
             self.begin(client, &mut working);
         }
+        let mut tables = match self.plan.tables {
+            Some(plan) => Some(Tables::start(self.clone(), plan).await),
+            None => None,
+        };
         if !self.plan.balances {
             self.spread().await;
         }
@@ -303,7 +322,13 @@ impl World {
             }
             clients.extend(self.lose_one(node).await);
         }
-        self.end(clients).await;
+        if let Some(tables) = &mut tables {
+            tables.stop().await;
+        }
+        let evidence = self.end(clients).await;
+        if let Some(tables) = tables {
+            tables.end(&evidence).await;
+        }
         watching.abort();
     }
 
@@ -553,8 +578,8 @@ impl World {
         client.map(|client| client.expect("a client's panic is noted where it happens"))
     }
 
-    /// Checks the final state.
-    async fn end(&self, clients: Vec<Client>) {
+    /// Checks the final state, and returns all that was observed.
+    async fn end(&self, clients: Vec<Client>) -> Evidence {
         // A client resends what a node accepted and then lost in a power failure. It must notice the failure first, and may have
         // heard nothing since.
         sleep(IDLE_TIMEOUT + Duration::from_secs(1)).await;
@@ -621,6 +646,7 @@ impl World {
             crashed: devices.iter().flat_map(|devices| devices.crashed()).any(|crashed| crashed),
         };
         check::check(&evidence).into_iter().for_each(|violation| self.violation(violation));
+        evidence
     }
 
     /// Waits for the cluster to settle. Once a client is told that all is done, nothing more may be handled.

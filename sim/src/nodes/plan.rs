@@ -9,6 +9,7 @@ use ringhold_kernels::id::TypeId;
 use ringhold_node::config;
 use ringhold_node::config::Config;
 
+use super::tables;
 use crate::devices;
 use crate::network::Weather;
 use crate::random::{Random, Stream};
@@ -60,6 +61,8 @@ pub struct Plan {
     pub upgrades: bool,
     /// A client makes actors pass a ball, and waits until all is done: see `rally.rs`.
     pub rallies: bool,
+    /// A client reads tables and follows changes: see `tables/`.
+    pub tables: Option<tables::Plan>,
 }
 
 /// What happens to nodes. A number selects the node among those that exist at the time.
@@ -104,6 +107,8 @@ pub enum Bias {
     Balance,
     /// A client repeatedly waits until all is done, while nodes die, stop or are cut off, and shards move.
     Settles,
+    /// A client takes one table after the other, while clients send, shards move, and nodes die, stop, are slow or are cut off.
+    Tables,
 }
 
 impl Bias {
@@ -155,6 +160,10 @@ impl Bias {
             (plan.clients[0].operations, plan.newcomer.operations) = (5, 2);
             plan.moves = r.per_mille(500).then_some(Moves { pause_max: ms(2_000), shards_per_mille: 300 });
         }
+        if self == Bias::Tables {
+            plan.tables = Some(tables::Plan { pause_max: ms(30), edits: r.per_mille(500) });
+            plan.moves = Some(Moves { pause_max: ms(r.pick(&[100, 1_000])), shards_per_mille: 300 });
+        }
         plan.balances = self == Bias::Balance;
         let mut mishap = |_| {
             let (node, span) = (r.word(), ms(1_500));
@@ -162,7 +171,7 @@ impl Bias {
                 Bias::Deaths | Bias::Moves => Mishap::Crash { node, write: None, down: span },
                 Bias::Balance if r.per_mille(500) => Mishap::Stop { node, down: span },
                 Bias::Balance => Mishap::Crash { node, write: None, down: span },
-                Bias::Settles => match r.below(5) {
+                Bias::Settles | Bias::Tables => match r.below(5) {
                     0 => Mishap::Crash { node, write: None, down: ms(50) },
                     1 => Mishap::Crash { node, write: None, down: span },
                     2 => Mishap::Stop { node, down: span },
@@ -186,6 +195,12 @@ impl Plan {
             None if matches!(seed % 10, 4 | 5) => plan.grow(seed),
             None if seed % 10 == 1 => plan.move_one_by_one(),
             None => {}
+        }
+        // Eleven, so that tables meet everything else that a seed's remainders select.
+        if bias.is_none() && matches!(seed % 11, 3 | 8 | 9) {
+            let r = &mut Random::new(seed, Stream::Plan, 8);
+            let pause_max = Duration::from_millis(r.pick(&[30, 100, 400]));
+            plan.tables = Some(tables::Plan { pause_max, edits: r.per_mille(600) });
         }
         plan
     }
@@ -319,6 +334,7 @@ impl Plan {
             failover: r.per_mille(500).then(|| r.word()),
             upgrades: matches!(seed % 10, 2 | 7),
             rallies: false,
+            tables: None,
         }
     }
 

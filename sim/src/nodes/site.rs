@@ -20,7 +20,7 @@ use ringhold_wire::tls::{Identity, Role};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::{World, plan, rally, upgrade};
+use super::{World, plan, rally, tables, upgrade};
 use crate::devices::SimDevices;
 use crate::disk::{self, Folder, Handle, SimDisk};
 use crate::network::Machine;
@@ -273,6 +273,9 @@ impl Site {
         let mut registry = if world.plan.upgrades && number > 0 { upgrade::registry() } else { registry() };
         if world.plan.rallies {
             rally::register(&mut registry);
+        }
+        if world.plan.tables.is_some() {
+            tables::register(&mut registry);
         }
         Node::start(&config, registry, Environment { network, devices, storage }).await
     }

@@ -44,8 +44,8 @@ pub struct Evidence {
 
 /// An actor's log.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Log {
-    pub(super) entries: Vec<u32>,
+pub(crate) struct Log {
+    pub(crate) entries: Vec<u32>,
     /// The hash after each entry.
     pub(super) trails: Vec<u64>,
 }
@@ -54,7 +54,7 @@ pub(super) struct Log {
 type Sent = (usize, usize, u32);
 
 impl Log {
-    fn read(id: ActorId, bytes: &[u8]) -> Option<Log> {
+    pub(crate) fn read(id: ActorId, bytes: &[u8]) -> Option<Log> {
         let (count, trail, entries) = if id.type_id == journal::Actor::TYPE {
             let state = journal::State::from_bytes(bytes)?;
             (state.count, state.trail, state.entries)
@@ -416,7 +416,7 @@ impl Judge<'_> {
     }
 }
 
-pub(super) fn word(what: u32) -> String {
+pub(crate) fn word(what: u32) -> String {
     let (source, seq) = (what >> 24, what >> 1 & 0x7f_ffff);
     format!("operation {seq} of client {source}{}", if what & 1 == 1 { ", what follows," } else { "" })
 }

@@ -57,6 +57,11 @@ impl Moments {
         }
     }
 
+    /// Returns when an operation began, and when it was answered.
+    pub fn span(&self, what: u32) -> Option<(u64, Option<u64>)> {
+        self.spans.get(&what).copied()
+    }
+
     /// Records what a client saw in a look at an actor that started at `began`.
     pub fn saw(&mut self, at: ActorId, began: u64, seen: Seen) {
         let first = self.looks.iter().find(|look| self.stale && look.at == at);

@@ -50,6 +50,18 @@ fn a_client_is_told_that_all_is_done_only_once_it_is_and_a_node_that_looks_only_
 }
 
 #[test]
+fn a_table_is_one_moment_while_nodes_fail_and_output_that_is_not_held_is_noticed() {
+    let of = |seed, plant| run(seed, Options { plant, bias: Some(Bias::Tables), ..Options::default() });
+    let Report { violations, figures, .. } = of(0, None);
+    assert!(violations.is_empty(), "{violations:#?}");
+    assert!(figures.tables > 0 && figures.changes > 0, "{figures:?}");
+    let says = |seed| of(seed, Some(Plant::Node(Failpoint::CutsApart))).violations;
+    let noticed = (0..40).find(|seed| says(*seed).iter().any(|why| why.contains("an effect without its cause")));
+    println!("it was noticed by seed {noticed:?}");
+    assert!(noticed.is_some());
+}
+
+#[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
     let mut sum: BTreeMap<&str, u64> = BTreeMap::new();
