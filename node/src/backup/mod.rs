@@ -12,6 +12,7 @@
 //!
 //! A cluster that has lost its majority is [recovered](Remains) from the data folders that are left, without a backup.
 
+mod actors;
 mod fetch;
 mod recover;
 mod remains;
@@ -27,9 +28,11 @@ use ringhold_storage::backup;
 use ringhold_storage::checkpoints::Mismatch;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use actors::BackedUp;
 pub use fetch::fetch;
 pub use recover::Recovered;
 pub use remains::{Error as NotRecovered, LeftCopy, LeftDevice, Remains};
+pub(crate) use restore::verify_files;
 pub use restore::{Restored, Verified, verify};
 
 use crate::client;
@@ -40,7 +43,7 @@ use crate::node;
 /// The folder format that this build reads and writes.
 pub const FORMAT: u32 = 1;
 
-const CONTENTS: &str = "backup.json";
+pub(crate) const CONTENTS: &str = "backup.json";
 const STATE: &str = "cluster.state";
 
 /// The contents of a backup: `backup.json`.
@@ -222,14 +225,14 @@ fn is_free(folder: &Path) -> Result<(), Error> {
 }
 
 /// A temporary folder beside the target. It is deleted with its contents unless it replaces the target.
-struct Beside {
+pub(crate) struct Beside {
     folder: tempfile::TempDir,
     of: PathBuf,
     parent: PathBuf,
 }
 
 impl Beside {
-    fn new(of: &Path) -> Result<Beside, Error> {
+    pub fn new(of: &Path) -> Result<Beside, Error> {
         is_free(of)?;
         let parent = of.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         fs::create_dir_all(parent).map_err(io_at("made", parent))?;
@@ -239,12 +242,12 @@ impl Beside {
         Ok(Beside { folder: folder.map_err(io_at("written to", parent))?, of: of.into(), parent: parent.into() })
     }
 
-    fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         self.folder.path()
     }
 
     /// Renames it to the target, durably and atomically.
-    fn take_place(self) -> Result<(), Error> {
+    pub fn take_place(self) -> Result<(), Error> {
         sync_folder(self.folder.path())?;
         fs::rename(self.folder.path(), &self.of).map_err(io_at("made", &self.of))?;
         // It no longer exists under this name, so there is nothing to delete.
@@ -258,11 +261,11 @@ fn sync_folder(folder: &Path) -> Result<(), Error> {
 }
 
 /// Creates a file that only its owner can read, since it contains the actors' state.
-fn create(path: &Path) -> Result<File, Error> {
+pub(crate) fn create(path: &Path) -> Result<File, Error> {
     OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(io_at("made", path))
 }
 
-fn write(path: &Path, bytes: &[u8]) -> Result<(), Error> {
+pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     let mut file = create(path)?;
     file.write_all(bytes).and_then(|()| file.sync_all()).map_err(io_at("written", path))
 }

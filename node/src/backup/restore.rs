@@ -18,9 +18,9 @@ use crate::node::Storage;
 
 /// A backup whose every byte has been read and verified, and whose actors this binary can run.
 pub struct Verified {
-    folder: PathBuf,
+    pub(super) folder: PathBuf,
     pub contents: Contents,
-    state: State,
+    pub(super) state: State,
 }
 
 /// A cluster that starts from a backup.
@@ -38,6 +38,15 @@ pub struct Restored {
 /// # Errors
 /// What is wrong with the backup, and in which file.
 pub fn verify(folder: &Path, registry: &Registry, progress: &mut dyn FnMut(u64, u64)) -> Result<Verified, Error> {
+    verify_files(folder, Some(registry), progress)
+}
+
+/// Does the same. Without a registry, the backup is only to be read: this binary need not be able to run it.
+pub(crate) fn verify_files(
+    folder: &Path,
+    registry: Option<&Registry>,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<Verified, Error> {
     let contents = Contents::read(folder)?;
     let path = folder.join(STATE);
     let (sum, agreed) =
@@ -55,7 +64,7 @@ pub fn verify(folder: &Path, registry: &Registry, progress: &mut dyn FnMut(u64, 
         return Err(other(&format!("it has {} shards, and this build has {SHARDS}", state.shards.len())));
     }
     // The node also has a device of its own.
-    if state.devices.len() >= DEVICES_MAX {
+    if registry.is_some() && state.devices.len() >= DEVICES_MAX {
         return Err(Error::TooManyDevices(state.devices.len()));
     }
     let (total, mut before) = (bytes_of(&contents), 0);
@@ -69,7 +78,7 @@ pub fn verify(folder: &Path, registry: &Registry, progress: &mut dyn FnMut(u64, 
 fn verify_device(
     folder: &Path,
     device: &OfDevice,
-    registry: &Registry,
+    registry: Option<&Registry>,
     progress: &mut dyn FnMut(u64),
 ) -> Result<(), Error> {
     let path = folder.join(file_of(device.number));
@@ -79,18 +88,18 @@ fn verify_device(
     if found.mark.map(|mark| mark.epoch) != device.epoch {
         return Err(Error::OtherState { path, what: "its checkpoint differs".into() });
     }
-    let mismatches = mismatches(&found.types, registry);
+    let mismatches = registry.map(|registry| mismatches(&found.types, registry)).unwrap_or_default();
     if !mismatches.is_empty() {
         return Err(Error::Types { device: device.number, name: device.name.clone(), mismatches });
     }
     Ok(())
 }
 
-fn bytes_of(contents: &Contents) -> u64 {
+pub(super) fn bytes_of(contents: &Contents) -> u64 {
     contents.devices.iter().map(|device| device.bytes).sum()
 }
 
-fn open(path: &Path) -> Result<BufReader<File>, Error> {
+pub(super) fn open(path: &Path) -> Result<BufReader<File>, Error> {
     match File::open(path) {
         Ok(file) => Ok(BufReader::new(file)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Error::Missing(path.into())),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{ArgAction, Args, Parser, Subcommand};
 use clap_complete::Shell;
 
+use super::tables::args::{ChangesArgs, CountArgs, DeleteArgs, ExportArgs, ImportArgs, ListArgs, RestoreArgs};
 use super::values::{path, time};
 use super::{certificate, cluster, exit, top};
 use crate::config::rule;
@@ -95,7 +96,7 @@ pub(super) enum Command {
     #[command(subcommand, name = "deadletter")]
     DeadLetter(DeadLetterCommand),
 
-    /// Talk to actors
+    /// Talk to actors; list, export, import and delete them
     #[command(subcommand)]
     Actor(ActorCommand),
 
@@ -234,11 +235,15 @@ pub(super) enum ClusterCommand {
         folder: PathBuf,
     },
 
-    /// Restore a backup into a data folder (--data-dir), as the first node of a new cluster
+    /// Restore a backup into a data folder (--data-dir), as the first node of a new cluster; or, with --type, one
+    /// actor type of it into the cluster that runs
     Restore {
         /// The folder of the backup
         #[arg(value_parser = path())]
         folder: PathBuf,
+
+        #[command(flatten)]
+        part: RestoreArgs,
     },
 
     /// Found the cluster again from what is left, after its majority was lost for good
@@ -284,7 +289,7 @@ pub(super) enum ClusterCommand {
     /// List the certificates that were revoked and have not expired
     Revoked,
 
-    /// List the tenants that share the cluster, add one, or change how much one may use
+    /// List the tenants that share the cluster, add or remove one, or change how much one may use
     Tenant(cluster::tenant::Options),
 }
 
@@ -326,6 +331,25 @@ pub(super) enum ActorCommand {
         of: TenantArgs,
     },
 
+    /// List the actors of a type on all nodes, as they are at one moment
+    List(ListArgs),
+
+    /// Count the actors of a type on all nodes, at one moment
+    Count(CountArgs),
+
+    /// Print a line for each actor of a type that changes, until it is interrupted
+    ///
+    /// What happens to an actor between two checkpoints is one change.
+    Changes(ChangesArgs),
+
+    /// Write actors, as they are at one moment, to a folder on this machine
+    Export(ExportArgs),
+
+    /// Add the actors of an export to a cluster that runs
+    ///
+    /// It verifies the export, says what it would do, and asks.
+    Import(ImportArgs),
+
     /// Show which actors handle the most messages now, on all nodes; it takes about a second
     Busy {
         /// Only those of this type
@@ -343,8 +367,10 @@ pub(super) enum ActorCommand {
     /// messages from others.
     Stop(StopArgs),
 
-    /// Stop an actor and delete its state; the next message finds a new one
-    Delete(StopArgs),
+    /// Stop one actor or many, and delete their state; the next message finds a new one
+    ///
+    /// With --where or --all it says how many there are, and asks.
+    Delete(DeleteArgs),
 }
 
 #[derive(Args)]

@@ -29,10 +29,15 @@ pub(super) fn progress_of(what: &'static str) -> impl FnMut(u64) {
 }
 
 /// Shows how many bytes are done, once the total is known.
-fn progress(what: &'static str) -> impl FnMut(u64, u64) {
+pub(super) fn progress(what: &'static str) -> impl FnMut(u64, u64) {
+    progress_in(Unit { text: bytes, what })
+}
+
+/// Shows how much is done, once the total is known.
+pub(super) fn progress_in(unit: Unit) -> impl FnMut(u64, u64) {
     let mut progress = None;
     move |total, done| {
-        progress.get_or_insert_with(|| Progress::new(total, Unit { text: bytes, what }, QUIET)).at(done);
+        progress.get_or_insert_with(|| Progress::new(total, unit, QUIET)).at(done);
     }
 }
 
@@ -44,8 +49,7 @@ fn bytes_of(contents: &Contents) -> u64 {
 pub fn backup(globals: &Globals, folder: &Path, output: Output) -> Result<u8, Failure> {
     connect::run(globals, async |node: &Connection| {
         let began = Instant::now();
-        let fetched = backup::fetch(node.client(), node.limit(), folder, &mut progress("fetched")).await;
-        let contents = fetched.map_err(failure)?;
+        let contents = backup::fetch(node.client(), node.limit(), folder, &mut progress("fetched")).await?;
         let took_ms = began.elapsed().as_millis() as u64;
         let value = json!({
             "folder": folder.display().to_string(),
@@ -72,8 +76,8 @@ pub fn backup(globals: &Globals, folder: &Path, output: Output) -> Result<u8, Fa
 pub fn restore(globals: &Globals, folder: &Path, registry: &Registry, output: Output) -> Result<u8, Failure> {
     logs::start(&Log { level: logs::level_of_client(globals.verbose), format: Format::Text });
     let config = Config::load(globals.config.as_deref(), &config::overrides(globals))?;
-    let verified = backup::verify(folder, registry, &mut progress("read")).map_err(failure)?;
-    let restored = verified.restore(&config, &RealNetwork, &mut progress("written")).map_err(failure)?;
+    let verified = backup::verify(folder, registry, &mut progress("read"))?;
+    let restored = verified.restore(&config, &RealNetwork, &mut progress("written"))?;
     let audit = Arc::new(Audit::open(&restored.data_dir));
     let what = json!({"Restore": {"backup": folder.display().to_string()}});
     Change::begin(Some(audit), RealNetwork.wall_us(), &By::Here, what).end(Ok(()));
@@ -100,12 +104,14 @@ pub fn restore(globals: &Globals, folder: &Path, registry: &Registry, output: Ou
     Ok(exit::OK)
 }
 
-fn failure(error: Error) -> Failure {
-    let code = match error {
-        Error::Client(error) => return connect::failure(error),
-        Error::NotEmpty(_) | Error::NoBackup(_) | Error::Joins | Error::NoCheckpoints => exit::USAGE,
-        Error::Types { .. } => exit::REFUSED,
-        _ => exit::FAILED,
-    };
-    Failure::new(code, error.to_string())
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        let code = match error {
+            Error::Client(error) => return connect::failure(error),
+            Error::NotEmpty(_) | Error::NoBackup(_) | Error::Joins | Error::NoCheckpoints => exit::USAGE,
+            Error::Types { .. } => exit::REFUSED,
+            _ => exit::FAILED,
+        };
+        Failure::new(code, error.to_string())
+    }
 }

@@ -17,7 +17,7 @@ use ringhold_wire::tls::{Files, Identity, Role};
 use ringhold_wire::wire::admin;
 use ringhold_wire::wire::{
     ActorRequest, ActorState, ActorType, Busy, BusyOfTenants, DeviceStatus, Health, NamedActor, Request, Response,
-    Status, StoppedActor,
+    Status, StoppedActor, Tenancy,
 };
 use tokio::time::{Instant, timeout};
 
@@ -50,7 +50,7 @@ pub fn run_or(
     work: impl AsyncFnOnce(&Connection) -> Result<u8, Failure>,
     not_connected: impl FnOnce(Error) -> Result<u8, Failure>,
 ) -> Result<u8, Failure> {
-    connect(globals, true, work, not_connected)
+    connect(globals, |_| (), work, not_connected)
 }
 
 /// Does the same for commands that talk to actors: a node that is full or sheds load refuses them.
@@ -58,17 +58,26 @@ pub fn run_with_actors(
     globals: &Globals,
     work: impl AsyncFnOnce(&Connection) -> Result<u8, Failure>,
 ) -> Result<u8, Failure> {
-    connect(globals, false, work, |error| Err(failure(error)))
+    connect(globals, |options| options.admin = false, work, |error| Err(failure(error)))
+}
+
+/// Does the same for commands that run until they are interrupted: they wait for a node that has gone, for as long as it takes.
+pub fn run_reconnecting(
+    globals: &Globals,
+    work: impl AsyncFnOnce(&Connection) -> Result<u8, Failure>,
+) -> Result<u8, Failure> {
+    connect(globals, |options| options.reconnect_limit = None, work, |error| Err(failure(error)))
 }
 
 fn connect(
     globals: &Globals,
-    admin: bool,
+    adjust: fn(&mut Options),
     work: impl AsyncFnOnce(&Connection) -> Result<u8, Failure>,
     not_connected: impl FnOnce(Error) -> Result<u8, Failure>,
 ) -> Result<u8, Failure> {
     logs::start(&Log { level: logs::level_of_client(globals.verbose), format: Format::Text });
-    let options = Options { admin, ..options(globals)? };
+    let mut options = Options { admin: true, ..options(globals)? };
+    adjust(&mut options);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -262,6 +271,10 @@ impl Connection {
 
     pub async fn actor_types(&self) -> Result<Vec<ActorType>, Failure> {
         request!(self, Request::ActorTypes, ActorTypes)
+    }
+
+    pub async fn tenancy(&self) -> Result<Tenancy, Failure> {
+        request!(self, Request::Tenancy, Tenancy)
     }
 
     pub async fn inspect(&self, actor: NamedActor) -> Result<ActorState, Failure> {

@@ -11,7 +11,7 @@ pub const DEADLINE: u8 = 6;
 pub const HELP: &str = "Exit codes:
   0  done
   1  failed for another reason; the demo: something differed; storage verify: something is damaged;
-     storage export, import: something is left out;
+     storage export, import: something is left out; actor list, count: not all actors can be read;
      health: no; deadletter: some are left where they were; cluster rebalance: not all could be done
   2  arguments, a message or the configuration are wrong
   3  no node answers, or it cannot serve yet: try again

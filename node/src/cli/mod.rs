@@ -25,6 +25,7 @@ mod recover;
 mod signals;
 mod status;
 mod storage;
+mod tables;
 mod top;
 mod upgrade;
 mod values;
@@ -108,7 +109,9 @@ fn uses_data_folder(command: &Command) -> bool {
         command,
         Command::Storage(_)
             | Command::Node(Start { .. } | UpgradeCheck)
-            | Command::Cluster(Init | Recover { .. } | Restore { .. })
+            | Command::Cluster(
+                Init | Recover { .. } | Restore { part: tables::args::RestoreArgs { type_name: None, .. }, .. }
+            )
     )
 }
 
@@ -147,7 +150,12 @@ fn run(cli: Cli, registry: Registry, output: Output) -> Result<u8, Failure> {
             actor::busy(globals, type_name.as_deref(), limit, output)
         }
         Command::Actor(ActorCommand::Stop(args)) => actor::stop(globals, &args, false, output),
-        Command::Actor(ActorCommand::Delete(args)) => actor::stop(globals, &args, true, output),
+        Command::Actor(ActorCommand::Delete(args)) => tables::delete(globals, args, output),
+        Command::Actor(ActorCommand::List(args)) => tables::list(globals, &args, output),
+        Command::Actor(ActorCommand::Count(args)) => tables::count(globals, &args, output),
+        Command::Actor(ActorCommand::Changes(args)) => tables::changes(globals, &args, output),
+        Command::Actor(ActorCommand::Export(args)) => tables::export(globals, &args, output),
+        Command::Actor(ActorCommand::Import(args)) => tables::import(globals, &args, output),
         Command::Storage(command) => storage::run(&command, globals, &registry, output),
         Command::Config(ConfigCommand::Default) => config::default(output),
         Command::Config(ConfigCommand::Check { file }) => {

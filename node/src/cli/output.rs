@@ -46,22 +46,26 @@ impl Output {
     }
 
     pub fn failure(self, failure: &Failure) -> ExitCode {
-        // Errors quote arguments.
-        let message = redacted(&failure.message);
         if self.json {
-            let mut error = json!({
-                "kind": failure.kind(),
-                "exit_code": failure.code,
-                "message": message,
-            });
-            if let Some(Value::Object(details)) = &failure.details {
-                error.as_object_mut().expect("made as one").extend(details.clone());
-            }
-            print(&format!("{}\n", json!({"error": error})));
+            print(&format!("{}\n", json!({"error": error_json(failure)})));
         }
-        logs::last_words(&message);
+        // Errors quote arguments.
+        logs::last_words(&redacted(&failure.message));
         ExitCode::from(failure.code)
     }
+}
+
+/// Describes a failure for programs.
+pub fn error_json(failure: &Failure) -> Value {
+    let mut error = json!({
+        "kind": failure.kind(),
+        "exit_code": failure.code,
+        "message": redacted(&failure.message),
+    });
+    if let Some(Value::Object(details)) = &failure.details {
+        error.as_object_mut().expect("made as one").extend(details.clone());
+    }
+    error
 }
 
 /// The first error of writing to stdout. Nothing is printed after it.
@@ -196,7 +200,7 @@ pub fn cut(text: &str, columns: usize, rows: usize) -> String {
 }
 
 /// Replaces control characters: names come from peers, and must not control the terminal.
-fn printable(text: &str) -> String {
+pub fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }
 

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use ringhold_cluster::state;
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::tls::DEFAULT_TENANT;
-use ringhold_wire::wire::TypeLayout;
+use ringhold_wire::wire::{Tenancy, TypeLayout};
 
 use super::former::FormerTypes;
 use crate::membership::Cluster;
@@ -34,11 +35,28 @@ impl Catalog {
         self.cluster.as_ref().map_or(Ok(Tenant::DEFAULT), |cluster| cluster.state().tenant_number(name).map(Tenant))
     }
 
-    /// Returns the name of the tenant whose actors have this type id; `None` if there is no such type.
+    /// Returns whose actors a client of this tenant reaches.
+    pub fn tenancy(&self, of: Tenant) -> Tenancy {
+        let all = self.cluster.as_ref().map(|cluster| cluster.state().tenants()).unwrap_or_default();
+        let shared = self.shared.to_vec();
+        if of == Tenant::DEFAULT {
+            let others = all.into_iter().map(|tenant| tenant.name).collect();
+            return Tenancy { own: DEFAULT_TENANT.into(), others, shared };
+        }
+        let own = all.into_iter().find(|tenant| tenant.number == of.0).map(|tenant| tenant.name);
+        Tenancy { own: own.unwrap_or_default(), others: Vec::new(), shared }
+    }
+
+    /// Returns the name of the tenant whose actors have this type id; `None` if there is no such type or tenant.
     pub fn tenant_of(&self, type_id: TypeId) -> Option<String> {
         let Tenant(number) = self.registry.tenant_of(type_id)?;
-        let named = self.cluster.as_ref()?.state().tenants().into_iter().find(|tenant| tenant.number == number);
-        Some(named.map_or_else(|| DEFAULT_TENANT.into(), |tenant| tenant.name))
+        let state = self.cluster.as_ref()?.state();
+        let name = |among: Vec<state::Tenant>| among.into_iter().find(|of| of.number == number).map(|of| of.name);
+        match Tenant(number) {
+            Tenant::DEFAULT => Some(DEFAULT_TENANT.into()),
+            // No tenant's name has a space, so this is not taken for a later tenant of the same name.
+            _ => name(state.tenants()).or_else(|| Some(format!("{} (removed)", name(state.removed_tenants())?))),
+        }
     }
 
     /// Returns how the type ids that a tenant's clients send are written inside the cluster.

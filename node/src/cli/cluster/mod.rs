@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use super::connect::{self, Connection};
 use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes, counted, number, span};
-use super::{ClusterCommand, Globals, backup, certificate, config, recover};
+use super::{ClusterCommand, Globals, backup, certificate, config, recover, tables};
 use crate::config::Config;
 use crate::device::topology;
 use crate::node::{Storage, found};
@@ -50,7 +50,10 @@ pub fn run(command: &ClusterCommand, globals: &Globals, registry: &Registry, out
         ClusterCommand::Rebalance { yes } => rebalance(globals, *yes, output),
         ClusterCommand::Migrate { shards, to } => migrate(globals, shards, *to, output),
         ClusterCommand::Backup { folder } => backup::backup(globals, folder, output),
-        ClusterCommand::Restore { folder } => backup::restore(globals, folder, registry, output),
+        ClusterCommand::Restore { folder, part } => match &part.type_name {
+            Some(name) => tables::restore(globals, folder, name, part, registry, output),
+            None => backup::restore(globals, folder, registry, output),
+        },
         ClusterCommand::Recover { also, yes } => recover::recover(globals, also, *yes, registry, output),
         ClusterCommand::Token { valid, authority } => token(globals, *valid, *authority, output),
         ClusterCommand::Certificate(options) => certificate::issue(globals, options, output),

@@ -5,6 +5,7 @@ mod node;
 mod released;
 mod start;
 mod storage;
+mod tables;
 mod waiting;
 
 use std::fs;

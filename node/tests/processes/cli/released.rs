@@ -16,7 +16,7 @@ const CONFIG: &str =
     "[node]\nname = \"a\"\n[[devices]]\nkind = \"cpu\"\nworkers = 2\n[actors]\ncommitted = [\"counter\"]\n";
 
 /// Calls `open` for each release, with its folder and an empty one.
-fn each_release(open: impl Fn(&Path, &Path)) {
+pub(super) fn each_release(open: impl Fn(&Path, &Path)) {
     let all = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")).unwrap();
     let mut opened = 0;
     for release in all.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()) {
@@ -27,7 +27,7 @@ fn each_release(open: impl Fn(&Path, &Path)) {
     assert!(opened > 0);
 }
 
-fn unpack(archive: &Path, to: &Path) {
+pub(super) fn unpack(archive: &Path, to: &Path) {
     let done = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(to).status();
     assert!(done.expect("`tar` is there").success(), "{}", archive.display());
 }

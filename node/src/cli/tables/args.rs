@@ -1,0 +1,197 @@
+//! The arguments of the commands about many actors. The doc comments here are the text of `--help` and of the manual pages.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args, ValueEnum};
+
+use crate::cli::TenantArgs;
+use crate::cli::values::path;
+
+#[derive(Args)]
+pub struct FilterArgs {
+    /// Only the actors that match: 'balance < 0 and not frozen'; `ringhold actor types TYPE` shows the fields
+    #[arg(long = "where", value_name = "FILTER", allow_hyphen_values = true)]
+    pub filter: Option<String>,
+}
+
+/// Some actors of one type.
+#[derive(Args)]
+pub struct WhichActors {
+    /// The actors' type: see `ringhold actor types`
+    #[arg(value_name = "TYPE")]
+    pub type_name: String,
+
+    #[command(flatten)]
+    pub only: FilterArgs,
+
+    /// The tenant whose actors they are, in place of your own: see `ringhold cluster tenant`
+    #[arg(long, value_name = "NAME")]
+    pub tenant: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// For people
+    Table,
+    /// Comma-separated values, with a header
+    Csv,
+    /// A JSON object on each line
+    Jsonl,
+}
+
+#[derive(Args)]
+pub struct ListArgs {
+    #[command(flatten)]
+    pub which: WhichActors,
+
+    /// The order: balance, or 'balance desc, _name' [default: _key in a table, none in other formats]
+    #[arg(long, value_name = "COLUMNS", allow_hyphen_values = true)]
+    pub sort: Option<String>,
+
+    /// How many, at most [default: 100 in a table, all in other formats]
+    #[arg(long, value_name = "COUNT", value_parser = limit)]
+    pub limit: Option<u64>,
+
+    /// What to show, separated by commas: fields of the state, _key, _name, _handled, _faults, _shard
+    #[arg(long, value_name = "COLUMNS")]
+    pub columns: Option<String>,
+
+    /// How to print them [default: table]
+    #[arg(long, value_enum)]
+    pub format: Option<Format>,
+
+    /// If a node is away, print what the others have; the exit code is still 1
+    #[arg(long)]
+    pub partial: bool,
+}
+
+fn limit(text: &str) -> Result<u64, &'static str> {
+    text.parse().ok().filter(|rows| *rows > 0).ok_or("write a whole number, 1 or more; --format csv prints all actors")
+}
+
+#[derive(Args)]
+pub struct CountArgs {
+    #[command(flatten)]
+    pub which: WhichActors,
+
+    /// If a node is away, count what the others have; the exit code is still 1
+    #[arg(long)]
+    pub partial: bool,
+}
+
+#[derive(Args)]
+pub struct ChangesArgs {
+    #[command(flatten)]
+    pub which: WhichActors,
+
+    /// What to show beside the key, separated by commas: fields of the state, _handled, _faults, _shard
+    #[arg(long, value_name = "COLUMNS")]
+    pub columns: Option<String>,
+
+    /// Also print the key of each actor that has changed and does not match
+    #[arg(long, requires = "filter")]
+    pub unmatched: bool,
+
+    /// Begin with all actors as they are now, unless there is a cursor to go on from
+    #[arg(long)]
+    pub all: bool,
+
+    /// Go on from the cursor in this file, if it exists, and keep it up to date
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    pub cursor: Option<PathBuf>,
+
+    /// How to print them [default: table, or jsonl with --json]
+    #[arg(long, value_enum)]
+    pub format: Option<Format>,
+}
+
+#[derive(Args)]
+pub struct ExportArgs {
+    /// The actors' type [default: all types of the tenant]
+    #[arg(value_name = "TYPE")]
+    pub type_name: Option<String>,
+
+    #[command(flatten)]
+    pub only: FilterArgs,
+
+    /// The tenant whose actors they are, in place of your own: see `ringhold cluster tenant`
+    #[arg(long, value_name = "NAME")]
+    pub tenant: Option<String>,
+
+    /// A folder that does not exist yet
+    #[arg(long, value_name = "FOLDER", value_parser = path())]
+    pub out: PathBuf,
+}
+
+#[derive(Args)]
+pub struct ImportArgs {
+    /// The folder that `ringhold actor export` made
+    #[arg(value_parser = path())]
+    pub folder: PathBuf,
+
+    /// Only the actors of this type
+    #[arg(long = "type", value_name = "TYPE")]
+    pub type_name: Option<String>,
+
+    /// The tenant that gets them [default: the one that they were exported from]
+    #[arg(long, value_name = "NAME")]
+    pub tenant: Option<String>,
+
+    /// Replace the state of actors that exist; without it they are kept as they are
+    #[arg(long)]
+    pub replace: bool,
+
+    /// Do it without asking
+    #[arg(long)]
+    pub yes: bool,
+}
+
+#[derive(Args)]
+#[command(group(ArgGroup::new("which").args(["key", "filter", "all"]).required(true)))]
+#[command(override_usage = "ringhold actor delete [OPTIONS] <TYPE> <KEY>
+       ringhold actor delete [OPTIONS] <TYPE> --where <FILTER>
+       ringhold actor delete [OPTIONS] <TYPE> --all
+       ringhold actor delete [OPTIONS] --tenant <NAME> --all")]
+pub struct DeleteArgs {
+    /// The actors' type: see `ringhold actor types`
+    #[arg(value_name = "TYPE")]
+    pub type_name: Option<String>,
+
+    /// One actor's key: a number, a name of up to 8 bytes, or hash:TEXT for longer text; number:N and name:TEXT if it
+    /// could be either
+    pub key: Option<String>,
+
+    #[command(flatten)]
+    pub only: FilterArgs,
+
+    /// All actors of the type; with --tenant and no type, all of that tenant
+    #[arg(long)]
+    pub all: bool,
+
+    #[command(flatten)]
+    pub of: TenantArgs,
+
+    /// Do it without asking
+    #[arg(long)]
+    pub yes: bool,
+}
+
+/// What to bring back into a running cluster.
+#[derive(Args)]
+pub struct RestoreArgs {
+    /// Bring back only the actors of this type, into the cluster that runs
+    #[arg(long = "type", value_name = "TYPE")]
+    pub type_name: Option<String>,
+
+    /// With --type: only the actors that match, as they are in the backup
+    #[arg(long = "where", value_name = "FILTER", allow_hyphen_values = true, requires = "type_name")]
+    pub filter: Option<String>,
+
+    /// With --type: the tenant whose actors they are, in place of your own
+    #[arg(long, value_name = "NAME", requires = "type_name")]
+    pub tenant: Option<String>,
+
+    /// With --type: do it without asking
+    #[arg(long, requires = "type_name")]
+    pub yes: bool,
+}

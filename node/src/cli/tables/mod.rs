@@ -1,0 +1,133 @@
+//! The commands about many actors at once: `actor list`, `count`, `changes`, `export`, `import` and `delete`, and `cluster restore`
+//! of one type.
+//!
+//! They may run for long, so `--deadline` limits each wait for the nodes and not the whole command.
+
+pub mod args;
+mod cells;
+mod changes;
+mod cursor;
+mod delete;
+mod export;
+mod import;
+mod list;
+mod restore;
+mod scope;
+mod waiting;
+
+use ringhold_kernels::schema::Schema;
+use ringhold_table::{Filter, Order, Selection};
+use serde_json::{Value, json};
+
+use super::exit::{self, Failure};
+use super::output::{Output, number};
+use super::{backup, connect};
+use crate::client::{EditError, Edited, Lacking, TableError};
+use crate::progress::Unit;
+use args::Format;
+pub use changes::changes;
+pub use delete::delete;
+pub use export::export;
+pub use import::import;
+pub use list::{count, list};
+pub use restore::restore;
+
+/// Shows how many actors are done, once the total is known.
+fn progress(what: &'static str) -> impl FnMut(u64, u64) {
+    backup::progress_in(Unit { text: number, what })
+}
+
+/// Returns the format that was asked for; `None` with `--json`.
+fn format(asked: Option<Format>, output: Output) -> Result<Option<Format>, Failure> {
+    match (asked, output.json) {
+        (Some(_), true) => Err(Failure::usage("--json and --format both say how to print: leave one out")),
+        (None, true) => Ok(None),
+        (asked, false) => Ok(Some(asked.unwrap_or(Format::Table))),
+    }
+}
+
+fn parse_filter(text: Option<&str>, schema: &Schema) -> Result<Option<Filter>, Failure> {
+    text.map(|text| Filter::parse(text, &schema.state).map_err(|error| wrong("--where", schema, &error))).transpose()
+}
+
+fn parse_order(text: &str, schema: &Schema) -> Result<Order, Failure> {
+    Order::parse(text, &schema.state).map_err(|error| wrong("--sort", schema, &error))
+}
+
+fn parse_columns(text: Option<&str>, schema: &Schema) -> Result<Selection, Failure> {
+    Selection::parse(text, &schema.state).map_err(|error| wrong("--columns", schema, &error))
+}
+
+fn wrong(flag: &str, schema: &Schema, error: &ringhold_table::Error) -> Failure {
+    let details = Some(json!({"flag": flag, "at": error.at}));
+    Failure { details, ..Failure::usage(format!("{flag} for `{}`: {error}", schema.name)) }
+}
+
+/// Says which shards cannot be read, and why: a line for each device.
+fn lacking_text(lacking: &[Lacking]) -> String {
+    lacking.iter().map(|lacks| format!("\n  {}", super::output::printable(&lacks.to_string()))).collect()
+}
+
+fn lacking_json(lacking: &[Lacking]) -> Value {
+    let one = |Lacking { device, node, shards, why }: &Lacking| {
+        let shards: Vec<[u32; 2]> = shards.iter().map(|range| [range.start, range.end]).collect();
+        json!({"device": device, "node": node, "shards": shards, "why": why})
+    };
+    lacking.iter().map(one).collect()
+}
+
+/// Says which types were done before a failure; nothing if there are none.
+fn finished<'a>(schemas: impl Iterator<Item = &'a Schema>) -> String {
+    let names: Vec<String> = schemas.map(|schema| format!("`{}`", schema.name)).collect();
+    if names.is_empty() { String::new() } else { format!("done before that: {}", names.join(", ")) }
+}
+
+fn edited_json(Edited { created, replaced, kept, deleted }: Edited) -> Value {
+    json!({"created": created, "replaced": replaced, "kept": kept, "deleted": deleted})
+}
+
+impl From<TableError> for Failure {
+    fn from(error: TableError) -> Failure {
+        match error {
+            TableError::Client(error) => connect::failure(error),
+            TableError::Incomplete(lacking) => Failure {
+                details: Some(json!({"lacking": lacking_json(&lacking)})),
+                ..Failure::new(exit::FAILED, format!("not all actors can be read:{}", lacking_text(&lacking)))
+            },
+            TableError::Query(_) | TableError::Cursor(_) => Failure::usage(error.to_string()),
+        }
+    }
+}
+
+impl From<EditError> for Failure {
+    fn from(error: EditError) -> Failure {
+        let (message, done) = (error.to_string(), edited_json(error.done));
+        let cause = Failure::from(error.cause);
+        let mut details = cause.details.unwrap_or_else(|| json!({}));
+        details["done"] = done;
+        Failure { code: cause.code, message, details: Some(details) }
+    }
+}
+
+impl From<crate::export::Error> for Failure {
+    fn from(error: crate::export::Error) -> Failure {
+        use crate::export::Error;
+        match error {
+            Error::Table(error) => error.into(),
+            Error::Edit(error) => error.into(),
+            Error::Folder(error) => error.into(),
+            Error::NoExport { .. } => Failure::usage(error.to_string()),
+            _ => Failure::new(exit::FAILED, error.to_string()),
+        }
+    }
+}
+
+impl Failure {
+    /// Adds a line that says what the failure leaves behind, or what to do.
+    fn and(mut self, line: &str) -> Failure {
+        if !line.is_empty() {
+            self.message = format!("{}\n{line}", self.message);
+        }
+        self
+    }
+}

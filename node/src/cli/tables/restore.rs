@@ -1,0 +1,201 @@
+//! `cluster restore --type`: brings one type back from a backup into the cluster that runs.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use ringhold_kernels::registry::Registry;
+use ringhold_kernels::schema::{Schema, Type};
+use ringhold_kernels::suggest;
+use ringhold_table::Filter;
+use ringhold_wire::tls::DEFAULT_TENANT;
+use serde_json::json;
+
+use super::args::RestoreArgs;
+use super::import::{check, send, source, sum};
+use super::parse_filter;
+use super::scope::Scope;
+use super::waiting::{confirm, interruptible, on_thread};
+use crate::backup::{self, BackedUp, Verified};
+use crate::cli::Globals;
+use crate::cli::backup::progress;
+use crate::cli::connect::{self, Connection};
+use crate::cli::exit::{self, Failure};
+use crate::cli::output::{Output, counted, number, printable};
+use crate::client::{Edited, Existing};
+use crate::export::rows::{RowFile, RowWriter};
+use crate::runtime::time::utc;
+
+pub fn restore(
+    globals: &Globals,
+    folder: &Path,
+    name: &str,
+    args: &RestoreArgs,
+    registry: &Registry,
+    output: Output,
+) -> Result<u8, Failure> {
+    let verified = backup::verify_files(folder, None, &mut progress("read"))?;
+    let contents = verified.contents.clone();
+    if verified.layouts(name).is_empty() {
+        let hint = suggest::hint(name, contents.types.iter().map(|of| of.name.as_str()));
+        return Err(Failure::usage(format!("the backup has no actor type `{name}`; {}", printable(&hint))));
+    }
+    connect::run(globals, async |node: &Connection| {
+        let scope = Scope::of(node, args.tenant.as_deref()).await?;
+        let schema = scope.schema(name)?;
+        scope.check_changes(schema)?;
+        let tenant = if scope.is_shared(schema) { DEFAULT_TENANT } else { &scope.tenant };
+        let (files, others) = extract(verified, schema, tenant, args.filter.clone(), registry).await?;
+        check(&scope, &files).await?;
+
+        let actors = scope.counted(files.iter().map(|file| file.actors).sum(), schema);
+        let from =
+            format!("the backup of cluster `{}` at {} UTC", printable(&contents.cluster.name), utc(contents.at_us));
+        let notes = notes(name, args, &others);
+        if !args.yes && !files.is_empty() {
+            let place = scope.exact_place();
+            let what = format!("{actors} in {place} would lose their present state, and get that of {from}\n{notes}");
+            confirm(output, what.trim_end().into(), "Restore them?").await?;
+        }
+        let Edited { created, replaced, .. } =
+            sum(&send(&scope, &files, Existing::Replace, source("backup", folder)).await?);
+        let value = json!({
+            "type": name,
+            "tenant": scope.tenant,
+            "at_us": contents.at_us,
+            "created": created,
+            "replaced": replaced,
+            "other_tenants": others,
+        });
+        output.result(value, || {
+            let (place, created, replaced) = (scope.place(), number(created), number(replaced));
+            format!("{actors} restored in {place} from {from}: {created} created, {replaced} replaced\n{notes}")
+        });
+        Ok(exit::OK)
+    })
+}
+
+/// Says which actors of the type are not restored.
+fn notes(name: &str, args: &RestoreArgs, others: &OtherTenants) -> String {
+    let mut text = match &args.filter {
+        Some(_) => "all other actors stay as they are\n".into(),
+        None => {
+            let tenant = args.tenant.as_ref().map(|tenant| format!(" --tenant {tenant}")).unwrap_or_default();
+            format!(
+                "actors that were created since the backup stay: to be rid of them, run `ringhold actor delete {name} --all{tenant}` \
+                 and then restore\n"
+            )
+        }
+    };
+    for (tenant, actors) in others {
+        text.push_str(&format!(
+            "the backup also has {} of tenant `{tenant}`: --tenant restores them\n",
+            counted(*actors, "actor")
+        ));
+    }
+    text
+}
+
+/// How many actors of the type each other tenant has in the backup.
+type OtherTenants = BTreeMap<String, u64>;
+
+/// Copies a tenant's actors that match to temporary files, one for each layout that they have.
+async fn extract(
+    backup: Verified,
+    now: &Schema,
+    tenant: &str,
+    filter: Option<String>,
+    registry: &Registry,
+) -> Result<(Vec<RowFile>, OtherTenants), Failure> {
+    let tenants = backup.tenants();
+    if !tenants.contains_key(tenant) {
+        let hint = suggest::hint(tenant, tenants.keys().map(String::as_str));
+        return Err(Failure::usage(format!("the backup has no tenant `{tenant}`; {hint}")));
+    }
+    let built = registry.by_name(&now.name).into_iter();
+    let built = built.flat_map(|built| built.formers.iter().map(|former| &former.schema).chain([&built.schema]));
+    // It is deleted on this side, also if the thread is still at work.
+    let scratch =
+        tempfile::Builder::new().prefix("ringhold-restore.").permissions(Permissions::from_mode(0o700)).tempdir();
+    let scratch = scratch.map_err(|error| no_scratch(&error))?;
+    let mut spools = Spools {
+        name: now.name.clone(),
+        known: built.chain([now]).cloned().collect(),
+        filter,
+        folder: scratch.path().into(),
+        by_layout: BTreeMap::new(),
+    };
+    // Before the long work, so that a wrong filter is refused at once.
+    backup.layouts(&now.name).into_iter().try_for_each(|layout_hash| spools.of(layout_hash).map(drop))?;
+    let tenant = tenant.to_owned();
+    interruptible(on_thread(move || {
+        let (name, folder, mut others) = (spools.name.clone(), spools.folder.clone(), OtherTenants::new());
+        backup.visit(&name, &folder, &mut progress("unpacked"), &mut |actor| match actor.tenant == tenant {
+            true => spools.push(&actor),
+            false => {
+                *others.entry(actor.tenant.into()).or_default() += 1;
+                Ok(())
+            }
+        })?;
+        Ok((spools.end()?, others))
+    }))
+    .await
+    .map_err(|failure| failure.and("nothing was changed"))
+}
+
+fn no_scratch(error: &std::io::Error) -> Failure {
+    Failure::new(exit::FAILED, format!("the backup cannot be unpacked: {error}. TMPDIR names another folder for that"))
+}
+
+/// The actors that are to be restored, by layout.
+struct Spools {
+    name: String,
+    /// The layouts of the type that the node or this binary knows.
+    known: Vec<Schema>,
+    filter: Option<String>,
+    folder: PathBuf,
+    by_layout: BTreeMap<u64, Spool>,
+}
+
+struct Spool {
+    state: Type,
+    filter: Option<Filter>,
+    writer: RowWriter,
+}
+
+impl Spools {
+    fn of(&mut self, layout_hash: u64) -> Result<&mut Spool, Failure> {
+        let vacant = match self.by_layout.entry(layout_hash) {
+            Entry::Occupied(spool) => return Ok(spool.into_mut()),
+            Entry::Vacant(vacant) => vacant,
+        };
+        let schema = self.known.iter().find(|known| known.layout_hash() == layout_hash).ok_or_else(|| {
+            let what =
+                format!("the backup has `{}` in the layout {layout_hash:016x}, which is not the cluster's", self.name);
+            Failure::new(exit::REFUSED, format!("{what}: use a binary that has it as a former version of the type"))
+        })?;
+        let filter = parse_filter(self.filter.as_deref(), schema)?;
+        let file = tempfile::tempfile_in(&self.folder).map_err(|error| no_scratch(&error))?;
+        let writer = RowWriter::new(file, self.folder.clone(), schema.clone());
+        Ok(vacant.insert(Spool { state: schema.state.clone(), filter, writer }))
+    }
+
+    fn push(&mut self, BackedUp { layout_hash, row, .. }: &BackedUp<'_>) -> Result<(), Failure> {
+        let spool = self.of(*layout_hash)?;
+        if row.state.len() != spool.state.size() || !spool.state.accepts(row.state) {
+            let what = format!("actor {} in the backup has no state of its type: take another backup", row.key);
+            return Err(Failure::new(exit::FAILED, what));
+        }
+        if spool.filter.as_ref().is_none_or(|filter| filter.matches(row)) {
+            spool.writer.push(row)?;
+        }
+        Ok(())
+    }
+
+    fn end(self) -> Result<Vec<RowFile>, Failure> {
+        let ended = self.by_layout.into_values().map(|spool| spool.writer.end().map(|(file, _)| file));
+        Ok(ended.collect::<Result<Vec<_>, _>>()?.into_iter().filter(|file| file.actors > 0).collect())
+    }
+}

@@ -1,0 +1,152 @@
+//! Whose actors a command is about, and the snapshot in which it reads them.
+
+use std::time::Duration;
+
+use ringhold_kernels::json::TypeNames;
+use ringhold_kernels::schema::Schema;
+use ringhold_kernels::suggest;
+use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
+use ringhold_wire::wire::{ActorType, Tenancy};
+use tokio::time::timeout;
+
+use super::waiting::interruptible;
+use crate::cli::actor;
+use crate::cli::connect::Connection;
+use crate::cli::exit::{self, Failure};
+use crate::cli::output::{counted, printable};
+use crate::client::{Client, Snapshot, Table, TableError, Untyped};
+
+/// How long the nodes have to release a snapshot; later they do so by themselves.
+const CLOSE_LIMIT: Duration = Duration::from_secs(2);
+
+/// The actors of one tenant in the cluster of a node.
+pub struct Scope<'a> {
+    pub client: &'a Client,
+    /// How long each wait for the nodes may take.
+    pub limit: Duration,
+    pub types: Vec<ActorType>,
+    pub tenant: String,
+    tenancy: Tenancy,
+}
+
+impl<'a> Scope<'a> {
+    /// Asks the node for its types and tenants. Without a tenant's name, it is the client's own.
+    pub async fn of(node: &'a Connection, tenant: Option<&str>) -> Result<Scope<'a>, Failure> {
+        let (tenancy, types) = (node.tenancy().await?, node.actor_types().await?);
+        node.begin_again();
+        let mut scope =
+            Scope { client: node.client(), limit: node.limit(), types, tenant: tenancy.own.clone(), tenancy };
+        tenant.map(|name| scope.enter(name)).transpose()?;
+        Ok(scope)
+    }
+
+    /// Changes to another tenant's actors.
+    pub fn enter(&mut self, name: &str) -> Result<(), Failure> {
+        check_tenant(name).map_err(Failure::usage)?;
+        let Tenancy { own, others, .. } = &self.tenancy;
+        if name != own && own != DEFAULT_TENANT {
+            let only = format!("only clients of the tenant `{DEFAULT_TENANT}` may name actors of another tenant");
+            return Err(Failure::new(
+                exit::FAILED,
+                format!("{only}, and the certificate that was shown is of `{own}`"),
+            ));
+        }
+        if name != own && !others.iter().any(|other| other == name) {
+            let hint = suggest::hint(name, others.iter().chain([own]).map(String::as_str));
+            return Err(Failure::usage(format!("the cluster has no tenant `{name}`; {hint}")));
+        }
+        self.tenant = name.into();
+        Ok(())
+    }
+
+    /// Returns the tenant for requests: `None` for the client's own.
+    pub fn other_tenant(&self) -> Option<&str> {
+        (self.tenant != self.tenancy.own).then_some(&self.tenant)
+    }
+
+    pub fn schema(&self, name: &str) -> Result<&Schema, Failure> {
+        actor::find(&self.types, name).map(|found| &found.schema)
+    }
+
+    pub fn names(&self) -> TypeNames {
+        TypeNames::new(self.types.iter().map(|of| of.schema.name.as_str()))
+    }
+
+    /// Returns whether all tenants have the same actors of a type.
+    pub fn is_shared(&self, schema: &Schema) -> bool {
+        self.tenancy.shared.contains(&schema.type_id())
+    }
+
+    /// Returns whether the actors of a type are not the tenant's own. Those that all share belong to the default tenant.
+    pub fn is_foreign(&self, schema: &Schema) -> bool {
+        self.is_shared(schema) && self.tenant != DEFAULT_TENANT
+    }
+
+    /// Refuses to change what all tenants share in the name of another tenant.
+    pub fn check_changes(&self, schema: &Schema) -> Result<(), Failure> {
+        match self.other_tenant().filter(|_| self.is_shared(schema)) {
+            None => Ok(()),
+            Some(tenant) => Err(Failure::usage(format!(
+                "tenant `{tenant}` has no actors of `{}` of its own: all tenants share them. Leave --tenant out to change them for all",
+                schema.name
+            ))),
+        }
+    }
+
+    /// Names the cluster, and the tenant if there are several.
+    pub fn place(&self) -> String {
+        let cluster = format!("cluster `{}`", printable(&self.client.welcome().node.cluster));
+        match self.tenant == DEFAULT_TENANT && self.tenancy.others.is_empty() {
+            true => cluster,
+            false => format!("tenant `{}` of {cluster}", self.tenant),
+        }
+    }
+
+    /// Names them before a change. Clusters often have the same name, so it adds the id and the node.
+    pub fn exact_place(&self) -> String {
+        let welcome = self.client.welcome();
+        printable(&format!("{} ({}, with node `{}`)", self.place(), welcome.home, welcome.node.name))
+    }
+
+    /// Says how many actors of a type there are.
+    pub fn counted(&self, actors: u64, schema: &Schema) -> String {
+        let shared = if self.is_shared(schema) { " (which all tenants share)" } else { "" };
+        format!("{} of `{}`{shared}", counted(actors, "actor"), schema.name)
+    }
+
+    pub fn table(&self, snapshot: &Snapshot, schema: &Schema, filter: Option<&str>) -> Table<Untyped> {
+        let mut table = snapshot.table_of(schema);
+        if let Some(filter) = filter {
+            table = table.filter(filter);
+        }
+        if let Some(tenant) = self.other_tenant() {
+            table = table.tenant(tenant);
+        }
+        table
+    }
+
+    /// Takes a snapshot, reads it, and closes it however that ends.
+    pub async fn read<T>(
+        &self,
+        lacking: IfLacking,
+        read: impl AsyncFnOnce(&Snapshot) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let snapshot = interruptible(async { Ok(self.client.snapshot_within(self.limit).await?) }).await?;
+        let result = match lacking {
+            IfLacking::Fail(hint) if !snapshot.lacking().is_empty() => {
+                Err(Failure::from(TableError::Incomplete(snapshot.lacking().to_vec())).and(hint))
+            }
+            _ => interruptible(read(&snapshot)).await,
+        };
+        let _ = timeout(CLOSE_LIMIT, snapshot.close()).await;
+        result
+    }
+}
+
+/// What to do with a snapshot that lacks shards.
+#[derive(Clone, Copy)]
+pub enum IfLacking {
+    /// Fail, and add this line.
+    Fail(&'static str),
+    Read,
+}

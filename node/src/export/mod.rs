@@ -1,0 +1,58 @@
+//! Exports of actors, as folders: written from a snapshot of a running cluster, and imported into the same or another one.
+//!
+//! | file | what |
+//! |---|---|
+//! | `export.json` | the [`Manifest`]: whose actors of which moment, and each type's schema, count and checksum |
+//! | `N-TYPE.rows` | the actors of one type, as [`rows`] |
+//!
+//! The folder gets its name only when it is complete.
+
+mod manifest;
+mod read;
+pub mod rows;
+mod write;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+pub use manifest::{Manifest, Origin};
+pub use read::Export;
+pub use write::Draft;
+
+use crate::backup;
+use crate::client::{EditError, TableError};
+
+/// The folder format that this build reads and writes.
+pub const FORMAT: u32 = 1;
+
+const MANIFEST: &str = "export.json";
+
+/// Why an export was not written, read or imported.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Table(#[from] TableError),
+    #[error(transparent)]
+    Edit(#[from] EditError),
+    /// The folder cannot be made.
+    #[error(transparent)]
+    Folder(#[from] backup::Error),
+    #[error("{} cannot be {what}: {source}", path.display())]
+    Io { what: &'static str, path: PathBuf, source: io::Error },
+    #[error("{} is no export: {why}", folder.display())]
+    NoExport { folder: PathBuf, why: String },
+    #[error("{} has format {found}, and this build of Ringhold reads {FORMAT}: use the Ringhold that made it", path.display())]
+    OtherFormat { path: PathBuf, found: u64 },
+    #[error("{} is damaged ({what}): copy the folder again, or make another export", path.display())]
+    Damaged { path: PathBuf, what: String },
+    #[error("the nodes counted {counted} actors of `{name}` and sent {sent}: try again")]
+    Count { name: String, counted: u64, sent: u64 },
+}
+
+fn io_at(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+    move |source| Error::Io { what, path: path.into(), source }
+}
+
+fn damaged(path: &Path, what: impl Into<String>) -> Error {
+    Error::Damaged { path: path.into(), what: what.into() }
+}

@@ -1,0 +1,126 @@
+//! Files of whole actors of one type. A file is rows and nothing else; all numbers are little-endian:
+//!
+//! | offset | bytes | row |
+//! |---|---|---|
+//! | 0 | 8 | the key |
+//! | 8 | 8 | messages handled |
+//! | 16 | 4 | faults |
+//! | 20 | | the state, in the layout of the type's schema |
+
+use std::fs::File;
+use std::io::{BufReader, BufWriter, Read, Seek, Write};
+use std::path::PathBuf;
+
+use ringhold_kernels::id::Key;
+use ringhold_kernels::schema::Schema;
+use ringhold_table::Row;
+
+use super::{Error, damaged, io_at};
+use crate::client::{Client, Edited, ImportOptions};
+
+const HEAD_BYTES: usize = 20;
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// A file that is being written.
+pub struct RowWriter {
+    out: BufWriter<File>,
+    path: PathBuf,
+    schema: Schema,
+    actors: u64,
+    hasher: crc32fast::Hasher,
+}
+
+impl RowWriter {
+    /// Begins to write to an empty file. Errors call it `path`.
+    pub fn new(file: File, path: PathBuf, schema: Schema) -> RowWriter {
+        let out = BufWriter::with_capacity(BUFFER_BYTES, file);
+        RowWriter { out, path, schema, actors: 0, hasher: crc32fast::Hasher::new() }
+    }
+
+    pub fn push(&mut self, row: &Row<'_>) -> Result<(), Error> {
+        let mut head = [0; HEAD_BYTES];
+        head[..8].copy_from_slice(&row.key.0.to_le_bytes());
+        head[8..16].copy_from_slice(&row.handled.to_le_bytes());
+        head[16..].copy_from_slice(&row.faults.to_le_bytes());
+        for bytes in [&head, row.state] {
+            self.hasher.update(bytes);
+            self.out.write_all(bytes).map_err(io_at("written", &self.path))?;
+        }
+        self.actors += 1;
+        Ok(())
+    }
+
+    /// Ends the file, and returns it with its checksum.
+    pub fn end(self) -> Result<(RowFile, u32), Error> {
+        let RowWriter { out, path, schema, actors, hasher } = self;
+        let file = out.into_inner().map_err(|error| io_at("written", &path)(error.into_error()))?;
+        Ok((RowFile { schema, actors, file, path }, hasher.finalize()))
+    }
+}
+
+/// A complete file. It stays open, so that what is imported is what was verified.
+pub struct RowFile {
+    pub schema: Schema,
+    pub actors: u64,
+    pub(super) file: File,
+    pub(super) path: PathBuf,
+}
+
+impl RowFile {
+    /// Reads the whole file, and checks its size, its checksum and every state. Calls `progress` with the rows done.
+    pub(super) fn verify(&self, crc32: &str, progress: &mut dyn FnMut(u64)) -> Result<(), Error> {
+        let found = self.file.metadata().map_err(io_at("read", &self.path))?.len();
+        let expected = u128::from(self.actors) * self.row_bytes() as u128;
+        if u128::from(found) != expected {
+            return Err(damaged(
+                &self.path,
+                format!("it has {found} bytes, and {} actors take {expected}", self.actors),
+            ));
+        }
+        let (mut reader, mut hasher, mut invalid) = (self.reader()?, crc32fast::Hasher::new(), None);
+        let mut bytes = Vec::new();
+        for done in 0..self.actors {
+            let row = self.next(&mut reader, &mut bytes)?;
+            invalid = invalid.or((!self.schema.state.accepts(row.state)).then_some(row.key));
+            hasher.update(&bytes);
+            progress(done);
+        }
+        if u32::from_str_radix(crc32, 16) != Ok(hasher.finalize()) {
+            return Err(damaged(&self.path, "its checksum does not match"));
+        }
+        invalid.map_or(Ok(()), |key| Err(damaged(&self.path, format!("actor {key} has no state of its type"))))
+    }
+
+    /// Imports all rows into the client's cluster. Calls `progress` with the rows done.
+    pub async fn import(
+        &self,
+        client: &Client,
+        options: ImportOptions,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<Edited, Error> {
+        let (mut reader, mut import) = (self.reader()?, client.import(&self.schema, options));
+        let mut bytes = Vec::new();
+        for done in 0..self.actors {
+            import.push(self.next(&mut reader, &mut bytes)?).await?;
+            progress(done);
+        }
+        Ok(import.finish().await?)
+    }
+
+    fn row_bytes(&self) -> usize {
+        HEAD_BYTES + self.schema.state.size()
+    }
+
+    fn reader(&self) -> Result<BufReader<&File>, Error> {
+        (&self.file).rewind().map_err(io_at("read", &self.path))?;
+        Ok(BufReader::with_capacity(BUFFER_BYTES, &self.file))
+    }
+
+    fn next<'a>(&self, reader: &mut impl Read, bytes: &'a mut Vec<u8>) -> Result<Row<'a>, Error> {
+        bytes.resize(self.row_bytes(), 0);
+        reader.read_exact(bytes).map_err(io_at("read", &self.path))?;
+        let word = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
+        let faults = u32::from_le_bytes(bytes[16..HEAD_BYTES].try_into().expect("four bytes"));
+        Ok(Row { key: Key(word(0)), handled: word(8), faults, state: &bytes[HEAD_BYTES..] })
+    }
+}
