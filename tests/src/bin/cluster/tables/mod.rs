@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use ringhold::client::Client;
 use serde_json::json;
-use tokio::task::block_in_place;
+use tokio::runtime::Handle;
+use tokio::task::{block_in_place, spawn_blocking};
 use tokio::time::sleep;
 
 use crate::machine::Cluster;
@@ -49,18 +50,26 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
         true => Plan { accounts: 2_000, turns: 1, span: Duration::from_millis(100) },
         false => Plan { accounts: 1_000_000, turns: 5, span: Duration::from_secs(5) },
     };
+    let (large, committed) = (later(plan.accounts * 10, false, quick), later(plan.accounts, true, quick));
     let fast = accounts::cluster(plan.accounts, false).await?;
     let measured = async {
         beside_postgres(&fast, plan, report).await?;
-        growth(&fast, plan, report).await?;
+        growth(&fast, large.await?, plan, report).await?;
         report.say(&format!("### Asks of others\n\n{OTHERS}\n"));
         asks_of_others(&fast, "fast", plan, report).await?;
-        let committed = accounts::cluster(plan.accounts, true).await?;
+        let committed = committed.await?;
         asks_of_others(&committed, "committed", plan, report).await.map_err(|why| committed.with_logs(why))?;
         drop(committed);
         edits(&fast, plan, report).await
     };
     measured.await.map_err(|why| fast.with_logs(why))
+}
+
+/// Starts a cluster when it is awaited, so that it disturbs no earlier measurement. A quick run starts it at once, which saves seconds.
+fn later(accounts: u64, committed: bool, at_once: bool) -> impl Future<Output = Result<Cluster, Failure>> {
+    let start = move || spawn_blocking(move || Handle::current().block_on(accounts::cluster(accounts, committed)));
+    let started = at_once.then(start);
+    async move { started.unwrap_or_else(start).await? }
 }
 
 async fn beside_postgres(cluster: &Cluster, plan: Plan, report: &mut Report) -> Result<(), Failure> {
@@ -113,9 +122,8 @@ async fn beside_postgres(cluster: &Cluster, plan: Plan, report: &mut Report) -> 
     Ok(())
 }
 
-async fn growth(small: &Cluster, plan: Plan, report: &mut Report) -> Result<(), Failure> {
+async fn growth(small: &Cluster, large: Cluster, plan: Plan, report: &mut Report) -> Result<(), Failure> {
     report.say(&format!("\n### Ten times the actors\n\n{GROWTH}\n"));
-    let large = accounts::cluster(plan.accounts * 10, false).await?;
     let (mut rows, mut ratios, mut raw) = (Vec::new(), Vec::new(), Vec::new());
     for query in [Query::All, Query::Top] {
         let mut sizes = [(small, plan.accounts), (&large, plan.accounts * 10)]
