@@ -1,6 +1,6 @@
 //! What a store knows about its checkpoints, in memory. Nothing here touches the disk.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex, Weak};
 
 use super::history::Entries;
@@ -17,7 +17,7 @@ pub(super) struct Catalog {
     pending: BTreeMap<String, Arc<Manifest>>,
     next_set: u64,
     /// Chunks to be removed.
-    garbage: Vec<Garbage>,
+    garbage: VecDeque<Garbage>,
     /// By device. Each is told of its checkpoints for as long as it lives.
     histories: HashMap<String, Weak<Mutex<Entries>>>,
 }
@@ -58,7 +58,7 @@ impl Catalog {
             device.epochs.insert(epoch, stored);
         }
         devices.values_mut().for_each(Device::spread_damage);
-        Catalog { devices, pending: BTreeMap::new(), next_set, garbage: Vec::new(), histories: HashMap::new() }
+        Catalog { devices, pending: BTreeMap::new(), next_set, garbage: VecDeque::new(), histories: HashMap::new() }
     }
 
     /// Returns the number for a new set of chunks.
@@ -220,18 +220,24 @@ impl Catalog {
 
     /// Marks a checkpoint's chunks as garbage.
     pub(super) fn discard(&mut self, manifest: Arc<Manifest>) {
-        self.garbage.push(Garbage { parts: manifest.parts.clone(), manifest });
+        self.garbage.push_back(Garbage { parts: manifest.parts.clone(), manifest });
     }
 
-    /// Takes the garbage of one checkpoint that has no readers.
-    pub(super) fn take_garbage(&mut self) -> Option<Garbage> {
-        let free = self.garbage.iter().position(|garbage| Arc::strong_count(&garbage.manifest) == 1)?;
-        Some(self.garbage.swap_remove(free))
+    /// Takes the garbage of one checkpoint that has no readers. A history may hold thousands, so it looks at no more than `looks`, and
+    /// goes on there the next time.
+    pub(super) fn take_garbage(&mut self, looks: u64) -> Option<Garbage> {
+        for _ in 0..looks.min(self.garbage.len() as u64) {
+            if Arc::strong_count(&self.garbage[0].manifest) == 1 {
+                return self.garbage.pop_front();
+            }
+            self.garbage.rotate_left(1);
+        }
+        None
     }
 
     /// Puts back what is left of garbage that was taken.
     pub(super) fn return_garbage(&mut self, garbage: Garbage) {
-        self.garbage.push(garbage);
+        self.garbage.push_front(garbage);
     }
 }
 

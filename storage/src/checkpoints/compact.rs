@@ -15,6 +15,8 @@ const PRUNED_MAX: usize = 64;
 /// After a commit, this many obsolete chunks are removed, plus twice the number that the commit wrote. So there is never more to
 /// remove than was ever kept.
 const SWEPT_MIN: u64 = 16;
+/// A sweep gives up after so many checkpoints in a row that still have readers, unless its budget is larger.
+const LOOKS_MIN: u64 = 256;
 
 /// What a compaction did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +99,7 @@ impl Store {
     /// Removes at most `budget` chunks of checkpoints that are gone and have no readers.
     pub(super) fn sweep(&self, mut budget: u64) -> Result<(), Error> {
         while budget > 0 {
-            let Some(mut garbage) = hold(&self.catalog).take_garbage() else { break };
+            let Some(mut garbage) = hold(&self.catalog).take_garbage(budget.max(LOOKS_MIN)) else { break };
             let mut swept = Ok(());
             while let Some(part) = garbage.parts.last_mut().filter(|_| budget > 0 && swept.is_ok()) {
                 if part.chunks == 0 {

@@ -185,7 +185,9 @@ impl Request {
             Request::Table(mut request) => {
                 match &mut request {
                     table::Request::Snapshot { tenant: of, .. } => *of = tenant.0,
-                    table::Request::Read { query, .. } => query.type_id = id(query.type_id),
+                    table::Request::Read { query, tenant: of, .. } => {
+                        (query.type_id, *of) = (id(query.type_id), tenant.0)
+                    }
                     _ => {}
                 }
                 Ok(Request::Table(request))

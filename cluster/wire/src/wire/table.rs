@@ -24,10 +24,12 @@ pub enum Request {
     Keep { snapshot: u64 },
     /// Releases a snapshot, and its readers.
     Close { snapshot: u64 },
+    /// Keeps the histories of checkpoints, for a feed that is too slow to read each device often.
+    KeepHistories,
     /// Lists the devices of the cluster.
     Devices,
-    /// Begins to read a device, and returns the first page.
-    Read { device: Device, query: Query, read: Read },
+    /// Begins to read a device, and returns the first page. The node sets `tenant`.
+    Read { device: Device, query: Query, read: Read, tenant: u8 },
     /// Returns the page of a reader that has this number, from 1: the next, or the last once more.
     More { node: NodeNumber, reader: u64, page: u64 },
 }
@@ -37,7 +39,8 @@ pub enum Request {
 pub enum Response {
     Snapshot(Snapshot),
     Done,
-    Devices(Vec<Device>),
+    /// Each with whether it owns shards.
+    Devices(Vec<(Device, bool)>),
     Page(Page),
     /// The device cannot be read now, for this reason. Unlike after a refusal, it is worth trying again.
     Unavailable(String),

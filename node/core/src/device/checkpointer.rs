@@ -166,6 +166,15 @@ impl Checkpointer {
         });
     }
 
+    /// Keeps the chain short after a commit: by a full checkpoint next time, or by a compaction if one is due.
+    pub(super) fn shorten_chain(&self) {
+        let Options { store, jobs, .. } = &self.options;
+        match store.changes_most(&self.stored_as) {
+            true => *self.whole_next.lock() = true,
+            false => compact(store, jobs, &self.stored_as, &self.compacting),
+        }
+    }
+
     /// Waits until the newest checkpoint, which is durable here, is durable on every in-sync replica.
     pub(super) async fn copied(&self) -> Result<(), Error> {
         let Some(copies) = &self.options.copies else { return Ok(()) };
@@ -225,11 +234,7 @@ impl Device {
             match self.checkpoint(&*outlet).await {
                 Ok(()) => {
                     (last, took) = (Some(now), began.elapsed());
-                    let Options { store, jobs, .. } = &checkpointer.options;
-                    match store.changes_most(&checkpointer.stored_as) {
-                        true => *checkpointer.whole_next.lock() = true,
-                        false => compact(store, jobs, &checkpointer.stored_as, &checkpointer.compacting),
-                    }
+                    checkpointer.shorten_chain();
                 }
                 Err(Error::HostEnded) => {}
                 Err(e) => {

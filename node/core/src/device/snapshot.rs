@@ -48,8 +48,15 @@ impl Device {
             is_cut();
             let _ = is_released.await;
         });
-        let made = self.checkpointing.required().checkpoint_with(self, outlet, None, Some(at_cut));
-        tokio::join!(biased; release, made).1
+        let checkpointer = self.checkpointing.required();
+        let ((), made) = tokio::join!(biased; release, checkpointer.checkpoint_with(self, outlet, None, Some(at_cut)));
+        made.inspect(|()| checkpointer.shorten_chain())
+    }
+
+    /// Returns why the device commits nothing at present, if it is known not to.
+    pub(crate) fn commits_nothing(&self) -> Option<String> {
+        let failed = || Some(format!("it makes no checkpoints now: {}", self.checkpointing.figures()?.failed?));
+        self.given_up().map(|why| format!("it was given up: {why}")).or_else(failed)
     }
 
     /// Pins the last checkpoint that is committed. Returns `None` if it lacks shards that have just arrived.

@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use quinn::Endpoint;
 use ringhold_cluster::control::Lease;
 use ringhold_cluster::peers::Peers;
+use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::network::Network;
 use ringhold_wire::tls::Identity;
@@ -99,6 +100,8 @@ struct Shared {
     arriving: Mutex<()>,
     /// Limits the admin requests that may wait for something.
     waiting_requests: Semaphore,
+    /// The same for tables and edits, by tenant.
+    waiting_tables: Vec<Semaphore>,
     /// No new clients are admitted; those that are connected finish.
     draining: Signal,
     /// Whatever still arrives is refused.
@@ -160,6 +163,7 @@ impl Server {
             handshakes: AtomicUsize::new(0),
             arriving: Mutex::default(),
             waiting_requests: Semaphore::new(WAITING_REQUESTS_MAX),
+            waiting_tables: Tenant::all().map(|_| Semaphore::new(WAITING_REQUESTS_MAX)).collect(),
             draining: Signal::default(),
             refusing: Signal::default(),
             closing: Signal::default(),

@@ -13,6 +13,7 @@ use ringhold_wire::tls::{DEFAULT_TENANT, Token, hex, serial_of_pem};
 use ringhold_wire::wire::admin;
 use ringhold_wire::wire::{self, ControlError, Request, Response};
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::Shared;
@@ -77,7 +78,10 @@ pub(super) async fn request(
         }
         Request::Tenancy => Response::Tenancy(shared.services().catalog.tenancy(session.tenant())),
         Request::Owners => Response::Owners(shared.services().ingress.owners()),
-        request => match timeout(REQUEST_TURN_LIMIT, shared.waiting_requests.acquire()).await {
+        Request::Table(wire::table::Request::Keep { .. } | wire::table::Request::Close { .. }) => {
+            shared.services().requests.request(request).await
+        }
+        request => match timeout(REQUEST_TURN_LIMIT, turns(&request, session, shared).acquire()).await {
             Ok(_turn) => shared.services().requests.request(request).await,
             Err(_) => Response::Failed(wire::Failed::new(
                 Reason::Overloaded,
@@ -114,6 +118,15 @@ pub(super) async fn request(
     Ok(())
 }
 
+/// Returns the turns that a request waits for. Tables and edits may wait long, and any tenant may ask for them, so each tenant has its
+/// own for those.
+fn turns<'a>(request: &Request, session: &Session, shared: &'a Shared) -> &'a Semaphore {
+    match request {
+        Request::Table(_) | Request::Edit(_) => &shared.waiting_tables[usize::from(session.tenant().0)],
+        _ => &shared.waiting_requests,
+    }
+}
+
 /// Returns a request as its client means it, and the names of the actor that it would change.
 ///
 /// # Errors
@@ -122,9 +135,9 @@ fn resolve_tenant(request: Request, session: &Session, catalog: &Catalog) -> Res
     let own = &session.principal().grant.tenant;
     let (request, typed, named) = match request {
         Request::OfActor { actor, request } => (actor.by_id(request), Some(actor.typed), actor.tenant),
-        Request::Table(wire::table::Request::Read { device, query, read }) => {
+        Request::Table(wire::table::Request::Read { ref query, .. }) => {
             let named = table_tenant(query.tenant.clone(), session)?;
-            (Request::Table(wire::table::Request::Read { device, query, read }), None, named)
+            (request, None, named)
         }
         Request::Edit(edit) => {
             let named = table_tenant(edit.tenant.clone(), session)?;

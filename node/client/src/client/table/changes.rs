@@ -18,7 +18,7 @@ use ringhold_wire::numbers::DeviceNumber;
 use ringhold_wire::wire::table::{self, Device, Part, Position, Read, Request, Response, Run};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     ActorRow, Cursor, DeviceReader, Feed, Lacking, PAGE_LIMIT, SNAPSHOT_WITHIN, TableError, Untyped, is_overloaded,
@@ -28,6 +28,8 @@ use crate::client::{Client, Error};
 
 /// How often the devices are asked.
 const ROUND_EVERY: Duration = Duration::from_millis(100);
+/// How often the nodes are told that the feed is still read, however slowly.
+const KEEP_EVERY: Duration = Duration::from_secs(60);
 
 /// Where changes begin.
 #[derive(Clone, Debug)]
@@ -131,7 +133,14 @@ impl<A> Feed<A> {
             follower.skip_to_now().await?;
         }
         let (cursor, mut following) = (follower.cursor.clone(), JoinSet::new());
+        let client = follower.client.clone();
         following.spawn(follower.run());
+        following.spawn(async move {
+            loop {
+                sleep(KEEP_EVERY).await;
+                let _ = client.ask_table(Request::KeepHistories, PAGE_LIMIT).await;
+            }
+        });
         Ok(Changes { selection, cursor, queue, actor: PhantomData, _following: following })
     }
 }
@@ -241,13 +250,15 @@ impl Follower {
         }
     }
 
-    /// Returns the devices of the cluster, and forgets the positions of others.
+    /// Returns the devices that own shards or have some in their position, and forgets the positions of those that are gone.
     async fn devices(&mut self) -> Result<Vec<Device>, TableError> {
         let Response::Devices(devices) = self.client.ask_table(Request::Devices, PAGE_LIMIT).await? else {
             return Err(self.client.broken("a list of devices"));
         };
-        self.cursor.devices.retain(|number, _| devices.iter().any(|device| device.number == *number));
-        Ok(devices)
+        self.cursor.devices.retain(|number, _| devices.iter().any(|(device, _)| device.number == *number));
+        let had_some =
+            |device: &Device| self.cursor.devices.get(&device.number).is_some_and(|at| !at.shards.is_empty());
+        Ok(devices.into_iter().filter(|(device, owns)| *owns || had_some(device)).map(|(device, _)| device).collect())
     }
 
     /// Returns the shards that are in no position.

@@ -132,7 +132,7 @@ struct DeviceReader {
 
 impl DeviceReader {
     fn new(client: &Client, device: &Device, query: &table::Query, read: Read) -> DeviceReader {
-        let next = Some(table::Request::Read { device: device.clone(), query: query.clone(), read });
+        let next = Some(table::Request::Read { device: device.clone(), query: query.clone(), read, tenant: 0 });
         DeviceReader { client: client.clone(), device: device.clone(), next, pages: 0 }
     }
 

@@ -55,20 +55,19 @@ impl Tables {
             let why = named.lacking(Vec::new(), NO_CHECKPOINTS.into());
             return Err(NoPage::Refused(format!("no changes can be read of {why}")));
         }
-        if let Some(why) = device.given_up() {
-            return Err(NoPage::Unavailable(format!("it was given up: {why}")));
-        }
+        // A device that commits nothing must not seem merely quiet.
+        let nothing_new = |reader| device.commits_nothing().map_or(Ok(reader), |why| Err(NoPage::Unavailable(why)));
         let shards_of = |runs: &[Run]| Run::unpack(runs).map(|(shard, _)| shard).collect::<ShardSet>();
         let (known, none) = (shards_of(&since.shards), ShardSet::from_iter([]));
         let checkpoints = VecDeque::new();
         let mut reader =
             ChangesReader { selector, unmatched, checkpoints, known, stayed: none, reset: None, position: since };
         // Migrations hold this too, so the checkpoint and the shards belong together.
-        let Ok(one) = timeout(CHECKPOINT_LIMIT, device.checkpointing.hold()).await else { return Ok(reader) };
+        let Ok(one) = timeout(CHECKPOINT_LIMIT, device.checkpointing.hold()).await else { return nothing_new(reader) };
         let unavailable = |why: crate::device::checkpointer::Error| NoPage::Unavailable(why.to_string());
         let Some(committed) = device.committed(&one).map_err(unavailable)? else {
             device.checkpointing.hurry();
-            return Ok(reader);
+            return nothing_new(reader);
         };
         let history = device.history(&one, &committed).map_err(unavailable)?;
         let state = self.router.cluster.state();
@@ -85,12 +84,13 @@ impl Tables {
             _ => new = new.or(&reader.stayed),
         }
         let shards = Run::pack(new.or(&reader.stayed).iter().filter_map(|shard| Some((shard, generation(shard)?))));
-        reader.position = Position { epoch: until.epoch, at_us: until.at_us, shards };
+        let position = Position { epoch: until.epoch, at_us: until.at_us, shards };
+        let is_same = std::mem::replace(&mut reader.position, position) == reader.position;
         if !new.is_empty() && !from_now {
             reader.reset = Some((new, committed.chain.scan(type_id), false));
         }
         self.sessions.keep_history(named.number, history);
-        Ok(reader)
+        if is_same { nothing_new(reader) } else { Ok(reader) }
     }
 }
 

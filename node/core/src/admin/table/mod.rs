@@ -21,7 +21,6 @@ use std::time::Duration;
 
 use ringhold_cluster::jobs::Jobs;
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::Failed;
 use ringhold_wire::wire::table::{Device, Page, Query, Read, Request, Response};
@@ -76,12 +75,14 @@ impl Tables {
                     .map(Response::Snapshot)
                     .map_err(|why| Failed::text(format!("no snapshot was taken: {why}")));
             }
-            Request::Keep { .. } | Request::Close { .. } => {
+            Request::Keep { .. } | Request::Close { .. } | Request::KeepHistories => {
                 self.tell_all(request);
                 return Ok(Response::Done);
             }
             Request::Devices => {
-                return Ok(Response::Devices(state.devices.keys().map(|number| described(&state, *number)).collect()));
+                let devices =
+                    state.shard_counts().into_iter().map(|(number, shards)| (described(&state, number), shards > 0));
+                return Ok(Response::Devices(devices.collect()));
             }
             Request::Read { device, read: Read::Changes { .. }, .. } => (device.node, CHANGES_LIMIT),
             Request::Read { device: Device { node, .. }, .. } | Request::More { node, .. } => (*node, PAGE_LIMIT),
@@ -134,9 +135,9 @@ impl Tables {
     async fn answer_here(&self, request: Request) -> Result<Response, NoPage> {
         match request {
             Request::Keep { snapshot } => self.sessions.keep(snapshot),
+            Request::KeepHistories => self.sessions.keep_histories(),
             Request::Close { snapshot } => self.sessions.close(snapshot),
-            Request::Read { device, query, read } => {
-                let Tenant(tenant) = self.router.registry.tenant_of(query.type_id).unwrap_or_default();
+            Request::Read { device, query, read, tenant } => {
                 let (snapshot, pages) = self.open(&device, &query, read).await?;
                 let id = self.random();
                 let reader = Arc::new(Mutex::new(Reader::new(id, pages)));

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use ringhold_cluster::state::{DeviceNumber, ranges};
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::sessions::Pins;
 use super::{NO_CHECKPOINTS, Tables};
@@ -25,12 +25,14 @@ const MOVES_LIMIT: Duration = Duration::from_millis(100);
 /// How long a device may take to finish the checkpoint that it is making: before anything is held, and while other devices are.
 const IDLE_LIMIT: Duration = Duration::from_secs(2);
 const HOLD_LIMIT: Duration = Duration::from_secs(1);
+/// A device whose checkpoint took this long is held at once: otherwise all others would have to wait for its next one.
+const SLOW_CHECKPOINT: Duration = Duration::from_millis(100);
 /// How long a device may take until it is cut, while the output of all is held.
 const CUT_LIMIT: Duration = Duration::from_millis(500);
 /// How long a device may take until its checkpoint is committed.
 pub(super) const PIN_LIMIT: Duration = Duration::from_secs(30);
 
-pub(super) const MOVES: &str = "shards are moving";
+pub(super) const MOVES: &str = "shards are moving, or actors are being imported or deleted";
 
 /// The snapshots that a node takes part in, by their numbers.
 #[derive(Default)]
@@ -135,10 +137,11 @@ impl Tables {
             return Err(MOVES.into());
         }
         let owns = |device: &&Arc<Device>| !self.router.routes.shards().owned_by(device.index).is_empty();
-        let idle = hold_each(self.router.routes.present().filter(owns).cloned(), IDLE_LIMIT, false, &leave_out).await;
+        let devices = self.router.routes.present().filter(owns).map(|device| (device.clone(), None));
+        let idle = hold_each(devices, IDLE_LIMIT, SLOW_CHECKPOINT, &leave_out).await;
         go_on(Step::Still, Step::Hold).await?;
 
-        let held = hold_each(idle.into_iter().map(|(device, _)| device), HOLD_LIMIT, true, &leave_out).await;
+        let held = hold_each(idle.into_iter(), HOLD_LIMIT, Duration::ZERO, &leave_out).await;
         go_on(Step::Hold, Step::Cut).await?;
 
         // Dropping `flow` releases the output, however this ends.
@@ -187,24 +190,34 @@ impl Tables {
     }
 }
 
-/// Waits until each device that runs has no checkpoint in progress, and returns these devices. With `keeps`, none of them begins
-/// another while its guard lives.
+/// A device, with the guard that keeps it from beginning a checkpoint.
+type HeldDevice = (Arc<Device>, Option<OwnedMutexGuard<()>>);
+
+/// Waits until each device has no checkpoint in progress, and returns those that run. It holds those for which it has waited
+/// `keeps_after` or longer.
 async fn hold_each(
-    devices: impl Iterator<Item = Arc<Device>>,
+    devices: impl Iterator<Item = HeldDevice>,
     limit: Duration,
-    keeps: bool,
+    keeps_after: Duration,
     leave_out: &impl Fn(DeviceNumber, String),
-) -> Vec<(Arc<Device>, Option<OwnedMutexGuard<()>>)> {
-    let hold = |device: Arc<Device>| async move {
-        let one = timeout(limit, device.checkpointing.hold()).await.map(|one| keeps.then_some(one));
-        (device, one)
+) -> Vec<HeldDevice> {
+    let hold = |(device, held): HeldDevice| async move {
+        if held.is_some() {
+            return (device, Ok(held));
+        }
+        let began = Instant::now();
+        let one = timeout(limit, device.checkpointing.hold()).await;
+        (device, one.map(|one| (began.elapsed() >= keeps_after).then_some(one)))
     };
     let (mut holding, mut held): (JoinSet<_>, _) = (devices.map(hold).collect(), Vec::new());
     while let Some(Ok((device, one))) = holding.join_next().await {
         match (one, device.given_up()) {
             (_, Some(why)) => leave_out(device.number, format!("it was given up: {why}")),
             (_, None) if !device.has_running_host() => leave_out(device.number, "it is starting".into()),
-            (Err(_), None) => leave_out(device.number, "it is still making an earlier checkpoint".into()),
+            (Err(_), None) => {
+                let why = device.commits_nothing().unwrap_or_else(|| "it is still making an earlier checkpoint".into());
+                leave_out(device.number, why);
+            }
             (Ok(one), None) => held.push((device, one)),
         }
     }

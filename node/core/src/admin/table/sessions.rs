@@ -139,6 +139,10 @@ impl TableSessions {
         Ok(reading.reader.clone())
     }
 
+    pub fn keep_histories(&self) {
+        self.kept.lock().histories.values_mut().for_each(|(used, _)| *used = Instant::now());
+    }
+
     pub fn keep_history(&self, device: DeviceNumber, history: History) {
         self.kept.lock().histories.insert(device, (Instant::now(), history));
         self.added.notify_one();

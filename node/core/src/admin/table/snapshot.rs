@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State, ranges};
-use ringhold_wire::wire::table::Snapshot;
+use ringhold_wire::wire::table::{Request, Snapshot};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -34,8 +34,12 @@ use crate::membership::{SnapshotStep as Step, StepReached, TableRequest, TableRe
 const WITHIN_MAX: Duration = Duration::from_secs(300);
 /// How long a node may take to answer, and the cluster to confirm its state.
 const CALL_LIMIT: Duration = ANSWER_AFTER.saturating_add(Duration::from_millis(1_250));
-/// The least time from the beginning of an attempt to that of the next, so that clients cannot keep devices from committing.
+/// The same for the cut: the other nodes hold their output meanwhile, and give up after a second.
+const CUT_CALL_LIMIT: Duration = ANSWER_AFTER.saturating_add(Duration::from_millis(450));
+/// The least time from the beginning of an attempt to that of the next. Devices also get as long as they were held, up to
+/// [`REST_MAX`], so that clients cannot keep them from committing.
 const ATTEMPT_EVERY: Duration = Duration::from_millis(100);
+const REST_MAX: Duration = Duration::from_secs(1);
 
 /// The requests that wait for the next attempt. `None` while no task makes attempts.
 #[derive(Default)]
@@ -54,6 +58,8 @@ struct Round {
     /// The nodes that take part, with their last answers, and why the others do not.
     nodes: BTreeMap<NodeNumber, StepReached>,
     absent: BTreeMap<NodeNumber, String>,
+    /// When devices were first kept from committing.
+    held: Option<Instant>,
 }
 
 impl Tables {
@@ -115,7 +121,7 @@ impl Tables {
             let state = self.router.cluster.state();
             let owners = state.shard_counts().into_iter().filter(|(_, shards)| *shards > 0);
             let nodes = owners.map(|(device, _)| (state.devices[&device].node, StepReached::default())).collect();
-            let mut round = Round { id: self.random(), nodes, absent: BTreeMap::new() };
+            let mut round = Round { id: self.random(), nodes, absent: BTreeMap::new(), held: None };
             let taken = self.attempt(&mut round, waiting.iter().any(|waiter| waiter.until <= began)).await;
             let is_final = |snapshot: &Snapshot| snapshot.lacking.iter().all(|lacking| lacking.why == NO_CHECKPOINTS);
             let is_done = matches!(&taken, Ok(snapshot) if is_final(snapshot));
@@ -131,10 +137,11 @@ impl Tables {
                     false => taken.clone().map(|snapshot| Snapshot { id, ..snapshot }),
                 };
                 if taken.is_err() | answer.send(taken).is_err() {
-                    self.tell_all(ringhold_wire::wire::table::Request::Close { snapshot: id });
+                    self.tell_all(Request::Close { snapshot: id });
                 }
             }
-            sleep_until(began + ATTEMPT_EVERY).await;
+            let rest = round.held.map_or(Duration::ZERO, |held| held.elapsed().min(REST_MAX));
+            sleep_until((began + ATTEMPT_EVERY).max(Instant::now() + rest)).await;
         }
     }
 
@@ -148,6 +155,7 @@ impl Tables {
         };
         step(round, Step::Still).await?;
         let state = self.router.cluster.control().read(CALL_LIMIT).await.map_err(|why| why.to_string())?;
+        round.held = Some(Instant::now());
         step(round, Step::Hold).await?;
         step(round, Step::Cut).await?;
         let at_us = self.router.network.wall_us();
@@ -169,12 +177,12 @@ impl Tables {
 
     /// Has all nodes take a step at once. Those that fail take no further part.
     async fn step_all(&self, round: &mut Round, step: Step) {
-        let id = round.id;
+        let (id, limit) = (round.id, if step == Step::Cut { CUT_CALL_LIMIT } else { CALL_LIMIT });
         let take = |node: &NodeNumber| {
             let (tables, node) = (self.clone(), *node);
             async move {
                 loop {
-                    match tables.ask(node, TableRequest::Step { id, step }, CALL_LIMIT).await {
+                    match tables.ask(node, TableRequest::Step { id, step }, limit).await {
                         Ok(TableResponse::Reached(Ok(None))) => {}
                         Ok(TableResponse::Reached(Ok(Some(reached)))) => return (node, Ok(reached)),
                         Ok(TableResponse::Reached(Err(why))) | Err(why) => return (node, Err(why)),
