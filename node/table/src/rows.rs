@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::cell::Cell;
 use crate::columns::Columns;
 use crate::name::NameBuffer;
+use crate::path::Kind;
 use crate::selection::Selection;
 use crate::{Row, csv, key_at};
 
@@ -68,7 +69,11 @@ impl Rows {
         let mut name = NameBuffer::default();
         for packed in self.bytes.chunks_exact(self.selection.row_bytes()) {
             csv::write_line(&self.selection.columns, out, |column, out| {
-                Cell::read(column, packed, names, &mut name).write_csv(out);
+                match (Cell::read(column, packed, names, &mut name), &column.kind) {
+                    // A file without `_key` must still say which actor a line is about.
+                    (Cell::Json(Value::Null), Kind::Name) => csv::write_text(&key_at(packed, 0).to_string(), out),
+                    (cell, _) => cell.write_csv(out),
+                }
             });
         }
     }

@@ -142,7 +142,7 @@ impl Cluster {
         match self.call_member(&self.state(), node, &Message::Table(asked), within).await {
             Ok(Reply::Table(answer)) => Ok(answer),
             Ok(_) => Err(format!("unexpected response from node {node}")),
-            Err(why) => Err(format!("node {node} does not answer: {why}")),
+            Err(why) => Err(format!("its node does not answer: {why}")),
         }
     }
 

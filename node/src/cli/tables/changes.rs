@@ -2,15 +2,12 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ringhold_kernels::id::Key;
 use ringhold_kernels::json::TypeNames;
 use ringhold_kernels::schema::Schema;
 use ringhold_table::{Row, Rows, Selection};
-use ringhold_wire::wire::Request;
 use serde_json::{Value, json};
-use tokio::time::sleep;
 
 use super::args::{ChangesArgs, Format};
 use super::cells::cell;
@@ -26,8 +23,6 @@ use crate::client::{Change, Changes, Start, TableError, Untyped};
 
 /// The columns that every line about an actor begins with.
 const KEYS: [&str; 2] = ["_key", "_name"];
-/// How often it checks that a node answers.
-const PROBE_EVERY: Duration = Duration::from_secs(2);
 
 pub fn changes(globals: &Globals, args: &ChangesArgs, output: Output) -> Result<u8, Failure> {
     let format = format(args.format, output)?.unwrap_or(Format::Jsonl);
@@ -62,7 +57,6 @@ pub fn changes(globals: &Globals, args: &ChangesArgs, output: Output) -> Result<
         let ended = until_signal(async {
             tokio::select! {
                 () = output::reader_gone() => Ok(()),
-                () = report_outages(&scope) => Ok(()),
                 ended = follow(&mut changes, &lines, &mut file) => ended,
             }
         });
@@ -116,20 +110,6 @@ async fn follow(changes: &mut Changes<Untyped>, lines: &Lines, file: &mut Option
         print(text).await?;
     }
     Ok(())
-}
-
-/// Says when no node answers, and when one does again: the feed itself waits in silence. It never returns.
-async fn report_outages(scope: &Scope<'_>) {
-    let mut answered = true;
-    loop {
-        sleep(PROBE_EVERY).await;
-        let answers = scope.client.request(Request::Tenancy, scope.limit).await.is_ok();
-        match (std::mem::replace(&mut answered, answers), answers) {
-            (true, false) => note("behind: no node answers. All changes follow when one does"),
-            (false, true) => note("a node answers again"),
-            _ => {}
-        }
-    }
 }
 
 /// Writes a line for each change.

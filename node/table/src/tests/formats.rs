@@ -48,7 +48,7 @@ fn csv_has_numbers_as_numbers_and_nested_values_as_json() {
     let expected = r#"_name,balance,rate,score,active,label,credit,tier,history,status,"visits['a,b']"
 alice,-5,0.1,2.5,true,"it's, ""me""",4,Gold,"[1,2,3]","{""Closed"":{""reason"":""fraud"",""code"":-1}}",
 bob,9223372036854775807,-inf,NaN,false,'=1+1,9,Basic,"[0,0,0]","{""Frozen"":{""until"":99}}",
-,0,0.0,0.0,false,"",,Basic,"[0,0,0]",Open,
+7,0,0.0,0.0,false,"",,Basic,"[0,0,0]",Open,
 "#;
     let columns = "_name,balance,rate,score,active,label,credit,tier,history,status,visits['a,b']";
     assert_eq!(csv(columns, &samples()), expected);

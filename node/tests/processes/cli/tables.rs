@@ -225,9 +225,9 @@ fn changes(user: &User) {
     let following = user.follow(&format!("{line} --format csv"));
     assert_eq!(following.next(), "_change,_shards,_key,_name,balance");
     user.deposit("7", -1);
-    assert_eq!(following.next(), "changed,,7,,-1");
+    assert_eq!(following.next(), "changed,,7,7,-1");
     user.deposit("7", 1);
-    assert_eq!(following.next(), "unmatched,,7,,");
+    assert_eq!(following.next(), "unmatched,,7,7,");
     following.end(Signal::INT);
 
     // What happens during a break is not skipped.

@@ -96,7 +96,11 @@ impl<A> Table<A> {
 
     fn readers(&self, read: &Read) -> Vec<DeviceReader> {
         let (client, about) = self.from.parts();
-        about.devices.iter().map(|(device, _)| DeviceReader::new(client, device, &self.query, read.clone())).collect()
+        about
+            .devices
+            .iter()
+            .map(|(device, shards)| DeviceReader::new(client, device, shards.clone(), &self.query, read.clone()))
+            .collect()
     }
 }
 

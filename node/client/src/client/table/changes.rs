@@ -4,6 +4,7 @@
 //! that are in no position are asked of all devices, and their owner begins with their whole table.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::marker::PhantomData;
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use ringhold_kernels::id::Key;
 use ringhold_kernels::outbox::{SHARDS, shard_of};
 use ringhold_kernels::schema::Schema;
 use ringhold_table::{Rows, Selection};
-use ringhold_wire::numbers::DeviceNumber;
+use ringhold_wire::numbers::{DeviceNumber, ranges};
 use ringhold_wire::wire::table::{self, Device, Part, Position, Read, Request, Response, Run};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -28,6 +29,8 @@ use crate::client::{Client, Error};
 
 /// How often the devices are asked.
 const ROUND_EVERY: Duration = Duration::from_millis(100);
+/// A node that takes longer to list the devices counts as away.
+const DEVICES_LIMIT: Duration = Duration::from_secs(5);
 /// How often the nodes are told that the feed is still read, however slowly.
 const KEEP_EVERY: Duration = Duration::from_secs(60);
 
@@ -127,8 +130,9 @@ impl<A> Feed<A> {
         };
         let (to, queue) = mpsc::channel(2);
         let Feed { from: client, query, unmatched, .. } = self;
-        let behind = BTreeSet::new();
-        let mut follower = Follower { client, query, unmatched, selection: selection.clone(), cursor, behind, to };
+        let (devices, behind) = (Vec::new(), BTreeSet::new());
+        let mut follower =
+            Follower { client, query, unmatched, selection: selection.clone(), cursor, devices, behind, to };
         if matches!(start, Start::Now) {
             follower.skip_to_now().await?;
         }
@@ -186,19 +190,28 @@ struct Follower {
     unmatched: bool,
     selection: Arc<Selection>,
     cursor: Cursor,
-    /// The devices that could not be read the last time.
+    /// The devices of the last round, and those that could not be read.
+    devices: Vec<Device>,
     behind: BTreeSet<DeviceNumber>,
     to: mpsc::Sender<Result<(Change, Option<Cursor>), TableError>>,
 }
 
 impl Follower {
     async fn run(mut self) {
+        let Err(error) = self.follow().await;
+        let _ = self.to.send(Err(error)).await;
+    }
+
+    async fn follow(&mut self) -> Result<Infallible, TableError> {
         loop {
             let began = Instant::now();
             match self.round().await {
-                Err(TableError::Client(error)) if !error.is_final() || is_overloaded(&error) => {}
-                Err(error) => return drop(self.to.send(Err(error)).await),
-                Ok(()) => {}
+                Err(TableError::Client(error)) if !error.is_final() || is_overloaded(&error) => {
+                    for device in self.devices.clone() {
+                        self.fall_behind(&device, error.to_string()).await?;
+                    }
+                }
+                ended => ended?,
             }
             sleep_until(began + ROUND_EVERY).await;
         }
@@ -214,10 +227,7 @@ impl Follower {
                     }
                 }
                 Err(TableError::Incomplete(lacking)) => {
-                    for lacking in lacking.into_iter().filter(|_| self.behind.insert(device.number)).collect::<Vec<_>>()
-                    {
-                        self.send(Change::Behind(lacking), None).await?;
-                    }
+                    self.fall_behind(&device, lacking.into_iter().map(|lacking| lacking.why).collect()).await?;
                 }
                 Err(error) => return Err(error),
             }
@@ -252,13 +262,29 @@ impl Follower {
 
     /// Returns the devices that own shards or have some in their position, and forgets the positions of those that are gone.
     async fn devices(&mut self) -> Result<Vec<Device>, TableError> {
-        let Response::Devices(devices) = self.client.ask_table(Request::Devices, PAGE_LIMIT).await? else {
+        let Response::Devices(devices) = self.client.ask_table(Request::Devices, DEVICES_LIMIT).await? else {
             return Err(self.client.broken("a list of devices"));
         };
         self.cursor.devices.retain(|number, _| devices.iter().any(|(device, _)| device.number == *number));
         let had_some =
             |device: &Device| self.cursor.devices.get(&device.number).is_some_and(|at| !at.shards.is_empty());
-        Ok(devices.into_iter().filter(|(device, owns)| *owns || had_some(device)).map(|(device, _)| device).collect())
+        self.devices =
+            devices.into_iter().filter(|(device, owns)| *owns || had_some(device)).map(|(device, _)| device).collect();
+        Ok(self.devices.clone())
+    }
+
+    /// Returns the shards in the position of a device.
+    fn shards_of(&self, device: &Device) -> Vec<Range<u32>> {
+        let runs = self.cursor.devices.get(&device.number).map_or(&[][..], |position| &position.shards);
+        ranges(Run::unpack(runs).map(|(shard, _)| shard as u32))
+    }
+
+    /// Says that a device cannot be read, unless that is known.
+    async fn fall_behind(&mut self, device: &Device, why: String) -> Result<(), TableError> {
+        match self.behind.insert(device.number) {
+            true => self.send(Change::Behind(device.lacking(self.shards_of(device), why)), None).await,
+            false => Ok(()),
+        }
     }
 
     /// Returns the shards that are in no position.
@@ -276,7 +302,7 @@ impl Follower {
             return Ok(false);
         }
         let read = Read::Changes { since: since.clone(), wanted, from_now, unmatched: self.unmatched };
-        let mut reader = DeviceReader::new(&self.client, device, &self.query, read);
+        let mut reader = DeviceReader::new(&self.client, device, self.shards_of(device), &self.query, read);
         let mut reached: Option<Position> = None;
         while let Some(page) = reader.page().await? {
             for part in page.parts.into_iter().filter(|_| !from_now) {

@@ -8,6 +8,7 @@ mod changes;
 mod snapshot;
 
 use std::marker::PhantomData;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -125,15 +126,23 @@ impl<A, From> Query<A, From> {
 struct DeviceReader {
     client: Client,
     device: Device,
+    /// What is missing if it cannot be read.
+    shards: Vec<Range<u32>>,
     /// The request for the next page; `None` after the last.
     next: Option<table::Request>,
     pages: u64,
 }
 
 impl DeviceReader {
-    fn new(client: &Client, device: &Device, query: &table::Query, read: Read) -> DeviceReader {
+    fn new(
+        client: &Client,
+        device: &Device,
+        shards: Vec<Range<u32>>,
+        query: &table::Query,
+        read: Read,
+    ) -> DeviceReader {
         let next = Some(table::Request::Read { device: device.clone(), query: query.clone(), read, tenant: 0 });
-        DeviceReader { client: client.clone(), device: device.clone(), next, pages: 0 }
+        DeviceReader { client: client.clone(), device: device.clone(), shards, next, pages: 0 }
     }
 
     /// Returns the next page. A device that cannot be read is [`TableError::Incomplete`].
@@ -147,7 +156,7 @@ impl DeviceReader {
                 Ok(Some(page))
             }
             table::Response::Unavailable(why) => {
-                Err(TableError::Incomplete(vec![self.device.lacking(Vec::new(), why)]))
+                Err(TableError::Incomplete(vec![self.device.lacking(self.shards.clone(), why)]))
             }
             _ => Err(self.client.broken("a page")),
         }

@@ -56,7 +56,7 @@ impl Edits {
             let why = whole.failure.take().map_or("no running device owns them".into(), |why| why.to_string());
             if Instant::now() + pause >= until {
                 whole.failure = Some(EditFailure::NotNow(format!(
-                    "{} of {} shards were not available within {} ms: {why}. `ringhold cluster status` shows unreachable nodes \
+                    "{} of the {} shards concerned were not available within {} ms: {why}. `ringhold cluster status` shows unreachable nodes \
                      and unavailable shards",
                     left.len(),
                     shards.len(),

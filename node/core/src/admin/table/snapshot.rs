@@ -79,7 +79,9 @@ impl Tables {
                 None => Err("the cluster has no leader: `ringhold cluster status` shows which nodes answer".into()),
                 Some(leader) => tokio::select! {
                     biased;
-                    answer = self.ask(leader as NodeNumber, asked, left + 2 * PIN_LIMIT) => answer,
+                    answer = self.ask(leader as NodeNumber, asked, left + 2 * PIN_LIMIT) => {
+                        answer.map_err(|why| format!("the leader cannot be asked, since {why}"))
+                    }
                     () = replaced => Err("the cluster's leader has changed meanwhile: try again".into()),
                 },
             };
