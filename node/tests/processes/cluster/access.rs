@@ -171,17 +171,17 @@ fn a_tenant_without_actors_is_removed_with_its_clients_and_dead_letters() {
     assert!(ask().is_ok());
     a.json(&["cluster", "tenant", "shop", "--actors", "1"]);
     let letters = || a.json(&["deadletter", "list"])["letters"].as_array().unwrap().clone();
-    let mut key = 100u64;
+    let mut key = 1_000u64;
     testkit::until("the quota is used up", || {
         key += 1;
-        shop.add(key, 1).err()
+        shop.add(key, 1).err().inspect(|why| assert!(why.contains("used up its quota"), "{why}"))
     });
     runtime.block_on(connected.tell(key, counter::Message::Add { amount: 1 })).unwrap();
     a.json(&["actor", "tell", "rod", "run", r#"{"Flow": {"steps": 4000000000}}"#]);
     testkit::until("the actor is stopped", || (a.run(&["actor", "stop", "rod", "run", "--yes"]).0 == 0).then_some(()));
     let has = |reason: &str| letters().iter().any(|letter| letter["reason"] == reason);
     testkit::until("both have a dead letter", || (has("over_quota") && has("stopped")).then_some(()));
-    for key in (101..key).chain([7]) {
+    for key in (1_001..key).chain([7]) {
         a.json(&["actor", "delete", "counter", &key.to_string(), "--tenant", "shop", "--yes"]);
     }
 
