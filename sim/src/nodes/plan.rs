@@ -92,6 +92,9 @@ pub enum Mishap {
     Leave { node: u64 },
 }
 
+/// The number that selects the second node in a [`Mishap`].
+const SECOND: u64 = 5;
+
 /// A situation that a run makes likely. With all kinds of trouble at once, the effects of a single kind would rarely show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Bias {
@@ -162,7 +165,13 @@ impl Bias {
         }
         if self == Bias::Tables {
             plan.tables = Some(tables::Plan { pause_max: ms(30), edits: r.per_mille(500) });
-            plan.moves = Some(Moves { pause_max: ms(r.pick(&[100, 1_000])), shards_per_mille: 300 });
+            plan.moves = Some(Moves { pause_max: ms(r.pick(&[300, 3_000])), shards_per_mille: 300 });
+            // Most is sent during the mishaps.
+            plan.newcomer = Client { asks_per_mille: 900, pause_max: ms(20), ..plan.clients[0].clone() };
+            if r.per_mille(500) {
+                plan.config.actors.committed.clear();
+            }
+            plan.clients.iter_mut().for_each(|client| client.operations = 30);
         }
         plan.balances = self == Bias::Balance;
         let mut mishap = |_| {
@@ -184,6 +193,11 @@ impl Bias {
             (ms(r.between(50, 300)), mishap)
         };
         plan.mishaps = (0..3).map(&mut mishap).collect();
+        if self == Bias::Tables {
+            // The leader's calls reach one node late, while clients reach it at once. So devices are cut at different times.
+            let flap = Mishap::Flap { node: 0, other: SECOND, times: 60, span: ms(15) };
+            plan.mishaps.insert(0, (Duration::ZERO, flap));
+        }
     }
 }
 

@@ -50,15 +50,10 @@ fn a_client_is_told_that_all_is_done_only_once_it_is_and_a_node_that_looks_only_
 }
 
 #[test]
-fn a_table_is_one_moment_while_nodes_fail_and_output_that_is_not_held_is_noticed() {
-    let of = |seed, plant| run(seed, Options { plant, bias: Some(Bias::Tables), ..Options::default() });
-    let Report { violations, figures, .. } = of(0, None);
+fn tables_and_changes_agree_with_the_model_while_shards_move_and_nodes_fail() {
+    let Report { violations, figures, .. } = run(0, Options { bias: Some(Bias::Tables), ..Options::default() });
     assert!(violations.is_empty(), "{violations:#?}");
-    assert!(figures.tables > 0 && figures.changes > 0, "{figures:?}");
-    let says = |seed| of(seed, Some(Plant::Node(Failpoint::CutsApart))).violations;
-    let noticed = (0..40).find(|seed| says(*seed).iter().any(|why| why.contains("an effect without its cause")));
-    println!("it was noticed by seed {noticed:?}");
-    assert!(noticed.is_some());
+    assert!(figures.tables > 0 && figures.changes > 0 && figures.edits > 0, "{figures:?}");
 }
 
 #[test]
@@ -117,6 +112,7 @@ fn planted_mistakes_are_noticed() {
         (Plant::Node(Failpoint::TakesTwiceFromDevices), Bias::Deaths),
         (Plant::Node(Failpoint::BeginsUnmarked), Bias::Moves),
         (Plant::Node(Failpoint::SharesMarks), Bias::Singles),
+        (Plant::Node(Failpoint::CutsApart), Bias::Tables),
         (Plant::Leases(AboutLeases::GoesOnWithout), Bias::Cuts),
     ];
     for (plant, bias) in plants {

@@ -35,7 +35,7 @@ const READ_BUDGET: Duration = Duration::from_secs(180);
 /// The longest pause between two snapshots while no client sends.
 const IDLE_PAUSE_MAX: Duration = Duration::from_millis(1_500);
 /// The most snapshots that are being read at a time.
-const OPEN_MAX: usize = 2;
+const OPEN_MAX: usize = 4;
 
 /// What a seed determines about tables.
 #[derive(Clone, Copy, Debug)]
@@ -187,7 +187,7 @@ impl Shared {
         };
         let (began, ranges) = (taken.began, taken.lacking.len());
         self.world.trace.event(format_args!("snapshot {number} of moment {began} lacks {ranges} ranges of shards"));
-        let slowness = Duration::from_millis(r.pick(&[0, 0, 0, 50, 500]));
+        let slowness = Duration::from_millis(r.pick(&[0, 0, 0, 0, 0, 0, 50, 500]));
         for &kind in self.plan.kinds() {
             sleep(span(r, slowness)).await;
             let (release, table) = match self.read_whole(&snapshot, kind).await {
