@@ -11,11 +11,6 @@ pub trait Jobs: Send + Sync + 'static {
     /// Runs the job, on another thread if need be. It is done when this resolves.
     fn run(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
 
-    /// Does the same for a job that takes much processor time, and should leave it to messages.
-    fn run_behind(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
-        self.run(job)
-    }
-
     /// Waits for `span` where that blocks nothing else. Called by jobs that are in no hurry.
     fn rest(&self, span: Duration) {
         std::thread::sleep(span);
@@ -36,9 +31,6 @@ pub async fn on<T: Send + 'static>(jobs: &dyn Jobs, job: impl FnOnce() -> T + Se
     try_on(jobs, job).await.expect("the job was done")
 }
 
-/// How much nicer a job behind others is: beside a busy thread it gets about a tenth of a core.
-const BEHIND_NICE: i32 = 10;
-
 /// Tokio's threads for blocking work.
 pub struct Blocking;
 
@@ -52,23 +44,5 @@ impl Jobs for Blocking {
                 std::panic::resume_unwind(e.into_panic());
             }
         })
-    }
-
-    fn run_behind(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
-        // A thread cannot raise its priority again, so the job gets one of its own, if the process may have another.
-        self.run(Box::new(move || {
-            let job = Mutex::new(Some(job));
-            let run = || job.lock().take().map(|job| job());
-            let lowered = || {
-                let thread = Some(rustix::thread::gettid());
-                let nice = rustix::process::getpriority_process(thread).unwrap_or(0);
-                let _ = rustix::process::setpriority_process(thread, nice + BEHIND_NICE);
-                run()
-            };
-            std::thread::scope(|scope| match std::thread::Builder::new().spawn_scoped(scope, lowered) {
-                Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
-                Err(_) => run(),
-            });
-        }))
     }
 }

@@ -12,7 +12,7 @@ use ringhold_storage::checkpoints::{Changes, Mark, Scan, Seen};
 use ringhold_wire::wire::table::{Device, Page, Part, Position, Run};
 use tokio::time::timeout;
 
-use super::reader::{NoPage, PAGE_BYTES, PAGE_CHUNKS, Pages};
+use super::reader::{NoPage, PAGE_BYTES, Pages, chunks_of_page};
 use super::selector::Selector;
 use super::{NO_CHECKPOINTS, Tables};
 use crate::membership::shards::ShardSet;
@@ -104,7 +104,7 @@ impl Pages for ChangesReader {
     fn fill(&mut self, page: &mut Page) -> Result<bool, NoPage> {
         let ChangesReader { selector, unmatched, checkpoints, known, stayed, reset, position } = self;
         let mut bytes = 0;
-        for _ in 0..PAGE_CHUNKS {
+        for () in chunks_of_page() {
             // A checkpoint has each actor once, so the order among these three does not matter.
             let (mut rows, mut deleted, mut others) = (Vec::new(), Vec::new(), Vec::new());
             if let Some(checkpoint) = checkpoints.front_mut() {

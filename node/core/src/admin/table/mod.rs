@@ -173,10 +173,10 @@ impl Tables {
         })
     }
 
-    /// Reads a page, behind the work for messages. The job ends even if the client is gone, and the reader keeps its result.
+    /// Reads a page. The job ends even if the client is gone, and the reader keeps its result.
     async fn read_page(&self, reader: Arc<Mutex<Reader>>, number: u64) -> Result<Page, NoPage> {
         let ((send, receive), mut reader) = (oneshot::channel(), reader.lock_owned().await);
-        self.jobs.run_behind(Box::new(move || drop(send.send(reader.page(number))))).await;
+        self.jobs.run(Box::new(move || drop(send.send(reader.page(number))))).await;
         receive.await.unwrap_or_else(|_| Err(NoPage::Unavailable("the node is stopping".into())))
     }
 

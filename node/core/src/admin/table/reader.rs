@@ -5,7 +5,19 @@ use ringhold_wire::wire::table::Page;
 
 /// A page ends once it has this many bytes, or once this many chunks of 32 KiB were read for it.
 pub(super) const PAGE_BYTES: usize = 256 << 10;
-pub(super) const PAGE_CHUNKS: usize = 256;
+const PAGE_CHUNKS: usize = 256;
+/// After so many chunks, about 0.1 ms, other threads get the core.
+const YIELD_CHUNKS: usize = 4;
+
+/// Has an item for each chunk that may be read for a page. In between it yields, because a thread that a message has woken would
+/// otherwise wait for the end of this one's time slice, whatever their priorities.
+pub(super) fn chunks_of_page() -> impl Iterator<Item = ()> {
+    (1..=PAGE_CHUNKS).map(|chunk| {
+        if chunk.is_multiple_of(YIELD_CHUNKS) {
+            std::thread::yield_now();
+        }
+    })
+}
 
 /// A source of pages, which may wait for the disk.
 pub(super) trait Pages: Send {

@@ -9,7 +9,7 @@ use ringhold_storage::checkpoints::Scan;
 use ringhold_table::Order;
 use ringhold_wire::wire::table::{Page, Part};
 
-use super::reader::{NoPage, PAGE_BYTES, PAGE_CHUNKS, Pages};
+use super::reader::{NoPage, PAGE_BYTES, Pages, chunks_of_page};
 use super::selector::Selector;
 use crate::device::snapshot::Committed;
 
@@ -67,7 +67,7 @@ impl TableReader {
 
     fn fill_unsorted(&mut self, rows: &mut Vec<u8>) -> Result<bool, NoPage> {
         let TableReader { of, selector, scan, left, matched, .. } = self;
-        for _ in 0..PAGE_CHUNKS {
+        for () in chunks_of_page() {
             let is_more = scan.step(|seen| {
                 if *left != Some(0) && of.shards.has(seen.key()) {
                     *matched += u64::from(selector.select(seen, |row, selection| {
@@ -94,7 +94,7 @@ impl TableReader {
         };
         let Sorting { order, first, sorted, after, has_more } = sorting;
         let mut entry = Vec::new();
-        for _ in 0..PAGE_CHUNKS {
+        for () in chunks_of_page() {
             if !sorted.is_empty() || !*has_more {
                 break;
             }

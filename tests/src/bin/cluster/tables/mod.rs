@@ -30,7 +30,7 @@ PostgreSQL has the same rows in one table without an index, frozen and in its bu
 (FORMAT binary)` to the bench, over loopback and without TLS; the bench counts the rows and builds no columns. Both have read once before.";
 const GROWTH: &str = "\
 A second cluster has ten times the accounts. Each read has a new client process, so its time includes connecting to two of the nodes. \
-*Growth* is the peak of resident memory above what it was before the read, in the turn in which it was highest: for the client, and for \
+*Growth* is the peak of resident memory above what it was before the read: for the client, and for \
 a node with its device host. A node may reuse memory that it has freed, so *peak* is all that its own process had.";
 const OTHERS: &str = "\
 Another client asks 1,000 actors of another type in turn, 1,000 times a second, without waiting for answers. Each ask changes its actor.";
@@ -137,14 +137,14 @@ async fn growth(small: &Cluster, large: Cluster, plan: Plan, report: &mut Report
         }
         let [small_ms, large_ms] = sizes.map(|(_, accounts, _, reads)| {
             let ms: Vec<f64> = reads.iter().map(|read| read.ms).collect();
-            let most = |of: fn(&Footprint) -> f64| grouped(reads.iter().map(of).fold(0.0, f64::max), 1);
+            let mib = |of: fn(&Footprint) -> f64| spread(&reads.iter().map(of).collect::<Vec<_>>(), 1);
             rows.push(vec![
                 query.name().into(),
                 grouped(accounts as f64, 0),
                 spread(&ms, 0),
-                most(|read| read.client_growth_mib),
-                most(|read| read.node_growth_mib),
-                most(|read| read.node_peak_mib),
+                mib(|read| read.client_growth_mib),
+                mib(|read| read.node_growth_mib),
+                mib(|read| read.node_peak_mib),
             ]);
             raw.push(json!({ "query": query, "actors": accounts, "reads": reads }));
             median(&ms)
