@@ -15,7 +15,7 @@ use ringhold_wire::wire::admin::{self, Migrated, Status};
 use ringhold_wire::wire::{Request, Response};
 
 use crate::Failure;
-use crate::actors::{account, cell, pair};
+use crate::actors::{cell, pair};
 
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -209,8 +209,7 @@ fn options(node: &Node) -> Result<Options, Failure> {
 
 /// Returns the options of an operator's client for the node with this address and data folder.
 pub fn options_at(address: &str, data: &Path) -> Result<Options, Failure> {
-    let mut options =
-        Options::for_operator(address, data)?.with::<cell::Actor>().with::<pair::Actor>().with::<account::Actor>();
+    let mut options = Options::for_operator(address, data)?.with::<cell::Actor>().with::<pair::Actor>();
     options.ask_deadline = PATIENCE;
     Ok(options)
 }

@@ -74,8 +74,10 @@ pub(super) enum NotStaged {
 pub(super) struct Staging {
     batches: Mutex<BTreeMap<BatchId, Arriving>>,
     /// The room of each tenant, and with `None` that of all together.
-    room: Mutex<BTreeMap<(Origin, Option<Tenant>), Arc<Semaphore>>>,
+    room: Mutex<BTreeMap<RoomId, Arc<Semaphore>>>,
 }
+
+type RoomId = (Origin, Option<Tenant>);
 
 impl Staging {
     /// Makes room for a batch, in place of an earlier one with this id. Returns the task that drops it if it is abandoned.
