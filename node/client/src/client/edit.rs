@@ -80,7 +80,7 @@ impl Client {
     ///
     /// Each actor is judged by its state when its device is paused. Its timers and queued messages to itself are dropped; a later
     /// message creates it anew. `tenant` is as in [`ImportOptions`]. `limit` is how long to wait for nodes and shards that are
-    /// unavailable. If a node fails meanwhile, the count may lack actors that it had deleted.
+    /// unavailable. If a node fails or the connection is lost meanwhile, the count may lack some of the deleted actors.
     ///
     /// # Errors
     /// If the filter is invalid, the node has another layout of the type, the client may not do this, or a shard is unavailable.

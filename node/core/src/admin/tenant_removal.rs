@@ -27,6 +27,25 @@ const COUNT_EVERY: Duration = Duration::from_millis(50);
 /// How long after a removal the dead letters are searched again: for messages that were under way, or after a failure of the disk.
 const SEARCH_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
+/// Gives a tenant its quota back if the removal breaks off, as it does when its client is gone.
+struct Limited<'a> {
+    admin: &'a Admin,
+    tenant: Option<Tenant>,
+}
+
+impl Drop for Limited<'_> {
+    fn drop(&mut self) {
+        let Some(Tenant { number, name, quota }) = self.tenant.take() else { return };
+        let cluster = self.admin.router.cluster.clone();
+        self.admin.migrator.run_with_node(async move {
+            if let Err(why) = ClusterAdmin(&cluster).change(Command::LimitTenant { number, actors: quota.actors }).await
+            {
+                tracing::warn!("the removal of tenant `{name}` has broken off, and its quota was not restored: {why}");
+            }
+        });
+    }
+}
+
 impl Admin {
     pub(super) async fn remove_tenant(&self, name: &str) -> Result<admin::Response, Failed> {
         let kept = |why: String| Failed::text(format!("tenant `{name}` was not removed: {why}"));
@@ -47,15 +66,19 @@ impl Admin {
         // A tenant that is in use must not notice the attempt.
         self.has_no_actors(&tenant).await.map_err(kept)?;
 
+        let mut limited = Limited { admin: self, tenant: Some(tenant.clone()) };
         let limit = |actors| cluster.change(Command::LimitTenant { number: tenant.number, actors });
         limit(Some(0)).await.map_err(|failed| kept(failed.text))?;
         if let Err(why) = self.stays_without_actors(&tenant).await {
-            return Err(kept(match limit(tenant.quota.actors).await {
+            let restored = limit(tenant.quota.actors).await;
+            limited.tenant = None;
+            return Err(kept(match restored {
                 Ok(_) => why,
                 Err(_) => format!("{why}. {}", quota_advice(name)),
             }));
         }
         let removed = cluster.change(Command::RemoveTenant { number: tenant.number }).await;
+        limited.tenant = None;
         removed.map_err(|failed| {
             Failed::text(format!("tenant `{name}` may still be there ({}). {}", failed.text, quota_advice(name)))
         })

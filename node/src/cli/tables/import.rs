@@ -39,9 +39,9 @@ pub fn import(globals: &Globals, args: &ImportArgs, output: Output) -> Result<u8
         let is_meant = |file: &RowFile| args.type_name.is_some() || !scope.is_foreign(&file.schema);
         let (files, left_out): (Vec<RowFile>, Vec<RowFile>) = files.into_iter().partition(is_meant);
         let left_out: Vec<String> = left_out.into_iter().map(|file| file.schema.name).collect();
-        let notes = left_out
-            .iter()
-            .map(|name| format!("left out: `{name}`, which all tenants share here; --type imports it\n"));
+        let notes = left_out.iter().map(|name| {
+            format!("left out: `{name}`, which all tenants share here; `--tenant default --type {name}` imports it\n")
+        });
         let notes: String = notes.collect();
         check(&scope, &files).await?;
         if !args.yes && !files.is_empty() {

@@ -159,12 +159,18 @@ fn actors_of_a_cluster_are_listed_followed_exported_deleted_and_restored() {
     tenants(&operator);
 
     b.kill();
-    let lacks = operator.run("actor list account --format csv --deadline 1s").ends(1).says("`b`").says("0-2047");
+    // On a busy machine the other node may miss the deadline too.
+    let without_b = |line: &str, said: &str| {
+        let is_so =
+            |ran: &Ran| ran.stderr.contains(said) && ran.stderr.contains("`b`") && !ran.stderr.contains("node `a`");
+        testkit::until(line, || Some(operator.run(line)).filter(is_so)).ends(1)
+    };
+    let lacks = without_b("actor list account --format csv --deadline 1s", "0-2047");
     assert_eq!(lacks.says("--partial").stdout, "");
-    let part = operator.run("actor list account --partial --json --deadline 2s").ends(1).says("is incomplete").json();
+    let part = without_b("actor list account --partial --json --deadline 2s", "is incomplete").json();
     assert_eq!((&part["complete"], &part["lacking"][0]["shards"]), (&json!(false), &json!([[0, 2048]])), "{part}");
     assert!((1..ACCOUNTS).contains(&(part["actors"].as_array().unwrap().len() as u64)), "{part}");
-    operator.run("actor export --out part --deadline 1s").ends(1).says("nothing was exported");
+    without_b("actor export --out part --deadline 1s", "nothing was exported");
     assert!(fs::read_dir(folder).unwrap().all(|entry| !entry.unwrap().file_name().to_string_lossy().contains("part")));
 }
 

@@ -158,7 +158,7 @@ fn a_tenant_without_actors_is_removed_with_its_clients_and_dead_letters() {
     assert!(shop.run(&remove).2.contains("only clients of the tenant `default` may remove a tenant"));
 
     // The node that is asked has no shards: it counts on the other one.
-    let refused = b.fails(&remove);
+    let refused = testkit::until("the count", || Some(b.fails(&remove)).filter(|why| why.contains("it has")));
     assert!(refused.contains("it has 1 actor") && refused.contains("actor delete --tenant shop --all"), "{refused}");
     assert_eq!(b.json(&["cluster", "tenant"])["tenants"][0]["quota"]["actors"], Value::Null);
 
@@ -185,7 +185,8 @@ fn a_tenant_without_actors_is_removed_with_its_clients_and_dead_letters() {
         a.json(&["actor", "delete", "counter", &key.to_string(), "--tenant", "shop", "--yes"]);
     }
 
-    assert_eq!(b.json(&remove)["removed"], "shop");
+    let removed = testkit::until("the removal", || Some(b.run(&testkit::for_json(&remove))).filter(|ran| ran.0 == 0));
+    assert_eq!(serde_json::from_str::<Value>(&removed.1).unwrap()["removed"], "shop");
     assert!(ask().is_err(), "a client that is still connected creates no actor");
     testkit::until("the client is cut off", || ask().unwrap_err().to_string().contains("was removed").then_some(()));
     // It was the last tenant, and its certificates do not fall into the default one.
@@ -201,6 +202,5 @@ fn a_tenant_without_actors_is_removed_with_its_clients_and_dead_letters() {
 
     // The shards of a node that is away may have actors of the tenant.
     b.kill();
-    let refused = a.fails(&remove);
-    assert!(refused.contains("these nodes did not answer: `b`"), "{refused}");
+    testkit::until("the refusal", || a.fails(&remove).contains("these nodes did not answer: `b`").then_some(()));
 }

@@ -1,6 +1,7 @@
 //! A node's part of an edit. One of its devices is edited at a time, and then rests, so that no client can keep devices paused.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ringhold_kernels::id::TypeId;
@@ -8,7 +9,7 @@ use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::tls::DEFAULT_TENANT;
 use ringhold_wire::wire::{EDIT_WORK_LIMIT, EditFailure, EditOutcome};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{Edits, STOPPING, Work, failed, is_refused, merge, shard_ranges, shard_set};
 use crate::device::Device;
@@ -19,8 +20,12 @@ use crate::messaging::tenants::part;
 /// A device rests this many times as long as an edit has paused it, but no longer than the second.
 const REST_FACTOR: u32 = 3;
 const REST_MAX: Duration = Duration::from_secs(60);
+/// Snapshots, backups and moves wait for an edit, also for one that changes nothing. They get as long as it took, up to this.
+const GAP_MAX: Duration = Duration::from_secs(2);
 /// How long an edit waits for a move of the device's shards, or for a backup to begin.
 const MOVES_LIMIT: Duration = Duration::from_secs(5);
+/// How often an edit that waits for its device looks whether the node is stopping.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 impl Edits {
     /// Carries out an edit in those of these shards that devices of this node own.
@@ -62,15 +67,19 @@ impl Edits {
         }
         let mut turn = self.turn.clone().lock_owned().await;
         if let Some(until) = turn.get(&device.index) {
-            sleep_until(*until).await;
+            while Instant::now() < *until && !self.is_draining() {
+                sleep_until((*until).min(Instant::now() + LOOK_EVERY)).await;
+            }
         }
         let (edits, (done, outcome)) = (self.clone(), oneshot::channel());
         self.migrator.run_with_node(async move {
-            let mut paused = Duration::ZERO;
+            let (began, mut paused) = (Instant::now(), Duration::ZERO);
             let edited = edits.on_device(&device, type_id, work, &shards, &mut paused).await;
             turn.insert(device.index, Instant::now() + (paused * REST_FACTOR).min(REST_MAX));
             // A caller that has stopped waiting has dropped the receiver.
             let _ = done.send(edited);
+            // The turn ends with this task.
+            sleep(began.elapsed().min(GAP_MAX)).await;
         });
         outcome.await.unwrap_or_else(|_| Err(EditFailure::NotNow(STOPPING.into())))
     }
@@ -93,6 +102,9 @@ impl Edits {
             false => Err(not_now(&"the node does not hold its lease, and another may own its actors by now")),
         };
         has_lease()?;
+        if self.is_draining() {
+            return Err(not_now(&STOPPING));
+        }
         let shards = self.owned(device, shards);
         let mut outcome = EditOutcome { shards: shard_ranges(&shards), ..EditOutcome::default() };
         let action = match work {
@@ -121,6 +133,11 @@ impl Edits {
             }
         }
         Ok(outcome)
+    }
+
+    /// Whether the node is stopping. It then begins no edit, which would take the time of its last checkpoint.
+    pub(super) fn is_draining(&self) -> bool {
+        self.router.draining.load(SeqCst)
     }
 
     fn owned(&self, device: &Device, shards: &ShardSet) -> ShardSet {

@@ -91,6 +91,9 @@ impl Edits {
                 "a node of the cluster runs an earlier release, which cannot import or delete actors: upgrade it first";
             return Err(NotStaged::Invalid(why.into()));
         }
+        // The client then repeats the request, in the end at another node.
+        let goes_on = || if self.is_draining() { Err(NotStaged::NotNow(STOPPING.into())) } else { Ok(()) };
+        goes_on()?;
         let origin = match request.scope {
             EditScope::Cluster { .. } => Origin::Client,
             EditScope::Node { .. } => Origin::Node,
@@ -126,7 +129,12 @@ impl Edits {
             EditScope::Node { shards } => self.on_devices(type_id, &work, &shard_set(shards)).await,
             EditScope::Cluster { limit_ms } => {
                 let shards = self.shards_of(&work).await.map_err(NotStaged::Invalid)?;
-                self.spread(&request, &work, shards, Duration::from_millis(*limit_ms).min(RETRY_LIMIT)).await
+                let outcome =
+                    self.spread(&request, &work, shards, Duration::from_millis(*limit_ms).min(RETRY_LIMIT)).await;
+                if matches!(outcome.failure, Some(EditFailure::NotNow(_))) {
+                    goes_on()?;
+                }
+                outcome
             }
         }))
     }

@@ -53,6 +53,9 @@ impl Edits {
             if is_refused(&whole) {
                 return whole;
             }
+            if self.is_draining() {
+                return EditOutcome { failure: Some(EditFailure::NotNow(STOPPING.into())), ..whole };
+            }
             let why = whole.failure.take().map_or("no running device owns them".into(), |why| why.to_string());
             if Instant::now() + pause >= until {
                 whole.failure = Some(EditFailure::NotNow(format!(

@@ -135,6 +135,7 @@ impl Device {
             drop(holding);
             self.start_next_host().await;
         }
+        checkpointer.shorten_chain();
         outlet.committed(self);
         outlet.room();
         Ok(plan)
