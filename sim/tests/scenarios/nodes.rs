@@ -83,10 +83,12 @@ fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
 /// (200721); and an actor's message arrived after its next one (300381). The scenario itself wrongly rejected two things: a node
 /// that is cut off and stops refuses what it cannot admit (298), and a client does not know that its node is gone until it
 /// notices (1148).
+/// An idle device made no checkpoint for a message that it had only passed on, so the cluster never settled (50013).
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn seeds_that_once_failed_pass() {
-    for seed in [13, 17, 92, 109, 122, 298, 1148, 1227, 1920, 10226, 11677, 200391, 200601, 200721, 300381, 1797849781]
+    for seed in
+        [13, 17, 92, 109, 122, 298, 1148, 1227, 1920, 10226, 11677, 50013, 200391, 200601, 200721, 300381, 1797849781]
     {
         let report = plain(seed);
         assert!(report.violations.is_empty(), "seed {seed}: {:#?}", report.violations);

@@ -445,9 +445,10 @@ impl DeviceGateway {
         self.covers().then(|| self.pending.clients.uncovered(client)).flatten()
     }
 
-    /// Returns a counter that grows with each client message taken, and with each adoption.
+    /// Returns a counter that grows with each message taken from a client or another device, and with each adoption. One whose actor
+    /// has moved to another device of the node changes nothing else here, and its sender still waits for a checkpoint.
     pub fn moved(&self) -> u64 {
-        self.pending.clients.moved() + self.adoptions.taken()
+        self.pending.clients.moved() + self.lanes.taken_from_all() + self.adoptions.taken()
     }
 
     /// Whether there will be checkpoints to wait for.

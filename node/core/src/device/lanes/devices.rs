@@ -174,6 +174,11 @@ impl DeviceLanes {
         }
     }
 
+    /// Returns the sum of the last numbers taken from each device.
+    pub fn taken_from_all(&self) -> u64 {
+        self.peers.values().map(|peer| peer.mark.taken).sum()
+    }
+
     /// Returns the last number taken from a device.
     pub fn taken(&self, device: u16) -> u64 {
         self.peers.get(&device).map_or(0, |peer| peer.mark.taken)
