@@ -165,8 +165,9 @@ async fn nothing_is_lost_though_a_host_of_a_ring_kernel_is_killed_while_its_shar
         let request = async || loop {
             let request = Request::Cluster(admin::Request::Migrate { shards: shards.clone(), to: 1 - at });
             let done = client.request(request, PATIENCE).await;
-            // One whose host was killed may still be at its begin.
-            if round % 2 == 1 || !format!("{done:?}").contains("does not run now") {
+            // The node may only now notice that the host was killed in the round before, or the next one may still be starting.
+            let said = format!("{done:?}");
+            if round % 2 == 1 || !(said.contains("does not run now") || said.contains("host ended meanwhile")) {
                 break done;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
