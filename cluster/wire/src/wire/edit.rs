@@ -42,7 +42,7 @@ pub struct EditRequest {
 pub enum EditStep {
     /// Asks whether rows of this layout can be imported, and how many at a time.
     Check,
-    /// A piece of the batch with this id, which has `batch_bytes` in all. Piece 0 begins the batch anew; the others may come
+    /// A piece of the batch with this id, which has `batch_bytes` in all. Piece 0 restarts the batch; the others may come
     /// in any order, and more than once.
     Stage {
         batch: u64,

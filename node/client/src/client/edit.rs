@@ -79,7 +79,7 @@ impl Client {
     /// Deletes the actors of a type that match a filter, or with `None` all of them. Once this has returned, that is durable.
     ///
     /// Each actor is judged by its state when its device is paused. Its timers and queued messages to itself are dropped; a later
-    /// message creates it anew. `tenant` is as in [`ImportOptions`]. `limit` is how long to wait for nodes and shards that are
+    /// message creates it again. `tenant` is as in [`ImportOptions`]. `limit` is how long to wait for nodes and shards that are
     /// unavailable. If a node fails or the connection is lost meanwhile, the count may lack some of the deleted actors.
     ///
     /// # Errors

@@ -311,7 +311,7 @@ impl Follower {
                     Part::Deleted(keys) => Change::Deleted(keys.into_iter().map(Key).collect()),
                     Part::Unmatched(keys) => Change::Unmatched(keys.into_iter().map(Key).collect()),
                     Part::Reset(shards) => {
-                        // If their table breaks off, they have to begin anew, whichever checkpoints their owner has then.
+                        // If their table breaks off, they must be reset again, whichever checkpoints their owner has then.
                         let shards = Shards(shards);
                         for position in self.cursor.devices.values_mut() {
                             let stays = |(shard, _): &(usize, u32)| !shards.has(Key::of_shard(*shard as u32));

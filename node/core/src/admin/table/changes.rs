@@ -36,7 +36,7 @@ pub(super) struct ChangesReader {
     /// The shards of the client's position, and those of them that have not moved since.
     known: ShardSet,
     stayed: ShardSet,
-    /// The shards that begin anew, their table, and whether the client has been told.
+    /// The shards that are reset, their table, and whether the client has been told.
     reset: Option<(ShardSet, Scan, bool)>,
     /// The position after all that.
     position: Position,
