@@ -87,9 +87,10 @@ fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn seeds_that_once_failed_pass() {
-    for seed in
-        [13, 17, 92, 109, 122, 298, 1148, 1227, 1920, 10226, 11677, 50013, 200391, 200601, 200721, 300381, 1797849781]
-    {
+    for seed in [
+        13, 17, 92, 109, 122, 298, 1148, 1227, 1920, 10226, 11677, 50013, 80160, 200391, 200601, 200721, 300381,
+        1797849781,
+    ] {
         let report = plain(seed);
         assert!(report.violations.is_empty(), "seed {seed}: {:#?}", report.violations);
     }

@@ -1,7 +1,8 @@
 //! Follows the changes of a table: asks each device in turn what its checkpoints have changed since the cursor.
 //!
 //! Each shard is in the position of at most one device. A device drops those that have left it, after their last changes there. Shards
-//! that are in no position are asked of all devices, and their owner begins with their whole table.
+//! that are in no position are asked of all devices, and their owner begins with their whole table. A device without shards does not
+//! fail over, so it may never answer again: if it cannot be read, the follower drops its position.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -190,8 +191,8 @@ struct Follower {
     unmatched: bool,
     selection: Arc<Selection>,
     cursor: Cursor,
-    /// The devices of the last round, and those that could not be read.
-    devices: Vec<Device>,
+    /// The devices of the last round with whether they own shards, and those that could not be read.
+    devices: Vec<(Device, bool)>,
     behind: BTreeSet<DeviceNumber>,
     to: mpsc::Sender<Result<(Change, Option<Cursor>), TableError>>,
 }
@@ -207,7 +208,7 @@ impl Follower {
             let began = Instant::now();
             match self.round().await {
                 Err(TableError::Client(error)) if !error.is_final() || is_overloaded(&error) => {
-                    for device in self.devices.clone() {
+                    for (device, _) in self.devices.clone() {
                         self.fall_behind(&device, error.to_string()).await?;
                     }
                 }
@@ -218,13 +219,17 @@ impl Follower {
     }
 
     async fn round(&mut self) -> Result<(), TableError> {
-        for device in self.devices().await? {
+        for (device, owns_shards) in self.devices().await? {
             match self.read(&device, false).await {
                 Ok(has_moved_on) => {
                     self.behind.remove(&device.number);
                     if has_moved_on {
                         self.send(Change::Progress, Some(self.cursor.clone())).await?;
                     }
+                }
+                Err(TableError::Incomplete(_)) if !owns_shards => {
+                    self.cursor.devices.remove(&device.number);
+                    self.behind.remove(&device.number);
                 }
                 Err(TableError::Incomplete(lacking)) => {
                     self.fall_behind(&device, lacking.into_iter().map(|lacking| lacking.why).collect()).await?;
@@ -240,7 +245,7 @@ impl Follower {
         let until = Instant::now() + SNAPSHOT_WITHIN;
         loop {
             let (began, mut lacking) = (Instant::now(), Vec::new());
-            for device in self.devices().await? {
+            for (device, _) in self.devices().await? {
                 if self.wanted().is_empty() {
                     break;
                 }
@@ -261,15 +266,14 @@ impl Follower {
     }
 
     /// Returns the devices that own shards or have some in their position, and forgets the positions of those that are gone.
-    async fn devices(&mut self) -> Result<Vec<Device>, TableError> {
+    async fn devices(&mut self) -> Result<Vec<(Device, bool)>, TableError> {
         let Response::Devices(devices) = self.client.ask_table(Request::Devices, DEVICES_LIMIT).await? else {
             return Err(self.client.broken("a list of devices"));
         };
         self.cursor.devices.retain(|number, _| devices.iter().any(|(device, _)| device.number == *number));
         let had_some =
             |device: &Device| self.cursor.devices.get(&device.number).is_some_and(|at| !at.shards.is_empty());
-        self.devices =
-            devices.into_iter().filter(|(device, owns)| *owns || had_some(device)).map(|(device, _)| device).collect();
+        self.devices = devices.into_iter().filter(|(device, owns)| *owns || had_some(device)).collect();
         Ok(self.devices.clone())
     }
 
