@@ -67,7 +67,7 @@ impl Drop for Asked {
     }
 }
 
-fn not_handled(header: &Header, payload: &[u8], actor: String) -> AskError {
+pub(super) fn not_handled(header: &Header, payload: &[u8], actor: String) -> AskError {
     match header.reason() {
         Some(Reason::ConnectionLost) => AskError::ConnectionLost { actor },
         reason => AskError::NotHandled {

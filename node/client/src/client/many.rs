@@ -17,7 +17,7 @@ pub const WINDOW: usize = 4_096;
 const POLL_MIN: Duration = Duration::from_millis(1);
 const POLL_MAX: Duration = Duration::from_millis(100);
 /// A longer limit counts as this one, which every clock can add.
-const LIMIT_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
+pub(super) const LIMIT_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
 
 /// Why a call for many actors failed.
 #[derive(Clone, Debug, thiserror::Error)]

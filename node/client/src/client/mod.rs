@@ -29,6 +29,7 @@
 
 mod asked;
 mod asks;
+mod batch;
 mod connect;
 mod edit;
 mod error;
@@ -62,6 +63,7 @@ use ringhold_wire::wire::{Request, Response, TypeLayout, Welcome};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use asked::Asked;
+pub use batch::{BatchError, Messages};
 pub use edit::{EditError, Edited, Existing, Import, ImportOptions};
 #[doc(hidden)]
 pub use error::each;

@@ -11,11 +11,11 @@ use ringhold_wire::frame::{ClientMessage, PACKED_SINCE};
 use ringhold_wire::trace::TRACE_BYTES;
 use ringhold_wire::wire::{self, Denied, Failed, Owners, Welcome};
 
-use super::Error;
 use super::asks::Asks;
 use super::link::Link;
 use super::routes::{Learnt, LinkMessages, Routes, Unsent, deal_out};
 use super::traces::Said;
+use super::{Error, OUTBOX_BYTES_MAX};
 
 /// See the module's documentation.
 pub(super) struct Outbox {
@@ -102,9 +102,34 @@ impl Out {
 }
 
 impl Outbox {
+    /// Pushes a tell or an ask of this size on a link; its number is then `pushed`. Returns whether to wake the link's writer.
+    #[inline(always)]
+    pub fn push(
+        &mut self,
+        index: usize,
+        (to, size): (ActorId, usize),
+        kind: Kind,
+        heard: Hlc,
+        said: Said,
+        write: impl FnOnce(&mut [u8]),
+    ) -> bool {
+        let first = self.links[index].unsent.frames.is_empty();
+        let number = self.begin(index, to, said);
+        self.pushed = number;
+        let unsent = &mut self.links[index].unsent;
+        unsent.frames.push_packed(&ClientMessage { number, heard, to, len: size as u16, kind }, write);
+        if kind == Kind::Ask {
+            unsent.last_ask = number;
+        } else {
+            unsent.tells += 1;
+            unsent.last_tell = number;
+        }
+        first || self.has_gathered(index, number)
+    }
+
     /// Begins a message to an actor: says before it that it is traced, if it is. Returns its number.
     #[inline(always)]
-    pub fn begin(&mut self, index: usize, to: ActorId, said: Said) -> u64 {
+    fn begin(&mut self, index: usize, to: ActorId, said: Said) -> u64 {
         let number = self.pushed + 1;
         let unsent = &mut self.links[index].unsent;
         if unsent.frames.is_empty() {
@@ -170,10 +195,12 @@ impl Outbox {
         number.wrapping_sub(self.links[index].unsent.first) + 1 >= self.gathered
     }
 
-    /// Returns whether a message of this type and size may be pushed on this link.
+    /// Returns whether a message of this type and size may be pushed on this link now.
     #[inline(always)]
-    pub fn takes(&self, link: usize, to: ActorId, size: usize) -> bool {
-        size as i64 <= self.links[link].unchecked_bytes_max || self.check(to, size).is_ok()
+    pub fn has_room(&self, link: usize, to: ActorId, size: usize) -> bool {
+        let out = &self.links[link];
+        (size as i64 <= out.unchecked_bytes_max || self.check(to, size).is_ok())
+            && out.unsent.frames.len() < OUTBOX_BYTES_MAX
     }
 
     /// Returns why a message may not be pushed, if that is so.

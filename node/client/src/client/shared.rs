@@ -7,16 +7,15 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::message::Kind;
 use ringhold_kernels::outbox::shard_of;
-use ringhold_wire::frame::ClientMessage;
 use ringhold_wire::transport::Lost;
 use ringhold_wire::wire::Before;
 use tokio::sync::Notify;
 
+use super::Options;
 use super::asks::{Asks as AskTable, Ticket};
 use super::error::Error;
 use super::outbox::Outbox;
 use super::traces::said;
-use super::{OUTBOX_BYTES_MAX, Options};
 
 /// What a client's handles and its driving tasks share. Locks are taken in the order of the fields.
 pub(super) struct Shared {
@@ -73,22 +72,11 @@ impl Shared {
     pub(super) fn push_tell(&self, to: ActorId, size: usize, write: impl FnOnce(&mut [u8])) -> Pushed {
         let mut outbox = self.outbox.lock();
         let index = outbox.routes.of(to.key);
-        if !outbox.takes(index, to, size) || outbox.links[index].unsent.frames.len() >= OUTBOX_BYTES_MAX {
+        if !outbox.has_room(index, to, size) {
             return Pushed::Not;
         }
-        let first = outbox.links[index].unsent.frames.is_empty();
-        let number = outbox.begin(index, to, said());
-        outbox.pushed = number;
-        let wakes = first || outbox.has_gathered(index, number);
-        let out = &mut outbox.links[index];
-        let unsent = &mut out.unsent;
-        let heard = Hlc(self.heard.load(Relaxed));
-        let message = ClientMessage { number, heard, to, len: size as u16, kind: Kind::Tell };
-        unsent.frames.push_packed(&message, write);
-        unsent.tells += 1;
-        unsent.last_tell = number;
-        if wakes {
-            let link = out.link.clone();
+        if outbox.push(index, (to, size), Kind::Tell, Hlc(self.heard.load(Relaxed)), said(), write) {
+            let link = outbox.links[index].link.clone();
             drop(outbox);
             link.writer.notify_one();
         }
@@ -114,27 +102,14 @@ impl Shared {
             outbox.check(to, size)?;
             let shard = shard_of(to.key) as u16;
             let index = outbox.routes.of_shard(shard);
-            let out = &outbox.links[index];
-            let (asks_max, first) = (out.asks_max, out.unsent.frames.is_empty());
-            if out.unsent.frames.len() >= OUTBOX_BYTES_MAX {
-                return Ok(None);
-            }
+            let asks_max = outbox.links[index].asks_max;
             let mut asks = self.asks.lock();
-            if !asks.has_room(asks_max) {
+            if !outbox.has_room(index, to, size) || !asks.has_room(asks_max) {
                 return Ok(None);
             }
-            let number = outbox.begin(index, to, said());
-            let Some(ticket) = asks.begin(asks_max, number, shard) else { return Ok(None) };
-            drop(asks);
-            let out = &mut outbox.links[index];
-            let heard = Hlc(self.heard.load(Relaxed));
-            let message = ClientMessage { number, heard, to, len: size as u16, kind: Kind::Ask };
-            out.unsent.frames.push_packed(&message, write);
-            out.unsent.last_ask = number;
-            let link = out.link.clone();
-            let link = (first || outbox.has_gathered(index, number)).then_some(link);
-            outbox.pushed = number;
-            (ticket, link)
+            let wakes = outbox.push(index, (to, size), Kind::Ask, Hlc(self.heard.load(Relaxed)), said(), write);
+            let ticket = asks.begin(asks_max, outbox.pushed, shard).expect("there was room just now");
+            (ticket, wakes.then(|| outbox.links[index].link.clone()))
         };
         if let Some(link) = link {
             link.writer.notify_one();

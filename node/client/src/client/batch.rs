@@ -1,0 +1,211 @@
+//! Batches of messages whose types are known only by their schemas, for bindings to other languages.
+//!
+//! They behave as single messages do, but take the client's locks once for many.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use ringhold_kernels::hlc::Hlc;
+use ringhold_kernels::id::ActorId;
+use ringhold_kernels::message::Kind;
+use ringhold_kernels::outbox::shard_of;
+use tokio::task::yield_now;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::asked::not_handled;
+use super::asks::Ticket;
+use super::many::LIMIT_MAX;
+use super::traces::said;
+use super::{AskError, Client, Error, Shared, WINDOW};
+
+/// The most messages that are pushed under one lock, so that other senders get their turn.
+const AT_ONCE: usize = 2_048;
+
+/// The messages of a batch, numbered from 0. Its methods run under the client's locks: they must not wait or use the client.
+pub trait Messages: Sync {
+    /// Returns the number of messages.
+    fn rows(&self) -> usize;
+
+    /// Returns the actor that a message is for, and the message's size in bytes.
+    fn to(&self, row: usize) -> (ActorId, usize);
+
+    /// Writes a message into `payload`, which is zeroed, in the layout of its type.
+    fn write(&self, row: usize, payload: &mut [u8]);
+
+    /// Returns what errors call the actor of a message.
+    fn name(&self, row: usize) -> String {
+        format!("{:?}", self.to(row).0)
+    }
+}
+
+/// Why a batch ended early.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{error} (the first {sent} messages of the batch were sent, the others were not)")]
+pub struct BatchError {
+    /// The first row that was not sent.
+    pub sent: usize,
+    pub error: Error,
+}
+
+impl Client {
+    /// Tells all of these messages, in order, as [`Client::tell_raw`] does. Dropping the future sends no further ones.
+    ///
+    /// # Errors
+    /// Those of [`Client::tell`].
+    pub async fn tell_many(&self, messages: &impl Messages) -> Result<(), BatchError> {
+        let shared = self.shared();
+        let mut sent = 0;
+        while sent < messages.rows() {
+            let told = shared.when_room(|| shared.push_many(messages, sent, AT_ONCE, None));
+            let told = shared.unless_stuck(|outbox| vec![outbox.routes.of(messages.to(sent).0.key)], told).await;
+            sent += told.map_err(|error| BatchError { sent, error })?;
+            yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Asks all of these messages, with up to [`WINDOW`] in flight, and passes each row with its answer to `each`, in order.
+    ///
+    /// Each ask has `limit` from when it is sent. `each` runs under a lock of the client: it must not wait or use the client.
+    /// Dropping the future gives up the asks in flight and sends no further ones.
+    ///
+    /// # Errors
+    /// If a message cannot be sent, or finds no room within `limit`. `each` has then had all rows before it.
+    pub async fn ask_many(
+        &self,
+        messages: &impl Messages,
+        limit: Duration,
+        mut each: impl FnMut(usize, Result<&[u8], AskError>),
+    ) -> Result<(), BatchError> {
+        let (shared, limit) = (self.shared(), limit.min(LIMIT_MAX));
+        let mut window = Window { shared, answered: 0, asks: VecDeque::new() };
+        while window.answered < messages.rows() {
+            let Some(&(_, deadline)) = window.asks.front() else {
+                let sent = window.answered;
+                let pushed = timeout(limit, shared.when_room(|| window.fill(messages, limit))).await;
+                let pushed = pushed.unwrap_or_else(|_| {
+                    let outbox = shared.outbox.lock();
+                    Err(outbox.stuck(outbox.routes.of(messages.to(sent).0.key), limit))
+                });
+                pushed.map_err(|error| BatchError { sent, error })?;
+                continue;
+            };
+            // An error that lasts comes again once the window is empty.
+            while let Ok(Some(_)) = window.fill(messages, limit) {}
+            if timeout_at(deadline, poll_fn(|cx| window.pass_on(cx, messages, &mut each))).await.is_err() {
+                let row = window.give_up_first();
+                each(row, Err(AskError::Deadline { actor: messages.name(row), waited: limit }));
+            }
+            shared.wake_for_room();
+            yield_now().await;
+        }
+        Ok(())
+    }
+}
+
+/// The asks of a batch that are in flight. Dropping it gives them up.
+struct Window<'a> {
+    shared: &'a Shared,
+    /// The row of the first ask.
+    answered: usize,
+    /// Each with its deadline.
+    asks: VecDeque<(Ticket, Instant)>,
+}
+
+impl Window<'_> {
+    /// Sends further asks. Returns how many, or `None` if there is no room or nothing to send.
+    fn fill(&mut self, messages: &impl Messages, limit: Duration) -> Result<Option<usize>, Error> {
+        let (next, room) = (self.answered + self.asks.len(), WINDOW - self.asks.len());
+        let deadline = Instant::now() + limit;
+        let mut begun = |ticket| self.asks.push_back((ticket, deadline));
+        self.shared.push_many(messages, next, room.min(AT_ONCE), Some(&mut begun))
+    }
+
+    /// Passes on answers up to the first that is missing. It is ready if there was any.
+    fn pass_on(
+        &mut self,
+        cx: &mut Context<'_>,
+        messages: &impl Messages,
+        each: &mut impl FnMut(usize, Result<&[u8], AskError>),
+    ) -> Poll<()> {
+        let mut asks = self.shared.asks.lock();
+        let mut passed = Poll::Pending;
+        while let Some(&(ticket, _)) = self.asks.front() {
+            let row = self.answered;
+            let answer = asks.poll(ticket, cx, |header, payload| match header.kind() {
+                Some(Kind::Reply) => each(row, Ok(payload)),
+                _ => each(row, Err(not_handled(header, payload, messages.name(row)))),
+            });
+            if answer.is_pending() {
+                break;
+            }
+            self.asks.pop_front();
+            self.answered += 1;
+            passed = answer;
+        }
+        passed
+    }
+
+    /// Gives up the first ask, and returns its row.
+    fn give_up_first(&mut self) -> usize {
+        let (ticket, _) = self.asks.pop_front().expect("only an ask in flight can be late");
+        self.shared.asks.lock().abandon(ticket);
+        self.answered += 1;
+        self.answered - 1
+    }
+}
+
+impl Drop for Window<'_> {
+    fn drop(&mut self) {
+        while !self.asks.is_empty() {
+            self.give_up_first();
+        }
+        self.shared.wake_for_room();
+    }
+}
+
+impl Shared {
+    /// Pushes up to `most` messages from row `first` on: asks if `begun` takes their tickets, tells otherwise. Returns how many, or
+    /// `None` for none.
+    fn push_many(
+        &self,
+        messages: &impl Messages,
+        first: usize,
+        most: usize,
+        begun: Option<&mut dyn FnMut(Ticket)>,
+    ) -> Result<Option<usize>, Error> {
+        let (heard, said) = (Hlc(self.heard.load(Relaxed)), said());
+        let (mut pushed, mut woken) = (0, Vec::new());
+        let mut outbox = self.outbox.lock();
+        let mut asking = begun.map(|begun| (self.asks.lock(), begun));
+        let kind = if asking.is_some() { Kind::Ask } else { Kind::Tell };
+        for row in first..messages.rows().min(first + most) {
+            let (to, size) = messages.to(row);
+            let shard = shard_of(to.key) as u16;
+            let index = outbox.routes.of_shard(shard);
+            let asks_max = outbox.links[index].asks_max;
+            if !outbox.has_room(index, to, size) || asking.as_ref().is_some_and(|(asks, _)| !asks.has_room(asks_max)) {
+                if pushed == 0 {
+                    outbox.check(to, size)?;
+                }
+                break;
+            }
+            let wakes = outbox.push(index, (to, size), kind, heard, said, |payload| messages.write(row, payload));
+            if let Some((asks, begun)) = &mut asking {
+                begun(asks.begin(asks_max, outbox.pushed, shard).expect("there was room just now"));
+            }
+            let link = &outbox.links[index].link;
+            if wakes && !woken.iter().any(|woken| Arc::ptr_eq(woken, link)) {
+                woken.push(link.clone());
+            }
+            pushed += 1;
+        }
+        drop((asking, outbox));
+        woken.iter().for_each(|link| link.writer.notify_one());
+        Ok((pushed > 0).then_some(pushed))
+    }
+}
