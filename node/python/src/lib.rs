@@ -1,1 +1,28 @@
-//! The native module of the Python package.
+//! The native part of the Python package `ringhold`. Users see only the classes in `ringhold/`, which wrap it.
+//!
+//! Read [`call::Call`] first: everything that waits is one.
+
+mod call;
+mod client;
+mod errors;
+mod poller;
+mod process;
+mod session;
+mod values;
+
+use pyo3::prelude::*;
+
+#[pymodule]
+fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add("__version__", env!("CARGO_PKG_VERSION"))?;
+    module.add_class::<call::Call>()?;
+    module.add_class::<client::ActorType>()?;
+    module.add_class::<client::Connection>()?;
+    module.add_class::<poller::Poller>()?;
+    module.add_function(wrap_pyfunction!(client::connect, module)?)?;
+    module.add_function(wrap_pyfunction!(session::close_all, module)?)?;
+    module.add_function(wrap_pyfunction!(values::hashed, module)?)?;
+    module.add_function(wrap_pyfunction!(values::key_name, module)?)?;
+    module.add_function(wrap_pyfunction!(values::key_number, module)?)?;
+    Ok(())
+}

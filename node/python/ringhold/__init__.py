@@ -1,0 +1,33 @@
+"""Sends messages to the actors of a Ringhold cluster, and reads their states.
+
+with ringhold.connect("127.0.0.1:7420", data_dir="ringhold-data") as cluster:
+    account = cluster.actors("account")
+    print(account["alice"].ask("Deposit", cents=500))
+"""
+
+from . import aio
+from ._actors import Actor, Actors
+from ._cluster import Cluster, connect
+from ._native import __version__, hashed
+from ._values import ActorId
+from .errors import Deadline, Denied, Error, Fault, MessageError, NoActor, Overloaded, UnknownType, Unreachable
+
+__all__ = [
+    "Actor",
+    "ActorId",
+    "Actors",
+    "Cluster",
+    "Deadline",
+    "Denied",
+    "Error",
+    "Fault",
+    "MessageError",
+    "NoActor",
+    "Overloaded",
+    "UnknownType",
+    "Unreachable",
+    "__version__",
+    "aio",
+    "connect",
+    "hashed",
+]

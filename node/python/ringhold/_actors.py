@@ -1,0 +1,84 @@
+"""Actor types and actors."""
+
+from __future__ import annotations
+
+import copy
+import json
+from typing import TYPE_CHECKING, Any, Self
+
+from . import _native
+from ._values import ActorId, Record, attributes_of
+
+Key = int | str | bytes
+Message = str | Record | dict[str, Any]
+
+
+class BaseActors:
+    """What plain actor types and those of asyncio have in common."""
+
+    # Without this, Python would iterate by `actors[0]`, `actors[1]` and so on, for ever.
+    __iter__ = None
+
+    def __init__(self, actor_type: _native.ActorType) -> None:
+        self._type = actor_type
+        vars(self).update(attributes_of(json.loads(actor_type.schema_text()), taken=dir(self)))
+
+    def within(self, seconds: float, /) -> Self:
+        """Returns the same actors with another timeout for their asks."""
+        other = copy.copy(self)
+        other._type = self._type.within(seconds)
+        return other
+
+    def __repr__(self) -> str:
+        return f"<ringhold actors {self._type.name!r}>"
+
+    if TYPE_CHECKING:
+        # The classes of replies are known only at run time.
+        def __getattr__(self, name: str) -> Any: ...
+
+
+class BaseActor:
+    """What plain actors and those of asyncio have in common."""
+
+    __slots__ = ("_key", "_type")
+
+    def __init__(self, actor_type: _native.ActorType, key: Key) -> None:
+        self._type = actor_type
+        self._key = _native.key_number(key)
+
+    @property
+    def id(self) -> ActorId:
+        """This actor as replies and states name it."""
+        return ActorId(self._type.name, self._key)
+
+    def __ringhold_id__(self) -> tuple[str, int]:
+        return self._type.name, self._key
+
+    def __repr__(self) -> str:
+        return f"<ringhold actor {self._type.name}[{_native.key_name(self._key) or self._key!r}]>"
+
+
+class Actor(BaseActor):
+    """One actor. Its first message creates it."""
+
+    __slots__ = ()
+
+    def ask(self, message: Message, /, **fields: Any) -> Any:
+        """Sends a message and returns the reply: `ask("Withdraw", cents=500)`."""
+        return self._type.ask(self._key, message, fields).wait()
+
+    def tell(self, message: Message, /, **fields: Any) -> None:
+        """Sends a message, and waits only if too many are under way. `Cluster.flush` waits until a node has it."""
+        if call := self._type.tell(self._key, message, fields):
+            call.wait()
+
+    def state(self) -> Any:
+        """Returns the actor's state, without sending it a message. Raises `NoActor` if it has none."""
+        return self._type.state(self._key).wait()
+
+
+class Actors(BaseActors):
+    """The actors of one type. `actors[key]` is one of them, and the classes of its replies are attributes."""
+
+    def __getitem__(self, key: Key) -> Actor:
+        return Actor(self._type, key)

@@ -1,0 +1,69 @@
+"""A connection to a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Self
+
+from . import _connect, _native
+from ._actors import Actors
+
+
+def connect(
+    address: str | Iterable[str] = _connect.ADDRESS,
+    *,
+    data_dir: _connect.Folder | None = None,
+    tls: _connect.Folder | None = None,
+    timeout: float = _connect.TIMEOUT,
+    stuck_after: float = _connect.STUCK_AFTER,
+) -> Cluster:
+    """Connects to the first node that answers, and learns the cluster's actor types.
+
+    Args:
+        address: `HOST:PORT`, or several.
+        data_dir: The data folder of a node on this machine, which has certificates. By default `ringhold-data`.
+        tls: Instead, a folder that `ringhold cluster certificate` made.
+        timeout: Seconds to wait for a connection, and for each reply.
+        stuck_after: Seconds for which `flush` and `tell` wait while a node accepts nothing.
+    """
+    return Cluster(_connect.begin(address, data_dir, tls, timeout, stuck_after).wait())
+
+
+class Cluster:
+    """A connection to a cluster, from `connect`. Threads may share it, and it reconnects by itself."""
+
+    def __init__(self, connection: _native.Connection) -> None:
+        self._connection = connection
+        self._actors: dict[str, Actors] = {}
+
+    @property
+    def types(self) -> list[str]:
+        """The names of the actor types that this connection has learned."""
+        return self._connection.type_names()
+
+    def actors(self, name: str, /) -> Actors:
+        """Returns the actors of a type. Raises `UnknownType` if the cluster has none of this name."""
+        if name not in self._actors:
+            if name not in self.types:
+                self._connection.refresh().wait()
+            self._actors[name] = Actors(self._connection.actor_type(name))
+        return self._actors[name]
+
+    def flush(self) -> None:
+        """Waits until the nodes have everything that was told so far."""
+        self._connection.flush().wait()
+
+    def settle(self, timeout: float | None = None) -> None:
+        """Waits until no actor has anything left to do, timers aside. Raises `Deadline` after `timeout` seconds."""
+        self._connection.settle(timeout).wait()
+
+    def close(self) -> None:
+        """Delivers what was told, and disconnects."""
+        if call := self._connection.close():
+            call.wait()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

@@ -1,0 +1,67 @@
+"""Finds certificates, and closes connections when the interpreter exits."""
+
+import atexit
+import functools
+import os
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+
+from . import _native
+from .errors import Error, Unreachable
+
+Folder = str | os.PathLike[str]
+
+ADDRESS = "127.0.0.1:7420"
+TIMEOUT = 10.0
+STUCK_AFTER = 120.0
+
+
+def begin(
+    address: str | Iterable[str], data_dir: Folder | None, tls: Folder | None, timeout: float, stuck_after: float
+) -> "_native.Call[_native.Connection]":
+    """Returns the call that connects."""
+    addresses = address if isinstance(address, str) else ",".join(address)
+    if data_dir is not None and tls is not None:
+        raise ValueError("name the certificates with data_dir= or with tls=, not with both")
+    folder = Path(tls if tls is not None else Path("ringhold-data" if data_dir is None else data_dir, "tls")).absolute()
+    ca = folder / "ca.pem"
+    try:
+        ca.open().close()
+    except FileNotFoundError:
+        if tls is not None:
+            raise Error(f"the folder {folder} holds no ca.pem: `ringhold cluster certificate` makes one") from None
+        raise Unreachable(
+            f"cannot connect to {addresses}: {ca} does not exist, so no node has been started with this data folder. "
+            "Start one with ringhold.start(), name the folder of the one that runs with data_dir=, "
+            "or a folder of certificates with tls="
+        ) from None
+    except OSError as error:
+        raise Error(
+            f"cannot read {ca}: {error.strerror}. Run as the user of the node, or name a folder with certificates "
+            "of your own with tls=: `ringhold cluster certificate` makes one"
+        ) from None
+    _close_at_exit_of_worker(os.getpid())
+    return _native.connect(addresses, ca, _own(folder), timeout, stuck_after)
+
+
+def _own(folder: Path) -> tuple[Path, Path] | None:
+    """Returns a certificate and its key: an operator's if this user can read it, or else a client's."""
+    pairs = [(folder / f"{name}.pem", folder / f"{name}.key") for name in ("operator", "client")]
+    readable = [pair for pair in pairs if all(os.access(file, os.R_OK) for file in pair)]
+    present = [pair for pair in reversed(pairs) if pair[0].exists()]
+    return next(iter(readable + present), None)
+
+
+@atexit.register
+def _close_all() -> None:
+    if call := _native.close_all():
+        for failure in call.wait():
+            print(f"ringhold: a cluster was left open, and closing it failed: {failure}", file=sys.stderr)
+
+
+@functools.cache
+def _close_at_exit_of_worker(_pid: int) -> None:
+    """The children of `multiprocessing` end without `atexit`."""
+    if (multiprocessing := sys.modules.get("multiprocessing")) and multiprocessing.parent_process():
+        multiprocessing.util.Finalize(None, _close_all, exitpriority=0)

@@ -1,0 +1,115 @@
+"""Ringhold for asyncio: the same names, to be awaited.
+
+async with await ringhold.aio.connect(data_dir="ringhold-data") as cluster:
+    account = await cluster.actors("account")
+    print(await account["alice"].ask("Deposit", cents=500))
+"""
+
+from __future__ import annotations
+
+import asyncio
+import weakref
+from collections.abc import Iterable
+from typing import Any, Self, TypeVar
+
+from . import _connect, _native
+from ._actors import BaseActor, BaseActors, Key, Message
+
+__all__ = ["Actor", "Actors", "Cluster", "connect"]
+
+_T = TypeVar("_T")
+_pollers: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, _native.Poller] = weakref.WeakKeyDictionary()
+
+
+async def _run(call: _native.Call[_T]) -> _T:
+    """Waits for a call without holding up the loop. Cancelling drops it."""
+    loop = asyncio.get_running_loop()
+    poller = _pollers.get(loop)
+    if poller is None:
+        poller = _pollers[loop] = _native.Poller()
+        loop.add_reader(poller.fileno(), poller.poll)
+    future: asyncio.Future[_T] = loop.create_future()
+    number = poller.start(call, future)
+    try:
+        return await future
+    except BaseException:
+        poller.cancel(number)
+        raise
+
+
+async def connect(
+    address: str | Iterable[str] = _connect.ADDRESS,
+    *,
+    data_dir: _connect.Folder | None = None,
+    tls: _connect.Folder | None = None,
+    timeout: float = _connect.TIMEOUT,
+    stuck_after: float = _connect.STUCK_AFTER,
+) -> Cluster:
+    """Connects as `ringhold.connect` does."""
+    return Cluster(await _run(_connect.begin(address, data_dir, tls, timeout, stuck_after)))
+
+
+class Actor(BaseActor):
+    """One actor. Its first message creates it."""
+
+    __slots__ = ()
+
+    async def ask(self, message: Message, /, **fields: Any) -> Any:
+        """Sends a message and returns the reply. If this is cancelled, the message may still be handled."""
+        return await _run(self._type.ask(self._key, message, fields))
+
+    async def tell(self, message: Message, /, **fields: Any) -> None:
+        """Sends a message, and waits only if too many are under way. `Cluster.flush` waits until a node has it."""
+        if call := self._type.tell(self._key, message, fields):
+            await _run(call)
+
+    async def state(self) -> Any:
+        """Returns the actor's state, without sending it a message. Raises `NoActor` if it has none."""
+        return await _run(self._type.state(self._key))
+
+
+class Actors(BaseActors):
+    """The actors of one type. `actors[key]` is one of them, and the classes of its replies are attributes."""
+
+    def __getitem__(self, key: Key) -> Actor:
+        return Actor(self._type, key)
+
+
+class Cluster:
+    """A connection to a cluster, from `connect`. Tasks and loops may share it, and it reconnects by itself."""
+
+    def __init__(self, connection: _native.Connection) -> None:
+        self._connection = connection
+        self._actors: dict[str, Actors] = {}
+
+    @property
+    def types(self) -> list[str]:
+        """The names of the actor types that this connection has learned."""
+        return self._connection.type_names()
+
+    async def actors(self, name: str, /) -> Actors:
+        """Returns the actors of a type. Raises `UnknownType` if the cluster has none of this name."""
+        if name not in self._actors:
+            if name not in self.types:
+                await _run(self._connection.refresh())
+            self._actors[name] = Actors(self._connection.actor_type(name))
+        return self._actors[name]
+
+    async def flush(self) -> None:
+        """Waits until the nodes have everything that was told so far."""
+        await _run(self._connection.flush())
+
+    async def settle(self, timeout: float | None = None) -> None:
+        """Waits until no actor has anything left to do, timers aside. Raises `Deadline` after `timeout` seconds."""
+        await _run(self._connection.settle(timeout))
+
+    async def close(self) -> None:
+        """Delivers what was told, and disconnects."""
+        if call := self._connection.close():
+            await _run(call)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()

@@ -1,0 +1,58 @@
+"""What can go wrong. Each message says why, and what to do."""
+
+__all__ = [
+    "Deadline",
+    "Denied",
+    "Error",
+    "Fault",
+    "MessageError",
+    "NoActor",
+    "Overloaded",
+    "UnknownType",
+    "Unreachable",
+]
+
+
+class Error(Exception):
+    """The base of Ringhold's errors."""
+
+
+class UnknownType(Error, LookupError):
+    """The cluster has no actor type of this name."""
+
+
+class MessageError(Error, ValueError):
+    """A key, a message, a field or a value does not fit the schema. Nothing was sent.
+
+    `path` says where (`Deposit.cents`), `row` in which row of a batch, and `expected` what would fit.
+    """
+
+    def __init__(self, text: str, path: str = "", row: int | None = None, expected: str = "") -> None:
+        super().__init__(text)
+        self.path = path
+        self.row = row
+        self.expected = expected
+
+
+class Denied(Error):
+    """The certificate is not accepted, or its role is too low."""
+
+
+class Fault(Error):
+    """The actor's handler faulted, or returned without a reply."""
+
+
+class NoActor(Error, LookupError):
+    """The actor has no state: it has had no message yet, or has stopped."""
+
+
+class Overloaded(Error):
+    """A node or a device is full, or the tenant is over its quota. Try again later."""
+
+
+class Unreachable(Error, ConnectionError):
+    """No node answers, or the connection was lost."""
+
+
+class Deadline(Error, TimeoutError):
+    """No answer came in time. A message may still be handled."""

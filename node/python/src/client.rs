@@ -1,0 +1,255 @@
+//! What is behind Python's `Cluster` and `Actors`.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use pyo3::IntoPyObjectExt;
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+use ringhold_client::client::{AskError, Client, Error, Options};
+use ringhold_kernels::id::{ActorId, Key};
+use ringhold_kernels::json::TypeNames;
+use ringhold_kernels::schema::Schema;
+use ringhold_kernels::suggest;
+use ringhold_wire::network::RealNetwork;
+use ringhold_wire::tls::{Files, Identity, Role};
+use ringhold_wire::wire::{Key64, Request, Response};
+
+use crate::call::{Call, Spawned};
+use crate::process::{Local, Process};
+use crate::session::{self, Learned, Session};
+use crate::{errors, values};
+
+/// Longer times, such as `math.inf`, are cut to this, which a clock can still add.
+const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
+#[pyclass(frozen, module = "ringhold._native")]
+pub struct Connection {
+    session: Local<Arc<Session>>,
+    names: TypeNames,
+}
+
+#[pyclass(frozen, module = "ringhold._native")]
+pub struct ActorType {
+    session: Local<Arc<Session>>,
+    learned: Learned,
+    ask_deadline: Duration,
+}
+
+/// Returns a call that returns a [`Connection`]. `own` is a certificate and its key.
+#[pyfunction]
+pub fn connect(
+    py: Python<'_>,
+    address: String,
+    ca: PathBuf,
+    own: Option<(PathBuf, PathBuf)>,
+    timeout: f64,
+    stuck_after: f64,
+) -> PyResult<Call> {
+    let (timeout, stuck_after) = (seconds(timeout)?, seconds(stuck_after)?);
+    let identity = Identity::load(Files { ca, own }, Role::Client, &RealNetwork)
+        .map_err(|error| errors::error(py, error.to_string()))?;
+    let options = Options {
+        name: format!("ringhold {} (Python)", env!("CARGO_PKG_VERSION")),
+        ask_deadline: timeout,
+        connect_deadline: timeout,
+        stuck_after,
+        ..Options::new(address, identity)
+    };
+    let process = Process::start(py)?;
+    // On the runtime's threads: the caller's may have inherited the state of its random numbers from a fork.
+    let work = async move { Spawned::new(process, Session::open(process, options)).await };
+    Ok(Call::new(work, |py, session| {
+        let session = session.map_err(|error| errors::of_client(py, &error))?;
+        Connection { names: TypeNames::new(session.type_names()), session: Local::new(session) }.into_py_any(py)
+    }))
+}
+
+impl Connection {
+    /// Fails after a fork, and once it is closed.
+    pub fn client(&self) -> PyResult<Client> {
+        self.session.get()?.client(0)
+    }
+
+    pub fn names(&self) -> &TypeNames {
+        &self.names
+    }
+}
+
+#[pymethods]
+impl Connection {
+    fn type_names(&self) -> PyResult<Vec<String>> {
+        Ok(self.session.get()?.type_names())
+    }
+
+    /// Returns a type that was learned already.
+    fn actor_type(&self, name: &str) -> PyResult<ActorType> {
+        self.client()?;
+        let session = self.session.get()?;
+        let learned = session.find(name).ok_or_else(|| {
+            let hint = suggest::hint(name, session.type_names().iter().map(String::as_str));
+            errors::unknown_type(format!("the cluster has no actor type `{name}`; {hint}"))
+        })?;
+        Ok(ActorType { session: Local::new(session.clone()), learned, ask_deadline: session.options.ask_deadline })
+    }
+
+    /// Learns the types that have appeared since connecting.
+    fn refresh(&self) -> PyResult<Call> {
+        let (session, client, process) = (self.session.get()?.clone(), self.client()?, Process::current()?);
+        Ok(Call::new(async move { Spawned::new(process, async move { session.refresh(&client).await }).await }, none))
+    }
+
+    fn flush(&self) -> PyResult<Call> {
+        let clients = self.session.get()?.clients()?;
+        let work = async move {
+            for client in clients {
+                client.flush().await?;
+            }
+            Ok(())
+        };
+        Ok(Call::new(work, none).brief())
+    }
+
+    fn settle(&self, timeout: Option<f64>) -> PyResult<Call> {
+        let session = self.session.get()?;
+        let (clients, limit) = (session.clients()?, timeout.map_or(Ok(session.options.ask_deadline), seconds)?);
+        let work = async move {
+            let began = std::time::Instant::now();
+            for client in clients {
+                let settled = client.settle(limit.saturating_sub(began.elapsed())).await?;
+                if !settled.settled {
+                    return Ok(Some(settled.queued));
+                }
+            }
+            Ok(None)
+        };
+        Ok(Call::new(work, move |py, queued| match queued.map_err(|error| errors::of_client(py, &error))? {
+            None => Ok(py.None()),
+            Some(queued) => Err(errors::deadline(format!(
+                "the actors did not settle within {limit:?}: they are still busy ({queued} messages are queued), or a node is down"
+            ))),
+        }))
+    }
+
+    /// Returns `None` in a forked child, which has nothing to close.
+    fn close(&self) -> Option<Call> {
+        let session = self.session.get().ok()?.clone();
+        Some(Call::new(async move { session.close().await }, none).brief())
+    }
+}
+
+impl ActorType {
+    /// Fails after a fork, and once it is closed.
+    pub fn client(&self) -> PyResult<Client> {
+        self.session.get()?.client(self.learned.client)
+    }
+
+    pub fn schema(&self) -> &Arc<Schema> {
+        &self.learned.schema
+    }
+
+    pub fn names(&self) -> &Arc<TypeNames> {
+        &self.learned.names
+    }
+
+    pub fn ask_deadline(&self) -> Duration {
+        self.ask_deadline
+    }
+
+    fn id(&self, key: u64) -> ActorId {
+        ActorId::new(self.schema().type_id(), Key(key))
+    }
+}
+
+#[pymethods]
+impl ActorType {
+    #[getter]
+    fn name(&self) -> &str {
+        &self.schema().name
+    }
+
+    /// Returns the same type with another deadline.
+    fn within(&self, timeout: f64) -> PyResult<ActorType> {
+        let session = Local::new(self.session.get()?.clone());
+        Ok(ActorType { session, learned: self.learned.clone(), ask_deadline: seconds(timeout)? })
+    }
+
+    /// Returns the schema as JSON.
+    fn schema_text(&self) -> String {
+        ringhold_kernels::json::schema_to_text(self.schema())
+    }
+
+    fn ask(&self, key: u64, message: &Bound<'_, PyAny>, fields: &Bound<'_, PyDict>) -> PyResult<Call> {
+        let payload = values::message(&self.schema().message, message, fields, self.names())?;
+        let (client, to, limit, learned) = (self.client()?, self.id(key), self.ask_deadline, self.learned.clone());
+        let work = async move { client.ask_raw(to, &payload, limit).await };
+        let finish = move |py: Python<'_>, reply: Result<Vec<u8>, AskError>| {
+            let mut error = match reply {
+                Ok(reply) => return values::read(py, &learned.schema.reply, &reply, &learned.names),
+                Err(error) => error,
+            };
+            if let AskError::NotHandled { actor, .. }
+            | AskError::Deadline { actor, .. }
+            | AskError::ConnectionLost { actor } = &mut error
+            {
+                *actor = format!("`{}` {}", learned.schema.name, to.key);
+            }
+            Err(errors::of_ask(py, &error))
+        };
+        Ok(Call::new(work, finish).brief())
+    }
+
+    /// Sends a message if there is room. If not, returns the call that waits for room.
+    fn tell(&self, key: u64, message: &Bound<'_, PyAny>, fields: &Bound<'_, PyDict>) -> PyResult<Option<Call>> {
+        let payload = values::message(&self.schema().message, message, fields, self.names())?;
+        let (client, to) = (self.client()?, self.id(key));
+        let mut work = Box::pin(async move { client.tell_raw(to, &payload).await });
+        let _runtime = self.session.get()?.process.runtime.enter();
+        match work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(told) => none(message.py(), told).map(|_| None),
+            Poll::Pending => Ok(Some(Call::new(work, none).brief())),
+        }
+    }
+
+    fn state(&self, key: u64) -> PyResult<Call> {
+        let (client, limit, learned) = (self.client()?, self.ask_deadline, self.learned.clone());
+        let work = async move {
+            let request = Request::Inspect { type_id: learned.schema.type_id(), key: Key64(key) };
+            let Response::Inspected(actor) = client.request(request, limit).await? else {
+                return Err(session::unexpected(&client));
+            };
+            if actor.layout_hash == learned.schema.layout_hash() {
+                return Ok((Some(learned.schema), actor.state));
+            }
+            // The type was upgraded, and states are not converted back.
+            let now =
+                session::actor_types(&client, limit).await?.into_iter().find(|ty| ty.layout_hash == actor.layout_hash);
+            Ok((now.map(|now| Arc::new(now.schema)), actor.state))
+        };
+        let names = self.names().clone();
+        let finish = move |py: Python<'_>, state: Result<(Option<Arc<Schema>>, Vec<u8>), Error>| match state
+            .map_err(|error| errors::of_client(py, &error))?
+        {
+            (Some(schema), state) => values::read(py, &schema.state, &state, &names),
+            (None, _) => Err(errors::error(
+                py,
+                "the actor's type is being upgraded: try again when all nodes have the same".into(),
+            )),
+        };
+        Ok(Call::new(work, finish).brief())
+    }
+}
+
+fn none(py: Python<'_>, result: Result<(), Error>) -> PyResult<Py<PyAny>> {
+    result.map(|()| py.None()).map_err(|error| errors::of_client(py, &error))
+}
+
+fn seconds(seconds: f64) -> PyResult<Duration> {
+    match seconds > 0.0 {
+        true => Ok(Duration::from_secs_f64(seconds.min(FOR_EVER.as_secs_f64()))),
+        false => Err(PyValueError::new_err(format!("a timeout is a number of seconds above zero, not {seconds}"))),
+    }
+}

@@ -1,0 +1,128 @@
+//! Runs [`Call`]s for one event loop of asyncio, which is woken once for all that can go on.
+
+use std::collections::HashMap;
+use std::io::{Read, Write};
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::net::UnixStream;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll, Wake, Waker};
+
+use parking_lot::Mutex;
+use pyo3::intern;
+use pyo3::prelude::*;
+
+use crate::call::{Call, Work};
+use crate::errors;
+use crate::process::{Local, Process};
+
+#[pyclass(frozen, module = "ringhold._native")]
+pub struct Poller {
+    waiting: Local<Mutex<HashMap<u64, Waiting>>>,
+    woken: Arc<Woken>,
+    next: AtomicU64,
+}
+
+struct Waiting {
+    work: Work,
+    waker: Waker,
+    /// The `asyncio.Future` that gets the result.
+    future: Py<PyAny>,
+}
+
+/// The calls to poll. The reader has a byte whenever there are any.
+struct Woken {
+    numbers: Mutex<Vec<u64>>,
+    reader: UnixStream,
+    writer: UnixStream,
+}
+
+struct CallWaker {
+    number: u64,
+    woken: Arc<Woken>,
+}
+
+impl Wake for CallWaker {
+    fn wake(self: Arc<Self>) {
+        let mut numbers = self.woken.numbers.lock();
+        numbers.push(self.number);
+        if numbers.len() == 1 {
+            drop(numbers);
+            // A socket that is full wakes the loop too.
+            let _ = (&self.woken.writer).write(&[0]);
+        }
+    }
+}
+
+#[pymethods]
+impl Poller {
+    #[new]
+    fn new() -> PyResult<Poller> {
+        let (reader, writer) = UnixStream::pair()?;
+        reader.set_nonblocking(true)?;
+        writer.set_nonblocking(true)?;
+        let woken = Arc::new(Woken { numbers: Mutex::default(), reader, writer });
+        Ok(Poller { waiting: Local::new(Mutex::default()), woken, next: AtomicU64::new(0) })
+    }
+
+    /// Returns the descriptor that is readable when `poll` has something to do.
+    fn fileno(&self) -> RawFd {
+        self.woken.reader.as_raw_fd()
+    }
+
+    /// Begins a call, whose result goes to `future`. Returns its number.
+    fn start(&self, py: Python<'_>, call: &Call, future: Py<PyAny>) -> PyResult<u64> {
+        let number = self.next.fetch_add(1, Relaxed);
+        let waker = Arc::new(CallWaker { number, woken: self.woken.clone() }).into();
+        self.advance(py, number, Waiting { work: call.for_event_loop(py)?, waker, future })?;
+        Ok(number)
+    }
+
+    /// Drops a call, unless it has ended.
+    fn cancel(&self, number: u64) {
+        // Dropped after the lock is released: that can run Python code.
+        let _call = self.waiting.get().ok().and_then(|waiting| waiting.lock().remove(&number));
+    }
+
+    fn poll(&self, py: Python<'_>) -> PyResult<()> {
+        let waiting = self.waiting.get()?;
+        // Read first: a wake after the numbers are taken must leave its byte.
+        let _ = (&self.woken.reader).read(&mut [0; 64]);
+        let numbers = std::mem::take(&mut *self.woken.numbers.lock());
+        let mut result = Ok(());
+        for number in numbers {
+            let call = waiting.lock().remove(&number);
+            result = result.and(call.map_or(Ok(()), |call| self.advance(py, number, call)));
+        }
+        result
+    }
+}
+
+impl Poller {
+    fn advance(&self, py: Python<'_>, number: u64, mut call: Waiting) -> PyResult<()> {
+        let process = Process::current()?;
+        // A panic must not leave this call, and the others that were woken with it, waiting for ever.
+        let polled = catch_unwind(AssertUnwindSafe(|| {
+            let _runtime = process.runtime.enter();
+            call.work.as_mut().poll(&mut Context::from_waker(&call.waker)).map(|finish| finish(py))
+        }));
+        let result = match polled {
+            Ok(Poll::Pending) => {
+                self.waiting.get()?.lock().insert(number, call);
+                return Ok(());
+            }
+            Ok(Poll::Ready(result)) => result,
+            Err(_) => Err(errors::error(py, "the client panicked: please report what it printed".into())),
+        };
+        let future = call.future.bind(py);
+        if future.call_method0(intern!(py, "done"))?.is_truthy()? {
+            return Ok(());
+        }
+        match result {
+            Ok(value) => future.call_method1(intern!(py, "set_result"), (value,)).map(drop),
+            Err(error) => future.call_method1(intern!(py, "set_exception"), (error.into_value(py),)).map(drop),
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! What exists once in a process. A forked child has none of its parent's threads, so it starts anew and leaves alone what it
+//! inherited: one of those threads may have held a lock in it.
+
+use std::mem::ManuallyDrop;
+use std::ops::Deref;
+use std::ptr;
+use std::sync::atomic::AtomicPtr;
+use std::sync::atomic::Ordering::{AcqRel, Acquire};
+
+use parking_lot::Mutex;
+use pyo3::prelude::*;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::errors;
+use crate::session::Sessions;
+
+/// The most threads that drive connections. Each one more makes a lone ask slower.
+const THREADS_MAX: usize = 4;
+
+pub struct Process {
+    id: u32,
+    pub runtime: Runtime,
+    pub sessions: Mutex<Sessions>,
+}
+
+static CURRENT: AtomicPtr<Process> = AtomicPtr::new(ptr::null_mut());
+
+impl Process {
+    /// Returns that of this process. Fails if it has never connected: whatever the caller has is then its parent's.
+    pub fn current() -> PyResult<&'static Process> {
+        // SAFETY: it is null or comes from `Box::into_raw`, and is never freed.
+        let process = unsafe { CURRENT.load(Acquire).as_ref() };
+        process.filter(|process| process.is_current()).ok_or_else(errors::forked)
+    }
+
+    /// Returns that of this process, and starts its threads the first time.
+    pub fn start(py: Python<'_>) -> PyResult<&'static Process> {
+        let before = CURRENT.load(Acquire);
+        if let Ok(process) = Process::current() {
+            return Ok(process);
+        }
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let runtime = Builder::new_multi_thread()
+            .worker_threads((cores / 2).clamp(1, THREADS_MAX))
+            .thread_name("ringhold")
+            .enable_io()
+            .enable_time()
+            .build()
+            .map_err(|error| errors::error(py, format!("cannot start the client's threads: {error}")))?;
+        let process = Box::new(Process { id: std::process::id(), runtime, sessions: Mutex::default() });
+        // If another thread was faster, its runtime serves both.
+        let _ = CURRENT.compare_exchange(before, Box::into_raw(process), AcqRel, Acquire);
+        Process::current()
+    }
+
+    fn is_current(&self) -> bool {
+        self.id == std::process::id()
+    }
+}
+
+/// A value that only the process that made it may use or drop.
+pub struct Local<T> {
+    id: u32,
+    value: ManuallyDrop<T>,
+}
+
+impl<T> Local<T> {
+    pub fn new(value: T) -> Local<T> {
+        Local { id: std::process::id(), value: ManuallyDrop::new(value) }
+    }
+
+    pub fn get(&self) -> PyResult<&T> {
+        if self.id == std::process::id() { Ok(self.value.deref()) } else { Err(errors::forked()) }
+    }
+}
+
+impl<T> Drop for Local<T> {
+    fn drop(&mut self) {
+        if self.id == std::process::id() {
+            // SAFETY: it is not used again.
+            unsafe { ManuallyDrop::drop(&mut self.value) }
+        }
+    }
+}

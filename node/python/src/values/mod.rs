@@ -1,0 +1,83 @@
+//! Python values to and from the layouts of a schema. `docs/python.md` has the table.
+
+mod classes;
+mod read;
+mod write;
+
+use pyo3::prelude::*;
+use pyo3::types::{PyBool, PyBytes, PyDict, PyString};
+use ringhold_kernels::id::Key;
+use ringhold_kernels::json::{self, TypeNames};
+use ringhold_kernels::schema::Type;
+
+use crate::errors;
+use write::{Mismatch, Writer};
+
+/// Reads a key: an integer, or a name of up to eight bytes.
+pub fn key(value: &Bound<'_, PyAny>) -> PyResult<Key> {
+    checked_key(value).map_err(|mismatch| mismatch.raise(value.py(), ""))
+}
+
+fn checked_key(value: &Bound<'_, PyAny>) -> Result<Key, Mismatch> {
+    let wrong = || Mismatch::of("a key: a whole number from 0 to 2**64 - 1, or a name of 1 to 8 bytes", value);
+    let name = match (value.cast::<PyString>(), value.cast::<PyBytes>()) {
+        (Ok(name), _) => name.to_str().map_err(|_| wrong())?,
+        (_, Ok(name)) => std::str::from_utf8(name.as_bytes()).map_err(|_| wrong())?,
+        _ if value.is_instance_of::<PyBool>() => return Err(wrong()),
+        _ => return value.extract().map(Key).map_err(|_| wrong()),
+    };
+    Key::name(name).ok_or_else(|| match name.len() {
+        0..=8 => wrong(),
+        len => wrong().hint(format!("it has {len} bytes: use ringhold.hashed(name) as the key")),
+    })
+}
+
+/// Checks a value and writes it to the start of `out`, with zeros as padding. Errors call it `path`.
+pub fn write(ty: &Type, value: &Bound<'_, PyAny>, names: &TypeNames, path: &str, out: &mut [u8]) -> PyResult<()> {
+    out[..ty.size()].fill(0);
+    Writer { names }.value(ty, value, out).map_err(|mismatch| mismatch.raise(value.py(), path))
+}
+
+/// Encodes a message that is given by its name and its fields, or as one value.
+pub fn message(
+    ty: &Type,
+    message: &Bound<'_, PyAny>,
+    fields: &Bound<'_, PyDict>,
+    names: &TypeNames,
+) -> PyResult<Vec<u8>> {
+    let (writer, mut out) = (Writer { names }, vec![0; ty.size()]);
+    let written = match (ty, message.cast::<PyString>()) {
+        (Type::Enum(messages), Ok(name)) => writer.variant(messages, &name.to_string_lossy(), fields, &mut out),
+        _ if fields.is_empty() => writer.value(ty, message, &mut out),
+        _ => Err(Mismatch::of("the name of a message before its fields", message)),
+    };
+    written.map(|()| out).map_err(|mismatch| mismatch.raise(message.py(), ""))
+}
+
+/// Decodes the value at the start of `bytes`.
+pub fn read(py: Python<'_>, ty: &Type, bytes: &[u8], names: &TypeNames) -> PyResult<Py<PyAny>> {
+    if !ty.accepts(bytes) {
+        return Err(errors::error(py, format!("the node sent {} bytes that are no `{}`", bytes.len(), ty.name())));
+    }
+    read::value(py, ty, bytes, names).map(Bound::unbind)
+}
+
+/// Returns the number that a key stands for.
+#[pyfunction]
+pub fn key_number(value: &Bound<'_, PyAny>) -> PyResult<u64> {
+    key(value).map(|key| key.0)
+}
+
+/// Returns the name that a key most likely is, or `None` if it is more likely a number.
+#[pyfunction]
+pub fn key_name(key: u64) -> Option<String> {
+    let shown = json::key_to_json(Key(key));
+    shown.as_str().map(|name| name.strip_prefix("name:").unwrap_or(name).into())
+}
+
+/// Returns the key for text of any length: its 64-bit FNV-1a hash, as `Key::hashed` in Rust and `hash:TEXT` on the command line.
+#[pyfunction]
+#[pyo3(signature = (text, /))]
+pub fn hashed(text: &str) -> u64 {
+    Key::hashed(text).0
+}

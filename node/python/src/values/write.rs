@@ -1,0 +1,301 @@
+//! Checks Python values against their type, and writes them to bytes that were zero.
+
+use std::collections::HashSet;
+
+use pyo3::prelude::*;
+use pyo3::types::{PyBool, PyDict, PyFrozenSet, PySet, PyString};
+use ringhold_kernels::collections::Shape;
+use ringhold_kernels::id::ActorId;
+use ringhold_kernels::json::{self, TypeNames};
+use ringhold_kernels::plain::Plain;
+use ringhold_kernels::schema::{Enum, Field, Type};
+use ringhold_kernels::suggest;
+
+use super::{checked_key, classes};
+use crate::errors;
+
+/// The most characters of a wrong value that an error shows.
+const SHOWN_MAX: usize = 60;
+
+/// Why a value is not of its type. The path grows on the way out, so that right values pay nothing for it.
+pub struct Mismatch(Box<json::Error>);
+
+type Written = Result<(), Mismatch>;
+
+impl Mismatch {
+    fn new(expected: impl Into<String>, found: String) -> Mismatch {
+        Mismatch(Box::new(json::Error { path: String::new(), expected: expected.into(), found, hint: None }))
+    }
+
+    pub fn of(expected: impl Into<String>, found: &Bound<'_, PyAny>) -> Mismatch {
+        Mismatch::new(expected, shown(found))
+    }
+
+    pub fn hint(mut self, hint: String) -> Mismatch {
+        self.0.hint = Some(hint);
+        self
+    }
+
+    /// Puts a name or an `[index]` before the path.
+    fn within(mut self, step: &str) -> Mismatch {
+        let path = &self.0.path;
+        let dot = if step.is_empty() || path.is_empty() || path.starts_with('[') { "" } else { "." };
+        self.0.path = format!("{step}{dot}{path}");
+        self
+    }
+
+    pub fn raise(self, py: Python<'_>, path: &str) -> PyErr {
+        let error = self.within(path).0;
+        errors::message_error(py, error.to_string(), &error.path, None, &error.expected)
+    }
+}
+
+pub struct Writer<'a> {
+    pub names: &'a TypeNames,
+}
+
+impl Writer<'_> {
+    pub fn value(&self, ty: &Type, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+        macro_rules! integer {
+            ($int:ident) => {
+                match value.extract::<$int>() {
+                    Ok(number) if !value.is_instance_of::<PyBool>() => put(number, out),
+                    _ => Err(Mismatch::of(
+                        format!("a whole number from {} to {} ({})", $int::MIN, $int::MAX, ty.name()),
+                        value,
+                    )),
+                }
+            };
+        }
+        match ty {
+            Type::Bool => put(value.extract::<bool>().map_err(|_| Mismatch::of("True or False", value))?, out),
+            Type::U8 => integer!(u8),
+            Type::U16 => integer!(u16),
+            Type::U32 => integer!(u32),
+            Type::U64 => integer!(u64),
+            Type::I8 => integer!(i8),
+            Type::I16 => integer!(i16),
+            Type::I32 => integer!(i32),
+            Type::I64 => integer!(i64),
+            Type::F32 => match float(ty, value)? {
+                wide if wide.is_finite() && (wide as f32).is_infinite() => {
+                    Err(Mismatch::of(format!("a number from {:e} to {:e} (f32)", f32::MIN, f32::MAX), value))
+                }
+                wide => put(wide as f32, out),
+            },
+            Type::F64 => put(float(ty, value)?, out),
+            Type::ActorId => put(self.actor_id(value)?, out),
+            Type::Array(item, length) => {
+                let length = *length as usize;
+                let items = items(value, length, length)?;
+                (0..length).try_for_each(|index| self.item(item, index, &items, &mut out[index * item.size()..]))
+            }
+            Type::Struct(s) if let Some(capacity) = s.text_bytes() => text(capacity, value, out),
+            Type::Struct(s) if let Some(shape) = Shape::of(s) => {
+                if shape.is_map() {
+                    self.map(&shape, value, out)
+                } else {
+                    self.ring(&shape, value, out)
+                }
+            }
+            Type::Struct(s) if s.is_tuple() => {
+                let items = items(value, s.fields.len(), s.fields.len())?;
+                let mut fields = s.fields.iter().enumerate();
+                fields.try_for_each(|(index, field)| {
+                    self.item(&field.ty, index, &items, &mut out[field.offset as usize..])
+                })
+            }
+            Type::Struct(s) => match (value.cast::<PyDict>(), &s.name) {
+                (Ok(given), _) => self.fields(&s.fields, given, out),
+                _ if let Some((_, given)) = classes::parts(value) => self.fields(&s.fields, &given, out),
+                (_, name) => Err(Mismatch::of(format!("a {name}, or a dict with {}", signature(&s.fields)), value)),
+            },
+            Type::Enum(e) => self.enumeration(e, value, out),
+        }
+    }
+
+    fn item(&self, ty: &Type, index: usize, items: &[Bound<'_, PyAny>], out: &mut [u8]) -> Written {
+        self.value(ty, &items[index], out).map_err(|mismatch| mismatch.within(&format!("[{index}]")))
+    }
+
+    fn actor_id(&self, value: &Bound<'_, PyAny>) -> Result<ActorId, Mismatch> {
+        if value.is_none() {
+            return Ok(ActorId::default());
+        }
+        let wrong = |_| Mismatch::of("an actor, such as actors[key], or a ringhold.ActorId", value);
+        let id = value.call_method0(pyo3::intern!(value.py(), "__ringhold_id__")).map_err(wrong)?;
+        let (name, key): (String, Bound<'_, PyAny>) = id.extract().map_err(wrong)?;
+        let type_id =
+            self.names.parse(&name).map_err(|hint| Mismatch::new("an actor type", format!("`{name}`")).hint(hint))?;
+        Ok(ActorId::new(type_id, checked_key(&key)?))
+    }
+
+    fn ring(&self, shape: &Shape<'_>, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+        let items = items(value, 0, shape.capacity)?;
+        shape.set_len(out, items.len());
+        (0..items.len())
+            .try_for_each(|slot| self.item(shape.columns[0].1, slot, &items, &mut out[shape.offset(0, slot)..]))
+    }
+
+    fn map(&self, shape: &Shape<'_>, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+        let expected = || format!("a dict of up to {} entries", shape.capacity);
+        let entries: Vec<_> = value.cast::<PyDict>().map_err(|_| Mismatch::of(expected(), value))?.iter().collect();
+        if entries.len() > shape.capacity {
+            return Err(Mismatch::new(expected(), format!("one of {}", entries.len())));
+        }
+        shape.set_len(out, entries.len());
+        let (key_type, mut seen) = (shape.columns[0].1, HashSet::new());
+        for (slot, (key, value)) in entries.iter().enumerate() {
+            let here = |mismatch: Mismatch| mismatch.within(&format!("[{}]", shown(key)));
+            let key_bytes = &mut out[shape.offset(0, slot)..][..key_type.size()];
+            self.value(key_type, key, key_bytes).map_err(here)?;
+            if !seen.insert(key_bytes.to_vec()) {
+                return Err(here(Mismatch::new("each key once", "this one again".into())));
+            }
+            self.value(shape.columns[1].1, value, &mut out[shape.offset(1, slot)..]).map_err(here)?;
+        }
+        Ok(())
+    }
+
+    fn fields(&self, fields: &[Field], given: &Bound<'_, PyDict>, out: &mut [u8]) -> Written {
+        if given.len() != fields.len() {
+            return Err(wrong_fields(fields, given));
+        }
+        for field in fields {
+            let value = find(fields, field, given).ok_or_else(|| wrong_fields(fields, given))?;
+            self.value(&field.ty, &value, &mut out[field.offset as usize..])
+                .map_err(|wrong| wrong.within(&field.name))?;
+        }
+        Ok(())
+    }
+
+    fn enumeration(&self, e: &Enum, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+        let none = || PyDict::new(value.py());
+        if let Some(held) = e.optional() {
+            return match classes::parts(value) {
+                _ if value.is_none() => Ok(()),
+                Some((name, given)) if name == "Some" && given.contains(&held.name).unwrap_or(false) => {
+                    self.variant(e, &name, &given, out)
+                }
+                _ => put(1u32, out).and_then(|()| self.value(&held.ty, value, &mut out[held.offset as usize..])),
+            };
+        }
+        if let Ok(name) = value.cast::<PyString>() {
+            return self.variant(e, &name.to_string_lossy(), &none(), out);
+        }
+        if let Some((name, given)) = classes::parts(value) {
+            return self.variant(e, &name, &given, out);
+        }
+        // As in JSON: `{"Deposit": {"cents": 5}}`, `{"Ok": 5}`.
+        let only = value.cast::<PyDict>().ok().filter(|dict| dict.len() == 1).and_then(|dict| dict.iter().next());
+        let Some((name, inner)) = only else { return Err(Mismatch::of(one_of(e), value)) };
+        let name = name.to_string();
+        match e.variants.iter().enumerate().find_map(|(tag, v)| Some((tag, v.held().filter(|_| v.name == name)?))) {
+            Some((tag, held)) => {
+                put(tag as u32, out)?;
+                self.value(&held.ty, &inner, &mut out[held.offset as usize..]).map_err(|wrong| wrong.within(&name))
+            }
+            None => {
+                let given = inner.cast().map_err(|_| Mismatch::of("a dict of its fields", &inner).within(&name))?;
+                self.variant(e, &name, given, out)
+            }
+        }
+    }
+
+    pub fn variant(&self, e: &Enum, name: &str, given: &Bound<'_, PyDict>, out: &mut [u8]) -> Written {
+        let Some(tag) = e.variants.iter().position(|variant| variant.name == name) else {
+            let wrong = Mismatch::new(one_of(e), format!("`{name}`"));
+            return Err(match suggest::nearest(name, e.variants.iter().map(|variant| variant.name.as_str())) {
+                Some(near) => wrong.hint(format!("did you mean `{near}`?")),
+                None => wrong,
+            });
+        };
+        put(tag as u32, out)?;
+        self.fields(&e.variants[tag].fields, given, out).map_err(|wrong| wrong.within(name))
+    }
+}
+
+/// Looks a field up by its name, or with an underscore after it, which is how Python writes names such as `from`.
+fn find<'py>(fields: &[Field], field: &Field, given: &Bound<'py, PyDict>) -> Option<Bound<'py, PyAny>> {
+    given.get_item(&field.name).ok()?.or_else(|| {
+        let escaped = format!("{}_", field.name);
+        given.get_item(&escaped).ok()?.filter(|_| fields.iter().all(|other| other.name != escaped))
+    })
+}
+
+fn wrong_fields(fields: &[Field], given: &Bound<'_, PyDict>) -> Mismatch {
+    let expected = if fields.is_empty() { "no fields".into() } else { signature(fields) };
+    let missing: Vec<&str> =
+        fields.iter().filter(|field| find(fields, field, given).is_none()).map(|field| field.name.as_str()).collect();
+    let is_known =
+        |name: &str| fields.iter().any(|field| [Some(name), name.strip_suffix('_')].contains(&Some(&field.name)));
+    let unknown = given.keys().iter().map(|name| name.to_string()).find(|name| !is_known(name));
+    match (unknown, missing.first()) {
+        (Some(name), _) => {
+            let wrong = Mismatch::new(expected, format!("the unknown field `{name}`"));
+            match suggest::nearest(&name, missing) {
+                Some(near) => wrong.hint(format!("did you mean `{near}`?")),
+                None => wrong,
+            }
+        }
+        (None, Some(_)) => Mismatch::new(expected, format!("no `{}`", missing.join("`, nor `"))),
+        (None, None) => Mismatch::new(expected, "a field twice, with and without an underscore".into()),
+    }
+}
+
+fn signature(fields: &[Field]) -> String {
+    let each: Vec<String> = fields.iter().map(|field| format!("`{}` ({})", field.name, field.ty.name())).collect();
+    format!("the field{} {}", if each.len() == 1 { "" } else { "s" }, each.join(", "))
+}
+
+fn one_of(e: &Enum) -> String {
+    format!("a {}: one of {}", e.name, suggest::list(e.variants.iter().map(|variant| variant.name.as_str())))
+}
+
+/// Returns the items of anything that has a length and an order, but text.
+fn items<'py>(value: &Bound<'py, PyAny>, min: usize, max: usize) -> Result<Vec<Bound<'py, PyAny>>, Mismatch> {
+    let expected = || format!("a sequence of {}{max} items", if min < max { "up to " } else { "" });
+    let is_unordered =
+        value.is_instance_of::<PyDict>() || value.is_instance_of::<PySet>() || value.is_instance_of::<PyFrozenSet>();
+    let len = value.len().ok().filter(|_| !is_unordered && !value.is_instance_of::<PyString>());
+    let len = len.ok_or_else(|| Mismatch::of(expected(), value))?;
+    if !(min..=max).contains(&len) {
+        return Err(Mismatch::new(expected(), format!("one of {len}")));
+    }
+    let items = value.try_iter().and_then(|items| items.take(len).collect::<PyResult<Vec<_>>>());
+    items.ok().filter(|items| items.len() == len).ok_or_else(|| Mismatch::of(expected(), value))
+}
+
+fn text(capacity: usize, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+    let expected = || format!("a str of up to {capacity} bytes in UTF-8");
+    let text = value.cast::<PyString>().ok().and_then(|text| text.to_str().ok());
+    match text.ok_or_else(|| Mismatch::of(expected(), value))? {
+        text if text.len() > capacity => Err(Mismatch::new(expected(), format!("{} bytes", text.len()))),
+        text if text.contains('\0') => Err(Mismatch::new(expected(), "a zero byte in it".into())),
+        text => {
+            out[..text.len()].copy_from_slice(text.as_bytes());
+            Ok(())
+        }
+    }
+}
+
+fn float(ty: &Type, value: &Bound<'_, PyAny>) -> Result<f64, Mismatch> {
+    let number = value.extract().ok().filter(|_| !value.is_instance_of::<PyBool>());
+    number.ok_or_else(|| Mismatch::of(format!("a number ({})", ty.name()), value))
+}
+
+fn shown(value: &Bound<'_, PyAny>) -> String {
+    let text = value.repr().map_or_else(|_| format!("a value of {}", value.get_type()), |text| text.to_string());
+    match text.char_indices().nth(SHOWN_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    }
+}
+
+/// Writes a number. A NaN gets the one pattern that devices use.
+fn put<T: Plain>(value: T, out: &mut [u8]) -> Written {
+    let out = &mut out[..T::SIZE];
+    // SAFETY: the slice has SIZE bytes.
+    unsafe { value.write(out.as_mut_ptr()) };
+    Ok(())
+}
