@@ -4,8 +4,8 @@ OpenTelemetry collector (rotel, of PyPI).
 
 usage: observe.py RINGHOLD PROMETHEUS ROTEL-AGENT
 
-Fails if a dashboard's panel or an alert finds no data, if an alert does not fire when it should, if native histograms are
-missing, or if the trace of a message that crossed two nodes and an emulated device is not whole.
+Fails if a dashboard's panel or an alert finds no data, if an alert does not fire when it should, if native histograms
+are missing, or if the trace of a message that crossed two nodes and an emulated device is not whole.
 """
 
 import glob
@@ -60,7 +60,9 @@ def wait(what, look, seconds=90):
 
 
 def get(address, path, **parameters):
-    with urllib.request.urlopen(f"http://{address}/api/v1/{path}?{urllib.parse.urlencode(parameters)}", timeout=10) as answer:
+    with urllib.request.urlopen(
+        f"http://{address}/api/v1/{path}?{urllib.parse.urlencode(parameters)}", timeout=10
+    ) as answer:
         return json.load(answer)["data"]
 
 
@@ -100,7 +102,11 @@ def observe():
 
     def command(*arguments, **variables):
         done = subprocess.run(
-            [ringhold, *arguments, *connect], env={**environment, **variables}, capture_output=True, text=True, timeout=60
+            [ringhold, *arguments, *connect],
+            env={**environment, **variables},
+            capture_output=True,
+            text=True,
+            timeout=60,
         )
         if done.returncode:
             raise SystemExit(f"ringhold {' '.join(arguments)}: {done.stderr}")
@@ -113,19 +119,31 @@ def observe():
     wait("Prometheus to look at all nodes", lambda: has_data(server, "ringhold_dead_letters_total == 0", len(nodes)))
     # A cell that the rod does not have.
     command("actor", "tell", "rod", "1", '{"Warm": {"cell": 5000, "millidegrees": 1}}')
-    alerts = lambda: {alert["labels"]["alertname"] for alert in get(server, "alerts")["alerts"] if alert["state"] == "firing"}
+
+    def alerts():
+        return {alert["labels"]["alertname"] for alert in get(server, "alerts")["alerts"] if alert["state"] == "firing"}
+
     wait("the alert on dead letters", lambda: "RingholdDeadLetters" in alerts())
     print("a message that no actor handled made its alert fire")
 
     queries = {f"{file}: {title}": query for file, title, query in [*panels(), *rules(server)]}
-    missing = lambda: [name for name, query in queries.items() if not has_data(server, query)]
+
+    def missing():
+        return [name for name, query in queries.items() if not has_data(server, query)]
+
     wait("data for every panel and rule", lambda: not missing() or print("no data yet:", *missing(), sep="\n  "), 60)
     print(f"{len(queries)} queries of panels and rules return data")
 
     config = os.path.join(folder.name, "native.yml")
     with open(config, "w") as file:
         targets = [{"targets": nodes}]
-        json.dump({"global": {"scrape_interval": "1s"}, "scrape_configs": [{"job_name": "ringhold", "static_configs": targets}]}, file)
+        json.dump(
+            {
+                "global": {"scrape_interval": "1s"},
+                "scrape_configs": [{"job_name": "ringhold", "static_configs": targets}],
+            },
+            file,
+        )
     native = f"127.0.0.1:{free_port()}"
     start("native", [
         prometheus, "--enable-feature=native-histograms", f"--config.file={config}", f"--web.listen-address={native}",
@@ -164,12 +182,27 @@ def rules(server):
 def follow_a_message(command, log):
     """Sends flights to some aircraft, until the trace of one shows two nodes and the emulated device."""
     sent = {}
-    flight = {"sequence": 1, "leg": 1, "scheduled": 600, "carrier": 21825, "block": 90, "departure_delay": 3, "arrival_delay": 1}
+    flight = {
+        "sequence": 1,
+        "leg": 1,
+        "scheduled": 600,
+        "carrier": 21825,
+        "block": 90,
+        "departure_delay": 3,
+        "arrival_delay": 1,
+    }
     for number in range(16):
         trace, parent = secrets.token_hex(16), secrets.token_hex(8)
         sent[trace] = parent
         message = {"Flown": {**flight, "origin": 1_000_000 + number, "destination": 2_000_000 + number}}
-        command("actor", "tell", "aircraft", f"{9_000_000 + number}", json.dumps(message), TRACEPARENT=f"00-{trace}-{parent}-01")
+        command(
+            "actor",
+            "tell",
+            "aircraft",
+            f"{9_000_000 + number}",
+            json.dumps(message),
+            TRACEPARENT=f"00-{trace}-{parent}-01",
+        )
 
     def spans_of(trace):
         found, node = [], None

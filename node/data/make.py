@@ -23,7 +23,7 @@ from zoneinfo import ZoneInfo
 
 MAGIC = b"RHFLIGHT"
 VERSION = 1
-EPOCH = datetime.datetime(2013, 1, 1, tzinfo=datetime.timezone.utc)
+EPOCH = datetime.datetime(2013, 1, 1, tzinfo=datetime.UTC)
 NEW_YORK = ZoneInfo("America/New_York")
 
 # The package's airports.csv lacks four airports that the flights go to. Names and zones are added by hand.
@@ -67,7 +67,7 @@ def flight(row, zones):
     local = datetime.datetime(
         int(row["year"]), int(row["month"]), int(row["day"]), departure // 100, departure % 100, tzinfo=NEW_YORK
     )
-    utc = local.astimezone(datetime.timezone.utc)
+    utc = local.astimezone(datetime.UTC)
     assert utc.strftime("%Y-%m-%dT%H:00:00Z") == row["time_hour"], row
     # The schedule gives the arrival as the destination's wall clock, without a date. All flights are shorter
     # than a day, so the difference of the two clocks' readings and of their offsets is the time between.

@@ -1,0 +1,318 @@
+"""Runs the nodes of a cluster as child processes that do not outlive Python."""
+
+import atexit
+import contextlib
+import json
+import os
+import selectors
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from . import _binary, _connect, _native
+from .errors import Error
+
+READY_TIMEOUT = 120.0
+
+_ANY_PORT = "127.0.0.1:0"
+_POLL_S = 0.05
+_SELECT_MAX_S = 60
+_STOP_LIMIT_S = 40
+_LOG_LINES = 8
+
+# Leads the nodes' process group, which a Ctrl-C for Python does not reach. Its input ends when Python does, however
+# that ends. PR_SET_PDEATHSIG would end the nodes with the thread that started them.
+_WATCHDOG = 'trap "" TERM; read -r _; kill -TERM 0; sleep 3; rm -rf -- "$1"; kill -KILL 0'
+
+
+class Node:
+    """A node of a local cluster."""
+
+    address: str
+    """Where it listens, as `HOST:PORT`."""
+
+    def __init__(self, name: str, data_dir: Path, log: Path, process: "subprocess.Popen[bytes]") -> None:
+        self.name = name
+        self.data_dir = data_dir
+        self.log = log
+        """The file that it logs to, until the cluster is closed."""
+        self.pid = process.pid
+        self.address = ""
+        self._process = process
+
+    @property
+    def running(self) -> bool:
+        """Whether its process is still there."""
+        return self._process.poll() is None
+
+    def kill(self) -> None:
+        """Ends the node with SIGKILL, as a crash would, and waits until it is gone."""
+        self._process.kill()
+        self._process.wait()
+
+    def __repr__(self) -> str:
+        return f"<Node {self.name} at {self.address}, {f'process {self.pid}' if self.running else 'ended'}>"
+
+    def _failure(self, why: str) -> Error:
+        lines = self.log.read_text(errors="replace").splitlines()[-_LOG_LINES:]
+        log = "\nIts log ends with:\n  " + "\n  ".join(lines) if lines else ""
+        return Error(f"{self.name} did not start: {why}{log}")
+
+    def _read_address(self) -> None:
+        assert self._process.stdout is not None
+        line = self._process.stdout.readline()
+        try:
+            said = json.loads(line)
+            if "error" in said:
+                raise self._failure(said["error"]["message"])
+            self.address = said["listening"]
+        except (ValueError, LookupError, TypeError):
+            raise self._failure("it ended or answered without an address. Is the binary Ringhold's?") from None
+
+
+class Processes:
+    """The nodes of one cluster, and the temporary folder with their configurations and logs."""
+
+    def __init__(
+        self,
+        count: int,
+        binary: str | os.PathLike[str] | None,
+        data_dir: str | os.PathLike[str] | None,
+        config: Mapping[str, Any] | None,
+        timeout: float,
+    ) -> None:
+        """Starts the nodes, and waits until they are ready. After an error, none is left."""
+        if not isinstance(count, int) or count < 1:
+            raise ValueError(f"nodes is {count!r}: it must be a whole number from 1 on")
+        self.binary = _binary.find(binary)
+        self.nodes: list[Node] = []
+        self._sections = _sections(count, config or {})
+        self._deadline = time.monotonic() + timeout
+        self._folder = Path(tempfile.mkdtemp(prefix="ringhold-"))
+        self._watchdog = subprocess.Popen(
+            ["/bin/sh", "-c", _WATCHDOG, "ringhold-watchdog", self._folder],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            process_group=0,
+        )
+        _running.add(self)
+        try:
+            self.data_dir = self._folder / "data" if data_dir is None else Path(data_dir).expanduser().absolute()
+            self._start(count)
+        except BaseException:
+            self.stop(orderly=False)
+            raise
+
+    def connect(self, timeout: float) -> "_native.Call[_native.Connection]":
+        return _connect.begin([node.address for node in self.nodes], self.data_dir, None, timeout, _connect.STUCK_AFTER)
+
+    def stop(self, *, orderly: bool = True) -> None:
+        """Ends the nodes, after a last checkpoint if `orderly`. Does nothing the second time, or after a fork."""
+        try:
+            _running.remove(self)
+        except KeyError:
+            return
+        try:
+            if orderly:
+                for node in self.nodes:
+                    node._process.terminate()
+                deadline = time.monotonic() + _STOP_LIMIT_S
+                for node in self.nodes:
+                    with contextlib.suppress(subprocess.TimeoutExpired):
+                        node._process.wait(deadline - time.monotonic())
+        finally:
+            # The watchdog has not been waited for, so no other group can have its number.
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self._watchdog.pid, signal.SIGKILL)
+            for process in [self._watchdog, *(node._process for node in self.nodes)]:
+                # This closes its pipes and waits for it.
+                with process:
+                    pass
+            shutil.rmtree(self._folder, ignore_errors=True)
+
+    def _start(self, count: int) -> None:
+        folders = [self.data_dir, *(self.data_dir / f"node-{number}" for number in range(2, count + 1))]
+        if _is_member(self.data_dir / f"node-{count + 1}"):
+            had = 1 + sum(map(_is_member, self.data_dir.glob("node-*")))
+            raise Error(f"`{self.data_dir}` has the data of {had} nodes, not of {count}: start it with nodes={had}")
+        returning = [folder for folder in folders[1:] if _is_member(folder)]
+        # A node of several reports its address only once a majority is back, and the others need it before that.
+        listen = _free_address() if returning else _ANY_PORT
+        first = self._spawn("node-1", self.data_dir, "--listen", listen)
+        for folder in returning:
+            self._spawn(folder.name, folder, "--listen", _ANY_PORT, "--join", listen)
+        self._wait_for_addresses()
+        for folder in folders[1:]:
+            if folder not in returning:
+                token = self._folder / f"{folder.name}.token"
+                token.write_text(self._token())
+                self._spawn(folder.name, folder, "--listen", _ANY_PORT, "--join", first.address, "--token", str(token))
+        self._wait_for_addresses()
+        while missing := self._missing():
+            self._pause(missing)
+
+    def _spawn(self, name: str, data_dir: Path, *arguments: str) -> Node:
+        file, log = self._folder / f"{name}.toml", self._folder / f"{name}.log"
+        sections = {**self._sections, "node": {**self._sections["node"], "name": name}}
+        file.write_text("".join(f"{_toml(key)} = {_toml(value)}\n" for key, value in sections.items()), "utf-8")
+        command = [str(self.binary), "node", "start", "--json", "--config", str(file)]
+        try:
+            with log.open("wb") as stderr:
+                process = subprocess.Popen(
+                    [*command, "--data-dir", str(data_dir), *arguments],
+                    stdin=subprocess.DEVNULL,
+                    stdout=subprocess.PIPE,
+                    stderr=stderr,
+                    process_group=self._watchdog.pid,
+                    # If Python is a service of systemd, its nodes must not report in its name.
+                    env={key: value for key, value in os.environ.items() if key != "NOTIFY_SOCKET"},
+                )
+        except OSError as error:
+            raise Error(f"`{self.binary}` cannot be run: {error.strerror}") from None
+        self.nodes.append(Node(name, data_dir, log, process))
+        return self.nodes[-1]
+
+    def _wait_for_addresses(self) -> None:
+        """Waits for all new nodes at once, because one may be waiting for another that has failed."""
+        with selectors.DefaultSelector() as selector:
+            for node in self.nodes:
+                if not node.address and node._process.stdout:
+                    selector.register(node._process.stdout, selectors.EVENT_READ, node)
+            while waiting := [node for node in self.nodes if not node.address]:
+                events = selector.select(min(self._deadline - time.monotonic(), _SELECT_MAX_S))
+                for key, _ in events:
+                    key.data._read_address()
+                    selector.unregister(key.fileobj)
+                if not events and time.monotonic() >= self._deadline:
+                    raise waiting[0]._failure("it did not listen in time; `ready_timeout` gives it longer")
+
+    def _token(self) -> str:
+        while "error" in (answer := self._ask(self.nodes[0], "cluster", "token", "--valid", "10m")):
+            self._pause(answer["error"]["message"])
+        return str(answer["token"])
+
+    def _missing(self) -> str | None:
+        """Returns the first thing that the cluster lacks before it serves, and can lose a node."""
+        first = self.nodes[0]
+        if len(self.nodes) > 1:
+            status = self._ask(first, "cluster", "status")
+            if "error" in status:
+                return str(status["error"]["message"])
+            settings = {setting["name"]: setting["value"] for setting in status["settings"]}
+            voters = sum(node["role"] in ("leader", "voter") for node in status["nodes"])
+            # An even number of voters survives no more failures than one fewer.
+            if not status["agreed"] or voters < min((len(self.nodes) - 1) | 1, int(settings["voters_max"])):
+                return f"{voters} of {len(self.nodes)} nodes vote. {status['why_not']}"
+            balancing = status["rebalance"]["balancing"] or {}
+            if any(node["shards"] == 0 for node in status["nodes"]) or balancing.get("planned"):
+                # The cluster would do this by itself, after a pause.
+                self._ask(first, "cluster", "rebalance", "--yes")
+                return "the shards are not spread over all nodes"
+            if balancing.get("moving"):
+                return "shards are moving"
+            copies = min(len(self.nodes), int(settings["replication_factor"]))
+            if any(len(device["in_sync"]) < copies for device in status["devices"]):
+                return "not all checkpoints are replicated"
+        for node in self.nodes:
+            health = self._ask(node, "health", "ready")
+            if not health.get("ready"):
+                return f"{node.name}: {health['error']['message'] if 'error' in health else health['reasons']}"
+        return None
+
+    def _pause(self, missing: str) -> None:
+        """Waits before the next look, or raises if waiting is of no use."""
+        for node in self.nodes:
+            if not node.running:
+                raise node._failure(f"it ended with status {node._process.returncode}")
+        if time.monotonic() > self._deadline:
+            raise self.nodes[0]._failure(f"its cluster was not ready ({missing}); `ready_timeout` gives it longer")
+        time.sleep(_POLL_S)
+
+    def _ask(self, node: Node, *arguments: str) -> Any:
+        """Runs a command of the command line as the operator, and returns what it prints."""
+        command = [str(self.binary), "--json", "--address", node.address, "--data-dir", str(self.data_dir), *arguments]
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+        try:
+            return json.loads(done.stdout)
+        except ValueError:
+            return {"error": {"message": done.stderr.decode(errors="replace").strip()}}
+
+
+class Local:
+    """What a cluster from `start` has beside its connection."""
+
+    def __init__(self, processes: Processes) -> None:
+        self._processes = processes
+        self.nodes = tuple(processes.nodes)
+        self.binary = processes.binary
+        self.address = self.nodes[0].address
+        """The first node's address. With `data_dir`, it lets other programs connect."""
+        self.data_dir = processes.data_dir
+        """The first node's data folder, which has the certificates."""
+
+    def __repr__(self) -> str:
+        running = sum(node.running for node in self.nodes)
+        return f"<LocalCluster at {self.address}, {running} of {len(self.nodes)} nodes running>"
+
+
+def _free_address() -> str:
+    with socket.socket(type=socket.SOCK_DGRAM) as probe:
+        probe.bind(("127.0.0.1", 0))
+        return f"127.0.0.1:{probe.getsockname()[1]}"
+
+
+def _is_member(folder: Path) -> bool:
+    return (folder / "tls" / "node.pem").exists()
+
+
+def _sections(count: int, config: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the nodes' configuration: the user's, over defaults for a machine that Python keeps busy too."""
+    sections: dict[str, Any] = {"node": {"lease": "2s", "drain_timeout": "5s"}}
+    if count > 1:
+        # Each node would take most of a GPU's memory, or half of the cores.
+        sections["devices"] = [{"kind": "cpu", "workers": max(1, len(os.sched_getaffinity(0)) // (2 * count))}]
+    for key, value in config.items():
+        sections[key] = {**sections[key], **value} if key == "node" else value
+    return sections
+
+
+def _toml(value: object) -> str:
+    if isinstance(value, Mapping):
+        return "{ " + ", ".join(f"{_toml(str(key))} = {_toml(item)}" for key, item in value.items()) + " }"
+    if isinstance(value, list | tuple):
+        return "[" + ", ".join(map(_toml, value)) + "]"
+    if isinstance(value, os.PathLike):
+        return _toml(os.fspath(value))
+    if isinstance(value, str | int | float):
+        return json.dumps(value, ensure_ascii=False)
+    raise TypeError(f"config has {value!r}: it takes what TOML does, which is text, numbers, lists and dicts")
+
+
+_running: set[Processes] = set()
+
+
+@atexit.register
+def _stop_all() -> None:
+    if _running:
+        # Connections deliver their last tells first.
+        _connect._close_all()
+    for processes in list(_running):
+        processes.stop()
+
+
+def _disown() -> None:
+    """Keeps a forked child from ending its parent's nodes, and from keeping them alive."""
+    while _running:
+        pipe = _running.pop()._watchdog.stdin
+        assert pipe is not None
+        pipe.close()
+
+
+os.register_at_fork(after_in_child=_disown)
