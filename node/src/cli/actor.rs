@@ -76,23 +76,32 @@ pub fn inspect(
         let types = node.actor_types().await?;
         let found = find(&types, &args.type_name)?;
         let actor = node.inspect(named(found, key, args, of)).await?;
-        let names = names(&types);
-        let state = json::from_bytes(&found.schema.state, &actor.state, &names).ok_or_else(|| {
-            Failure::new(exit::FAILED, format!("the actor's {} bytes are not a state of its type", actor.state.len()))
-        })?;
-        let value = json!({
-            "type": found.schema.name,
-            "key": json::key_to_json(key),
-            "device": actor.device,
-            "worker": actor.worker,
-            "handled": actor.handled,
-            "faults": actor.faults,
-            "state": state,
-            "version": version(found, registry),
-        });
-        output.result(value, || state_text(args, &actor, version(found, registry), &state));
+        let value = state_json(found, key, &actor, &names(&types), registry)?;
+        output.result(&value, || state_text(args, &actor, version(found, registry), &value["state"]));
         Ok(exit::OK)
     })
+}
+
+pub fn state_json(
+    found: &ActorType,
+    key: Key,
+    actor: &ActorState,
+    names: &TypeNames,
+    registry: &Registry,
+) -> Result<Value, Failure> {
+    let state = json::from_bytes(&found.schema.state, &actor.state, names).ok_or_else(|| {
+        Failure::new(exit::FAILED, format!("the actor's {} bytes are not a state of its type", actor.state.len()))
+    })?;
+    Ok(json!({
+        "type": found.schema.name,
+        "key": json::key_to_json(key),
+        "device": actor.device,
+        "worker": actor.worker,
+        "handled": actor.handled,
+        "faults": actor.faults,
+        "state": state,
+        "version": version(found, registry),
+    }))
 }
 
 pub fn busy(globals: &Globals, type_name: Option<&str>, limit: u32, output: Output) -> Result<u8, Failure> {
@@ -193,10 +202,14 @@ impl fmt::Display for ActorArgs {
 }
 
 fn key(args: &ActorArgs) -> Result<Key, Failure> {
-    Key::parse(&args.key).map_err(|why| Failure::usage(format!("the key cannot be used: {why}")))
+    parse_key(&args.key)
 }
 
-/// Reads JSON from the argument or from stdin. A bare word is a message without fields.
+pub fn parse_key(text: &str) -> Result<Key, Failure> {
+    Key::parse(text).map_err(|why| Failure::usage(format!("the key cannot be used: {why}")))
+}
+
+/// Reads a message from the argument or from stdin.
 fn message(argument: &str) -> Result<Value, Failure> {
     let mut text = argument.to_string();
     if argument == "-" {
@@ -206,13 +219,18 @@ fn message(argument: &str) -> Result<Value, Failure> {
             .read_to_string(&mut text)
             .map_err(|why| Failure::usage(format!("the message cannot be read from stdin: {why}")))?;
     }
+    parse_message(&text)
+}
+
+/// Parses JSON. A bare word is a message without fields.
+pub fn parse_message(text: &str) -> Result<Value, Failure> {
     let word = text.trim();
     if word.starts_with(|c: char| c.is_ascii_alphabetic())
         && word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
     {
         return Ok(Value::String(word.into()));
     }
-    json::parse(&text).map_err(|error| {
+    json::parse(text).map_err(|error| {
         if error.is_data() {
             return Failure::usage(format!("the message is ambiguous: {error}"));
         }
@@ -235,7 +253,7 @@ pub fn find<'a>(types: &'a [ActorType], name: &str) -> Result<&'a ActorType, Fai
     })
 }
 
-fn names(types: &[ActorType]) -> TypeNames {
+pub fn names(types: &[ActorType]) -> TypeNames {
     TypeNames::new(types.iter().map(|t| t.schema.name.as_str()))
 }
 
@@ -248,7 +266,12 @@ fn encode(
     message: &Value,
 ) -> Result<(ActorId, Vec<u8>), Failure> {
     let found = find(types, &args.type_name)?;
-    let payload = json::to_bytes(&found.schema.message, message, &names(types)).map_err(|error| {
+    Ok((ActorId::new(found.type_id, key), payload(found, message, &names(types), node.payload_bytes_max())?))
+}
+
+/// Returns the bytes of a message, if they are at most `max`.
+pub fn payload(found: &ActorType, message: &Value, names: &TypeNames, max: u32) -> Result<Vec<u8>, Failure> {
+    let payload = json::to_bytes(&found.schema.message, message, names).map_err(|error| {
         let name = &found.schema.name;
         let mut failure = Failure::usage(format!(
             "the message is not one of `{name}`: {error}\n`ringhold actor types {name}` shows them"
@@ -258,11 +281,11 @@ fn encode(
         }));
         failure
     })?;
-    let max = node.payload_bytes_max() as usize;
+    let max = max as usize;
     if payload.len() > max {
         return Err(Failure::usage(too_large(&found.schema.name, payload.len(), max)));
     }
-    Ok((ActorId::new(found.type_id, key), payload))
+    Ok(payload)
 }
 
 fn too_large(name: &str, bytes: usize, max: usize) -> String {
@@ -330,7 +353,7 @@ fn examples(schema: &Schema) -> Vec<String> {
     }
 }
 
-fn type_json(found: &ActorType, registry: &Registry) -> Value {
+pub fn type_json(found: &ActorType, registry: &Registry) -> Value {
     let schema = &found.schema;
     json!({
         "name": schema.name,

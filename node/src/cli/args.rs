@@ -9,7 +9,7 @@ use clap_complete::Shell;
 
 use super::tables::args::{ChangesArgs, CountArgs, DeleteArgs, ExportArgs, ImportArgs, ListArgs, RestoreArgs};
 use super::values::{path, time};
-use super::{certificate, cluster, exit, top};
+use super::{certificate, cluster, exit, http, top};
 use crate::config::rule;
 
 /// Actors that live on GPUs: runs nodes, and talks to them.
@@ -99,6 +99,12 @@ pub(super) enum Command {
     /// Talk to actors; list, export, import and delete them
     #[command(subcommand)]
     Actor(ActorCommand),
+
+    /// Serve actors and tables over HTTP to the programs of this machine, until SIGTERM or SIGINT
+    ///
+    /// Whoever reaches it acts with its certificate. /openapi.json describes the requests, and --deadline is how long each waits for
+    /// the cluster. With --json, it prints one line on stdout with its address once it listens.
+    Http(http::Options),
 
     /// Manage the checkpoints in a data folder that no node has open
     #[command(subcommand)]

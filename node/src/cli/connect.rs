@@ -105,7 +105,8 @@ fn connect(
 
 const CLOSE_LIMIT: Duration = Duration::from_millis(500);
 
-fn options(globals: &Globals) -> Result<Options, Failure> {
+/// Returns how to connect to the node that the global flags name.
+pub fn options(globals: &Globals) -> Result<Options, Failure> {
     let config = config::values(globals)?;
     let addresses = match &globals.address[..] {
         [] => vec![reachable(config.node.listen).to_string()],
@@ -278,13 +279,13 @@ impl Connection {
     }
 
     pub async fn inspect(&self, actor: NamedActor) -> Result<ActorState, Failure> {
-        request!(self, self.about(actor, ActorRequest::Inspect), Inspected)
+        request!(self, about(&self.client, actor, ActorRequest::Inspect), Inspected)
     }
 
     /// Returns the actors that handle the most messages, on all nodes.
     pub async fn busy(&self, type_id: Option<TypeId>, limit: u32) -> Result<BusyOfTenants, Failure> {
         let busy = Busy { type_id, limit, all_nodes: true };
-        if self.knows(&Request::BusyOfTenants(busy)) {
+        if knows(&self.client, &Request::BusyOfTenants(busy)) {
             return request!(self, Request::BusyOfTenants(busy), BusyOfTenants);
         }
         let busy = request!(self, Request::Busy(busy), Busy)?;
@@ -292,21 +293,7 @@ impl Connection {
     }
 
     pub async fn stop_actor(&self, actor: NamedActor, frees: bool) -> Result<StoppedActor, Failure> {
-        request!(self, self.about(actor, ActorRequest::StopActor { frees }), StoppedActor)
-    }
-
-    /// Returns a request about an actor. A node of an earlier release needs no name for one of the client's own tenant.
-    fn about(&self, actor: NamedActor, request: ActorRequest) -> Request {
-        let by_id = actor.by_id(request);
-        let named = Request::OfActor { actor, request };
-        match &named {
-            Request::OfActor { actor: NamedActor { tenant: None, .. }, .. } if !self.knows(&named) => by_id,
-            _ => named,
-        }
-    }
-
-    fn knows(&self, request: &Request) -> bool {
-        self.client.welcome().version >= request.since()
+        request!(self, about(&self.client, actor, ActorRequest::StopActor { frees }), StoppedActor)
     }
 
     /// Returns once the node has the message.
@@ -329,20 +316,41 @@ impl Connection {
 
     /// Asks an actor. Errors call it `name`.
     pub async fn ask(&self, to: ActorId, payload: &[u8], name: &str) -> Result<Vec<u8>, Failure> {
-        let name = || name.to_string();
         self.within(async |left| self.client.ask_raw(to, payload, left).await).await.map_err(|error| {
             ask_failure(match error {
-                AskError::NotHandled { reason, text, .. } => AskError::NotHandled { actor: name(), reason, text },
-                AskError::Deadline { .. } => AskError::Deadline { actor: name(), waited: self.deadline },
-                AskError::ConnectionLost { .. } => AskError::ConnectionLost { actor: name() },
-                AskError::Reply { bytes, .. } => AskError::Reply { actor: name(), bytes },
-                AskError::NotSent(error) => AskError::NotSent(error),
+                AskError::Deadline { .. } => AskError::Deadline { actor: name.into(), waited: self.deadline },
+                error => with_name(error, name.into()),
             })
         })
     }
 
     pub fn payload_bytes_max(&self) -> u32 {
         self.client.welcome().payload_bytes_max
+    }
+}
+
+/// Returns a request about an actor. A node of an earlier release needs no name for one of the client's own tenant.
+pub fn about(client: &Client, actor: NamedActor, request: ActorRequest) -> Request {
+    let by_id = actor.by_id(request);
+    let named = Request::OfActor { actor, request };
+    match &named {
+        Request::OfActor { actor: NamedActor { tenant: None, .. }, .. } if !knows(client, &named) => by_id,
+        _ => named,
+    }
+}
+
+fn knows(client: &Client, request: &Request) -> bool {
+    client.welcome().version >= request.since()
+}
+
+/// Replaces what an error calls its actor.
+pub fn with_name(error: AskError, actor: String) -> AskError {
+    match error {
+        AskError::NotHandled { reason, text, .. } => AskError::NotHandled { actor, reason, text },
+        AskError::Deadline { waited, .. } => AskError::Deadline { actor, waited },
+        AskError::ConnectionLost { .. } => AskError::ConnectionLost { actor },
+        AskError::Reply { bytes, .. } => AskError::Reply { actor, bytes },
+        AskError::NotSent(error) => AskError::NotSent(error),
     }
 }
 
@@ -382,7 +390,7 @@ pub fn failure(error: Error) -> Failure {
     Failure::new(code, error.to_string())
 }
 
-fn ask_failure(error: AskError) -> Failure {
+pub fn ask_failure(error: AskError) -> Failure {
     match error {
         AskError::NotSent(error) => failure(error),
         // The actor's device may not be allowed to run anywhere at the moment.

@@ -18,6 +18,7 @@ mod deployed;
 mod devices;
 mod exit;
 mod health;
+mod http;
 mod left_out;
 mod node;
 mod output;
@@ -156,6 +157,7 @@ fn run(cli: Cli, registry: Registry, output: Output) -> Result<u8, Failure> {
         Command::Actor(ActorCommand::Changes(args)) => tables::changes(globals, &args, output),
         Command::Actor(ActorCommand::Export(args)) => tables::export(globals, &args, output),
         Command::Actor(ActorCommand::Import(args)) => tables::import(globals, &args, output),
+        Command::Http(options) => http::run(&options, globals, registry, output),
         Command::Storage(command) => storage::run(&command, globals, &registry, output),
         Command::Config(ConfigCommand::Default) => config::default(output),
         Command::Config(ConfigCommand::Check { file }) => {

@@ -22,7 +22,7 @@ use crate::cli::output::{self, Output, printable};
 use crate::client::{Change, Changes, Start, TableError, Untyped};
 
 /// The columns that every line about an actor begins with.
-const KEYS: [&str; 2] = ["_key", "_name"];
+pub const KEYS: [&str; 2] = ["_key", "_name"];
 
 pub fn changes(globals: &Globals, args: &ChangesArgs, output: Output) -> Result<u8, Failure> {
     let format = format(args.format, output)?.unwrap_or(Format::Jsonl);
@@ -75,7 +75,7 @@ fn not_started(error: TableError, args: &ChangesArgs) -> Failure {
 }
 
 /// Returns the columns that the user has chosen, behind [`KEYS`].
-fn with_keys(columns: &str, schema: &Schema) -> Result<String, Failure> {
+pub fn with_keys(columns: &str, schema: &Schema) -> Result<String, Failure> {
     let chosen = parse_columns(Some(columns), schema)?;
     let others = chosen.names().into_iter().filter(|name| !KEYS.contains(name));
     Ok(KEYS.into_iter().chain(others).collect::<Vec<_>>().join(","))

@@ -25,12 +25,13 @@ use super::{backup, connect};
 use crate::client::{EditError, Edited, Lacking, TableError};
 use crate::progress::Unit;
 use args::Format;
-pub use changes::changes;
+pub use changes::{KEYS, changes, with_keys};
 pub use delete::delete;
 pub use export::export;
 pub use import::import;
 pub use list::{count, list};
 pub use restore::restore;
+pub use scope::check_other_tenant;
 
 /// Shows how many actors are done, once the total is known.
 fn progress(what: &'static str) -> impl FnMut(u64, u64) {
@@ -68,7 +69,7 @@ fn lacking_text(lacking: &[Lacking]) -> String {
     lacking.iter().map(|lacks| format!("\n  {}", super::output::printable(&lacks.to_string()))).collect()
 }
 
-fn lacking_json(lacking: &[Lacking]) -> Value {
+pub fn lacking_json(lacking: &[Lacking]) -> Value {
     let one = |Lacking { device, node, shards, why }: &Lacking| {
         let shards: Vec<[u32; 2]> = shards.iter().map(|range| [range.start, range.end]).collect();
         json!({"device": device, "node": node, "shards": shards, "why": why})

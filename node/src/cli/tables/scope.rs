@@ -42,19 +42,7 @@ impl<'a> Scope<'a> {
 
     /// Changes to another tenant's actors.
     pub fn enter(&mut self, name: &str) -> Result<(), Failure> {
-        check_tenant(name).map_err(Failure::usage)?;
-        let Tenancy { own, others, .. } = &self.tenancy;
-        if name != own && own != DEFAULT_TENANT {
-            let only = format!("only clients of the tenant `{DEFAULT_TENANT}` may name actors of another tenant");
-            return Err(Failure::new(
-                exit::FAILED,
-                format!("{only}, and the certificate that was shown is of `{own}`"),
-            ));
-        }
-        if name != own && !others.iter().any(|other| other == name) {
-            let hint = suggest::hint(name, others.iter().chain([own]).map(String::as_str));
-            return Err(Failure::usage(format!("the cluster has no tenant `{name}`; {hint}")));
-        }
+        check_other_tenant(&self.tenancy, name)?;
         self.tenant = name.into();
         Ok(())
     }
@@ -141,6 +129,21 @@ impl<'a> Scope<'a> {
         let _ = timeout(CLOSE_LIMIT, snapshot.close()).await;
         result
     }
+}
+
+/// Checks that the tenant exists, and that the client's own may name it.
+pub fn check_other_tenant(tenancy: &Tenancy, name: &str) -> Result<(), Failure> {
+    check_tenant(name).map_err(Failure::usage)?;
+    let Tenancy { own, others, .. } = tenancy;
+    if name != own && own != DEFAULT_TENANT {
+        let only = format!("only clients of the tenant `{DEFAULT_TENANT}` may name actors of another tenant");
+        return Err(Failure::new(exit::FAILED, format!("{only}, and the certificate that was shown is of `{own}`")));
+    }
+    if name != own && !others.iter().any(|other| other == name) {
+        let hint = suggest::hint(name, others.iter().chain([own]).map(String::as_str));
+        return Err(Failure::usage(format!("the cluster has no tenant `{name}`; {hint}")));
+    }
+    Ok(())
 }
 
 /// What to do with a snapshot that lacks shards.

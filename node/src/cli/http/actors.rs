@@ -1,0 +1,132 @@
+//! `/actors`: the types, the state of an actor, and single messages.
+
+use std::time::Duration;
+
+use hyper::StatusCode;
+use ringhold_kernels::id::{ActorId, Key};
+use ringhold_kernels::json::{from_bytes, key_to_json};
+use ringhold_wire::wire::{self, ActorRequest, ActorType, NamedActor};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::body::{self, Request, Response};
+use super::error::{Error, Kind};
+use super::query::Query;
+use super::server::Server;
+use super::upstream::{self, Session};
+use crate::cli::{actor, connect};
+use crate::client::{self, AskError, Client};
+
+/// Answers with all types, or with the one that is named.
+pub async fn types(server: &Server, request: Request, name: Option<&str>) -> Result<Response, Error> {
+    let limit = Query::parse(request.uri(), &["timeout"])?.timeout(server.deadline)?;
+    let types = upstream::types_of(&server.upstream.session()?.client, limit).await?;
+    let describe = |found| actor::type_json(found, &server.registry);
+    Ok(body::json(&match name {
+        Some(name) => describe(upstream::find(&types, name)?),
+        None => types.iter().map(describe).collect(),
+    }))
+}
+
+pub async fn state(server: &Server, request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
+    let query = Query::parse(request.uri(), &["tenant", "timeout"])?;
+    let (key, limit, session) = (parse_key(typed)?, query.timeout(server.deadline)?, server.upstream.session()?);
+    // Nodes convert messages to the layouts of the session, but not states.
+    let types = upstream::types_of(&session.client, limit).await?;
+    let found = upstream::find(&types, type_name)?;
+    let tenant = session.other_tenant(query.text("tenant"), limit).await?.map(String::from);
+    let actor = NamedActor { type_id: found.type_id, key: key.into(), typed: typed.into(), tenant };
+    let inspect = connect::about(&session.client, actor, ActorRequest::Inspect);
+    let wire::Response::Inspected(actor) = session.client.request(inspect, limit).await? else {
+        return Err(upstream::unexpected(&session.client).into());
+    };
+    let state = actor::state_json(found, key, &actor, &actor::names(&types), &server.registry);
+    Ok(body::json(&state.map_err(|failure| Error::of(Kind::Failed, failure))?))
+}
+
+pub async fn ask(server: &Server, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
+    let (text, limit) = read(server, &mut request).await?;
+    let (key, session) = (parse_key(typed)?, server.upstream.session()?);
+    let found = session.find(type_name)?;
+    let payload = encode(&session, found, &parse_message(&text)?)?;
+    let answer = session.client.ask_raw(ActorId::new(found.type_id, key), &payload, limit).await;
+    Ok(body::json(&reply(&session, found, key, answer.as_deref())?))
+}
+
+pub async fn tell(server: &Server, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
+    let (text, limit) = read(server, &mut request).await?;
+    let (key, session) = (parse_key(typed)?, server.upstream.session()?);
+    let found = session.find(type_name)?;
+    let payload = encode(&session, found, &parse_message(&text)?)?;
+    let told = session.client.tell_raw(ActorId::new(found.type_id, key), &payload);
+    admitted(&session.client, limit, async { Ok(told.await?) }).await?;
+    Ok(sent(json!({"type": type_name, "key": key_to_json(key)})))
+}
+
+/// Returns the body of a request with messages, and how long it may wait for the cluster.
+pub async fn read(server: &Server, request: &mut Request) -> Result<(String, Duration), Error> {
+    let text = body::text(request.body_mut()).await?;
+    Ok((text, Query::parse(request.uri(), &["timeout"])?.timeout(server.deadline)?))
+}
+
+pub fn parse_key(text: &str) -> Result<Key, Error> {
+    actor::parse_key(text).map_err(|failure| Error::of(Kind::Invalid, failure))
+}
+
+fn parse_message(text: &str) -> Result<Value, Error> {
+    actor::parse_message(text).map_err(|failure| Error::of(Kind::Invalid, failure))
+}
+
+pub fn encode(session: &Session, found: &ActorType, message: &Value) -> Result<Vec<u8>, Error> {
+    actor::payload(found, message, &session.names, session.payload_bytes_max)
+        .map_err(|failure| Error::of(Kind::Invalid, failure))
+}
+
+/// Converts the answer to an ask.
+pub fn reply(session: &Session, found: &ActorType, key: Key, answer: Result<&[u8], &AskError>) -> Result<Value, Error> {
+    let decode = |bytes: &[u8]| {
+        from_bytes(&found.schema.reply, bytes, &session.names)
+            .ok_or(AskError::Reply { actor: String::new(), bytes: bytes.len() })
+    };
+    answer
+        .map_err(AskError::clone)
+        .and_then(decode)
+        .map_err(|error| connect::with_name(error, format!("{} {key}", found.schema.name)).into())
+}
+
+/// Sends tells, and waits until their nodes have admitted them.
+pub async fn admitted(
+    client: &Client,
+    limit: Duration,
+    tell: impl Future<Output = Result<(), Error>>,
+) -> Result<(), Error> {
+    let lost_before = client.stats().unconfirmed;
+    let flushed = async {
+        tell.await?;
+        // All requests share the client, which reports a loss to only one of them, and perhaps to a later one. Its count is exact.
+        let mut flushed = client.flush().await;
+        while matches!(flushed, Err(client::Error::ConnectionLost { .. })) {
+            flushed = client.flush().await;
+        }
+        match flushed {
+            Ok(()) if client.stats().unconfirmed == lost_before => Ok(()),
+            Ok(()) => Err(Error::new(Kind::Lost, format!("the connection to a node was lost. {UNCERTAIN}"))),
+            Err(error) => Err(Error::new(Kind::Lost, format!("{error}. {UNCERTAIN}"))),
+        }
+    };
+    timeout(limit, flushed).await.unwrap_or_else(|_| {
+        Err(Error::new(
+            Kind::Deadline,
+            format!("no node has confirmed it within {} ms. {UNCERTAIN}", limit.as_millis()),
+        ))
+    })
+}
+
+const UNCERTAIN: &str = "What was told may or may not be handled: tell it again only if handling it twice does no harm";
+
+/// Answers a request whose tells were admitted.
+pub fn sent(what: Value) -> Response {
+    let mut response = body::json(&json!({"sent": what}));
+    *response.status_mut() = StatusCode::ACCEPTED;
+    response
+}

@@ -1,0 +1,122 @@
+//! `/changes`: the changes of a table, as server-sent events.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringhold_kernels::id::Key;
+use ringhold_kernels::schema::Schema;
+use ringhold_table::{Row, Rows, Selection};
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::body::{Request, Response};
+use super::error::{Error, Kind};
+use super::query::Query;
+use super::server::Server;
+use super::upstream::Session;
+use super::{sse, tables};
+use crate::cli::tables::{KEYS, lacking_json, with_keys};
+use crate::client::{Change, Start, TableError};
+
+/// How often a cursor is sent that has advanced without a change. One that is too old would begin with the whole table.
+const QUIET_PROGRESS_EVERY: Duration = Duration::from_secs(5);
+
+pub async fn follow(server: &Server, request: Request, type_name: &str) -> Result<Response, Error> {
+    let query = Query::parse(request.uri(), &["where", "columns", "start", "unmatched", "tenant"])?;
+    let start = start(&request, &query)?;
+    let session = server.upstream.session()?;
+    let schema = &session.find(type_name)?.schema;
+    tables::check(&query, schema)?;
+    let mut feed = session.client.changes_of(schema);
+    if let Some(filter) = query.text("where") {
+        feed = feed.filter(filter);
+    }
+    if let Some(columns) = query.text("columns") {
+        feed = feed.columns(with_keys(columns, schema).map_err(|failure| Error::of(Kind::Invalid, failure))?);
+    }
+    if query.flag("unmatched")? {
+        feed = feed.unmatched();
+    }
+    if let Some(tenant) = session.other_tenant(query.text("tenant"), server.deadline).await? {
+        feed = feed.tenant(tenant);
+    }
+    let (keys, mut changes) = (KeyRows::new(schema)?, feed.start(start).await?);
+    Ok(sse::stream(server, |events| async move {
+        // The first event has a cursor, so that a reader that reconnects before any change misses none.
+        let (mut change, mut progress_due) = (Change::Progress, Instant::now());
+        loop {
+            let (is_progress, cursor) = (matches!(change, Change::Progress), || changes.cursor().to_string());
+            match change {
+                Change::Rows(rows) => events.send("rows", None, array(&session, rows).await?).await,
+                Change::Deleted(gone) => events.send("deleted", None, array(&session, keys.of(&gone)).await?).await,
+                Change::Unmatched(others) => {
+                    events.send("unmatched", None, array(&session, keys.of(&others)).await?).await
+                }
+                Change::Reset(shards) => {
+                    let shards: Vec<[u32; 2]> = shards.ranges().iter().map(|range| [range.start, range.end]).collect();
+                    events.send("reset", Some(&cursor()), json!({"shards": shards}).to_string()).await;
+                }
+                Change::Behind(lacking) => events.send("behind", None, lacking_json(&[lacking])[0].to_string()).await,
+                Change::Progress if Instant::now() >= progress_due => {
+                    events.send("progress", Some(&cursor()), "{}").await;
+                    progress_due = Instant::now() + QUIET_PROGRESS_EVERY;
+                }
+                Change::Progress => {}
+            }
+            if !is_progress {
+                progress_due = Instant::now();
+            }
+            change = changes.next().await?;
+        }
+    }))
+}
+
+/// Returns where to begin. A reader that reconnects sends its first URL again, so the header overrides the parameter.
+fn start(request: &Request, query: &Query) -> Result<Start, Error> {
+    let start = query.value("start", |text| match text {
+        "now" => Ok(Start::Now),
+        "all" => Ok(Start::Whole),
+        cursor => {
+            cursor.parse().map(Start::After).map_err(|why| format!("{why}. Write now, all, or the id of an event"))
+        }
+    })?;
+    match request.headers().get("last-event-id").filter(|id| !id.is_empty()) {
+        Some(id) => String::from_utf8_lossy(id.as_bytes())
+            .parse()
+            .map(Start::After)
+            .map_err(|why| Error::invalid(format!("the header `Last-Event-ID`: {why}"))),
+        None => Ok(start.unwrap_or(Start::Now)),
+    }
+}
+
+async fn array(session: &Arc<Session>, rows: Rows) -> Result<Vec<u8>, Error> {
+    let session = session.clone();
+    let write = move || {
+        let mut out = vec![b'['];
+        tables::write_items(&rows, &session.names, &mut out);
+        out.push(b']');
+        out
+    };
+    tables::aside(write).await
+}
+
+/// Makes rows that have only the columns [`KEYS`].
+struct KeyRows {
+    selection: Arc<Selection>,
+    state: Vec<u8>,
+}
+
+impl KeyRows {
+    fn new(schema: &Schema) -> Result<KeyRows, TableError> {
+        let selection = Arc::new(Selection::parse(Some(&KEYS.join(",")), &schema.state)?);
+        Ok(KeyRows { selection, state: vec![0; schema.state.size()] })
+    }
+
+    fn of(&self, keys: &[Key]) -> Rows {
+        let mut packed = Vec::new();
+        for key in keys {
+            self.selection.pack(&Row { key: *key, handled: 0, faults: 0, state: &self.state }, &mut packed);
+        }
+        Rows::new(self.selection.clone(), packed).expect("they are whole rows")
+    }
+}

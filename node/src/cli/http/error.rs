@@ -1,0 +1,176 @@
+//! Why a request failed: its status, and a body that says what to do.
+
+use hyper::StatusCode;
+use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER};
+use ringhold_wire::wire::Refused;
+use serde_json::{Value, json};
+
+use super::body::{self, Response};
+use crate::cli::connect;
+use crate::cli::exit::Failure;
+use crate::cli::tables::lacking_json;
+use crate::client::{self, AskError, Reason, TableError};
+use crate::config::secret::redacted;
+
+/// Declares [`Kind`] from a table of words, statuses and meanings, which the OpenAPI document lists too.
+macro_rules! kinds {
+    ($($kind:ident $word:literal $status:ident $meaning:literal,)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Kind {
+            $(#[doc = $meaning] $kind,)*
+        }
+
+        /// The word, status and meaning of each [`Kind`], in its order.
+        pub const KINDS: &[(&str, StatusCode, &str)] = &[$(($word, StatusCode::$status, $meaning),)*];
+    };
+}
+
+kinds! {
+    Invalid "invalid" BAD_REQUEST "A key, a message or a parameter is wrong. Nothing was sent.",
+    Forbidden "forbidden" FORBIDDEN "The request names another host, or comes from a page of another site.",
+    Denied "denied" FORBIDDEN "The certificate of `ringhold http` does not allow it.",
+    NotFound "not_found" NOT_FOUND "There is no such path.",
+    UnknownType "unknown_type" NOT_FOUND "The cluster has no such actor type.",
+    NoActor "no_actor" NOT_FOUND "The actor does not exist.",
+    Method "method" METHOD_NOT_ALLOWED "The path takes another method.",
+    Slow "slow" REQUEST_TIMEOUT "The body did not arrive in time.",
+    Conflict "conflict" CONFLICT "The cluster cannot do it as it is set up, for example without checkpoints.",
+    TooLarge "too_large" PAYLOAD_TOO_LARGE "The body is too large. Nothing was sent.",
+    Fault "fault" UNPROCESSABLE_ENTITY "The actor faulted or gave no reply, or its device failed.",
+    Overloaded "overloaded" TOO_MANY_REQUESTS "A node is overloaded, or a quota is used up. The message was not handled.",
+    Failed "failed" BAD_GATEWAY "A node refuses `ringhold http`, or its answer cannot be read.",
+    Unreachable "unreachable" SERVICE_UNAVAILABLE "No node, or no connection, is available now. The message was not handled.",
+    Deadline "deadline" GATEWAY_TIMEOUT "No answer came in time. The message may still be handled.",
+    Lost "connection_lost" GATEWAY_TIMEOUT "The connection to a node was lost. The message may have been handled.",
+}
+
+#[derive(Clone, Debug)]
+pub struct Error {
+    pub kind: Kind,
+    pub message: String,
+    /// Further fields for programs.
+    details: Vec<(String, Value)>,
+}
+
+impl Error {
+    pub fn new(kind: Kind, message: impl Into<String>) -> Error {
+        Error { kind, message: message.into(), details: Vec::new() }
+    }
+
+    pub fn invalid(message: impl Into<String>) -> Error {
+        Error::new(Kind::Invalid, message)
+    }
+
+    /// Takes the message and the details of what a command would report.
+    pub fn of(kind: Kind, failure: Failure) -> Error {
+        let details = if let Some(Value::Object(details)) = failure.details { details } else { Default::default() };
+        Error { kind, message: failure.message, details: details.into_iter().collect() }
+    }
+
+    /// Refuses a method. `allowed` lists those of the path.
+    pub fn method(method: &hyper::Method, allowed: &'static str) -> Error {
+        Error::new(Kind::Method, format!("this path does not take {method}: use {allowed}")).with("allow", allowed)
+    }
+
+    /// Adds a field for programs.
+    pub fn with(mut self, name: &str, value: impl Into<Value>) -> Error {
+        self.details.push((name.into(), value.into()));
+        self
+    }
+
+    pub fn to_json(&self) -> Value {
+        let (word, status, _) = KINDS[self.kind as usize];
+        let mut error = json!({"kind": word, "status": status.as_u16(), "message": redacted(&self.message)});
+        error.as_object_mut().expect("made as one").extend(self.details.iter().cloned());
+        error
+    }
+
+    pub fn into_response(self) -> Response {
+        let error = self.to_json();
+        let allowed = error["allow"].as_str().and_then(|allowed| HeaderValue::from_str(allowed).ok());
+        let mut response = body::json(&json!({"error": error}));
+        *response.status_mut() = KINDS[self.kind as usize].1;
+        response.headers_mut().extend(allowed.map(|allowed| (ALLOW, allowed)));
+        if matches!(self.kind, Kind::Overloaded | Kind::Unreachable) {
+            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        response
+    }
+}
+
+impl From<client::Error> for Error {
+    fn from(error: client::Error) -> Error {
+        use client::Error::{Closed, Failed, Timeout, TooLarge, UnknownType};
+        let kind = match &error {
+            Failed(failed) => failed.reason().map_or_else(|| kind_of_refusal(&failed.text), kind_of_reason),
+            UnknownType { .. } => Kind::UnknownType,
+            TooLarge { .. } => Kind::Invalid,
+            Timeout { .. } => Kind::Deadline,
+            // The next session will have the node's layouts.
+            client::Error::Refused { refused: Refused::Layout(_), .. } => Kind::Unreachable,
+            error if error.is_final() && !matches!(error, Closed) => Kind::Failed,
+            _ => Kind::Unreachable,
+        };
+        Error::of(kind, connect::failure(error))
+    }
+}
+
+impl From<AskError> for Error {
+    fn from(error: AskError) -> Error {
+        match (error.reason(), error) {
+            (_, AskError::NotSent(error)) => error.into(),
+            (reason, error) => Error::of(reason.map_or(Kind::Failed, kind_of_reason), connect::ask_failure(error)),
+        }
+    }
+}
+
+impl From<TableError> for Error {
+    fn from(error: TableError) -> Error {
+        match &error {
+            TableError::Client(error) => error.clone().into(),
+            TableError::Query(_) | TableError::Cursor(_) => Error::invalid(error.to_string()),
+            TableError::Incomplete(lacking) => {
+                let lasts = lacking.iter().any(|lacks| lacks.why.contains("makes no checkpoints"));
+                let kind = if lasts { Kind::Conflict } else { Kind::Unreachable };
+                Error::new(kind, error.to_string()).with("lacking", lacking_json(lacking))
+            }
+        }
+    }
+}
+
+/// Classifies a refusal for which the protocol has only a text.
+fn kind_of_refusal(text: &str) -> Kind {
+    if text.contains("needs the role `") {
+        Kind::Denied
+    } else if !text.starts_with("no snapshot was taken") {
+        Kind::Conflict
+    } else if text.contains("open already") {
+        Kind::Overloaded
+    } else {
+        Kind::Unreachable
+    }
+}
+
+fn kind_of_reason(reason: Reason) -> Kind {
+    match reason {
+        Reason::UnknownType => Kind::UnknownType,
+        Reason::NoActor => Kind::NoActor,
+        Reason::Malformed | Reason::TooLarge | Reason::WrongType => Kind::Invalid,
+        Reason::FaultDivisionByZero
+        | Reason::FaultIndexOutOfBounds
+        | Reason::FaultClampBounds
+        | Reason::NoReply
+        | Reason::StateLost
+        | Reason::Poison
+        | Reason::Stopped => Kind::Fault,
+        Reason::Rejected
+        | Reason::DroppedOldest
+        | Reason::DroppedNewest
+        | Reason::OutOfMemory
+        | Reason::Overloaded
+        | Reason::OverQuota => Kind::Overloaded,
+        Reason::Stopping | Reason::NoDevice | Reason::Unreachable => Kind::Unreachable,
+        Reason::DeadlineExceeded => Kind::Deadline,
+        Reason::ConnectionLost => Kind::Lost,
+    }
+}

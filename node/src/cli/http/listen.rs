@@ -1,0 +1,167 @@
+//! The socket to listen at: on a loopback address, or in the file system.
+
+use std::io::{self, ErrorKind};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::{fmt, fs};
+
+use rustix::fs::Mode;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, UnixListener, UnixStream};
+
+use crate::cli::exit::{self, Failure};
+use crate::config::rule;
+
+/// An address that only this machine can reach.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Listen {
+    Tcp(SocketAddr),
+    Unix(PathBuf),
+}
+
+impl Listen {
+    pub fn parse(text: &str) -> Result<Listen, String> {
+        const FORMS: &str = "write 127.0.0.1:PORT, [::1]:PORT or unix:PATH";
+        if let Some(path) = text.strip_prefix("unix:").filter(|path| !path.is_empty()) {
+            return rule::in_home(Path::new(path), |path| format!("unix:{path}"))
+                .map_or(Ok(Listen::Unix(path.into())), Err);
+        }
+        let address = match text.strip_prefix("localhost:") {
+            Some(port) => port.parse().ok().map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port))),
+            None => text.parse().ok(),
+        };
+        match address.ok_or(FORMS)? {
+            address if address.ip().is_loopback() => Ok(Listen::Tcp(address)),
+            _ => Err(format!(
+                "it is not a loopback address, and whoever reaches it would act with this command's certificate: {FORMS}, and run \
+                 `ringhold http` on each machine that needs it"
+            )),
+        }
+    }
+
+    /// Returns what URLs begin with.
+    pub fn url(&self) -> String {
+        match self {
+            Listen::Tcp(address) => format!("http://{address}"),
+            Listen::Unix(_) => "http://localhost".into(),
+        }
+    }
+
+    /// Returns a command that requests the path which is appended to it.
+    pub fn curl(&self) -> String {
+        match self {
+            Listen::Tcp(_) => format!("curl {}", self.url()),
+            Listen::Unix(path) => format!("curl --unix-socket {path:?} {}", self.url()),
+        }
+    }
+}
+
+impl fmt::Display for Listen {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Listen::Tcp(address) => address.fmt(f),
+            Listen::Unix(path) => write!(f, "unix:{}", path.display()),
+        }
+    }
+}
+
+/// A connection of either kind.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+pub enum Listener {
+    Tcp(TcpListener, SocketAddr),
+    Unix(UnixListener, SocketFile),
+}
+
+impl Listener {
+    pub async fn bind(listen: &Listen) -> Result<Listener, Failure> {
+        let bound = match listen {
+            Listen::Tcp(address) => bind_tcp(*address).await,
+            Listen::Unix(path) => bind_unix(path).await,
+        };
+        bound.map_err(|why| {
+            Failure::new(exit::FAILED, format!("cannot listen at {listen}: {why}. Name another place with --listen"))
+        })
+    }
+
+    /// Returns the address, with the port that the system has chosen.
+    pub fn address(&self) -> Listen {
+        match self {
+            Listener::Tcp(_, address) => Listen::Tcp(*address),
+            Listener::Unix(_, file) => Listen::Unix(file.path.clone()),
+        }
+    }
+
+    pub async fn accept(&self) -> io::Result<Box<dyn Stream>> {
+        match self {
+            Listener::Tcp(listener, _) => {
+                let (stream, _) = listener.accept().await?;
+                stream.set_nodelay(true)?;
+                Ok(Box::new(stream))
+            }
+            Listener::Unix(listener, _) => Ok(Box::new(listener.accept().await?.0)),
+        }
+    }
+}
+
+async fn bind_tcp(address: SocketAddr) -> io::Result<Listener> {
+    let listener = TcpListener::bind(address).await?;
+    let address = listener.local_addr()?;
+    Ok(Listener::Tcp(listener, address))
+}
+
+async fn bind_unix(path: &Path) -> io::Result<Listener> {
+    match fs::symlink_metadata(path) {
+        Ok(found) if !found.file_type().is_socket() => return Err(io::Error::other("it exists, and is not a socket")),
+        Ok(_) => match UnixStream::connect(path).await {
+            Ok(_) => return Err(io::Error::other("another process listens there")),
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => fs::remove_file(path)?,
+            Err(error) => return Err(error),
+        },
+        Err(_) => {}
+    }
+    // Changing the mode afterwards would let other users connect meanwhile. No other thread creates files now.
+    let mask = rustix::process::umask(Mode::from_raw_mode(0o177));
+    let listener = UnixListener::bind(path);
+    rustix::process::umask(mask);
+    let listener = listener?;
+    Ok(Listener::Unix(listener, SocketFile { path: path.into(), inode: fs::symlink_metadata(path)?.ino() }))
+}
+
+/// Removes the file of a socket when dropped, unless another has taken its place.
+pub struct SocketFile {
+    path: PathBuf,
+    inode: u64,
+}
+
+impl Drop for SocketFile {
+    fn drop(&mut self) {
+        if fs::symlink_metadata(&self.path)
+            .is_ok_and(|found| found.file_type().is_socket() && found.ino() == self.inode)
+        {
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_local_addresses_are_accepted() {
+        for local in ["127.0.0.1:0", "127.1.2.3:80", "[::1]:7481", "unix:a/b.sock"] {
+            assert_eq!(Listen::parse(local).unwrap().to_string(), local);
+        }
+        assert_eq!(Listen::parse("localhost:1"), Listen::parse("127.0.0.1:1"));
+        for other in ["0.0.0.0:7481", "[::]:7481", "192.0.2.1:7481"] {
+            assert!(Listen::parse(other).unwrap_err().contains("not a loopback address"), "{other}");
+        }
+        for wrong in ["", "7481", "unix:", "localhost:x", "example.com:80"] {
+            assert!(Listen::parse(wrong).unwrap_err().starts_with("write 127.0.0.1:PORT"), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! `/openapi.json`: an OpenAPI 3.1 document with the paths and schemas of the cluster's actor types.
+
+mod schemas;
+mod shared;
+
+use std::collections::BTreeSet;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use ringhold_kernels::schema::{Schema, Type};
+use ringhold_table::Selection;
+use serde_json::{Map, Value, json};
+
+use super::body::{self, JSON, JSON_LINES, Request, Response};
+use super::error::Error;
+use super::query::Query;
+use super::server::Server;
+use super::sse::EVENT_STREAM;
+use schemas::{Schemas, array, essence, object, reference};
+use shared::{count, text};
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'-');
+
+const ABOUT: &str = "The actors and tables of a Ringhold cluster, as `ringhold http` serves them. Integers have up to 64 bits: use a \
+                     JSON parser that keeps them exact. A request has at most 1 MiB. After 429 or 503 it is safe to send a message \
+                     again; after 504 it may have been handled.";
+
+const EVENTS: &str = "Server-sent events, each with one JSON value. `rows`: actors that have changed. `deleted`, `unmatched`: actors \
+                      that no longer exist, or do not match. `reset`: forget the actors of these shards; all that match follow. \
+                      `behind`: a device cannot be read for now. `progress`: its id covers all events before it. `failed`: the \
+                      stream ends. `x-events` has the schema of each.";
+
+pub fn serve(server: &Server, request: &Request) -> Result<Response, Error> {
+    Query::parse(request.uri(), &[])?;
+    let session = server.upstream.session()?;
+    let mut document = Document::new();
+    session.types.iter().for_each(|of| document.add(&of.schema));
+    // The guard has checked the host.
+    let host = request.headers().get(hyper::header::HOST).and_then(|host| host.to_str().ok()).unwrap_or("localhost");
+    Ok(body::json(&document.finish(host)))
+}
+
+struct Document {
+    paths: Map<String, Value>,
+    schemas: Schemas,
+    errors: Map<String, Value>,
+    /// The [`essence`] of each type's part of operation ids.
+    ids: BTreeSet<String>,
+}
+
+/// One method of one path.
+struct Operation<'a> {
+    id: String,
+    summary: &'a str,
+    parameters: &'a [&'a str],
+    /// The content of the request by its type, for POST.
+    request: Option<Value>,
+    status: &'a str,
+    response: Value,
+}
+
+impl<'a> Operation<'a> {
+    fn get(id: String, summary: &'a str, parameters: &'a [&'a str], response: Value) -> Operation<'a> {
+        Operation { id, summary, parameters, request: None, status: "200", response }
+    }
+}
+
+fn answer(about: &str, content_type: &str, schema: Value) -> Value {
+    json!({"description": about, "content": {content_type: {"schema": schema}}})
+}
+
+impl Document {
+    fn new() -> Document {
+        let (schemas, errors) = (shared::schemas(), shared::errors());
+        let mut document = Document { paths: Map::new(), schemas, errors, ids: BTreeSet::new() };
+        let types = answer("The actor types.", JSON, array(reference("ActorType")));
+        document.path(
+            "cluster",
+            "/actors".into(),
+            Operation::get("list_types".into(), "List the actor types", &["timeout"], types),
+        );
+        document
+    }
+
+    fn add(&mut self, of: &Schema) {
+        let mut id = of.name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        while !self.ids.insert(essence(&id)) {
+            id.push('2');
+        }
+        let segment = utf8_percent_encode(&of.name, ESCAPED).to_string();
+        self.add_actors(of, &id, &segment);
+        self.add_tables(of, &id, &segment);
+    }
+
+    fn add_actors(&mut self, of: &Schema, id: &str, segment: &str) {
+        let name = of.name.as_str();
+        let [message, reply, state] = [&of.message, &of.reply, &of.state].map(|ty| self.schemas.of(name, ty));
+        let mut define = |part: &str, schema| self.schemas.define(&format!("{name}.{part}"), schema);
+        let key = ("key", reference("Key"));
+        let line = define("Line", object([key.clone(), ("message", message.clone())]));
+        let replied = define("Replied", object([key.clone(), ("reply", reply.clone())]));
+        let failed = define("NotReplied", object([key.clone(), ("error", reference("Problem"))]));
+        let place =
+            [("type", text()), key, ("device", text()), ("worker", count()), ("handled", count()), ("faults", count())];
+        let rest = [("state", state), ("version", json!({"type": ["integer", "null"]}))];
+        let actor = define("Actor", object(place.into_iter().chain(rest)));
+
+        let one = json!({JSON: {"schema": message}});
+        // Few generators know JSON lines, and the server takes any content type.
+        let many = json!({JSON_LINES: {"schema": line}, "application/octet-stream": {"schema": {"type": "string", "format": "binary"}}});
+        let admitted = |schema| answer("The nodes have admitted it. It is handled later.", JSON, reference(schema));
+        let answers =
+            answer("A line for each message, in their order.", JSON_LINES, json!({"oneOf": [replied, failed]}));
+        let posts = [
+            (
+                "{key}/ask",
+                "ask",
+                "Send a message and wait for the reply",
+                &one,
+                "200",
+                answer("The reply.", JSON, reply),
+            ),
+            ("{key}/tell", "tell", "Send a message", &one, "202", admitted("Sent")),
+            ("ask", "ask_many", "Send a message for each JSON line and wait for the replies", &many, "200", answers),
+            ("tell", "tell_many", "Send a message for each JSON line", &many, "202", admitted("SentMany")),
+        ];
+        for (end, verb, summary, request, status, response) in posts {
+            let parameters = &["key", "timeout", "traceparent"][usize::from(!end.starts_with("{key}"))..];
+            let (id, request) = (format!("{verb}_{id}"), Some(request.clone()));
+            self.path(
+                name,
+                format!("/actors/{segment}/{end}"),
+                Operation { id, summary, parameters, request, status, response },
+            );
+        }
+        let actor = answer("The actor as it is now.", JSON, actor);
+        let inspect =
+            Operation::get(format!("inspect_{id}"), "Read an actor's state", &["key", "tenant", "timeout"], actor);
+        self.path(name, format!("/actors/{segment}/{{key}}"), inspect);
+        let about = answer(&format!("The actor type. {}", of.about), JSON, reference("ActorType"));
+        self.path(
+            name,
+            format!("/actors/{segment}"),
+            Operation::get(format!("describe_{id}"), "Describe the type", &["timeout"], about),
+        );
+    }
+
+    fn add_tables(&mut self, of: &Schema, id: &str, segment: &str) {
+        let (name, row) = (of.name.as_str(), self.row(of));
+        let rows = json!({
+            "description": "The rows. If the table breaks off, the connection is closed before the end of the chunked body.",
+            "headers": {
+                "Ringhold-At-Us": {"description": "The table's moment, in microseconds since 1970.", "schema": count()},
+                "Ringhold-Matching": {"description": "With `sort`: how many actors match, whatever the limit.", "schema": count()},
+            },
+            "content": {JSON: {"schema": array(row.clone())}, JSON_LINES: {"schema": row}, "text/csv": {"schema": text()}},
+        });
+        let parameters = &["format", "where", "sort", "limit", "columns", "tenant", "timeout"];
+        let list = Operation::get(format!("table_{id}"), "Read all actors at one moment", parameters, rows);
+        self.path(name, format!("/tables/{segment}"), list);
+
+        let counted = answer("How many actors match.", JSON, reference("Count"));
+        let count = Operation::get(format!("count_{id}"), "Count actors", &["where", "tenant", "timeout"], counted);
+        self.path(name, format!("/tables/{segment}/count"), count);
+
+        let mut events = answer(EVENTS, EVENT_STREAM, text());
+        events["x-events"] = json!({
+            "rows": array(row),
+            "deleted": array(reference("RowKey")),
+            "unmatched": array(reference("RowKey")),
+            "reset": reference("Reset"),
+            "behind": reference("Lacking"),
+            "progress": {"type": "object"},
+            "failed": reference("Problem"),
+        });
+        let parameters = &["where", "columns", "start", "unmatched", "tenant", "Last-Event-ID"];
+        let follow = Operation::get(format!("changes_{id}"), "Follow the changes of actors", parameters, events);
+        self.path(name, format!("/changes/{segment}"), follow);
+    }
+
+    /// Describes a row with the default columns. None is required, since a request may choose others.
+    fn row(&mut self, of: &Schema) -> Value {
+        let mut schemas = vec![count(), json!({"type": ["string", "null"]}), count(), count()];
+        if let Type::Struct(state) = &of.state {
+            schemas.extend(state.fields.iter().map(|field| self.schemas.of(&of.name, &field.ty)));
+        }
+        let selection = Selection::parse(None, &of.state).expect("the default columns need no parsing");
+        let properties: Map<String, Value> = selection.names().into_iter().map(String::from).zip(schemas).collect();
+        self.schemas.define(&format!("{}.Row", of.name), json!({"type": "object", "properties": properties}))
+    }
+
+    fn path(&mut self, tag: &str, path: String, operation: Operation) {
+        let Operation { id, summary, parameters, request, status, response } = operation;
+        let shared = |part, name: &str| json!({"$ref": format!("#/components/{part}/{name}")});
+        let parameters: Vec<Value> = parameters.iter().map(|name| shared("parameters", name)).collect();
+        let errors = self.errors.keys().map(|status| (status.clone(), shared("responses", status)));
+        let responses: Map<String, Value> = [(status.into(), response)].into_iter().chain(errors).collect();
+        let mut described = json!({"operationId": id, "tags": [tag], "summary": summary, "parameters": parameters, "responses": responses});
+        let method = if request.is_some() { "post" } else { "get" };
+        if let Some(content) = request {
+            described["requestBody"] = json!({"required": true, "content": content});
+        }
+        self.paths.insert(path, json!({method: described}));
+    }
+
+    fn finish(self, host: &str) -> Value {
+        json!({
+            "openapi": "3.1.0",
+            "info": {"title": "Ringhold", "version": env!("CARGO_PKG_VERSION"), "description": ABOUT},
+            "servers": [{"url": format!("http://{host}")}],
+            "paths": self.paths,
+            "components": {"schemas": self.schemas.0, "parameters": shared::parameters(), "responses": self.errors},
+        })
+    }
+}

@@ -1,0 +1,160 @@
+//! JSON Schemas of the values of actors, as [`ringhold_kernels::json`] writes them.
+
+use ringhold_kernels::collections::Shape;
+use ringhold_kernels::schema::{Enum, Field, Type};
+use serde_json::{Map, Value, json};
+
+/// The named schemas of a document.
+#[derive(Default)]
+pub struct Schemas(pub Map<String, Value>);
+
+pub fn reference(name: &str) -> Value {
+    json!({"$ref": format!("#/components/schemas/{name}")})
+}
+
+/// Describes an object with exactly these fields.
+pub fn object<'a>(fields: impl IntoIterator<Item = (&'a str, Value)>) -> Value {
+    let properties: Map<String, Value> = fields.into_iter().map(|(name, schema)| (name.into(), schema)).collect();
+    let required: Vec<&String> = properties.keys().collect();
+    json!({"type": "object", "required": required, "additionalProperties": false, "properties": properties})
+}
+
+pub fn array(items: Value) -> Value {
+    json!({"type": "array", "items": items})
+}
+
+pub fn tuple(items: Vec<Value>) -> Value {
+    json!({"type": "array", "minItems": items.len(), "maxItems": items.len(), "prefixItems": items})
+}
+
+pub fn integer(format: &str, min: i64, max: u64) -> Value {
+    json!({"type": "integer", "format": format, "minimum": min, "maximum": max})
+}
+
+/// Returns the letters and digits of a name in lower case. Generators would make one identifier of names that differ in no more.
+pub fn essence(name: &str) -> String {
+    name.chars().filter(char::is_ascii_alphanumeric).map(|c| c.to_ascii_lowercase()).collect()
+}
+
+impl Schemas {
+    /// Adds a schema and returns a reference to it. If another has its name, it gets a number too.
+    pub fn define(&mut self, name: &str, schema: Value) -> Value {
+        let base = name.replace(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c), "_");
+        let mut name = base.clone();
+        for number in 2.. {
+            let wanted = essence(&name);
+            match self.0.iter().find(|(taken, _)| essence(taken) == wanted) {
+                Some((taken, other)) if *other == schema => return reference(taken),
+                Some(_) => name = format!("{base}{number}"),
+                None => break,
+            }
+        }
+        self.0.insert(name.clone(), schema);
+        reference(&name)
+    }
+
+    /// Describes a type. The names of its structs and enums begin with that of the actor type.
+    pub fn of(&mut self, actor: &str, ty: &Type) -> Value {
+        match ty {
+            Type::Bool => json!({"type": "boolean"}),
+            Type::U8 => integer("uint8", 0, u8::MAX.into()),
+            Type::U16 => integer("uint16", 0, u16::MAX.into()),
+            Type::U32 => integer("uint32", 0, u32::MAX.into()),
+            Type::U64 => integer("uint64", 0, u64::MAX),
+            Type::I8 => integer("int8", i8::MIN.into(), i8::MAX as u64),
+            Type::I16 => integer("int16", i16::MIN.into(), i16::MAX as u64),
+            Type::I32 => integer("int32", i32::MIN.into(), i32::MAX as u64),
+            Type::I64 => integer("int64", i64::MIN, i64::MAX as u64),
+            Type::F32 => self.float("float"),
+            Type::F64 => self.float("double"),
+            Type::ActorId => self.actor_id(),
+            Type::Array(item, length) => {
+                json!({"type": "array", "items": self.of(actor, item), "minItems": length, "maxItems": length})
+            }
+            Type::Struct(text) if let Some(bytes) = text.text_bytes() => {
+                json!({"type": "string", "maxLength": bytes, "description": format!("Up to {bytes} bytes of UTF-8, without NUL.")})
+            }
+            Type::Struct(collection) if let Some(shape) = Shape::of(collection) => self.collection(actor, &shape),
+            Type::Struct(items) if items.is_tuple() => {
+                tuple(items.fields.iter().map(|item| self.of(actor, &item.ty)).collect())
+            }
+            Type::Struct(named) => {
+                let fields = self.fields(actor, &named.fields);
+                self.define(&format!("{actor}.{}", named.name), fields)
+            }
+            Type::Enum(option) if let Some(held) = option.optional() => {
+                let mut value = self.of(actor, &held.ty);
+                // `null` would be ambiguous.
+                if matches!(&held.ty, Type::ActorId)
+                    || matches!(&held.ty, Type::Enum(inner) if inner.optional().is_some())
+                {
+                    value = self.define(&format!("{actor}.Some.{}", held.ty.name()), object([("Some", value)]));
+                }
+                json!({"oneOf": [value, {"type": "null"}]})
+            }
+            Type::Enum(named) => self.variants(actor, named),
+        }
+    }
+
+    fn fields(&mut self, actor: &str, fields: &[Field]) -> Value {
+        object(fields.iter().map(|field| (field.name.as_str(), self.of(actor, &field.ty))))
+    }
+
+    fn variants(&mut self, actor: &str, of: &Enum) -> Value {
+        let (name, mut choices) = (format!("{actor}.{}", of.name), Vec::new());
+        let (bare, others): (Vec<_>, Vec<_>) = of.variants.iter().partition(|variant| variant.fields.is_empty());
+        for variant in others {
+            let name = format!("{name}.{}", variant.name);
+            let value = match variant.held() {
+                Some(held) => self.of(actor, &held.ty),
+                None => {
+                    let fields = self.fields(actor, &variant.fields);
+                    self.define(&format!("{name}.Fields"), fields)
+                }
+            };
+            choices.push(self.define(&name, object([(variant.name.as_str(), value)])));
+        }
+        let words = json!({"type": "string", "enum": bare.iter().map(|variant| &variant.name).collect::<Vec<_>>()});
+        let schema = match (bare.is_empty(), choices.is_empty()) {
+            (true, true) => json!({"description": "It has no values.", "not": {}}),
+            (false, true) => words,
+            (has_no_words, false) => {
+                choices.extend((!has_no_words).then(|| self.define(&format!("{name}.WithoutFields"), words)));
+                json!({"oneOf": choices})
+            }
+        };
+        self.define(&name, schema)
+    }
+
+    fn collection(&mut self, actor: &str, shape: &Shape) -> Value {
+        match shape.columns[..] {
+            [(_, key), (_, value)] if *key != Type::ActorId => {
+                let about = format!("A map. Its keys are of the type `{}`, written as text.", key.name());
+                let values = self.of(actor, value);
+                json!({"type": "object", "description": about, "maxProperties": shape.capacity, "additionalProperties": values})
+            }
+            _ => {
+                let mut cells: Vec<Value> = shape.columns.iter().map(|(_, ty)| self.of(actor, ty)).collect();
+                let (about, item) = match shape.is_map() {
+                    true => ("A map, as pairs of key and value.", tuple(cells)),
+                    false => ("A ring, the oldest item first.", cells.remove(0)),
+                };
+                json!({"type": "array", "description": about, "maxItems": shape.capacity, "items": item})
+            }
+        }
+    }
+
+    fn float(&mut self, format: &str) -> Value {
+        let special = self.define("NotFinite", json!({"type": "string", "enum": ["NaN", "inf", "-inf"]}));
+        json!({"oneOf": [{"type": "number", "format": format}, special]})
+    }
+
+    /// A timer has the layout of an actor id, so a type's schema cannot tell them apart.
+    fn actor_id(&mut self) -> Value {
+        let of = json!({"type": ["string", "null"], "description": "The actor type's name, or its id in hex; null for a client."});
+        let id = self.define("ActorId", object([("type", of), ("key", reference("Key"))]));
+        let timer =
+            json!({"type": "string", "enum": ["a timer"], "description": "A timer that is set. It cannot be sent."});
+        json!({"oneOf": [id, self.define("Timer", timer), {"type": "null"}]})
+    }
+}

@@ -1,0 +1,130 @@
+//! The parts of the document that are the same for all actor types: parameters, errors and what describes the cluster.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value, json};
+
+use super::schemas::{Schemas, array, integer, object, reference, tuple};
+use crate::cli::http::body::JSON;
+use crate::cli::http::error::KINDS;
+
+const KEY: &str = "A whole number, or a name of up to eight bytes. `hash:TEXT` is the hash of a longer text; `name:` and `number:` \
+                   say which is meant where both could be.";
+
+pub fn text() -> Value {
+    json!({"type": "string"})
+}
+
+pub fn count() -> Value {
+    integer("uint64", 0, u64::MAX)
+}
+
+pub fn schemas() -> Schemas {
+    let mut schemas = Schemas::default();
+    schemas.define("Key", json!({"description": KEY, "oneOf": [count(), text()]}));
+    let mut shards = array(tuple(vec![count(), count()]));
+    shards["description"] = "Ranges of shards: the first, and the one after the last.".into();
+    schemas.define("Reset", object([("shards", shards.clone())]));
+    schemas.define("Lacking", object([("device", text()), ("node", text()), ("shards", shards), ("why", text())]));
+    schemas.define("RowKey", object([("_key", count()), ("_name", json!({"type": ["string", "null"]}))]));
+    schemas.define("Count", object([("type", text()), ("at_us", count()), ("count", count())]));
+    for (name, field) in [("Sent", ("key", reference("Key"))), ("SentMany", ("count", count()))] {
+        let what = schemas.define(&format!("{name}.What"), object([("type", text()), field]));
+        schemas.define(name, object([("sent", what)]));
+    }
+    let problem = problem(&mut schemas);
+    schemas.define("Error", object([("error", problem)]));
+    schemas.define("ActorType", actor_type());
+    schemas
+}
+
+fn problem(schemas: &mut Schemas) -> Value {
+    let about = |about: &str| json!({"type": "string", "description": about});
+    let kinds: Vec<&str> = KINDS.iter().map(|(word, ..)| *word).collect();
+    let properties = json!({
+        "kind": schemas.define("ErrorKind", json!({"type": "string", "enum": kinds})),
+        "status": {"type": "integer"},
+        "message": about("What is wrong and what to do, for people."),
+        "parameter": about("The parameter that is wrong."),
+        "line": {"type": "integer", "description": "The line of a batch that is wrong, from 1."},
+        "path": about("Where a message is wrong, such as `Deposit.cents`."),
+        "expected": about("What should be there."),
+        "found": about("What is there."),
+        "hint": {"type": ["string", "null"]},
+        "allow": about("The methods of the path."),
+        "lacking": array(reference("Lacking")),
+    });
+    schemas.define(
+        "Problem",
+        json!({"type": "object", "required": ["kind", "status", "message"], "properties": properties}),
+    )
+}
+
+fn actor_type() -> Value {
+    let texts = ["name", "about", "type_id", "layout_hash"].map(|name| (name, text()));
+    let counts = ["state_bytes", "message_bytes", "reply_bytes", "threads_per_actor", "actors", "handled", "faults"];
+    let layouts = ["state", "message", "reply"].map(|name| (name, json!({"description": "The binary layout."})));
+    let others =
+        [("version", json!({"type": ["integer", "null"]})), ("examples", array(json!({"description": "A message."})))];
+    let mut schema = object(texts.into_iter().chain(counts.map(|name| (name, count()))).chain(layouts).chain(others));
+    schema["description"] = "An actor type. Its counts are those of one node.".into();
+    schema["additionalProperties"] = true.into();
+    schema
+}
+
+pub fn parameters() -> Map<String, Value> {
+    let formats = json!({"type": "string", "enum": ["json", "jsonl", "csv"], "default": "json"});
+    let all = [
+        ("key", "path", text(), KEY),
+        (
+            "timeout",
+            "query",
+            text(),
+            "How long to wait for the cluster, such as `500ms` or `30s`. Default: the server's --deadline.",
+        ),
+        ("tenant", "query", text(), "Another tenant than the certificate's. It needs the role `operate`."),
+        ("where", "query", text(), "A filter, such as `balance < 0 and not closed`."),
+        ("sort", "query", text(), "An order, such as `balance desc, _name`. Without it the order is not defined."),
+        ("limit", "query", count(), "The most rows."),
+        ("columns", "query", text(), "The columns, such as `_name,balance`; `*` stands for all fields of the state."),
+        // Generated clients expect the first content type of a response, and send no `Accept` for it.
+        (
+            "format",
+            "query",
+            formats,
+            "A JSON array, JSON lines or CSV. If it is left out, `Accept` decides; failing that, JSON lines.",
+        ),
+        ("start", "query", text(), "`now` (the default), `all` to begin with the whole table, or the id of an event."),
+        (
+            "unmatched",
+            "query",
+            json!({"type": "boolean"}),
+            "Also report actors that change and do not match the filter.",
+        ),
+        ("Last-Event-ID", "header", text(), "The id of the last event that was read. It overrides `start`."),
+        ("traceparent", "header", text(), "The W3C trace that the messages belong to."),
+    ];
+    let describe = |(name, place, schema, about): (&str, &str, Value, &str)| {
+        let required = place == "path" || name == "format";
+        (name.into(), json!({"name": name, "in": place, "required": required, "description": about, "schema": schema}))
+    };
+    all.into_iter().map(describe).collect()
+}
+
+/// Describes the response for each status of an error.
+pub fn errors() -> Map<String, Value> {
+    let mut meanings = BTreeMap::<u16, Vec<String>>::new();
+    for (word, status, meaning) in KINDS {
+        meanings.entry(status.as_u16()).or_default().push(format!("`{word}`: {meaning}"));
+    }
+    let describe = |(status, meanings): (u16, Vec<String>)| {
+        let mut response =
+            json!({"description": meanings.join(" "), "content": {JSON: {"schema": reference("Error")}}});
+        if matches!(status, 429 | 503) {
+            response["headers"] =
+                json!({"Retry-After": {"description": "Seconds to wait.", "schema": {"type": "integer"}}});
+        }
+        (status.to_string(), response)
+    };
+    meanings.into_iter().map(describe).collect()
+}

@@ -1,0 +1,85 @@
+//! The parameters of a URL.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use hyper::Uri;
+use percent_encoding::percent_decode_str;
+use ringhold_kernels::suggest;
+
+use super::error::Error;
+use crate::cli::values;
+
+/// The longest that a request may wait for the cluster.
+const TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
+
+pub struct Query(Vec<(&'static str, String)>);
+
+impl Query {
+    /// Reads the parameters. Each must be one of `known`, and appear once: a misspelt filter must not select everything.
+    pub fn parse(uri: &Uri, known: &[&'static str]) -> Result<Query, Error> {
+        let mut query = Query(Vec::new());
+        for pair in uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
+            let pair = pair.replace('+', " ");
+            let (name, value) = pair.split_once('=').unwrap_or((&pair, ""));
+            let name = decode(name)?;
+            let Some(name) = known.iter().find(|known| **known == name) else {
+                let hint =
+                    if known.is_empty() { "it takes none".into() } else { suggest::hint(&name, known.iter().copied()) };
+                return Err(Error::invalid(format!("this path has no parameter `{name}`; {hint}")));
+            };
+            if query.text(name).is_some() {
+                return Err(wrong(name, "it is given twice: remove one"));
+            }
+            query.0.push((name, decode(value)?.into_owned()));
+        }
+        Ok(query)
+    }
+
+    pub fn text(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(known, _)| *known == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Converts a parameter, if it is there. The error of `parse` says what to write.
+    pub fn value<T, E: ToString>(
+        &self,
+        name: &str,
+        parse: impl FnOnce(&str) -> Result<T, E>,
+    ) -> Result<Option<T>, Error> {
+        self.text(name).map(parse).transpose().map_err(|why| wrong(name, &why.to_string()))
+    }
+
+    pub fn number(&self, name: &str) -> Result<Option<u64>, Error> {
+        self.value(name, |text| text.parse().map_err(|_| format!("`{text}` is not a whole number from 0")))
+    }
+
+    /// Returns whether a switch is on. Its name alone turns it on.
+    pub fn flag(&self, name: &str) -> Result<bool, Error> {
+        let parse =
+            |text: &str| if text.is_empty() { Ok(true) } else { text.parse().map_err(|_| "write true or false") };
+        Ok(self.value(name, parse)?.unwrap_or(false))
+    }
+
+    /// Returns the parameter `timeout`, or else the default.
+    pub fn timeout(&self, default: Duration) -> Result<Duration, Error> {
+        let parse = |text: &str| match values::time(text)? {
+            limit if limit > TIMEOUT_MAX => Err("write at most 60m".to_owned()),
+            limit => Ok(limit),
+        };
+        Ok(self.value("timeout", parse)?.unwrap_or(default))
+    }
+}
+
+fn wrong(name: &str, why: &str) -> Error {
+    Error::invalid(format!("the parameter `{name}`: {why}")).with("parameter", name)
+}
+
+/// Decodes a part of a URL.
+pub fn decode(text: &str) -> Result<Cow<'_, str>, Error> {
+    let is_escape =
+        |rest: &str| rest.get(..2).is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    let decoded = percent_decode_str(text).decode_utf8().ok().filter(|_| text.split('%').skip(1).all(is_escape));
+    decoded.ok_or_else(|| {
+        Error::invalid(format!("`{text}` in the URL is not percent-encoded UTF-8; a `%` itself is `%25`"))
+    })
+}

@@ -1,0 +1,137 @@
+//! Accepts connections, runs HTTP/1.1 on each, and ends them in order.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::header::{CACHE_CONTROL, CONNECTION, HeaderValue, X_CONTENT_TYPE_OPTIONS};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use ringhold_kernels::registry::Registry;
+use tokio::io::{AsyncWriteExt, copy, sink};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{sleep, timeout};
+
+use super::body::{READ_LIMIT, Request, Response};
+use super::error::{Error, Kind};
+use super::listen::{Listener, Stream};
+use super::upstream::Upstream;
+use super::{guard, routes};
+use crate::cli::exit::Failure;
+
+/// How many connections beyond the limit may wait for their 503. Further ones are closed without an answer.
+const REFUSALS_MAX: usize = 64;
+/// How long a refused connection may take to send its request, and a finished one to stop sending.
+const LINGER: Duration = Duration::from_secs(2);
+/// The most that a request line and its headers may take. A cursor of a large cluster has tens of kilobytes.
+const HEAD_BYTES_MAX: usize = 256 << 10;
+
+/// What all requests share.
+pub struct Server {
+    pub upstream: Arc<Upstream>,
+    /// The types of this binary, which know the numbers of their versions.
+    pub registry: Registry,
+    /// How long a request waits for the cluster, unless it has a `timeout`.
+    pub deadline: Duration,
+    connections_max: u16,
+    connections: Arc<Semaphore>,
+    stopping: watch::Sender<bool>,
+}
+
+impl Server {
+    pub fn new(upstream: Arc<Upstream>, registry: Registry, deadline: Duration, connections_max: u16) -> Server {
+        let connections = Arc::new(Semaphore::new(connections_max.into()));
+        Server { upstream, registry, deadline, connections_max, connections, stopping: watch::Sender::new(false) }
+    }
+
+    /// Resolves once the server has begun to stop. Streams without an end of their own end then.
+    pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut stopping = self.stopping.subscribe();
+        async move { drop(stopping.wait_for(|stops| *stops).await) }
+    }
+
+    /// Serves each connection in a task of its own.
+    pub async fn accept(self: &Arc<Self>, listener: &Listener) -> Infallible {
+        let refusals = Arc::new(Semaphore::new(REFUSALS_MAX));
+        loop {
+            let mut stream = match listener.accept().await {
+                Ok(stream) => stream,
+                Err(error) => {
+                    // Most likely there are no free descriptors, until a connection ends.
+                    tracing::warn!("a connection cannot be accepted: {error}");
+                    sleep(Duration::from_millis(100)).await;
+                    continue;
+                }
+            };
+            let admitted = self.connections.clone().try_acquire_owned();
+            let has_room = admitted.is_ok();
+            let Ok(slot) = admitted.or_else(|_| refusals.clone().try_acquire_owned()) else { continue };
+            let server = self.clone();
+            tokio::spawn(async move {
+                server.serve(&mut stream, has_room).await;
+                // Closing with unread input resets the connection, and the client may lose the answer that says why.
+                let _ = stream.shutdown().await;
+                tokio::select! {
+                    _ = timeout(LINGER, async { copy(&mut stream, &mut sink()).await }) => {}
+                    () = server.stopping() => {}
+                }
+                drop(slot);
+            });
+        }
+    }
+
+    async fn serve(&self, stream: &mut Box<dyn Stream>, has_room: bool) {
+        let service = service_fn(|request| async move { Ok::<_, Infallible>(self.answer(request, has_room).await) });
+        let connection = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(if has_room { READ_LIMIT } else { LINGER })
+            .max_buf_size(HEAD_BYTES_MAX)
+            // Most answers are small: copying them behind their headers costs less than a vectored write.
+            .writev(false)
+            .serve_connection(TokioIo::new(stream), service);
+        let mut connection = pin!(connection);
+        // An error is the client's: it has left, or has been told what is wrong.
+        tokio::select! {
+            biased;
+            _ = connection.as_mut() => return,
+            () = self.stopping() => connection.as_mut().graceful_shutdown(),
+        }
+        let _ = connection.await;
+    }
+
+    async fn answer(&self, request: Request, has_room: bool) -> Response {
+        let answered = match guard::check(&request) {
+            Ok(()) if has_room => routes::answer(self, request).await,
+            Ok(()) => Err(self.full()),
+            Err(refused) => Err(refused),
+        };
+        let mut response = answered.unwrap_or_else(Error::into_response);
+        let headers = response.headers_mut();
+        headers.insert(X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
+        headers.entry(CACHE_CONTROL).or_insert(const { HeaderValue::from_static("no-store") });
+        if !has_room {
+            headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    }
+
+    fn full(&self) -> Error {
+        let max = self.connections_max;
+        Error::new(
+            Kind::Unreachable,
+            format!("all {max} connections are in use: reuse or close some, or raise --max-connections"),
+        )
+    }
+
+    /// Lets open requests finish within the deadline, and closes the client.
+    ///
+    /// # Errors
+    /// If tells may not have reached their node.
+    pub async fn stop(&self) -> Result<(), Failure> {
+        self.stopping.send_replace(true);
+        let _ = timeout(self.deadline, self.connections.acquire_many(self.connections_max.into())).await;
+        self.upstream.close().await
+    }
+}

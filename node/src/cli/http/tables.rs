@@ -1,0 +1,152 @@
+//! `/tables`: the actors of a type at one moment.
+
+use hyper::Version;
+use hyper::header::{ACCEPT, HeaderMap};
+use ringhold_kernels::json::TypeNames;
+use ringhold_kernels::schema::Schema;
+use ringhold_table::{Filter, Order, Rows, Selection};
+use serde_json::json;
+
+use super::body::{self, JSON, JSON_LINES, Request, Response};
+use super::error::{Error, Kind};
+use super::query::Query;
+use super::server::Server;
+use super::upstream::Session;
+use crate::client::{Table, TableError, Untyped};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Format {
+    JsonLines,
+    Json,
+    Csv,
+}
+
+/// The name and the content type of each format.
+const FORMATS: [(Format, &str, &str); 3] = [
+    (Format::JsonLines, "jsonl", JSON_LINES),
+    (Format::Json, "json", JSON),
+    (Format::Csv, "csv", "text/csv; charset=utf-8"),
+];
+
+pub async fn count(server: &Server, request: Request, type_name: &str) -> Result<Response, Error> {
+    let query = Query::parse(request.uri(), &["where", "tenant", "timeout"])?;
+    let session = server.upstream.session()?;
+    let (table, at_us) = open(server, &session, &session.find(type_name)?.schema, &query).await?;
+    Ok(body::json(&json!({"type": type_name, "at_us": at_us, "count": table.count().await?})))
+}
+
+pub async fn rows(server: &Server, request: Request, type_name: &str) -> Result<Response, Error> {
+    if request.version() < Version::HTTP_11 {
+        return Err(Error::invalid("in HTTP/1.0 a table that breaks off would look whole: use HTTP/1.1"));
+    }
+    let query = Query::parse(request.uri(), &["where", "sort", "limit", "columns", "tenant", "format", "timeout"])?;
+    let named = |name: &str| FORMATS.into_iter().find(|format| format.1 == name).ok_or("write jsonl, json or csv");
+    let (format, _, content_type) = query.value("format", named)?.unwrap_or_else(|| accepted(request.headers()));
+    let session = server.upstream.session()?;
+    let (table, at_us) = open(server, &session, &session.find(type_name)?.schema, &query).await?;
+    let mut batches = table.batches()?;
+    // Until the first rows are there, a failure can still have its status.
+    let mut next = batches.next().await?;
+    let matching = batches.matched();
+    let mut response = body::streamed(content_type, |writer| async move {
+        let (mut out, mut is_first) = (Vec::new(), true);
+        match format {
+            Format::Csv => batches.selection().write_csv_header(&mut out),
+            Format::Json => out.push(b'['),
+            Format::JsonLines => {}
+        }
+        while let Some(rows) = next {
+            if format == Format::Json && !rows.is_empty() && !std::mem::take(&mut is_first) {
+                out.push(b',');
+            }
+            let session = session.clone();
+            let chunk = aside(move || {
+                match format {
+                    Format::Csv => rows.write_csv(&session.names, &mut out),
+                    Format::Json => write_items(&rows, &session.names, &mut out),
+                    Format::JsonLines => rows.write_json_lines(&session.names, &mut out),
+                }
+                out
+            });
+            writer.write(chunk.await?).await?;
+            (out, next) = (Vec::new(), batches.next().await?);
+        }
+        if format == Format::Json {
+            out.extend(b"]\n");
+        }
+        writer.write(out).await
+    });
+    response.headers_mut().insert("ringhold-at-us", at_us.into());
+    if let Some(matching) = matching {
+        response.headers_mut().insert("ringhold-matching", matching.into());
+    }
+    Ok(response)
+}
+
+/// Checks the query, and takes a snapshot for it. Returns the table and its moment.
+async fn open(
+    server: &Server,
+    session: &Session,
+    schema: &Schema,
+    query: &Query,
+) -> Result<(Table<Untyped>, u64), Error> {
+    check(query, schema)?;
+    let (rows_max, limit) = (query.number("limit")?, query.timeout(server.deadline)?);
+    let tenant = session.other_tenant(query.text("tenant"), limit).await?;
+    let snapshot = session.client.snapshot_within(limit).await?;
+    if !snapshot.lacking().is_empty() {
+        return Err(TableError::Incomplete(snapshot.lacking().to_vec()).into());
+    }
+    let mut table = snapshot.table_of(schema).limit(rows_max.unwrap_or(u64::MAX));
+    if let Some(filter) = query.text("where") {
+        table = table.filter(filter);
+    }
+    if let Some(sort) = query.text("sort") {
+        table = table.sort(sort);
+    }
+    if let Some(columns) = query.text("columns") {
+        table = table.columns(columns);
+    }
+    if let Some(tenant) = tenant {
+        table = table.tenant(tenant);
+    }
+    Ok((table, snapshot.at_us()))
+}
+
+/// Checks the parameters `where`, `sort` and `columns`.
+pub fn check(query: &Query, schema: &Schema) -> Result<(), Error> {
+    query.value("where", |text| Filter::parse(text, &schema.state))?;
+    query.value("sort", |text| Order::parse(text, &schema.state))?;
+    query.value("columns", |text| Selection::parse(Some(text), &schema.state)).map(drop)
+}
+
+/// Returns the format that `Accept` prefers; JSON lines if it names none.
+fn accepted(headers: &HeaderMap) -> (Format, &'static str, &'static str) {
+    let ranges =
+        headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).flat_map(|value| value.split(','));
+    let mut best = (0.0, FORMATS[0]);
+    for range in ranges {
+        let mut parts = range.split(';').map(str::trim);
+        let name = parts.next().unwrap_or_default().to_ascii_lowercase();
+        let quality = parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0);
+        let format = FORMATS.into_iter().find(|format| format.2.split(';').next() == Some(&name));
+        best = format.filter(|_| quality > best.0).map_or(best, |format| (quality, format));
+    }
+    best.1
+}
+
+/// Appends rows as JSON objects with commas between them.
+pub fn write_items(rows: &Rows, names: &TypeNames, out: &mut Vec<u8>) {
+    let start = out.len();
+    rows.write_json_lines(names, out);
+    // JSON escapes line breaks within text.
+    out[start..].iter_mut().filter(|byte| **byte == b'\n').for_each(|byte| *byte = b',');
+    out.truncate(start.max(out.len().saturating_sub(1)));
+}
+
+/// Runs work that takes milliseconds on another thread, so that asks do not wait for it.
+pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| Error::new(Kind::Failed, format!("{error}: a bug of Ringhold")))
+}
