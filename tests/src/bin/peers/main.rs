@@ -66,7 +66,7 @@ async fn tell(Deposits { address, data_dir, first_key, actors, batch }: Deposits
     while let Some(line) = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await? {
         let seconds: f64 = line?.parse()?;
         let (started, mut told) = (Instant::now(), 0);
-        while started.elapsed().as_secs_f64() < seconds {
+        while told == 0 || started.elapsed().as_secs_f64() < seconds {
             for &(key, cents) in &rows {
                 client.tell(key, account::Message::Deposit { cents }).await?;
             }

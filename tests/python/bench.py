@@ -1,0 +1,131 @@
+#!/usr/bin/env python3
+"""Measures the Python package and `ringhold http` beside the Rust client, Redis, Ray and a bare hyper server.
+
+It needs the package `ringhold` and NumPy. A peer that is missing is skipped. See docs/measurements.md.
+"""
+
+import argparse
+import json
+import os
+import platform
+import shutil
+import sys
+from pathlib import Path
+
+import peers
+import sides
+import web
+from sides import Accounts
+from turns import Comparison, Failed, compare
+
+import ringhold
+
+
+def tell(cluster, options):
+    """Batches of {rows:,} deposits, with keys and cents as NumPy arrays, until `flush` returns. The Rust client
+    tells the same rows to the same accounts, one by one from a vector, in a process of its own."""
+    for count in 1, options.rows:
+        accounts = Accounts(cluster, count)
+        ours, rust = sides.tell_many(accounts, options.rows), sides.rust_tells(accounts, options.rows, options.peers)
+        yield compare(f"tells to {count:,} actors" if count > 1 else "tells to one actor", 0.9, options, ours, rust)
+
+
+def ask_many(cluster, options):
+    """Batches of {rows:,} deposits to 10,000 accounts, until the balances are an array. Redis gets INCRBY for as many
+    keys, in pipelines without a transaction, with hiredis, and without TLS or persistence."""
+    ours = sides.ask_many(Accounts(cluster, 10_000), options.rows)
+    yield compare("asks in batches", 20, options, ours, peers.redis_pipelines(options.redis_server, 10_000))
+
+
+def aio(cluster, options):
+    """1,000 tasks on asyncio's own loop await one deposit after the other, each for an account of its own. Redis gets
+    INCRBY through `redis.asyncio`."""
+    ours = sides.aio_asks(Accounts(cluster, 1_000))
+    yield compare("asks of 1,000 tasks", 2, options, ours, peers.redis_asyncio(options.redis_server, 1_000))
+
+
+def ask(cluster, options):
+    """One deposit at a time into one account. Ray's is `ray.get(account.deposit.remote(1))`, in a network namespace
+    of its own, without dashboard and usage statistics."""
+    yield compare(
+        "one ask at a time", 10, options, sides.ask(Accounts(cluster, 1)), peers.ray_calls(options.ray_python)
+    )
+
+
+def http(cluster, options):
+    """One thread of wrk posts deposits for 1,000 accounts on 64 connections; failed requests do not count. The bare
+    server reads the same body and returns the same headers and as many bytes. Each server has one thread."""
+    name, budget, accounts = "asks over HTTP", 0.5, Accounts(cluster, 1_000)
+    if not shutil.which("wrk"):
+        yield Comparison(name, budget, skipped="there is no `wrk`: install it")
+        return
+    with web.ringhold_http(accounts, options.binary) as address:
+        bare = web.bare_hyper(web.post(address, accounts.first), accounts, options.peers)
+        yield compare(name, budget, options, web.asks(address, accounts), bare)
+
+
+SECTIONS = {section.__name__: section for section in (tell, ask_many, aio, ask, http)}
+
+
+def parse_options():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("built", type=Path, help="the folder with the programs `ringhold` and `peers`: target/release")
+    parser.add_argument("--only", action="append", choices=SECTIONS, help="run this section; may be repeated")
+    parser.add_argument("--quick", action="store_true", help="only show that it works: the figures are no measurement")
+    parser.add_argument("--json", action="store_true", help="print one JSON object as the last line")
+    parser.add_argument("--redis-server", default="redis-server", metavar="PROGRAM")
+    parser.add_argument(
+        "--ray-python", metavar="PYTHON", help="an interpreter that has Ray; without it, Ray is skipped"
+    )
+    options = parser.parse_args()
+    options.binary, options.peers = options.built.resolve() / "ringhold", options.built.resolve() / "peers"
+    for program in options.binary, options.peers:
+        if not program.is_file():
+            parser.error(f"there is no {program}: build it as docs/measurements.md says")
+    options.warm_up = not options.quick
+    options.turns, options.seconds, options.rows = (1, 0.05, 10_000) if options.quick else (9, 1, 1_000_000)
+    return options
+
+
+def report(summary):
+    def spread(figure, form):
+        return "{median:{form}} ({min:{form}} to {max:{form}})".format(**figure, form=form)
+
+    print(f"  {summary['name']}, a second")
+    for side, rates in summary["messages_per_s"].items():
+        print(f"    {side:<52} {spread(rates, ',.0f')}")
+    if summary["skipped"]:
+        print(f"    skipped: {summary['skipped']}")
+    else:
+        verdict = "met" if summary["met"] else "missed"
+        print(f"    {'ratio':<52} {spread(summary['ratio'], '.2f')}; budget {summary['budget']}: {verdict}")
+
+
+def main():
+    options = parse_options()
+    sys.stdout.reconfigure(line_buffering=True)
+    method = {
+        "all": f"Python {platform.python_version()} on {os.cpu_count()} cores, over loopback. "
+        "Each section has a new node with the default settings. "
+        f"Medians and ranges of alternating turns, {options.turns} for each side and of at least {options.seconds} s, "
+        + ("which are no measurement. " if options.quick else "after one that is not counted. ")
+        + "A ratio is to the fastest peer, turn by turn. All balances are checked afterwards."
+    }
+    print(method["all"])
+    summaries = []
+    for name in options.only or SECTIONS:
+        method[name] = " ".join(SECTIONS[name].__doc__.format(rows=options.rows).split())
+        print(f"\n{name}: {method[name]}")
+        with ringhold.start(binary=options.binary) as cluster:
+            for comparison in SECTIONS[name](cluster, options):
+                summaries.append({"section": name, **comparison.summary()})
+                report(summaries[-1])
+    if options.json:
+        print(json.dumps({"quick": options.quick, "method": method, "comparisons": summaries}))
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except Failed as error:
+        sys.exit(f"error: {error}")
