@@ -7,15 +7,19 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyo3::prelude::*;
-use ringhold_client::client::{Client, Error, Options};
+use ringhold_client::client::{Client, Error, Options, Snapshot};
 use ringhold_kernels::json::TypeNames;
 use ringhold_kernels::schema::Schema;
 use ringhold_wire::wire::{ActorType, Request, Response, TypeLayout};
 use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::call::Call;
 use crate::errors;
 use crate::process::Process;
+
+/// How long closing waits for the nodes to take note, once they have all tells.
+const GOODBYE: Duration = Duration::from_millis(500);
 
 pub struct Session {
     pub options: Options,
@@ -23,6 +27,8 @@ pub struct Session {
     /// client, which keeps its messages in order.
     clients: Mutex<Vec<Client>>,
     types: Mutex<Vec<Learned>>,
+    /// They are closed before the clients. Otherwise nodes would keep them for a minute.
+    pub snapshots: Mutex<Vec<Weak<Snapshot>>>,
     is_closed: AtomicBool,
     pub process: &'static Process,
 }
@@ -40,7 +46,7 @@ pub struct Learned {
 #[derive(Default)]
 pub struct Sessions {
     open: Vec<Weak<Session>>,
-    closing: Vec<JoinHandle<()>>,
+    flushing: Vec<JoinHandle<()>>,
     /// The failures of those that were dropped without being closed.
     failures: Vec<String>,
 }
@@ -50,8 +56,8 @@ impl Session {
     /// messages or refuses them, and never misreads them.
     pub async fn open(process: &'static Process, options: Options) -> Result<Arc<Session>, Error> {
         let types = actor_types(&Client::connect(options.clone()).await?, options.ask_deadline).await?;
-        let (clients, is_closed) = Default::default();
-        let session = Arc::new(Session { options, clients, types: Mutex::default(), is_closed, process });
+        let (clients, snapshots, is_closed) = Default::default();
+        let session = Arc::new(Session { options, clients, types: Mutex::default(), snapshots, is_closed, process });
         session.add(types).await?;
         let mut sessions = process.sessions.lock();
         sessions.open.retain(|open| open.strong_count() > 0);
@@ -103,30 +109,51 @@ impl Session {
     pub async fn close(&self) -> Result<(), Error> {
         self.is_closed.store(true, Relaxed);
         let clients = self.clients.lock().clone();
-        let closed = close(clients).await;
+        // A closing client does not wait for a node that restarts, so flush first.
+        let flushed = flush(&clients, self.options.ask_deadline).await;
+        let snapshots = std::mem::take(&mut *self.snapshots.lock());
+        let releases = snapshots.iter().filter_map(Weak::upgrade).map(|snapshot| Snapshot::clone(&snapshot).close());
+        let releases: Vec<_> = releases.map(|release| self.process.runtime.spawn(release)).collect();
+        let until = Instant::now() + GOODBYE;
+        for release in releases {
+            let _ = timeout_at(until, release).await;
+        }
+        let mut closed = Ok(());
+        for client in clients {
+            // Only asks can still be under way, which a caller has given up or is about to lose.
+            closed = closed.and(timeout(GOODBYE, client.close()).await.unwrap_or(Ok(())));
+        }
         self.clients.lock().clear();
-        closed
+        closed.and(flushed)
     }
 }
 
+/// Delivers what was told. The clients close when their last clones are dropped, which a table may still have.
 impl Drop for Session {
     fn drop(&mut self) {
-        let (clients, process) = (std::mem::take(self.clients.get_mut()), self.process);
-        let closing = process.runtime.spawn(async move {
-            if let Err(error) = close(clients).await {
+        let (clients, process, limit) =
+            (std::mem::take(self.clients.get_mut()), self.process, self.options.ask_deadline);
+        let flushing = process.runtime.spawn(async move {
+            if let Err(error) = flush(&clients, limit).await {
                 process.sessions.lock().failures.push(error.to_string());
             }
         });
         let mut sessions = process.sessions.lock();
-        sessions.closing.retain(|closing| !closing.is_finished());
-        sessions.closing.push(closing);
+        sessions.flushing.retain(|flushing| !flushing.is_finished());
+        sessions.flushing.push(flushing);
     }
 }
 
-async fn close(clients: Vec<Client>) -> Result<(), Error> {
+async fn flush(clients: &[Client], limit: Duration) -> Result<(), Error> {
     let mut result = Ok(());
     for client in clients {
-        result = result.and(client.close().await);
+        let late = |waited| Error::Timeout { doing: "confirmation of the last messages, which may be lost", waited };
+        result = result.and(match timeout(limit, client.flush()).await {
+            // Its text promises that they are still sent.
+            Ok(Err(Error::Stuck { waited, .. })) => Err(late(waited)),
+            Ok(flushed) => flushed,
+            Err(_) => Err(late(limit)),
+        });
     }
     result
 }
@@ -152,9 +179,9 @@ pub fn close_all() -> Option<Call> {
         for session in open.iter().filter_map(Weak::upgrade) {
             failures.extend(session.close().await.err().map(|error| error.to_string()));
         }
-        let closing = std::mem::take(&mut process.sessions.lock().closing);
-        for closing in closing {
-            failures.extend(closing.await.err().map(|error| error.to_string()));
+        let dropped = std::mem::take(&mut process.sessions.lock().flushing);
+        for flushing in dropped {
+            failures.extend(flushing.await.err().map(|error| error.to_string()));
         }
         failures.append(&mut process.sessions.lock().failures);
         failures
