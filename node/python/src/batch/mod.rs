@@ -1,0 +1,296 @@
+//! Batches: one message for each row of some columns.
+//!
+//! A [`Batch`] is checked as a whole before its first message is sent. Arrays are then read again, straight into the client's frames.
+
+mod array;
+mod arrow;
+mod buffer;
+mod replies;
+mod source;
+mod target;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use pyo3::IntoPyObjectExt;
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+use ringhold_client::client::{BatchError, Messages};
+use ringhold_kernels::id::{ActorId, Key, TypeId};
+use ringhold_kernels::schema::{Field, Schema, Type, Variant};
+use tokio::task::yield_now;
+
+use crate::call::Call;
+use crate::client::ActorType;
+use crate::{errors, values};
+use replies::{Collector, Memory};
+use source::{Input, ROWS_AT_ONCE, Source};
+use target::{Flaw, Target};
+
+pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add_class::<Batch>()?;
+    module.add_class::<Memory>()?;
+    module.add_class::<replies::Answers>()?;
+    module.add_function(wrap_pyfunction!(field_names, module)?)?;
+    module.add_function(wrap_pyfunction!(hash_column, module)?)
+}
+
+#[pyclass(frozen, module = "ringhold._native")]
+pub struct Batch {
+    actors: Py<ActorType>,
+    rows: Arc<Rows>,
+}
+
+struct Rows {
+    schema: Arc<Schema>,
+    type_id: TypeId,
+    count: usize,
+    keys: Keys,
+    /// The message with the fields that are the same in all rows, and zeros for the others.
+    template: Vec<u8>,
+    /// The others, by their offsets.
+    columns: Vec<(usize, Source)>,
+    /// A value that was valid when it was checked was not when it was sent.
+    has_changed: AtomicBool,
+}
+
+enum Keys {
+    One(Key),
+    Each(Source),
+}
+
+#[derive(FromPyObject)]
+enum KeysInput<'py> {
+    Each(Input<'py>),
+    One(Bound<'py, PyAny>),
+}
+
+/// A value that is not of its type: the index of its source, its row, and why.
+struct Invalid(usize, usize, Box<Flaw>);
+
+#[pymethods]
+impl Batch {
+    /// `fields` has all fields. Those that are not among `columns` are the same for all rows.
+    #[new]
+    fn new(
+        actors: Bound<'_, ActorType>,
+        keys: KeysInput<'_>,
+        message: &Bound<'_, PyAny>,
+        fields: &Bound<'_, PyDict>,
+        columns: Vec<(String, Input<'_>)>,
+    ) -> PyResult<Batch> {
+        let (py, schema, names) = (actors.py(), actors.get().schema().clone(), actors.get().names());
+        let variant = message.extract().ok().and_then(|name| variant(&schema.message, name));
+        let (fields, mut inputs) = (fields.copy()?, Vec::new());
+        for (name, input) in &columns {
+            // A single message checks the names and the other fields. In it, a column's field is zeros.
+            if let Some(field) = variant.and_then(|(_, variant)| field(variant, name))
+                && !is_value(input, &field.ty, actors.get())
+            {
+                fields.set_item(name, values::read(py, &field.ty, &vec![0; field.ty.size()], names)?)?;
+                inputs.push((field, input));
+            }
+        }
+        let template = values::message(&schema.message, message, &fields, names)?;
+        let keys = match keys {
+            KeysInput::One(key) => Keys::One(values::key(&key)?),
+            KeysInput::Each(keys) => Keys::Each(key_source(&keys, Target::Key, "a key", values::key)?),
+        };
+        let columns = inputs.into_iter().map(|(Field { name, offset, ty }, input)| {
+            let path = format!("{message}.{name}");
+            let convert = |value: &Bound<'_, PyAny>, out: &mut [u8]| values::write(ty, value, names, &path, out);
+            Ok((*offset as usize, Source::new(input, (path.clone(), ty.name()), (Target::of(ty), ty.size()), convert)?))
+        });
+        let (columns, type_id) = (columns.collect::<PyResult<_>>()?, schema.type_id());
+        let mut rows = Rows { schema, type_id, count: 1, keys, template, columns, has_changed: AtomicBool::new(false) };
+        rows.count = rows.common_length(py)?;
+        Ok(Batch { actors: actors.unbind(), rows: Arc::new(rows) })
+    }
+
+    fn tell(&self) -> PyResult<Call> {
+        let (client, rows, same) = (self.actors.get().client()?, self.rows.clone(), self.rows.clone());
+        let work = async move {
+            rows.check().await?;
+            Ok(client.tell_many(&*rows).await)
+        };
+        Ok(Call::new(work, move |py, told| {
+            same.outcome(py, told)?.map_err(|error| unsent(py, &error))?;
+            Ok(py.None())
+        }))
+    }
+
+    /// Returns a call that returns [`replies::Answers`].
+    fn ask(&self) -> PyResult<Call> {
+        let (actors, rows, same) = (self.actors.get(), self.rows.clone(), self.rows.clone());
+        let (client, limit, names) = (actors.client()?, actors.ask_deadline(), actors.names().clone());
+        let work = async move {
+            rows.check().await?;
+            let mut answers = Collector::new(rows.schema.clone(), rows.count);
+            let asked =
+                client.ask_many(&*rows, limit, |row, answer| answers.push(row, answer, || rows.name(row))).await;
+            Ok((answers, asked.err()))
+        };
+        Ok(Call::new(work, move |py, asked| match same.outcome(py, asked)? {
+            (_, Some(error)) if error.sent == 0 => Err(unsent(py, &error)),
+            (answers, error) => answers.finish(py, names, error)?.into_py_any(py),
+        }))
+    }
+}
+
+impl Rows {
+    fn sources(&self) -> impl Iterator<Item = &Source> {
+        let keys = match &self.keys {
+            Keys::One(_) => None,
+            Keys::Each(keys) => Some(keys),
+        };
+        keys.into_iter().chain(self.columns.iter().map(|(_, source)| source))
+    }
+
+    fn common_length(&self, py: Python<'_>) -> PyResult<usize> {
+        let Some(first) = self.sources().next() else { return Ok(1) };
+        let Some(other) = self.sources().find(|source| source.rows != first.rows) else { return Ok(first.rows) };
+        let text = format!(
+            "`{}` has {} rows and `{}` has {}: give each field one value for all rows, or one for each",
+            other.path, other.rows, first.path, first.rows
+        );
+        Err(errors::message_error(py, text, &other.path, None, &format!("{} rows", first.rows)))
+    }
+
+    async fn check(&self) -> Result<(), Invalid> {
+        for (index, source) in self.sources().enumerate().filter(|(_, source)| !source.is_checked()) {
+            let mut out = vec![0; source.size];
+            for first in (0..self.count).step_by(ROWS_AT_ONCE) {
+                for row in first..self.count.min(first + ROWS_AT_ONCE) {
+                    source.write(row, &mut out).map_err(|flaw| Invalid(index, row, flaw))?;
+                }
+                yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns what sending has returned, unless a value was invalid.
+    fn outcome<T>(&self, py: Python<'_>, sent: Result<T, Invalid>) -> PyResult<T> {
+        match sent {
+            Err(Invalid(index, row, flaw)) => Err(self.sources().nth(index).expect("it was checked").error(py, row, *flaw)),
+            Ok(_) if self.has_changed.load(Relaxed) => Err(errors::error(
+                py,
+                "an array was changed while its batch was sent, and values that had become invalid were sent as zeros: \
+                 leave arrays alone until the call returns, or pass copies"
+                    .into(),
+            )),
+            Ok(sent) => Ok(sent),
+        }
+    }
+
+    #[inline(always)]
+    fn write_checked(&self, source: &Source, row: usize, out: &mut [u8]) {
+        if source.write(row, out).is_err() {
+            out.fill(0);
+            self.has_changed.store(true, Relaxed);
+        }
+    }
+}
+
+impl Messages for Rows {
+    fn rows(&self) -> usize {
+        self.count
+    }
+
+    #[inline(always)]
+    fn to(&self, row: usize) -> (ActorId, usize) {
+        let key = match &self.keys {
+            Keys::One(key) => *key,
+            Keys::Each(keys) => {
+                let mut key = [0; 8];
+                self.write_checked(keys, row, &mut key);
+                Key(u64::from_le_bytes(key))
+            }
+        };
+        (ActorId::new(self.type_id, key), self.template.len())
+    }
+
+    #[inline(always)]
+    fn write(&self, row: usize, payload: &mut [u8]) {
+        payload.copy_from_slice(&self.template);
+        for (offset, source) in &self.columns {
+            self.write_checked(source, row, &mut payload[*offset..][..source.size]);
+        }
+    }
+
+    fn name(&self, row: usize) -> String {
+        format!("`{}` {}", self.schema.name, self.to(row).0.key)
+    }
+}
+
+/// Returns the names of a message's fields; none if there is no such message.
+#[pyfunction]
+fn field_names(actors: &ActorType, message: &str) -> Vec<String> {
+    let fields = variant(&actors.schema().message, message).into_iter().flat_map(|(_, variant)| &variant.fields);
+    fields.map(|field| field.name.clone()).collect()
+}
+
+/// Returns the hash of each text, as `u64`s.
+#[pyfunction]
+fn hash_column(py: Python<'_>, texts: Input<'_>) -> PyResult<Memory> {
+    const EXPECTED: &str = "a str";
+    let texts = key_source(&texts, Target::Hash, EXPECTED, |text| match text.extract() {
+        Ok(text) => Ok(Key::hashed(text)),
+        Err(_) => Err(errors::message_error(py, format!("expected {EXPECTED}, found {text:?}"), "", None, EXPECTED)),
+    })?;
+    let mut keys = vec![0; texts.rows * 8];
+    let mut each = keys.chunks_mut(8).enumerate();
+    py.detach(|| each.try_for_each(|(row, key)| texts.write(row, key).map_err(|flaw| (row, flaw))))
+        .map_err(|(row, flaw)| texts.error(py, row, *flaw))?;
+    Ok(Memory(keys))
+}
+
+fn key_source(
+    input: &Input<'_>,
+    target: Target,
+    expected: &str,
+    key: impl Fn(&Bound<'_, PyAny>) -> PyResult<Key>,
+) -> PyResult<Source> {
+    Source::new(input, ("keys".into(), expected.into()), (Some(target), 8), |value, out| {
+        key(value).map(|key| out.copy_from_slice(&key.0.to_le_bytes()))
+    })
+}
+
+/// Returns whether a list or an array is one value of this type, and so not a column of them.
+fn is_value(input: &Input<'_>, ty: &Type, actors: &ActorType) -> bool {
+    // No value has more items than bytes. This also keeps a long list from being printed for an error.
+    let is_short = input.may_be_value && input.array.len().is_ok_and(|len| len <= ty.size());
+    // NumPy converts some arrays of one item to a number.
+    let is_sequence = |ty: &Type| matches!(ty, Type::Array(..) | Type::Struct(_));
+    let has_items = match ty {
+        Type::Enum(variants) => variants.optional().is_some_and(|some| is_sequence(&some.ty)),
+        _ => is_sequence(ty),
+    };
+    is_short && has_items && values::write(ty, &input.array, actors.names(), "", &mut vec![0; ty.size()]).is_ok()
+}
+
+/// Returns the exception for a batch that ended early. Its attribute `sent` is the number of rows that were sent.
+fn unsent(py: Python<'_>, BatchError { sent, error }: &BatchError) -> PyErr {
+    let error = errors::of_client(py, error);
+    let noted = error.add_note(py, format!("The first {sent} rows were sent, and the others were not."));
+    noted.and_then(|()| error.value(py).setattr("sent", sent)).err().unwrap_or(error)
+}
+
+fn variants(ty: &Type) -> &[Variant] {
+    match ty {
+        Type::Enum(messages) => &messages.variants,
+        _ => &[],
+    }
+}
+
+/// Returns a variant with its tag.
+fn variant<'a>(ty: &'a Type, name: &str) -> Option<(usize, &'a Variant)> {
+    variants(ty).iter().enumerate().find(|(_, variant)| variant.name == name)
+}
+
+/// Finds a field by its name, which may have an underscore after it, as in `from_`.
+fn field<'a>(variant: &'a Variant, name: &str) -> Option<&'a Field> {
+    let named = |name| variant.fields.iter().find(|field| field.name == name);
+    named(name).or_else(|| named(name.strip_suffix('_')?))
+}

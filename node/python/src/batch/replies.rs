@@ -1,0 +1,201 @@
+//! The answers to a batch of asks, kept so that NumPy can view them in place.
+
+use std::ffi::c_int;
+use std::sync::Arc;
+
+use pyo3::exceptions::PyIndexError;
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+use pyo3::{IntoPyObjectExt, ffi};
+use ringhold_client::client::{AskError, BatchError};
+use ringhold_kernels::json::TypeNames;
+use ringhold_kernels::schema::{Field, Schema, Type};
+use ringhold_kernels::suggest;
+
+use crate::{errors, values};
+
+/// The tag of a row without a reply.
+const FAILED: i32 = -1;
+
+/// Collects answers, in the order of their rows.
+pub struct Collector {
+    schema: Arc<Schema>,
+    rows: usize,
+    /// An `i32` for each row so far.
+    tags: Vec<u8>,
+    /// For each variant a reply in every row, which is zeros in rows of other variants. It is empty until one has come.
+    variants: Vec<Vec<u8>>,
+    errors: Vec<(usize, AskError)>,
+}
+
+/// All answers of a batch.
+#[pyclass(frozen, module = "ringhold._native")]
+pub struct Answers {
+    schema: Arc<Schema>,
+    names: Arc<TypeNames>,
+    /// The variant of each row as an `i32`, or -1.
+    #[pyo3(get)]
+    tags: Py<Memory>,
+    variants: Vec<Py<Memory>>,
+    errors: Vec<(usize, AskError)>,
+    /// Why the last rows were not sent.
+    unsent: Option<BatchError>,
+}
+
+/// Bytes that Python can read through the buffer protocol.
+#[pyclass(frozen, module = "ringhold._native")]
+pub struct Memory(pub Vec<u8>);
+
+impl Collector {
+    pub fn new(schema: Arc<Schema>, rows: usize) -> Collector {
+        let variants = vec![Vec::new(); super::variants(&schema.reply).len()];
+        Collector { schema, rows, tags: Vec::with_capacity(rows * 4), variants, errors: Vec::new() }
+    }
+
+    pub fn push(&mut self, row: usize, answer: Result<&[u8], AskError>, actor: impl FnOnce() -> String) {
+        let (ty, size) = (&self.schema.reply, self.schema.reply.size());
+        let valid = answer.and_then(|reply| match ty.accepts(reply) {
+            true => Ok(&reply[..size]),
+            false => Err(AskError::Reply { actor: actor(), bytes: reply.len() }),
+        });
+        let tag = match valid {
+            Ok(reply) => {
+                let tag = tag_at(reply, 0);
+                let replies = &mut self.variants[tag as usize];
+                if replies.is_empty() {
+                    *replies = vec![0; self.rows * size];
+                }
+                replies[row * size..][..size].copy_from_slice(reply);
+                tag
+            }
+            Err(error) => {
+                self.errors.push((row, error));
+                FAILED
+            }
+        };
+        self.tags.extend_from_slice(&tag.to_le_bytes());
+    }
+
+    pub fn finish(mut self, py: Python<'_>, names: Arc<TypeNames>, unsent: Option<BatchError>) -> PyResult<Answers> {
+        self.tags.resize(self.rows * 4, FAILED as u8);
+        let variants = self.variants.into_iter().map(|bytes| Py::new(py, Memory(bytes))).collect::<PyResult<_>>()?;
+        let tags = Py::new(py, Memory(self.tags))?;
+        Ok(Answers { schema: self.schema, names, tags, variants, errors: self.errors, unsent })
+    }
+}
+
+#[pymethods]
+impl Answers {
+    fn __len__(&self) -> usize {
+        self.tags.get().0.len() / 4
+    }
+
+    /// The names of the reply's variants.
+    #[getter]
+    fn kinds(&self) -> Vec<&str> {
+        super::variants(&self.schema.reply).iter().map(|variant| &*variant.name).collect()
+    }
+
+    /// Returns the reply of a row, or raises its error.
+    fn reply(&self, py: Python<'_>, row: usize) -> PyResult<Py<PyAny>> {
+        if row >= self.__len__() {
+            return Err(PyIndexError::new_err(format!("there is no row {row}")));
+        }
+        let size = self.schema.reply.size();
+        match (tag_at(&self.tags.get().0, row), self.errors.binary_search_by_key(&row, |(row, _)| *row)) {
+            (_, Ok(index)) => Err(errors::of_ask(py, &self.errors[index].1)),
+            (FAILED, _) => Err(errors::of_client(py, &self.unsent.as_ref().expect("the row was not sent").error)),
+            (tag, _) => {
+                let reply = &self.variants[tag as usize].get().0[row * size..][..size];
+                values::read(py, &self.schema.reply, reply, &self.names)
+            }
+        }
+    }
+
+    /// Returns the exception of each row without a reply.
+    fn errors<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
+        let errors = PyDict::new(py);
+        for (row, error) in &self.errors {
+            errors.set_item(row, errors::of_ask(py, error).into_value(py))?;
+        }
+        if let Some(BatchError { sent, error }) = &self.unsent {
+            let error = errors::of_client(py, error).into_value(py);
+            (*sent..self.__len__()).try_for_each(|row| errors.set_item(row, &error))?;
+        }
+        Ok(errors)
+    }
+
+    /// Returns the memory of a variant, which is empty if no row has it, and its NumPy dtype.
+    fn variant<'py>(&self, py: Python<'py>, kind: &str) -> PyResult<(Py<Memory>, Bound<'py, PyAny>)> {
+        let (tag, variant) = super::variant(&self.schema.reply, kind).ok_or_else(|| {
+            let text = format!("`{}` has no reply `{kind}`; {}", self.schema.name, suggest::hint(kind, self.kinds()));
+            errors::message_error(py, text, "", None, &self.schema.reply.name())
+        })?;
+        Ok((self.variants[tag].clone_ref(py), fields_dtype(py, &variant.fields, self.schema.reply.size())?))
+    }
+}
+
+#[pymethods]
+impl Memory {
+    fn __len__(&self) -> usize {
+        self.0.len()
+    }
+
+    unsafe fn __getbuffer__(this: Bound<'_, Self>, view: *mut ffi::Py_buffer, flags: c_int) -> PyResult<()> {
+        let bytes = &this.get().0;
+        let (at, len) = (bytes.as_ptr().cast_mut().cast(), bytes.len() as isize);
+        // SAFETY: the view is read-only and keeps this object, whose bytes never change.
+        match unsafe { ffi::PyBuffer_FillInfo(view, this.as_ptr(), at, len, 1, flags) } {
+            0 => Ok(()),
+            _ => Err(PyErr::fetch(this.py())),
+        }
+    }
+}
+
+fn tag_at(tags: &[u8], index: usize) -> i32 {
+    i32::from_le_bytes(*tags[index * 4..].first_chunk().expect("a tag has four bytes"))
+}
+
+/// Describes a type as `numpy.dtype` takes it.
+fn dtype<'py>(py: Python<'py>, ty: &Type) -> PyResult<Bound<'py, PyAny>> {
+    let code = |letter| format!("{letter}{}", ty.size()).into_bound_py_any(py);
+    let part = |name, offset, ty| Ok((name, offset, dtype(py, ty)?));
+    match ty {
+        Type::Bool => code("b"),
+        Type::U8 | Type::U16 | Type::U32 | Type::U64 => code("<u"),
+        Type::I8 | Type::I16 | Type::I32 | Type::I64 => code("<i"),
+        Type::F32 | Type::F64 => code("<f"),
+        Type::ActorId => record(py, [part("key", 0, &Type::U64), part("type", 8, &Type::U64)], ty.size()),
+        Type::Array(item, len) => (dtype(py, item)?, (len,)).into_bound_py_any(py),
+        Type::Struct(text) if text.text_bytes().is_some() => code("S"),
+        Type::Struct(fields) => fields_dtype(py, &fields.fields, ty.size()),
+        Type::Enum(variants) => match variants.optional() {
+            Some(some) => record(py, [part("some", 0, &Type::Bool), part("value", some.offset, &some.ty)], ty.size()),
+            None => {
+                let with_fields = variants.variants.iter().filter(|variant| !variant.fields.is_empty());
+                let each =
+                    with_fields.map(|variant| Ok((&*variant.name, 0, fields_dtype(py, &variant.fields, ty.size())?)));
+                record(py, [part("kind", 0, &Type::U32)].into_iter().chain(each), ty.size())
+            }
+        },
+    }
+}
+
+fn fields_dtype<'py>(py: Python<'py>, fields: &[Field], size: usize) -> PyResult<Bound<'py, PyAny>> {
+    record(py, fields.iter().map(|field| Ok((&*field.name, field.offset, dtype(py, &field.ty)?))), size)
+}
+
+/// Describes a structured dtype by the name, offset and dtype of each part.
+fn record<'a, 'py>(
+    py: Python<'py>,
+    parts: impl IntoIterator<Item = PyResult<(&'a str, u32, Bound<'py, PyAny>)>>,
+    size: usize,
+) -> PyResult<Bound<'py, PyAny>> {
+    let (names, offsets, formats): (Vec<_>, Vec<_>, Vec<_>) = parts.into_iter().collect::<PyResult<_>>()?;
+    let record = PyDict::new(py);
+    record.set_item("names", names)?;
+    record.set_item("offsets", offsets)?;
+    record.set_item("formats", formats)?;
+    record.set_item("itemsize", size)?;
+    Ok(record.into_any())
+}

@@ -1,0 +1,100 @@
+//! Where the values of a field, or the keys, come from.
+
+use pyo3::prelude::*;
+use pyo3::types::PyList;
+use ringhold_kernels::json;
+
+use super::array::Column;
+use super::target::{Flaw, Target};
+use super::{arrow, buffer};
+use crate::errors;
+
+/// So many rows are converted or checked between two looks for signals.
+pub const ROWS_AT_ONCE: usize = 1 << 16;
+
+/// A `Column` of `ringhold/_batch.py`.
+#[derive(FromPyObject)]
+pub struct Input<'py> {
+    pub array: Bound<'py, PyAny>,
+    to_list: Bound<'py, PyAny>,
+    pub may_be_value: bool,
+}
+
+/// A value of `size` bytes for each row.
+pub struct Source {
+    /// What errors call it.
+    pub path: String,
+    expected: String,
+    pub size: usize,
+    pub rows: usize,
+    values: Values,
+}
+
+enum Values {
+    InPlace(Column, Target),
+    Converted(Vec<u8>),
+}
+
+impl Source {
+    /// Reads the input in place if it is an array and there is a `target`. Otherwise `convert` checks and writes each of its values.
+    pub fn new(
+        input: &Input<'_>,
+        (path, expected): (String, String),
+        (target, size): (Option<Target>, usize),
+        convert: impl Fn(&Bound<'_, PyAny>, &mut [u8]) -> PyResult<()>,
+    ) -> PyResult<Source> {
+        if let Some(target) = target
+            && let Some(column) = input.column()?
+        {
+            return Ok(Source { path, expected, size, rows: column.rows(), values: Values::InPlace(column, target) });
+        }
+        let (py, list) = (input.array.py(), input.to_list.call0()?.cast_into::<PyList>()?);
+        let rows = list.len();
+        let mut bytes = vec![0; rows * size];
+        for (row, value) in list.iter().take(rows).enumerate() {
+            convert(&value, &mut bytes[row * size..][..size]).map_err(|error| in_row(py, error, &path, row))?;
+            if row % ROWS_AT_ONCE == 0 {
+                py.check_signals()?;
+            }
+        }
+        Ok(Source { path, expected, size, rows, values: Values::Converted(bytes) })
+    }
+
+    /// Returns whether [`Source::write`] is known to succeed for every row.
+    pub fn is_checked(&self) -> bool {
+        match &self.values {
+            Values::InPlace(column, target) => column.item().is_some_and(|item| target.takes_all(item)),
+            Values::Converted(_) => true,
+        }
+    }
+
+    /// Writes the value of a row to `out` as [`Target::write`] does.
+    #[inline(always)]
+    pub fn write(&self, row: usize, out: &mut [u8]) -> Result<(), Box<Flaw>> {
+        match &self.values {
+            Values::InPlace(column, target) => return target.write(column.get(row), out),
+            Values::Converted(bytes) => out.copy_from_slice(&bytes[row * self.size..][..self.size]),
+        }
+        Ok(())
+    }
+
+    pub fn error(&self, py: Python<'_>, row: usize, flaw: Flaw) -> PyErr {
+        let path = flaw.within.iter().fold(self.path.clone(), |path, index| format!("{path}[{index}]"));
+        let error = json::Error { path, expected: self.expected.clone(), found: flaw.found, hint: flaw.hint };
+        errors::message_error(py, format!("row {row}: {error}"), &error.path, Some(row), &error.expected)
+    }
+}
+
+impl Input<'_> {
+    fn column(&self) -> PyResult<Option<Column>> {
+        buffer::column(&self.array)?.map_or_else(|| arrow::column(&self.array), |column| Ok(Some(column)))
+    }
+}
+
+/// Adds the row to a `MessageError`, and the path if it has none.
+fn in_row(py: Python<'_>, error: PyErr, outer: &str, row: usize) -> PyErr {
+    let part = |name| error.value(py).getattr(name).and_then(|part| part.extract::<String>());
+    let (Ok(path), Ok(expected)) = (part("path"), part("expected")) else { return error };
+    let path = if path.is_empty() { outer } else { &path };
+    errors::message_error(py, format!("row {row}: {}", error.value(py)), path, Some(row), &expected)
+}

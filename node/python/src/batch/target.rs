@@ -1,0 +1,205 @@
+//! Checks the values of arrays, and writes them in the layout of a field or a key.
+
+use ringhold_kernels::id::fnv1a;
+use ringhold_kernels::plain::Plain;
+use ringhold_kernels::schema::Type;
+
+use super::array::{Cell, Item, Text};
+
+/// A type that the values of an array can be written as.
+pub enum Target {
+    Bool,
+    Int {
+        item: Item,
+        min: i128,
+        max: i128,
+    },
+    F32,
+    F64,
+    Text,
+    Option {
+        offset: usize,
+        size: usize,
+        some: Box<Target>,
+    },
+    Array {
+        len: usize,
+        size: usize,
+        item: Box<Target>,
+    },
+    /// A number or a name.
+    Key,
+    /// The key that is the hash of a text.
+    Hash,
+}
+
+/// Why a value is not one of its target.
+pub struct Flaw {
+    /// The indices of the array item that has it.
+    pub within: Vec<usize>,
+    pub found: String,
+    pub hint: Option<String>,
+}
+
+type Written = Result<(), Box<Flaw>>;
+
+/// From here on, a float may be the rounded form of another integer.
+const EXACT_FLOAT_END: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
+
+impl Target {
+    /// Returns `None` for a type that arrays cannot express.
+    pub fn of(ty: &Type) -> Option<Target> {
+        let bits = 8 * ty.size();
+        let unsigned = |item| Target::Int { item, min: 0, max: (1 << bits) - 1 };
+        let signed = |item| Target::Int { item, min: -(1 << (bits - 1)), max: (1 << (bits - 1)) - 1 };
+        Some(match ty {
+            Type::Bool => Target::Bool,
+            Type::U8 => unsigned(Item::U8),
+            Type::U16 => unsigned(Item::U16),
+            Type::U32 => unsigned(Item::U32),
+            Type::U64 => unsigned(Item::U64),
+            Type::I8 => signed(Item::I8),
+            Type::I16 => signed(Item::I16),
+            Type::I32 => signed(Item::I32),
+            Type::I64 => signed(Item::I64),
+            Type::F32 => Target::F32,
+            Type::F64 => Target::F64,
+            Type::ActorId => return None,
+            Type::Array(item, len) => {
+                Target::Array { len: *len as usize, size: item.size(), item: Box::new(Target::of(item)?) }
+            }
+            Type::Struct(fields) => fields.text_bytes().map(|_| Target::Text)?,
+            Type::Enum(variants) => {
+                let some = variants.optional()?;
+                let (offset, size) = (some.offset as usize, some.ty.size());
+                Target::Option { offset, size, some: Box::new(Target::of(&some.ty)?) }
+            }
+        })
+    }
+
+    /// Returns whether every value of this type is valid, so that a column of it needs no check.
+    pub fn takes_all(&self, of: Item) -> bool {
+        match self {
+            Target::Int { item, .. } => *item == of,
+            Target::Key => matches!(of, Item::U8 | Item::U16 | Item::U32 | Item::U64),
+            Target::F32 => of == Item::F32,
+            Target::F64 => matches!(of, Item::F32 | Item::F64),
+            Target::Bool => of == Item::Bool,
+            Target::Text | Target::Option { .. } | Target::Array { .. } | Target::Hash => false,
+        }
+    }
+
+    /// Writes a value to `out`, which has the target's size. It leaves the bytes alone that are zero in the value's layout.
+    #[inline(always)]
+    pub fn write(&self, cell: Cell<'_>, out: &mut [u8]) -> Written {
+        match (self, cell) {
+            (Target::Key, Cell::Int(number)) if u64::try_from(number).is_ok() => write_int(number, out),
+            (Target::Int { min, max, .. }, Cell::Int(number)) if (*min..=*max).contains(&number) => {
+                write_int(number, out)
+            }
+            (Target::F64, Cell::Float(number)) if !number.is_nan() => out.copy_from_slice(&number.to_le_bytes()),
+            _ => return self.write_other(cell, out),
+        }
+        Ok(())
+    }
+
+    fn write_other(&self, cell: Cell<'_>, out: &mut [u8]) -> Written {
+        match (self, cell) {
+            (Target::Int { min, max, .. }, Cell::Int(_)) => {
+                return flaw(cell, &format!("it must be from {min} to {max}"));
+            }
+            (Target::Key, Cell::Int(_)) => return flaw(cell, &format!("it must be from 0 to {}", u64::MAX)),
+            (Target::Int { .. } | Target::Key, Cell::Float(number)) => {
+                return match number {
+                    _ if number.fract() != 0.0 => flaw(cell, "it is not a whole number"),
+                    _ if number.abs() >= EXACT_FLOAT_END => {
+                        flaw(cell, "it may have been rounded: use a column of integers")
+                    }
+                    _ => self.write(Cell::Int(number as i128), out),
+                };
+            }
+            (Target::F32 | Target::F64, Cell::Int(number)) => return self.write(Cell::Float(number as f64), out),
+            (Target::F64, Cell::Float(number)) => write_plain(number, out),
+            (Target::F32, Cell::Float(number)) if number.is_finite() && (number as f32).is_infinite() => {
+                return flaw(cell, "it is too large");
+            }
+            (Target::F32, Cell::Float(number)) => write_plain(number as f32, out),
+            (Target::Bool, Cell::Bool(value)) => out[0] = value.into(),
+            (Target::Text, Cell::Text(text)) => return write_text(text, out, "shorten it"),
+            (Target::Key, Cell::Text(text)) => {
+                write_text(text, out, "use ringhold.hashed(names) as the keys")?;
+                if text.copy_to(&mut []) == 0 {
+                    return flaw(cell, "a name has 1 to 8 bytes");
+                }
+            }
+            (Target::Hash, Cell::Text(text)) => match text.to_vec() {
+                bytes if str::from_utf8(&bytes).is_ok() => write_int(fnv1a(&bytes).into(), out),
+                _ => return flaw(cell, "it is not valid UTF-8"),
+            },
+            (Target::Option { .. }, Cell::Null) => {}
+            // NumPy and pandas have no other way to say that an integer is missing.
+            (Target::Option { some, .. }, Cell::Float(number))
+                if number.is_nan() && !matches!(**some, Target::F32 | Target::F64) => {}
+            (Target::Option { offset, size, some }, _) => {
+                out[0] = 1;
+                return some.write(cell, &mut out[*offset..][..*size]);
+            }
+            (Target::Array { len, size, item }, Cell::List(list)) if list.len == *len => {
+                for (index, cell) in list.cells().enumerate() {
+                    item.write(cell, &mut out[index * size..][..*size]).map_err(|mut flaw| {
+                        flaw.within.insert(0, index);
+                        flaw
+                    })?;
+                }
+            }
+            (_, Cell::Null) => return flaw(cell, "only an `Option` can be missing: fill it in, or drop the row"),
+            _ => return flaw(cell, ""),
+        }
+        Ok(())
+    }
+}
+
+#[inline(always)]
+fn write_int(number: i128, out: &mut [u8]) {
+    // Each copy has a constant size, so none is a call.
+    match out.len() {
+        1 => out[0] = number as u8,
+        2 => out.copy_from_slice(&(number as u16).to_le_bytes()),
+        4 => out.copy_from_slice(&(number as u32).to_le_bytes()),
+        _ => out.copy_from_slice(&(number as u64).to_le_bytes()),
+    }
+}
+
+/// Writes a float, a NaN in its one pattern.
+fn write_plain<T: Plain>(number: T, out: &mut [u8]) {
+    assert_eq!(out.len(), T::SIZE);
+    // SAFETY: the slice has SIZE bytes, as was just checked.
+    unsafe { number.write(out.as_mut_ptr()) }
+}
+
+fn write_text(text: Text<'_>, out: &mut [u8], advice: &str) -> Written {
+    let (len, most) = (text.copy_to(out), out.len());
+    match out.get(..len) {
+        None => flaw(Cell::Text(text), &format!("it has {len} bytes, and {most} is the most: {advice}")),
+        Some(bytes) if bytes.contains(&0) => flaw(Cell::Text(text), "it has a zero byte in it"),
+        Some(bytes) if str::from_utf8(bytes).is_err() => flaw(Cell::Text(text), "it is not valid UTF-8"),
+        Some(_) => Ok(()),
+    }
+}
+
+#[cold]
+fn flaw(cell: Cell<'_>, why: &str) -> Written {
+    const SHOWN_CHARS_MAX: usize = 40;
+    let found = match cell {
+        Cell::Null => "a null".into(),
+        Cell::Bool(value) => if value { "True" } else { "False" }.into(),
+        Cell::Int(number) => number.to_string(),
+        Cell::Float(number) => format!("{number:?}"),
+        Cell::Text(text) => {
+            format!("{:?}", String::from_utf8_lossy(&text.to_vec()).chars().take(SHOWN_CHARS_MAX).collect::<String>())
+        }
+        Cell::List(list) => format!("a list of {}", list.len),
+        Cell::Broken => "a value that points outside of its array".into(),
+    };
+    Err(Box::new(Flaw { within: Vec::new(), found, hint: Some(why.into()).filter(|_| !why.is_empty()) }))
+}
