@@ -78,8 +78,10 @@ class Replies:
 def prepare(actors: _native.ActorType, keys: Any, message: object, frame: Any, fields: dict[str, Any]) -> _native.Batch:
     """Makes the batch of a call. `fields` have priority over the columns of `frame`."""
     if frame is not None:
+        if not isinstance(message, str):
+            raise TypeError("a frame supplies the fields of a message that is given by its name")
         present = _column_names(frame)
-        for name in _native.field_names(actors, message) if isinstance(message, str) else ():
+        for name in _native.field_names(actors, message):
             if name not in fields and f"{name}_" not in fields:
                 fields.update({column: frame[column] for column in (name, f"{name}_") if column in present})
     columns = {name: column for name, value in fields.items() if (column := _column(value))}
@@ -124,6 +126,8 @@ def _column(value: Any) -> Column | None:
         return _of_numpy(value) if value.ndim else None
     if pandas and isinstance(value, pandas.Series | pandas.Index | pandas.api.extensions.ExtensionArray):
         return _of_pandas(pandas.Series(value, copy=False))
+    if hasattr(type(value), "columns"):
+        raise TypeError(f"expected one column, found a {type(value).__name__}: choose one, as in frame['id']")
     if hasattr(value, "__arrow_c_array__") or hasattr(value, "__arrow_c_stream__"):
         return Column(value, getattr(value, "to_pylist", None) or getattr(value, "to_list", lambda: list(value)))
     return None

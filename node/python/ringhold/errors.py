@@ -16,6 +16,9 @@ __all__ = [
 class Error(Exception):
     """The base of Ringhold's errors."""
 
+    sent: int = 0
+    """If a batch has ended early, the number of its rows that were sent."""
+
 
 class UnknownType(Error, LookupError):
     """The cluster has no actor type of this name."""

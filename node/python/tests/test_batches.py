@@ -1,0 +1,373 @@
+"""A batch does what its single messages do, whatever holds its columns."""
+
+import array
+import asyncio
+import contextlib
+import itertools
+import math
+import signal
+import subprocess
+import sys
+import threading
+
+import numpy as np
+import pandas as pd
+import polars as pl
+import pyarrow as pa
+import pytest
+
+import ringhold
+
+_starts = itertools.count(7 << 40, 1 << 24)
+
+
+def fresh(rows):
+    return np.arange(rows, dtype="u8") + next(_starts)
+
+
+@pytest.fixture(scope="module")
+def sampler(custom):
+    return custom.actors("sampler").within(60)
+
+
+@pytest.fixture(scope="module")
+def counter(cluster):
+    return cluster.actors("counter").within(60)
+
+
+def unaligned(values):
+    packed = np.zeros(len(values), [("pad", "u1"), ("value", values.dtype, values.shape[1:])])
+    packed["value"] = values
+    return packed["value"]
+
+
+def forms(values, dtype, arrow):
+    """Returns the same values in every container that can hold them."""
+    whole = pa.array(values, arrow)
+    made = {
+        "list": values,
+        "arrow": whole,
+        "arrow slice": pa.array(values[-1:] * 3 + values, arrow)[3:],
+        "arrow chunks": pa.chunked_array([whole[:1], whole[:0], whole[1:]]),
+        "polars": pl.Series(whole),
+        "polars slice": pl.Series(pa.concat_arrays([whole, whole]))[len(values) :],
+        "pandas arrow": pd.Series(whole, dtype=pd.ArrowDtype(whole.type)),
+    }
+    # Among objects, pandas takes NaN for a missing value.
+    if math.nan not in values:
+        made["pandas objects"] = pd.Series(values, dtype=object)
+    if dtype:
+        plain = np.array(values, dtype)
+        made["numpy"] = plain
+        made["numpy backwards"] = plain[::-1].copy()[::-1]
+        made["numpy strided"] = np.repeat(plain, 2, axis=0)[::2]
+        made["numpy fortran"] = np.asfortranarray(plain)
+        made["numpy unaligned"] = unaligned(plain)
+        made["numpy big-endian"] = plain.astype(plain.dtype.newbyteorder(">"))
+        if plain.ndim == 1:
+            made["pandas"] = pd.Series(plain, index=range(len(plain), 0, -1))
+    return made
+
+
+UNSIGNED = {"a": 1, "b": 2, "c": 3, "d": 4}
+SIGNED = {"e": -1, "f": -2, "g": -3, "h": -4}
+FLOATS = {"single": 0.5, "double": 1.5}
+OPTIONS = {"number": 7, "label": "x"}
+ARRAYS = {"values": [1, 2, 3, 4], "grid": [[1, 2, 3], [4, 5, 6]]}
+TEXTS = ["", "né ☃ 𝄞", "sixteen bytes ok", "short"]
+GRIDS = [[[row, 1, 2], [3, 4, 255]] for row in range(2)]
+
+
+def limits(dtype):
+    return [int(np.iinfo(dtype).min), 1, int(np.iinfo(dtype).max)], dtype, pa.from_numpy_dtype(np.dtype(dtype))
+
+
+@pytest.mark.parametrize(
+    ("message", "others", "field", "values", "dtype", "arrow"),
+    [
+        *[("SetUnsigned", UNSIGNED, field, *limits(f"u{1 << at}")) for at, field in enumerate(UNSIGNED)],
+        *[("SetSigned", SIGNED, field, *limits(f"i{1 << at}")) for at, field in enumerate(SIGNED)],
+        ("SetUnsigned", UNSIGNED, "a", [0, 255], "i8", pa.int64()),
+        ("SetSigned", SIGNED, "h", *limits("i1")),
+        ("SetFloats", FLOATS, "single", [0.1, -0.0, math.inf, math.nan], "f8", pa.float64()),
+        ("SetFloats", FLOATS, "double", [0.5, -math.inf, math.nan], "f4", pa.float32()),
+        ("SetFloats", FLOATS, "double", [0.5, -2.0], "f2", pa.float16()),
+        ("SetFloats", FLOATS, "double", [1, -(2**40)], "i8", pa.int64()),
+        ("SetFlag", {}, "flag", [True, False, False, True] * 3, "?", pa.bool_()),
+        ("SetText", {}, "text", TEXTS, "U", pa.string()),
+        ("SetText", {}, "text", TEXTS, "U40", pa.large_string()),
+        ("SetText", {}, "text", TEXTS, None, pa.string_view()),
+        ("SetText", {}, "text", TEXTS * 2, None, pa.dictionary(pa.int8(), pa.string())),
+        ("SetOptions", OPTIONS, "number", [0, None, 5] * 4, None, pa.int64()),
+        ("SetOptions", OPTIONS, "number", [None, None], None, pa.null()),
+        ("SetOptions", OPTIONS, "label", ["", None, "label"], None, pa.string()),
+        ("SetArrays", ARRAYS, "values", [[row, -1, 2, 3] for row in range(4)], "i8", pa.list_(pa.int64(), 4)),
+        ("SetArrays", ARRAYS, "values", [[1, 2, 3, 4], [5, 6, 7, 8]], "i2", pa.list_(pa.int16())),
+        ("SetArrays", ARRAYS, "grid", GRIDS, "u2", pa.large_list(pa.list_(pa.uint8(), 3))),
+        ("SetEnums", {"shape": {"Circle": {"radius": 2}}}, "colour", ["Blue", "Red"], "U", pa.string()),
+        ("SetLine", {}, "line", [{"from": {"x": x, "y": 1}, "to": {"x": 2, "y": 3}} for x in (1, 2)], None, None),
+    ],
+)
+def test_every_container_gives_the_replies_of_single_messages(sampler, message, others, field, values, dtype, arrow):
+    singly = [repr(sampler[int(fresh(1)[0])].ask(message, **{**others, field: value})) for value in values]
+    for form, column in forms(values, dtype, arrow).items():
+        replies = sampler.ask_many(fresh(len(values)), message, **{**others, field: column})
+        assert [repr(reply) for reply in replies] == singly, form
+
+
+@pytest.mark.parametrize(
+    "number",
+    [
+        pd.Series([3, None]),
+        pd.Series([3, None], dtype="Int64"),
+        pd.Series([3, pd.NA], dtype=object),
+        pd.Series([3, None], dtype="category"),
+        np.ma.array([3, 4], mask=[False, True]),
+    ],
+)
+def test_missing_values_are_none(sampler, number):
+    replies = sampler.ask_many(fresh(2), "SetOptions", number=number, label=pd.Series([None, "b"]))
+    assert [(reply.number, reply.label) for reply in replies] == [(3, None), (None, "b")]
+
+
+def test_lists_hold_what_arrays_cannot(sampler):
+    keys = fresh(2)
+    assert [reply.pair for reply in sampler.ask_many(keys, "SetPair", pair=[(1, 2.5), (3, 4.5)])] == [
+        (1, 2.5),
+        (3, 4.5),
+    ]
+    assert [reply.pair for reply in sampler.ask_many(keys, "SetPair", pair=(1, 2.5))] == [(1, 2.5)] * 2
+    friends = [sampler["ada"], sampler[5]]
+    assert [reply.friend for reply in sampler.ask_many(keys, "SetFriend", friend=friends)] == [f.id for f in friends]
+    assert sampler.ask_many(keys, "SetText", text=np.array([b"a", "é".encode()]))[1].text == "é"
+
+
+def test_a_nan_has_one_pattern(sampler):
+    odd = np.array([0xFFF8_0000_0000_0001], "u8").view("f8")
+    floats = sampler.ask_many(fresh(1), "SetFloats", single=odd, double=odd).array("Floats")
+    assert (floats["single"].view("u4")[0], floats["double"].view("u8")[0]) == (0x7FC0_0000, 0x7FF8 << 48)
+
+
+def test_keys_name_the_same_actors_in_every_container(counter):
+    numbers, names = fresh(3).tolist(), ["batch-é", "b8 bytes", "b"]
+    more = [range(numbers[0], numbers[0] + 3), tuple(numbers), iter(numbers), array.array("q", numbers)]
+    more += [pd.Index(numbers), np.array(numbers, "f8")]
+    encoded = [np.array([name.encode() for name in names], "S8"), pl.Series(names, dtype=pl.Categorical)]
+    for keys, columns in (
+        (numbers, [*forms(numbers, "i8", pa.uint64()).values(), *more]),
+        (names, [*forms(names, "U", pa.string()).values(), *encoded]),
+    ):
+        for column in columns:
+            counter.tell_many(column, "Add", amount=range(1, 4))
+        assert [counter[key].ask("Read").count for key in keys] == [len(columns) * amount for amount in (1, 2, 3)]
+
+
+def test_hashed_takes_a_column():
+    texts = ["ada@example.com", "", "né" * 50]
+    for form, column in forms(texts, "U", pa.string()).items():
+        assert ringhold.hashed(column).tolist() == [ringhold.hashed(text) for text in texts], form
+    for column in (["a", None], pa.array(["a", None])):
+        with pytest.raises(ringhold.MessageError, match="row 1"):
+            ringhold.hashed(column)
+
+
+@pytest.mark.parametrize("make", [dict, pd.DataFrame, pl.DataFrame, pa.table, pa.record_batch, "records"])
+def test_a_frame_supplies_the_fields_that_are_not_named(sampler, make):
+    fields = ["from", "class", "key", "keys", "timeout", "message", "cls", "kind"]
+    columns = {"id": fresh(2), **{name: [at, at + 10] for at, name in enumerate(fields)}}
+    frame = pd.DataFrame(columns).to_records() if make == "records" else make(columns)
+    replies = sampler.ask_many(frame["id"], "SetAwkward", frame, keys=99, class_=[5, 6])
+    assert replies.array("Awkward").tolist() == [(0, 5, 2, 99, 4, 5, 6, 7), (10, 6, 12, 99, 14, 15, 16, 17)]
+    if make not in (dict, "records"):
+        with pytest.raises(TypeError, match="one column"):
+            sampler.tell_many(frame, "Ignore")
+
+
+@pytest.mark.parametrize(
+    ("message", "fields", "path", "row", "says"),
+    [
+        ("SetUnsigned", {**UNSIGNED, "a": np.array([1, 256])}, "SetUnsigned.a", 1, "0 to 255"),
+        ("SetUnsigned", {**UNSIGNED, "a": [1, 256]}, "SetUnsigned.a", 1, "0 to 255"),
+        ("SetUnsigned", {**UNSIGNED, "a": 256}, "SetUnsigned.a", None, "0 to 255"),
+        ("SetUnsigned", {**UNSIGNED, "d": range(0, -2, -1)}, "SetUnsigned.d", 1, "-1"),
+        ("SetSigned", {**SIGNED, "h": np.array([0, 2**63], "u8")}, "SetSigned.h", 1, "i64"),
+        ("Push", {"value": np.array([1, 1.5])}, "Push.value", 1, "whole"),
+        ("Push", {"value": pd.Series([1, None])}, "Push.value", 1, "NaN"),
+        ("Push", {"value": pl.Series([1, None])}, "Push.value", 1, "null"),
+        ("Push", {"value": np.ma.array([1, 2], mask=[0, 1])}, "Push.value", 1, "None"),
+        ("Push", {"value": np.array([True, False])}, "Push.value", 0, "u32"),
+        ("Push", {"value": np.array([1, 2], "M8[ns]")}, "Push.value", 0, "u32"),
+        ("Push", {"value": np.array([1, 2], "m8[ns]")}, "Push.value", 0, "u32"),
+        ("Push", {"value": np.ones((2, 2), "u4")}, "Push.value", 0, "list of 2"),
+        ("Push", {"value": np.arange(3)}, "Push.value", None, "3 rows"),
+        ("Push", {"valeu": np.arange(2)}, "Push", None, "did you mean `value`"),
+        ("Psuh", {"value": np.arange(2)}, "", None, "did you mean `Push`"),
+        ("SetUnsigned", {**UNSIGNED, "d": np.array([1, 2.0**53])}, "SetUnsigned.d", 1, "rounded"),
+        ("SetFloats", {**FLOATS, "single": np.array([1, 1e39])}, "SetFloats.single", 1, "too large"),
+        ("SetText", {"text": np.array(["a", "é" * 9])}, "SetText.text", 1, "18 bytes"),
+        ("SetText", {"text": np.array([b"a", b"\xff"])}, "SetText.text", 1, "UTF-8"),
+        ("SetText", {"text": np.array(["a", "\ud800"])}, "SetText.text", 1, "UTF-8"),
+        ("SetText", {"text": pa.array(["a", "b\0"])}, "SetText.text", 1, "zero byte"),
+        ("SetArrays", {**ARRAYS, "values": np.zeros((2, 3))}, "SetArrays.values", 0, "list of 3"),
+        ("SetArrays", {**ARRAYS, "grid": np.array(GRIDS) + [[[0]], [[1]]]}, "SetArrays.grid[1][2]", 1, "256"),
+    ],
+)
+def test_a_wrong_value_is_named_and_nothing_is_sent(custom, sampler, message, fields, path, row, says):
+    keys = fresh(2)
+    for send in (sampler.tell_many, sampler.ask_many):
+        with pytest.raises(ringhold.MessageError, match=says) as raised:
+            send(keys, message, **fields)
+        assert (raised.value.path, raised.value.row) == (path, row)
+        assert raised.value.expected
+    custom.flush()
+    with pytest.raises(ringhold.NoActor):
+        sampler[int(keys[0])].state()
+
+
+@pytest.mark.parametrize(
+    ("keys", "says"),
+    [
+        (np.array([1, -1]), "-1"),
+        ([1, -1], "-1"),
+        (pa.array([1, None]), "null"),
+        (np.array(["a", ""]), "1 to 8 bytes"),
+        (np.array(["a", "nine byte"]), "ringhold.hashed"),
+        (["a", "nine byte"], "ringhold.hashed"),
+    ],
+)
+def test_a_wrong_key_is_named(counter, keys, says):
+    with pytest.raises(ringhold.MessageError, match=says) as raised:
+        counter.tell_many(keys, "Read")
+    assert (raised.value.path, raised.value.row) == ("keys", 1)
+
+
+def test_an_offset_outside_of_its_array_is_refused(sampler):
+    offsets = np.array([0, 1, 2], "i4")
+    texts = pa.Array.from_buffers(pa.string(), 2, [None, pa.py_buffer(offsets), pa.py_buffer(b"ab")])
+    offsets[1] = 1 << 30
+    with pytest.raises(ringhold.MessageError, match="outside"):
+        sampler.tell_many(fresh(2), "SetText", text=texts)
+
+
+def test_large_batches_arrive_once_and_in_order(counter):
+    keys, amounts = fresh(1_000), np.arange(60_000)
+    counter.tell_many(np.tile(keys, 60), "Add", amount=amounts)
+    counts = counter.ask_many(np.tile(keys, 10), "Read").array("Count")["count"]
+    assert (counts == np.tile(amounts.reshape(60, -1).sum(axis=0), 10)).all()
+    added = counter.ask_many(int(fresh(1)[0]), "Add", amount=amounts[:10_000])
+    assert (added.array(counter.Count)["count"] == amounts[:10_000].cumsum()).all()
+
+
+def test_replies_keep_their_rows_among_errors_and_other_kinds(sampler):
+    replies = sampler.ask_many(fresh(3), "Divide", by=[10, 0, 500])
+    assert (len(replies), replies.kind.tolist()) == (3, ["Quotient", "", "Quotient"])
+    assert (replies[0], replies[-1]) == (sampler.Quotient(100), sampler.Quotient(2))
+    assert list(replies.errors) == [1] and isinstance(replies.errors[1], ringhold.Fault)
+    assert repr(replies) == "<Replies: 2 Quotient, 1 failed>"
+    with pytest.raises(ringhold.Fault, match="`sampler`"):
+        replies[1]
+    with pytest.raises(IndexError):
+        replies[3]
+    with pytest.raises(ringhold.MessageError, match="Quotient"):
+        replies.array("Quotent")
+    values = replies.array("Quotient")["value"]
+    assert np.shares_memory(values, replies.array("Quotient")) and not values.flags.writeable
+    assert replies.array("Counted")["count"].tolist() == [0, 0, 0]
+    del replies
+    assert values.tolist() == [100, 0, 2]
+
+    words = sampler.ask_many(int(fresh(1)[0]), "Count", word=list("abcdea"))
+    assert words.kind.tolist() == ["Counted"] * 4 + ["Full", "Counted"]
+    assert words.array("Counted")["count"].tolist() == [1, 1, 1, 1, 0, 2]
+
+    none = sampler.ask_many([], "Divide", by=pa.chunked_array([], pa.int8()))
+    assert (len(none), none.errors, len(none.kind), len(none.array("Quotient"))) == (0, {}, 0, 0)
+
+
+def test_arrays_of_replies_show_nested_values(sampler):
+    def fields(kind, message, **given):
+        return sampler.ask_many(fresh(2), message, **given).array(kind)
+
+    options = fields("Options", "SetOptions", number=[None, 4], label="hi")
+    assert options.tolist() == [((False, 0), (True, b"hi")), ((True, 4), (True, b"hi"))]
+    assert fields("Arrays", "SetArrays", values=np.arange(4), grid=GRIDS)["grid"].tolist() == GRIDS
+    enums = fields("Enums", "SetEnums", colour=["Red", "Blue"], shape={"Circle": {"radius": 2}})
+    assert (enums["colour"]["kind"].tolist(), enums["shape"]["Circle"]["radius"].tolist()) == ([0, 2], [2, 2])
+    assert fields("Friend", "SetFriend", friend=sampler[9])["friend"]["key"].tolist() == [9, 9]
+
+
+def test_ctrl_c_stops_a_batch_after_its_first_rows(custom, sampler):
+    key = next(_starts)
+    column = np.broadcast_to(np.uint64(key), 1 << 40)
+
+    def interrupt():
+        # This runs only if the batch leaves the interpreter free.
+        while 1 not in sampler[key].ask("Push", value=0).recent:
+            pass
+        signal.raise_signal(signal.SIGINT)
+
+    thread = threading.Thread(target=interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        thread.start()
+        sampler.tell_many(column, "Push", value=1)
+    thread.join()
+    custom.flush()
+    assert sampler.ask_many(column[:3], "Push", value=[4, 5, 6])[2].recent == [4, 5, 6]
+
+
+def test_a_batch_to_a_dead_node_says_how_far_it_came():
+    with ringhold.start() as local:
+        clients = [ringhold.connect(local.address, data_dir=local.data_dir, timeout=60, stuck_after=0.2) for _ in "ab"]
+        asked, told = (client.actors("counter") for client in clients)
+        local.nodes[0].kill()
+
+        errors = asked.within(0.05).ask_many(range(20_000), "Read").errors
+        assert list(errors) == list(range(20_000))
+        assert [kind for kind, _ in itertools.groupby(map(type, errors.values()))] == [
+            ringhold.Deadline,
+            ringhold.Unreachable,
+        ]
+
+        with pytest.raises(ringhold.Unreachable) as raised:
+            told.tell_many(np.broadcast_to(np.uint64(1), 1 << 40), "Read")
+        assert raised.value.sent > 0
+        for client in clients:
+            with contextlib.suppress(ringhold.Error):
+                client.close()
+
+
+def test_asyncio_has_the_same_batches(cluster):
+    async def main():
+        async with await ringhold.aio.connect(cluster.address, data_dir=cluster.data_dir, timeout=60) as connected:
+            counter, keys = await connected.actors("counter"), fresh(100)
+            await asyncio.gather(*(counter.tell_many(keys, "Add", amount=range(100)) for _ in range(3)))
+            with pytest.raises(ringhold.MessageError):
+                await counter.tell_many(keys, "Add", amount=np.full(100, 0.5))
+            return await counter.ask_many(keys, "Read")
+
+    assert asyncio.run(main()).array("Count")["count"].tolist() == list(range(0, 300, 3))
+
+
+@pytest.mark.parametrize(
+    ("missing", "column"),
+    [
+        ("numpy pyarrow", "['p', 'q']"),
+        ("numpy pyarrow", "__import__('polars').Series(['p', 'q'])"),
+        ("pyarrow", "__import__('pandas').Series(['p', 'q'], dtype='string')"),
+    ],
+)
+def test_no_other_library_is_needed(cluster, missing, column):
+    program = f"""
+import sys
+class Missing:
+    def find_spec(name, *_):
+        if name in {missing.split()}:
+            raise ModuleNotFoundError(name=name)
+sys.meta_path.insert(0, Missing)
+import ringhold
+with ringhold.connect({cluster.address!r}, data_dir={str(cluster.data_dir)!r}, timeout=60) as cluster:
+    keys = ringhold.hashed({column})
+    assert list(keys) == [ringhold.hashed("p"), ringhold.hashed("q")]
+    assert [reply.count for reply in cluster.actors("counter").ask_many(keys, "Add", amount=0)] == [0, 0]
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=120)
