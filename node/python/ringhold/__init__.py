@@ -7,8 +7,14 @@ with ringhold.connect("127.0.0.1:7420", data_dir="ringhold-data") as cluster:
 
 from . import aio
 from ._actors import Actor, Actors
+from ._batch import Replies, hashed
+from ._build import build
+from ._changes import Change, Changes
 from ._cluster import Cluster, connect
-from ._native import __version__, hashed
+from ._native import __version__
+from ._nodes import LocalCluster, start
+from ._processes import Node
+from ._tables import Snapshot, Table
 from ._values import ActorId
 from .errors import Deadline, Denied, Error, Fault, MessageError, NoActor, Overloaded, UnknownType, Unreachable
 
@@ -16,18 +22,27 @@ __all__ = [
     "Actor",
     "ActorId",
     "Actors",
+    "Change",
+    "Changes",
     "Cluster",
     "Deadline",
     "Denied",
     "Error",
     "Fault",
+    "LocalCluster",
     "MessageError",
     "NoActor",
+    "Node",
     "Overloaded",
+    "Replies",
+    "Snapshot",
+    "Table",
     "UnknownType",
     "Unreachable",
     "__version__",
     "aio",
+    "build",
     "connect",
     "hashed",
+    "start",
 ]

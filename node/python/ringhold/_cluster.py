@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Self
 
-from . import _connect, _native
+from . import _changes, _connect, _native, _tables
 from ._actors import Actors
+from ._changes import Changes
+from ._tables import Snapshot
 
 
 def connect(
@@ -56,6 +58,32 @@ class Cluster:
     def settle(self, timeout: float | None = None) -> None:
         """Waits until no actor has anything left to do, timers aside. Raises `Deadline` after `timeout` seconds."""
         self._connection.settle(timeout).wait()
+
+    def snapshot(self) -> Snapshot:
+        """Returns all actors at one moment, with the effects of every ask that was answered before."""
+        return Snapshot(_tables.take(self._connection).wait(), lambda name: self.actors(name)._type)
+
+    def changes(
+        self,
+        name: str,
+        /,
+        *,
+        where: str | None = None,
+        columns: _tables.Paths | None = None,
+        tenant: str | None = None,
+        start: str = "now",
+        unmatched: bool = False,
+        timeout: float | None = None,
+    ) -> Changes:
+        """Follows the actors of a type that change and match `where`. It misses no change made after it returns.
+
+        Args:
+            start: `"now"`, `"whole"` to begin with the whole table, or a cursor.
+            unmatched: Whether to report the keys of actors that change and do not match.
+            timeout: Seconds without a batch after which a loop over the feed ends.
+        """
+        call = _changes.follow(self.actors(name)._type, where, columns, tenant, start, unmatched, timeout)
+        return Changes(call.wait(), timeout)
 
     def close(self) -> None:
         """Delivers what was told, and disconnects."""

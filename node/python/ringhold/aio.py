@@ -9,13 +9,17 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any, Self, TypeVar
 
-from . import _connect, _native
+from . import _batch, _changes, _connect, _native, _tables
 from ._actors import BaseActor, BaseActors, Key, Message
+from ._changes import AsyncChanges as Changes
+from ._processes import READY_TIMEOUT, Local, Processes
+from ._tables import AsyncSnapshot as Snapshot
+from ._tables import AsyncTable as Table
 
-__all__ = ["Actor", "Actors", "Cluster", "connect"]
+__all__ = ["Actor", "Actors", "Changes", "Cluster", "LocalCluster", "Snapshot", "Table", "connect", "start"]
 
 _T = TypeVar("_T")
 _pollers: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, _native.Poller] = weakref.WeakKeyDictionary()
@@ -74,6 +78,14 @@ class Actors(BaseActors):
     def __getitem__(self, key: Key) -> Actor:
         return Actor(self._type, key)
 
+    async def tell_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> None:
+        """Sends a message for each key, as `ringhold.Actors.tell_many` does. Cancelling sends no further rows."""
+        await _run(_batch.prepare(self._type, keys, message, frame, fields).tell())
+
+    async def ask_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> _batch.Replies:
+        """Sends messages as `tell_many` does, and returns their replies. Rows that failed are in its `errors`."""
+        return _batch.Replies(await _run(_batch.prepare(self._type, keys, message, frame, fields).ask()))
+
 
 class Cluster:
     """A connection to a cluster, from `connect`. Tasks and loops may share it, and it reconnects by itself."""
@@ -103,6 +115,26 @@ class Cluster:
         """Waits until no actor has anything left to do, timers aside. Raises `Deadline` after `timeout` seconds."""
         await _run(self._connection.settle(timeout))
 
+    async def snapshot(self) -> Snapshot:
+        """Returns all actors at one moment, with the effects of every ask that was answered before."""
+        return Snapshot(await _run(_tables.take(self._connection)), self._connection.actor_type)
+
+    async def changes(
+        self,
+        name: str,
+        /,
+        *,
+        where: str | None = None,
+        columns: _tables.Paths | None = None,
+        tenant: str | None = None,
+        start: str = "now",
+        unmatched: bool = False,
+        timeout: float | None = None,
+    ) -> Changes:
+        """Starts a feed as `ringhold.Cluster.changes` does, for `async for`."""
+        call = _changes.follow((await self.actors(name))._type, where, columns, tenant, start, unmatched, timeout)
+        return Changes(await _run(call), timeout)
+
     async def close(self) -> None:
         """Delivers what was told, and disconnects."""
         if call := self._connection.close():
@@ -113,3 +145,39 @@ class Cluster:
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+
+async def start(
+    nodes: int = 1,
+    *,
+    binary: _connect.Folder | None = None,
+    data_dir: _connect.Folder | None = None,
+    config: Mapping[str, Any] | None = None,
+    timeout: float = _connect.TIMEOUT,
+    ready_timeout: float = READY_TIMEOUT,
+) -> LocalCluster:
+    """Runs nodes as `ringhold.start` does."""
+    loop = asyncio.get_running_loop()
+    starting = loop.run_in_executor(None, Processes, nodes, binary, data_dir, config, ready_timeout)
+    try:
+        processes = await asyncio.shield(starting)
+        return LocalCluster(await _run(processes.connect(timeout)), processes)
+    except BaseException:
+        # A thread cannot be cancelled, so its nodes are stopped once they are there.
+        starting.add_done_callback(lambda done: None if done.exception() else done.result().stop(orderly=False))
+        raise
+
+
+class LocalCluster(Cluster, Local):
+    """Nodes that `start` runs, and a connection to them."""
+
+    def __init__(self, connection: _native.Connection, processes: Processes) -> None:
+        Cluster.__init__(self, connection)
+        Local.__init__(self, processes)
+
+    async def close(self) -> None:
+        """Delivers what was told, and stops the nodes after a last checkpoint. Removes a temporary data folder."""
+        try:
+            await super().close()
+        finally:
+            await asyncio.to_thread(self._processes.stop)

@@ -74,6 +74,10 @@ impl Connection {
         self.session.get()?.client(0)
     }
 
+    pub fn session(&self) -> PyResult<&Arc<Session>> {
+        self.session.get()
+    }
+
     pub fn names(&self) -> &TypeNames {
         &self.names
     }

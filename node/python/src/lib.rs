@@ -2,12 +2,14 @@
 //!
 //! Read [`call::Call`] first: everything that waits is one.
 
+mod batch;
 mod call;
 mod client;
 mod errors;
 mod poller;
 mod process;
 mod session;
+mod table;
 mod values;
 
 use pyo3::prelude::*;
@@ -15,6 +17,7 @@ use pyo3::prelude::*;
 #[pymodule]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
+    batch::register(module)?;
     module.add_class::<call::Call>()?;
     module.add_class::<client::ActorType>()?;
     module.add_class::<client::Connection>()?;
@@ -24,5 +27,6 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(values::hashed, module)?)?;
     module.add_function(wrap_pyfunction!(values::key_name, module)?)?;
     module.add_function(wrap_pyfunction!(values::key_number, module)?)?;
+    table::register(module)?;
     Ok(())
 }

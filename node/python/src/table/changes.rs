@@ -1,0 +1,150 @@
+//! A feed whose every change carries the cursor from which to go on after it.
+//!
+//! Waiting for a change and taking it are two steps, so that a wait that is cancelled just as it ends loses nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use pyo3::prelude::*;
+use ringhold_client::client::{self, Changes, Shards, Start, TableError, Untyped};
+use tokio::time::timeout;
+
+use super::{Choice, Rows, call};
+use crate::call::Call;
+use crate::client::ActorType;
+use crate::process::Local;
+use crate::{errors, values};
+
+/// How long a change is held back for the cursor that covers it. That follows at once, unless there is another page to read.
+const CURSOR_WITHIN: Duration = Duration::from_secs(1);
+
+/// Starts a feed at `now`, `whole` or a cursor.
+#[pyfunction]
+pub(super) fn follow(actors: &ActorType, choice: Choice, start: String, unmatched: bool) -> PyResult<Call> {
+    let feed = choice.apply(actors.client()?.changes_of(actors.schema()));
+    let feed = if unmatched { feed.unmatched() } else { feed };
+    Ok(call(async move {
+        let wrong = |why| TableError::Cursor(format!("`start` must be \"now\", \"whole\" or a cursor, but {why}"));
+        let start = match start.as_str() {
+            "now" => Start::Now,
+            "whole" => Start::Whole,
+            cursor => Start::After(cursor.parse().map_err(wrong)?),
+        };
+        let changes = feed.start(start).await?;
+        let outlet = Mutex::new(Outlet { ready: None, cursor: changes.cursor().to_string() });
+        Ok(Feed(Local::new(Arc::new(FeedState { inlet: Inlet { changes, held: None }.into(), outlet }))))
+    }))
+}
+
+#[pyclass(frozen, module = "ringhold._native")]
+pub struct Feed(Local<Arc<FeedState>>);
+
+struct FeedState {
+    inlet: tokio::sync::Mutex<Inlet>,
+    outlet: Mutex<Outlet>,
+}
+
+struct Inlet {
+    changes: Changes<Untyped>,
+    /// What has arrived and waits for its cursor.
+    held: Option<Result<Change, TableError>>,
+}
+
+struct Outlet {
+    ready: Option<Result<Change, TableError>>,
+    /// It covers nothing that has not been taken.
+    cursor: String,
+}
+
+#[pymethods]
+impl Feed {
+    /// Waits until there is a change to take, and returns whether there is one.
+    fn wait(&self, seconds: Option<f64>) -> PyResult<Call> {
+        let limit = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).unwrap_or(Duration::MAX);
+        let state = self.0.get()?.clone();
+        Ok(call(async move { Ok(timeout(limit, state.fill()).await.is_ok()) }))
+    }
+
+    fn take(&self, py: Python<'_>) -> PyResult<Option<Change>> {
+        let mut outlet = self.0.get()?.outlet.lock();
+        let ready = outlet.ready.take();
+        if let Some(Ok(change)) = &ready {
+            outlet.cursor.clone_from(&change.cursor);
+        }
+        drop(outlet);
+        ready.transpose().map_err(|error| errors::of_table(py, &error))
+    }
+
+    #[getter]
+    fn cursor(&self) -> PyResult<String> {
+        Ok(self.0.get()?.outlet.lock().cursor.clone())
+    }
+}
+
+impl FeedState {
+    /// Makes a change ready. It loses nothing if it is cancelled.
+    async fn fill(&self) {
+        let Inlet { changes, held } = &mut *self.inlet.lock().await;
+        while self.outlet.lock().ready.is_none() {
+            let limit = if held.is_some() { CURSOR_WITHIN } else { Duration::MAX };
+            let next = timeout(limit, changes.next()).await;
+            let mut outlet = self.outlet.lock();
+            outlet.ready = held.take();
+            match next.ok().map(|next| next.map(|change| Change::new(change, changes))) {
+                None => {}
+                Some(Ok(None)) => match &mut outlet.ready {
+                    Some(Ok(change)) => change.cursor = changes.cursor().to_string(),
+                    Some(Err(_)) => {}
+                    None => outlet.cursor = changes.cursor().to_string(),
+                },
+                Some(next) => *held = next.transpose(),
+            }
+        }
+    }
+}
+
+#[pyclass(frozen, module = "ringhold._native")]
+pub struct Change {
+    #[pyo3(get)]
+    kind: &'static str,
+    #[pyo3(get)]
+    rows: Rows,
+    #[pyo3(get)]
+    keys: Vec<u64>,
+    #[pyo3(get)]
+    reason: Option<String>,
+    #[pyo3(get)]
+    cursor: String,
+    reset: Option<Shards>,
+}
+
+impl Change {
+    /// Converts what `changes` has just returned. Returns `None` if that only moved the cursor.
+    fn new(change: client::Change, changes: &Changes<Untyped>) -> Option<Change> {
+        let bare = |kind| {
+            let (rows, cursor) = (Rows::none(changes.selection()), changes.cursor().to_string());
+            Change { kind, rows, keys: Vec::new(), reason: None, cursor, reset: None }
+        };
+        Some(match change {
+            client::Change::Rows(rows) => {
+                Change { keys: (0..rows.len()).map(|row| rows.key(row).0).collect(), rows: Rows(rows), ..bare("rows") }
+            }
+            client::Change::Deleted(keys) => Change { keys: keys.iter().map(|key| key.0).collect(), ..bare("deleted") },
+            client::Change::Unmatched(keys) => {
+                Change { keys: keys.iter().map(|key| key.0).collect(), ..bare("unmatched") }
+            }
+            client::Change::Reset(shards) => Change { reset: Some(shards), ..bare("reset") },
+            client::Change::Behind(lacking) => Change { reason: Some(lacking.to_string()), ..bare("behind") },
+            client::Change::Progress => return None,
+        })
+    }
+}
+
+#[pymethods]
+impl Change {
+    fn resets(&self, key: &Bound<'_, PyAny>) -> PyResult<bool> {
+        let key = values::key(key)?;
+        Ok(self.reset.as_ref().is_some_and(|shards| shards.has(key)))
+    }
+}

@@ -1,0 +1,166 @@
+//! Snapshots, tables and changes. `ringhold/_tables.py` wraps these classes in those that users see.
+
+mod changes;
+mod rows;
+mod stream;
+
+use std::sync::Arc;
+
+use pyo3::IntoPyObjectExt;
+use pyo3::prelude::*;
+use pyo3::types::PyCapsule;
+use ringhold_client::client::{self, Batches, Query, Selection, TableError, Untyped};
+use ringhold_kernels::schema::Schema;
+use ringhold_table::{Filter, Order};
+
+use self::rows::Rows;
+use crate::call::Call;
+use crate::client::{ActorType, Connection};
+use crate::errors;
+use crate::process::Local;
+
+pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add_function(wrap_pyfunction!(snapshot, module)?)?;
+    module.add_function(wrap_pyfunction!(changes::follow, module)?)?;
+    module.add_class::<Snapshot>()?;
+    module.add_class::<Table>()?;
+    module.add_class::<TableReader>()?;
+    module.add_class::<Rows>()?;
+    module.add_class::<changes::Feed>()?;
+    module.add_class::<changes::Change>()
+}
+
+/// Makes a call of work whose result Python takes as it is.
+fn call<T>(work: impl Future<Output = Result<T, TableError>> + Send + 'static) -> Call
+where
+    T: for<'py> IntoPyObject<'py> + Send + 'static,
+{
+    Call::new(work, |py, result| result.map_err(|error| errors::of_table(py, &error))?.into_py_any(py))
+}
+
+/// Which actors to read, and what of them. Python passes a tuple.
+#[derive(FromPyObject)]
+struct Choice(Option<String>, Option<String>, Option<String>);
+
+impl Choice {
+    /// Checks the filter and the columns, which a query would do only when it is read.
+    fn check(&self, schema: &Schema) -> Result<Arc<Selection>, ringhold_table::Error> {
+        let Choice(filter, columns, _) = self;
+        filter.as_deref().map(|filter| Filter::parse(filter, &schema.state)).transpose()?;
+        Selection::parse(columns.as_deref(), &schema.state).map(Arc::new)
+    }
+
+    fn apply<From>(self, query: Query<Untyped, From>) -> Query<Untyped, From> {
+        let Choice(filter, columns, tenant) = self;
+        let query = filter.into_iter().fold(query, Query::filter);
+        let query = columns.into_iter().fold(query, Query::columns);
+        tenant.into_iter().fold(query, Query::tenant)
+    }
+}
+
+#[pyfunction]
+fn snapshot(connection: &Connection) -> PyResult<Call> {
+    let (client, session) = (connection.client()?, connection.session()?.clone());
+    Ok(call(async move {
+        let snapshot = Arc::new(client.snapshot().await?);
+        let mut open = session.snapshots.lock();
+        open.retain(|open| open.strong_count() > 0);
+        open.push(Arc::downgrade(&snapshot));
+        Ok(Snapshot { at_us: snapshot.at_us(), snapshot: Local::new(snapshot) })
+    }))
+}
+
+#[pyclass(frozen, module = "ringhold._native")]
+struct Snapshot {
+    snapshot: Local<Arc<client::Snapshot>>,
+    #[pyo3(get)]
+    at_us: u64,
+}
+
+#[pymethods]
+impl Snapshot {
+    fn table(
+        &self,
+        py: Python<'_>,
+        actors: &ActorType,
+        choice: Choice,
+        order: Option<String>,
+        limit: Option<u64>,
+    ) -> PyResult<Table> {
+        let (schema, wrong) = (actors.schema(), |error| errors::of_table(py, &TableError::Query(error)));
+        let selection = choice.check(schema).map_err(wrong)?;
+        order.as_deref().map(|order| Order::parse(order, &schema.state)).transpose().map_err(wrong)?;
+        let table = order.into_iter().fold(choice.apply(self.snapshot.get()?.table_of(schema)), Query::sort);
+        Ok(Table { table: Local::new(table.limit(limit.unwrap_or(u64::MAX))), selection })
+    }
+
+    /// Returns `None` in a forked child: the snapshot is its parent's.
+    fn close(&self) -> Option<Call> {
+        let snapshot = client::Snapshot::clone(self.snapshot.get().ok()?);
+        Some(Call::new(snapshot.close(), |py, ()| Ok(py.None())))
+    }
+}
+
+#[pyclass(frozen, module = "ringhold._native")]
+struct Table {
+    table: Local<client::Table<Untyped>>,
+    selection: Arc<Selection>,
+}
+
+#[pymethods]
+impl Table {
+    /// Returns its columns without any row.
+    fn header(&self) -> Rows {
+        Rows::none(&self.selection)
+    }
+
+    fn count(&self) -> PyResult<Call> {
+        let table = self.table.get()?.clone();
+        Ok(call(async move { table.count().await }))
+    }
+
+    fn reader(&self) -> PyResult<TableReader> {
+        let reading = Reading::Unopened(self.table.get()?.clone());
+        Ok(TableReader(Local::new(Arc::new(reading.into()))))
+    }
+
+    fn stream<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyCapsule>> {
+        let reader = self.reader()?;
+        stream::export(py, self.header(), stream::Source::Table(reader))
+    }
+}
+
+/// One pass over a table. It asks nothing of the nodes until rows are wanted: many readers open a table only for its columns.
+enum Reading {
+    Unopened(client::Table<Untyped>),
+    Open(Batches),
+}
+
+impl Reading {
+    /// Returns the next rows. It loses none if it is cancelled.
+    async fn next(&mut self) -> Result<Option<Rows>, TableError> {
+        loop {
+            match self {
+                Reading::Unopened(table) => *self = Reading::Open(table.batches()?),
+                Reading::Open(batches) => return Ok(batches.next().await?.map(Rows)),
+            }
+        }
+    }
+}
+
+#[pyclass(frozen, module = "ringhold._native")]
+pub struct TableReader(Local<Arc<tokio::sync::Mutex<Reading>>>);
+
+impl TableReader {
+    fn next_rows(&self) -> PyResult<impl Future<Output = Result<Option<Rows>, TableError>> + use<>> {
+        let reading = self.0.get()?.clone();
+        Ok(async move { reading.lock().await.next().await })
+    }
+}
+
+#[pymethods]
+impl TableReader {
+    fn next(&self) -> PyResult<Call> {
+        self.next_rows().map(call)
+    }
+}

@@ -1,0 +1,84 @@
+//! A batch of rows, as Arrow's capsules or as dicts with the same values.
+
+use std::sync::Arc;
+
+use pyo3::IntoPyObjectExt;
+use pyo3::prelude::*;
+use pyo3::types::{PyCapsule, PyDict, PyList, PyString};
+use ringhold_client::client::{self, Column, DataType, Primitive, Selection};
+
+use super::stream;
+
+#[pyclass(frozen, module = "ringhold._native")]
+#[derive(Clone)]
+pub struct Rows(pub client::Rows);
+
+impl Rows {
+    pub fn none(selection: &Arc<Selection>) -> Rows {
+        Rows(client::Rows::new(selection.clone(), Vec::new()).expect("no bytes are no rows"))
+    }
+}
+
+#[pymethods]
+impl Rows {
+    fn __len__(&self) -> usize {
+        self.0.len()
+    }
+
+    fn names(&self) -> Vec<&str> {
+        self.0.selection().names()
+    }
+
+    fn dicts<'py>(&self, py: Python<'py>) -> PyResult<Vec<Bound<'py, PyDict>>> {
+        let columns = self.0.columns();
+        let named: Vec<_> = columns.iter().map(|column| (PyString::new(py, column.name()), column)).collect();
+        let dict_at = |row| {
+            let dict = PyDict::new(py);
+            named.iter().try_for_each(|(name, column)| dict.set_item(name, value(py, column, row)?))?;
+            Ok(dict)
+        };
+        (0..columns.len()).map(dict_at).collect()
+    }
+
+    /// Returns the capsules of a schema and of an array. A capsule releases its struct unless a reader has moved that out.
+    fn array<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyCapsule>, Bound<'py, PyCapsule>)> {
+        let (schema, array) = self.0.columns().into_arrow();
+        let schema = PyCapsule::new_with_value(py, schema, c"arrow_schema")?;
+        Ok((schema, PyCapsule::new_with_value(py, array, c"arrow_array")?))
+    }
+
+    fn stream<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyCapsule>> {
+        stream::export(py, Rows::none(self.0.selection()), stream::Source::Batch(Some(self.clone())))
+    }
+}
+
+fn value<'py>(py: Python<'py>, column: &Column, at: usize) -> PyResult<Bound<'py, PyAny>> {
+    fn number<T: Primitive>(column: &Column, at: usize) -> Option<T> {
+        column.values().map(|values| values[at])
+    }
+    match column.data_type() {
+        _ if column.is_null(at) => Ok(py.None().into_bound(py)),
+        DataType::Bool => column.bool(at).into_bound_py_any(py),
+        DataType::U8 => number::<u8>(column, at).into_bound_py_any(py),
+        DataType::U16 => number::<u16>(column, at).into_bound_py_any(py),
+        DataType::U32 => number::<u32>(column, at).into_bound_py_any(py),
+        DataType::U64 => number::<u64>(column, at).into_bound_py_any(py),
+        DataType::I8 => number::<i8>(column, at).into_bound_py_any(py),
+        DataType::I16 => number::<i16>(column, at).into_bound_py_any(py),
+        DataType::I32 => number::<i32>(column, at).into_bound_py_any(py),
+        DataType::I64 => number::<i64>(column, at).into_bound_py_any(py),
+        DataType::F32 => number::<f32>(column, at).into_bound_py_any(py),
+        DataType::F64 => number::<f64>(column, at).into_bound_py_any(py),
+        DataType::Text => column.text(at).into_bound_py_any(py),
+        DataType::List | DataType::FixedSizeList(_) => {
+            let (list, items) = (PyList::empty(py), &column.children()[0]);
+            column.items(at).into_iter().flatten().try_for_each(|item| list.append(value(py, items, item)?))?;
+            Ok(list.into_any())
+        }
+        DataType::Struct => {
+            let dict = PyDict::new(py);
+            column.children().iter().try_for_each(|child| dict.set_item(child.name(), value(py, child, at)?))?;
+            Ok(dict.into_any())
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Exports rows through Arrow's C stream interface: <https://arrow.apache.org/docs/format/CStreamInterface.html>.
+//!
+//! A reader may call from any thread, one at a time, and may hold the interpreter on another while it waits for that one. So a
+//! callback touches the interpreter only on the Python thread that opened the stream: there it looks for signals, and lets other
+//! threads run while it waits.
+
+use std::ffi::{CString, c_char, c_int};
+use std::ptr;
+use std::thread::{self, ThreadId};
+use std::time::Duration;
+
+use pyo3::exceptions::PyKeyboardInterrupt;
+use pyo3::prelude::*;
+use pyo3::types::PyCapsule;
+use ringhold_client::client::{ArrowArray, ArrowSchema};
+use tokio::time::timeout;
+
+use super::{Rows, TableReader};
+use crate::call::block_on;
+
+const SIGNALS_EVERY: Duration = Duration::from_millis(100);
+const EIO: c_int = 5;
+
+pub enum Source {
+    Table(TableReader),
+    /// Rows that are here already, until they are read.
+    Batch(Option<Rows>),
+}
+
+/// The C struct `ArrowArrayStream`. A reader that moves it out may leave zeros.
+#[repr(C)]
+struct ArrowArrayStream {
+    get_schema: Option<unsafe extern "C" fn(*mut ArrowArrayStream, *mut ArrowSchema) -> c_int>,
+    get_next: Option<unsafe extern "C" fn(*mut ArrowArrayStream, *mut ArrowArray) -> c_int>,
+    get_last_error: Option<unsafe extern "C" fn(*mut ArrowArrayStream) -> *const c_char>,
+    release: Option<unsafe extern "C" fn(*mut ArrowArrayStream)>,
+    private_data: *mut StreamState,
+}
+
+const _: () = assert!(size_of::<ArrowArrayStream>() == 40);
+
+// SAFETY: it is the only owner of its state, which is `Send`.
+unsafe impl Send for ArrowArrayStream {}
+
+struct StreamState {
+    header: Rows,
+    source: Source,
+    opener: ThreadId,
+    error: Option<CString>,
+}
+
+/// Returns the capsule of a stream whose rows have the columns of `header`.
+pub fn export(py: Python<'_>, header: Rows, source: Source) -> PyResult<Bound<'_, PyCapsule>> {
+    let state = StreamState { header, source, opener: thread::current().id(), error: None };
+    let stream = ArrowArrayStream {
+        get_schema: Some(get_schema),
+        get_next: Some(get_next),
+        get_last_error: Some(get_last_error),
+        release: Some(release),
+        private_data: Box::into_raw(Box::new(state)),
+    };
+    PyCapsule::new_with_value(py, stream, c"arrow_array_stream")
+}
+
+impl StreamState {
+    fn next(&mut self) -> Result<Option<Rows>, String> {
+        let reader = match &mut self.source {
+            Source::Table(reader) => &*reader,
+            Source::Batch(rows) => return Ok(rows.take()),
+        };
+        // SAFETY: it needs no interpreter. A reader's own thread has no state, except while it calls into Python.
+        let is_python = unsafe { !pyo3::ffi::PyGILState_GetThisThreadState().is_null() };
+        let may_attach = is_python && thread::current().id() == self.opener;
+        loop {
+            let wait = || reader.next_rows().and_then(|next| block_on(async { timeout(SIGNALS_EVERY, next).await }));
+            let attached = may_attach.then(|| Python::try_attach(|py| check_signals(py).map(|()| py.detach(wait))));
+            match attached.flatten().unwrap_or_else(|| Ok(wait()))? {
+                Ok(Ok(rows)) => return rows.map_err(|error| error.to_string()),
+                Ok(Err(_still_waiting)) => {}
+                // Formatting that error would take the interpreter.
+                Err(_) => return Err("a table cannot be read after `fork`: connect in the child".into()),
+            }
+        }
+    }
+}
+
+/// Runs the handlers of signals. An exception cannot pass through the reader, so Ctrl-C is raised again once that has returned.
+fn check_signals(py: Python<'_>) -> Result<(), String> {
+    py.check_signals().map_err(|error| {
+        let text = format!("reading the table was interrupted by {error}");
+        if error.is_instance_of::<PyKeyboardInterrupt>(py) {
+            // SAFETY: it may be called at any time.
+            unsafe { pyo3::ffi::PyErr_SetInterrupt() };
+        }
+        text
+    })
+}
+
+/// # Safety
+/// As for all callbacks: `stream` was made by [`export`], has not been released, and no other thread is in a callback of it.
+/// `out` has room for its struct.
+unsafe extern "C" fn get_schema(stream: *mut ArrowArrayStream, out: *mut ArrowSchema) -> c_int {
+    // SAFETY: see above.
+    unsafe { out.write((*(*stream).private_data).header.0.columns().into_arrow().0) };
+    0
+}
+
+/// # Safety
+/// See [`get_schema`].
+unsafe extern "C" fn get_next(stream: *mut ArrowArrayStream, out: *mut ArrowArray) -> c_int {
+    // SAFETY: see above.
+    let state = unsafe { &mut *(*stream).private_data };
+    match state.next() {
+        // SAFETY: see above.
+        Ok(Some(rows)) => unsafe { out.write(rows.0.columns().into_arrow().1) },
+        // SAFETY: see above. An array of zeros is a released one, which marks the end.
+        Ok(None) => unsafe { out.write_bytes(0, 1) },
+        Err(text) => {
+            state.error = CString::new(text.replace('\0', "")).ok();
+            return EIO;
+        }
+    }
+    0
+}
+
+/// # Safety
+/// See [`get_schema`].
+unsafe extern "C" fn get_last_error(stream: *mut ArrowArrayStream) -> *const c_char {
+    // SAFETY: see above.
+    unsafe { &(*(*stream).private_data).error }.as_ref().map_or(ptr::null(), |text| text.as_ptr())
+}
+
+/// # Safety
+/// See [`get_schema`].
+unsafe extern "C" fn release(stream: *mut ArrowArrayStream) {
+    // SAFETY: such a struct is the only owner of its box.
+    unsafe {
+        drop(Box::from_raw((*stream).private_data));
+        (*stream).release = None;
+    }
+}
+
+impl Drop for ArrowArrayStream {
+    fn drop(&mut self) {
+        if let Some(release) = self.release {
+            // SAFETY: a reader that releases or moves the stream clears its callback.
+            unsafe { release(self) }
+        }
+    }
+}
