@@ -7,6 +7,7 @@ mod compose;
 mod crash;
 mod cuda;
 mod demo;
+mod http;
 mod lanes;
 mod namespaces;
 #[path = "../testkit/mod.rs"]

@@ -11,6 +11,7 @@ mod changes;
 mod error;
 mod guard;
 mod listen;
+mod malformed;
 mod openapi;
 mod query;
 mod routes;

@@ -10,13 +10,14 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use ringhold_kernels::registry::Registry;
-use tokio::io::{AsyncWriteExt, copy, sink};
+use tokio::io::{copy, sink};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
 use super::body::{READ_LIMIT, Request, Response};
 use super::error::{Error, Kind};
-use super::listen::{Listener, Stream};
+use super::listen::Listener;
+use super::malformed::Explaining;
 use super::upstream::Upstream;
 use super::{guard, routes};
 use crate::cli::exit::Failure;
@@ -70,9 +71,10 @@ impl Server {
             let Ok(slot) = admitted.or_else(|_| refusals.clone().try_acquire_owned()) else { continue };
             let server = self.clone();
             tokio::spawn(async move {
-                server.serve(&mut stream, has_room).await;
+                let mut connection = Explaining::new(&mut *stream);
+                let ended = server.serve(&mut connection, has_room).await;
+                let _ = timeout(LINGER, connection.finish(ended)).await;
                 // Closing with unread input resets the connection, and the client may lose the answer that says why.
-                let _ = stream.shutdown().await;
                 tokio::select! {
                     _ = timeout(LINGER, async { copy(&mut stream, &mut sink()).await }) => {}
                     () = server.stopping() => {}
@@ -82,7 +84,7 @@ impl Server {
         }
     }
 
-    async fn serve(&self, stream: &mut Box<dyn Stream>, has_room: bool) {
+    async fn serve(&self, stream: &mut Explaining<'_>, has_room: bool) -> hyper::Result<()> {
         let service = service_fn(|request| async move { Ok::<_, Infallible>(self.answer(request, has_room).await) });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
@@ -92,13 +94,12 @@ impl Server {
             .writev(false)
             .serve_connection(TokioIo::new(stream), service);
         let mut connection = pin!(connection);
-        // An error is the client's: it has left, or has been told what is wrong.
         tokio::select! {
             biased;
-            _ = connection.as_mut() => return,
+            ended = connection.as_mut() => return ended,
             () = self.stopping() => connection.as_mut().graceful_shutdown(),
         }
-        let _ = connection.await;
+        connection.await
     }
 
     async fn answer(&self, request: Request, has_room: bool) -> Response {

@@ -1,0 +1,108 @@
+//! Messages, alone and in batches, and what is wrong with them.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use super::{Http, command};
+use crate::testkit::{self, Node};
+
+pub fn messages(http: &Http, node: &Node) {
+    assert_eq!(http.get("/").json(200)["openapi"], "/openapi.json");
+    assert_eq!(http.deposit("alice", 500), 500);
+    let told = http.post("/actors/account/%61lice/tell", json!({"Withdraw": {"cents": 200}})).json(202);
+    assert_eq!(told, json!({"sent": {"type": "account", "key": "alice"}}));
+    let traced = "traceparent: 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01\r\n";
+    let read = http.send("POST", "/actors/account/alice/ask?timeout=2m", traced, "Read").json(200);
+    assert_eq!(read, json!({"Balance": {"cents": 300}}));
+
+    let cli = |args: &[&str]| -> Value {
+        serde_json::from_str(&testkit::run(&mut command(&node.address, &node.folder, args)).1).unwrap()
+    };
+    assert_eq!(http.get("/actors/account/alice").json(200), cli(&["actor", "inspect", "account", "alice"]));
+    assert_eq!(http.get("/actors/rod").json(200), cli(&["actor", "types", "rod"]));
+    for (in_url, typed) in [
+        ("ask", "ask"),
+        ("group:3%2F17", "group:3/17"),
+        ("hash:a%20long+name", "hash:a long+name"),
+        ("zo%C3%AB", "zoë"),
+    ] {
+        assert_eq!(http.deposit(in_url, 7), 7);
+        assert_eq!(
+            http.get(&format!("/actors/account/{in_url}")).json(200),
+            cli(&["actor", "inspect", "account", typed])
+        );
+    }
+}
+
+pub fn batches(http: &Http) {
+    let add =
+        |amount: u64| format!("{}\r\n", json!({"key": 1_000_000 + amount % 3, "message": {"Add": {"amount": amount}}}));
+    let lines: String = (0..9_000).map(add).collect();
+    assert_eq!(http.post("/actors/counter/tell", &lines).json(202)["sent"]["count"], 9_000);
+    let wrong = format!("{lines}\n{}", json!({"key": 1, "message": {"Add": {"amout": 1}}}));
+    assert_eq!(http.post("/actors/counter/tell", wrong).fails(400, "invalid", "did you mean `amount`")["line"], 9_002);
+
+    let mut counts = [0, 1, 2].map(|first| (first..9_000).step_by(3).sum::<u64>());
+    let answers = http.post("/actors/counter/ask", &lines).lines();
+    assert_eq!(answers.len(), 9_000);
+    for (amount, answer) in answers.iter().enumerate() {
+        counts[amount % 3] += amount as u64;
+        assert_eq!(*answer, json!({"key": 1_000_000 + amount % 3, "reply": {"Count": {"count": counts[amount % 3]}}}));
+    }
+
+    let warm = |cell| json!({"key": "bar", "message": {"Warm": {"cell": cell, "millidegrees": 1}}});
+    let answers = http.post("/actors/rod/ask", format!("{}\n{}", warm(5_000), warm(5))).lines();
+    assert_eq!((&answers[0]["error"]["status"], &answers[1]["reply"]["Rod"]["total"]), (&json!(422), &json!(1)));
+    assert!(http.post("/actors/rod/ask", "").lines().is_empty());
+}
+
+pub fn wrong_input(http: &Http) {
+    for (path, body, status, kind, words) in [
+        ("/actors/acount/a/ask", "Read", 404, "unknown_type", "did you mean `account`"),
+        ("/actors/account/muchtoolong/ask", "Read", 400, "invalid", "hash:muchtoolong"),
+        ("/actors/account/%ff/ask", "Read", 400, "invalid", "UTF-8"),
+        ("/actors/account/5%/ask", "Read", 400, "invalid", "%25"),
+        ("/actors/account/bob/ask", "{", 400, "invalid", "not valid JSON"),
+        ("/actors/account/bob/tell", r#"{"Deposit": {"cents": "5"}}"#, 400, "invalid", "at Deposit.cents"),
+        ("/actors/account/bob/ask?timeout=5", "Read", 400, "invalid", "500ms"),
+        ("/actors/account/bob/ask?timeout=9999999m", "Read", 400, "invalid", "at most"),
+        ("/actors/account/bob/ask?timeot=5s", "Read", 400, "invalid", "did you mean `timeout`"),
+        ("/actors/account/ask", "\"Read\"", 400, "invalid", "line 1: it is not an object"),
+        ("/actors/account/ask", r#"{"key": -1, "message": "Read"}"#, 400, "invalid", "whole number"),
+        (
+            "/actors/rod/bar/ask",
+            r#"{"Warm": {"cell": 5000, "millidegrees": 1}}"#,
+            422,
+            "fault",
+            "rod bar did not reply",
+        ),
+        ("/actors/account/bob/call", "Read", 404, "not_found", "/openapi.json"),
+    ] {
+        http.post(path, body).fails(status, kind, words);
+    }
+    http.get("/actors/account/bob").fails(404, "no_actor", "");
+    http.get("/actors/account/alice?tenant=shop").fails(400, "invalid", "no tenant `shop`");
+    http.send("POST", "/actors/account/bob/ask", "traceparent: x\r\n", "Read").fails(400, "invalid", "traceparent");
+    for (method, path, allowed) in
+        [("GET", "/actors/account/bob/ask", "POST"), ("OPTIONS", "/tables/account", "GET, HEAD")]
+    {
+        let answer = http.send(method, path, "", "");
+        assert_eq!(answer.header("allow"), Some(allowed));
+        answer.fails(405, "method", allowed);
+    }
+}
+
+pub fn roles(node: &Node, folder: &Path) {
+    let tls = folder.join("observer");
+    let tls = tls.to_str().unwrap();
+    let mut issue =
+        command(&node.address, &node.folder, &["cluster", "certificate", "--role", "observe", "--out", tls]);
+    assert_eq!(testkit::run(&mut issue).0, 0);
+    let http = Http::start(node, &["--tls", tls]);
+    for path in ["/actors/account/alice/ask", "/actors/account/alice/tell"] {
+        http.post(path, "Read").fails(403, "denied", "needs the role `use`");
+    }
+    http.post("/actors/account/ask", json!({"key": 1, "message": "Read"})).fails(403, "denied", "has `observe`");
+    assert_eq!(http.get("/tables/account/count?where=balance=300").json(200)["count"], 1);
+}

@@ -1,0 +1,93 @@
+//! `ringhold http` as its users meet it: the real binary, in front of real nodes.
+
+mod actors;
+mod limits;
+mod outages;
+mod tables;
+mod wire;
+
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::testkit::{self, Node, PATIENCE};
+use wire::Answer;
+
+const CONFIG: &str = "[[devices]]\nkind = \"cpu\"\nworkers = 1\n[checkpoints]\ninterval = \"100ms\"\n";
+
+/// A running `ringhold http`.
+struct Http(Node<TempDir>);
+
+/// Returns a command for the node at this address.
+fn command(address: &str, data: &Path, args: &[&str]) -> Command {
+    let mut command = testkit::ringhold();
+    command.args(args).args(["--json", "--deadline", "60s", "--address", address, "--data-dir"]).arg(data);
+    command
+}
+
+impl Http {
+    /// Starts it on a free port, and waits until it has reached the node.
+    fn start(node: &Node, args: &[&str]) -> Http {
+        let http = Http::spawn(&node.address, &node.folder, &[&["--listen", "127.0.0.1:0"], args].concat()).unwrap();
+        http.until("/actors", 200);
+        http
+    }
+
+    fn spawn(address: &str, data: &Path, args: &[&str]) -> Result<Http, String> {
+        let folder = tempfile::tempdir().unwrap();
+        Node::spawn(command(address, data, &["http"]).args(args), folder.path().join("log"), folder).map(Http)
+    }
+
+    fn connect(&self) -> TcpStream {
+        let stream = TcpStream::connect(&self.0.address).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream
+    }
+
+    /// Sends a request with further lines of headers, and returns once the headers of the answer are there.
+    fn send(&self, method: &str, path: &str, headers: &str, body: &str) -> Answer {
+        Answer::to(self.connect(), &wire::request(method, path, headers, body))
+    }
+
+    fn get(&self, path: &str) -> Answer {
+        self.send("GET", path, "", "")
+    }
+
+    fn post(&self, path: &str, body: impl ToString) -> Answer {
+        self.send("POST", path, "", &body.to_string())
+    }
+
+    /// Repeats a request until it has this status.
+    fn until(&self, path: &str, status: u16) -> Answer {
+        testkit::until(path, || Some(self.get(path)).filter(|answer| answer.status == status))
+    }
+
+    fn deposit(&self, key: &str, cents: i64) -> Value {
+        let message = serde_json::json!({"Deposit": {"cents": cents}});
+        self.post(&format!("/actors/account/{key}/ask"), message).json(200)["Balance"]["cents"].take()
+    }
+}
+
+#[test]
+fn a_node_is_used_over_http() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start_with(folder.path(), CONFIG);
+    let http = Http::start(&node, &[]);
+    actors::messages(&http, &node);
+    actors::batches(&http);
+    actors::wrong_input(&http);
+    actors::roles(&node, folder.path());
+    tables::tables(&http);
+    tables::changes(&http, &node);
+    limits::guards(&http);
+    limits::connections(&node);
+    limits::sockets(&node, folder.path());
+
+    let mut feed = http.get("/changes/account");
+    feed.event("progress");
+    assert_eq!(http.0.stop(), "");
+    assert!(feed.rest().is_some(), "a feed ends in order when the server stops");
+}

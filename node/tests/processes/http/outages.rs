@@ -1,0 +1,129 @@
+//! Nodes that go away, and come back with other actor types.
+
+use std::path::Path;
+
+use ringhold::Registry;
+use ringhold::config::{Config, Device, DeviceKind, Devices, Host};
+use ringhold::node::{self, Environment};
+use rustix::process::Signal;
+use serde_json::json;
+use tokio::runtime::Runtime;
+
+use super::{CONFIG, Http};
+use crate::testkit::net::free_address;
+use crate::testkit::{self, Node};
+
+#[test]
+fn a_table_breaks_off_with_its_node_and_the_server_comes_back_with_it() {
+    let (folder, address) = (tempfile::tempdir().unwrap(), free_address().to_string());
+    let node = Node::start_at(folder.path(), CONFIG, &address);
+    let http = Http::start(&node, &[]);
+    // 16 MB of rows: far more than sockets and queues hold.
+    let rods: String = (0..4_000).map(|key| format!("{}\n", json!({"key": key, "message": "Read"}))).collect();
+    http.post("/actors/rod/ask", rods).text(200);
+    http.deposit("alice", 5);
+    let mut table = http.get("/tables/rod");
+    assert_eq!(table.status, 200);
+
+    node.signal(Signal::STOP);
+    for verb in ["ask", "tell"] {
+        http.post(&format!("/actors/account/alice/{verb}?timeout=10ms"), "Read").fails(504, "deadline", "be handled");
+    }
+    node.signal(Signal::CONT);
+    node.stop();
+    http.until("/openapi.json", 503).fails(503, "unreachable", "keeps trying");
+    http.post("/actors/account/alice/tell", json!({"Deposit": {"cents": 100}})).fails(503, "unreachable", "");
+
+    let _node = Node::start_at(folder.path(), CONFIG, &address);
+    http.until("/actors", 200);
+    assert_eq!(http.deposit("alice", 1), 6);
+    assert_eq!(table.rest().map(|rows| rows.len()), None);
+    assert!(http.0.stop().contains("a response was broken off"));
+}
+
+mod before {
+    #[ringhold::actor]
+    pub mod gauge {
+        pub struct State {
+            pub level: u32,
+        }
+
+        pub enum Message {
+            Raise { by: u32 },
+        }
+
+        pub enum Reply {
+            Level { level: u32 },
+        }
+
+        pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+            match message {
+                Message::Raise { by } => state.level += by,
+            }
+            ctx.reply(Reply::Level { level: state.level });
+        }
+    }
+}
+
+/// `Lower` has the tag that `Raise` had.
+#[ringhold::actor(version = 2)]
+pub mod gauge {
+    pub struct State {
+        pub level: u32,
+    }
+
+    pub enum Message {
+        Lower { by: u32 },
+        Raise { by: u32 },
+    }
+
+    pub enum Reply {
+        Level { level: u32 },
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        match message {
+            Message::Lower { by } => state.level -= by,
+            Message::Raise { by } => state.level += by,
+        }
+        ctx.reply(Reply::Level { level: state.level });
+    }
+
+    pub mod v1 {
+        pub enum Message {
+            Raise { by: u32 },
+        }
+    }
+}
+
+fn embedded(runtime: &Runtime, data: &Path, address: &str, registry: Registry) -> node::Node {
+    let mut config = Config::default();
+    (config.node.data_dir, config.node.listen) = (data.into(), address.parse().unwrap());
+    config.devices = Devices(vec![Device { kind: DeviceKind::Cpu, host: Host::InProcess, ..Device::default() }]);
+    runtime.block_on(async { node::Node::start(&config, registry, Environment::real(&config).unwrap()).await.unwrap() })
+}
+
+#[test]
+fn types_that_change_or_appear_are_learnt() {
+    let (folder, address, runtime) =
+        (tempfile::tempdir().unwrap(), free_address().to_string(), Runtime::new().unwrap());
+    let (data, mut old, mut new) = (folder.path().join("data"), Registry::new(), Registry::new());
+    old.register::<before::gauge::Actor>().unwrap();
+    new.register::<gauge::Actor>().unwrap();
+    new.register::<ringhold::shipped::account::Actor>().unwrap();
+
+    let node = embedded(&runtime, &data, &address, old);
+    let http = Http::spawn(&address, &data, &["--listen", "127.0.0.1:0"]).unwrap();
+    http.until("/actors", 200);
+    let ask = |message: &str| http.post("/actors/gauge/tank/ask", json!({message: {"by": 5}}));
+    let level =
+        |message| testkit::until("a node", || Some(ask(message)).filter(|answer| answer.status != 503)).json(200);
+    assert_eq!(level("Raise"), json!({"Level": {"level": 5}}));
+    ask("Lower").fails(400, "invalid", "`Lower`");
+    assert!(runtime.block_on(async { node.drain().await }).complete);
+
+    let _node = embedded(&runtime, &data, &address, new);
+    assert_eq!(level("Raise"), json!({"Level": {"level": 10}}));
+    http.until("/tables/account/count", 200);
+    assert_eq!(level("Lower"), json!({"Level": {"level": 5}}));
+}
