@@ -1,0 +1,103 @@
+// Requests to `ringhold http`. Integers that a JavaScript number would round arrive as BigInt, and are sent exactly.
+
+import { json } from "./format.js";
+
+/** A request that failed. `status` is 0 if `ringhold http` itself did not answer. */
+export class ApiError extends Error {
+  /**
+   * @param {number} status
+   * @param {string} text What went wrong, for the reader.
+   * @param {Record<string, any>} details The server's `error` object: `kind`, and for a message `path` and `hint`.
+   */
+  constructor(status, text, details = {}) {
+    super(text);
+    this.status = status;
+    this.text = text;
+    this.details = details;
+  }
+}
+
+/**
+ * Parses JSON without rounding integers.
+ * @param {string} text
+ * @returns {any}
+ */
+export function parse(text) {
+  /** @type {(key: string, value: any, context?: {source?: string}) => unknown} */
+  const exact = (_, value, context) => {
+    const rounded = typeof value === "number" && !Number.isSafeInteger(value);
+    return rounded && context?.source?.match(/^-?\d+$/) ? BigInt(context.source) : value;
+  };
+  return JSON.parse(text, exact);
+}
+
+/**
+ * Sends a request and reads its whole answer. Throws an `ApiError`, or the signal's reason.
+ * @param {string} path
+ * @param {RequestInit} options
+ */
+async function request(path, options) {
+  let response, text;
+  try {
+    response = await fetch(path, { cache: "no-store", ...options });
+    text = await response.text();
+  } catch {
+    options.signal?.throwIfAborted();
+    throw new ApiError(0, response ? "The answer broke off." : "`ringhold http` does not answer.");
+  }
+  if (response.ok) return text;
+  const details = response.headers.get("content-type")?.includes("json") ? parse(text).error : undefined;
+  throw new ApiError(response.status, details?.message ?? `HTTP status ${response.status}`, details);
+}
+
+/**
+ * Gets one JSON value.
+ * @param {string} path
+ * @param {AbortSignal} [signal]
+ */
+export async function get(path, signal) {
+  return parse(await request(path, { signal }));
+}
+
+/**
+ * Gets a JSON value for each line.
+ * @param {string} path
+ * @param {AbortSignal} [signal]
+ */
+export async function lines(path, signal) {
+  return (await request(path, { signal })).split("\n").filter(Boolean).map(parse);
+}
+
+/**
+ * Posts `body` as JSON. Returns the answer, or null if it is empty.
+ * @param {string} path
+ * @param {unknown} body
+ * @param {AbortSignal} [signal]
+ * @param {Record<string, string>} [headers]
+ */
+export async function post(path, body, signal, headers) {
+  const options = { method: "POST", body: json(body), headers: { "content-type": "application/json", ...headers } };
+  const text = await request(path, { ...options, signal });
+  return text ? parse(text) : null;
+}
+
+/**
+ * Runs `work` now, and `everyMs` after each run has ended, until `signal` aborts. Rests while the tab is hidden.
+ * Goes on after errors: `work` catches those that it wants to show.
+ * @param {AbortSignal} signal
+ * @param {number} everyMs
+ * @param {() => unknown} work
+ */
+export async function poll(signal, everyMs, work) {
+  while (!signal.aborted) {
+    try {
+      await work();
+    } catch (error) {
+      if (!signal.aborted && !(error instanceof ApiError)) reportError(error);
+    }
+    await new Promise((resume) => setTimeout(resume, everyMs));
+    if (document.hidden) {
+      await new Promise((resume) => document.addEventListener("visibilitychange", resume, { once: true, signal }));
+    }
+  }
+}

@@ -1,0 +1,141 @@
+// The frame of the console: shows the view that the address names, and says when the cluster does not answer.
+//
+// A view is `show(root, parts, signal)`. It fills `root`, and stops its work when `signal` aborts. `parts` are the
+// decoded segments of the address after the first: `#/actors/account/alice` gives `["account", "alice"]`.
+
+import * as actor from "./actor.js";
+import * as actors from "./actors.js";
+import { ApiError, get, poll } from "./api.js";
+import * as cluster from "./cluster.js";
+import { el, failure, fill, prose } from "./dom.js";
+import { time } from "./format.js";
+import * as messages from "./messages.js";
+import * as operate from "./operate.js";
+import { recordOwners } from "./shards.js";
+import * as trace from "./trace.js";
+
+/** @typedef {import("./cluster.js").Cluster} Cluster */
+/** @typedef {{show: (root: HTMLElement, parts: string[], signal: AbortSignal) => unknown}} View */
+
+const ROLES = ["observe", "use", "operate"];
+const ANSWER_WITHIN_MS = 8000;
+
+/** The latest answer of the cluster. No view is shown before the first. */
+export const session = {
+  you: /** @type {Cluster["you"]} */ ({ role: "observe", tenant: null }),
+  cluster: /** @type {Cluster | null} */ (null),
+};
+
+const answers = new EventTarget();
+let answeredUs = 0;
+let silentSinceUs = 0;
+let leave = new AbortController();
+
+/**
+ * Tells whether the console's certificate has `role` or a higher one.
+ * @param {"use" | "operate"} role
+ */
+export function may(role) {
+  return ROLES.indexOf(session.you.role) >= ROLES.indexOf(role);
+}
+
+/**
+ * Calls `draw` with the latest answer of the cluster and with each later one, until `signal` aborts.
+ * @param {AbortSignal} signal
+ * @param {(cluster: Cluster) => void} draw
+ */
+export function watchCluster(signal, draw) {
+  const call = () => session.cluster && draw(session.cluster);
+  answers.addEventListener("answer", call, { signal });
+  call();
+}
+
+/** @param {string} id */
+function part(id) {
+  return /** @type {HTMLElement} */ (document.getElementById(id));
+}
+
+/**
+ * Asks for the cluster's state, and shows or removes the banner.
+ * @param {AbortSignal} signal
+ */
+async function refresh(signal) {
+  /** @type {Cluster} */
+  let answer;
+  try {
+    answer = await get("/console/cluster", AbortSignal.any([signal, AbortSignal.timeout(ANSWER_WITHIN_MS)]));
+  } catch (error) {
+    if (!signal.aborted) showSilence(error);
+    return;
+  }
+  answeredUs = Date.now() * 1000;
+  silentSinceUs = 0;
+  session.cluster = answer;
+  session.you = answer.you;
+  recordOwners(answer, answeredUs);
+  fill(part("banner"));
+  document.body.classList.remove("stale");
+  const { role, tenant } = answer.you;
+  fill(part("you"), el("b", null, answer.name), ` · role ${role}`, tenant ? ` · tenant ${tenant}` : null);
+  answers.dispatchEvent(new Event("answer"));
+}
+
+/** @param {unknown} error */
+function showSilence(error) {
+  silentSinceUs ||= Date.now() * 1000;
+  const reason = error instanceof ApiError && error.status !== 0 ? error.text : null;
+  const what = error instanceof ApiError && error.status === 0 ? "`ringhold http`" : "The cluster";
+  const headline = el("b", null, prose(`${what} does not answer, since ${time(silentSinceUs)}.`));
+  const old = answeredUs ? ` The figures below are old: they are from ${time(answeredUs)}.` : null;
+  const why = reason ? el("small", null, prose(reason)) : null;
+  fill(part("banner"), el("p", { class: "notice error" }, headline, old, " This page keeps trying.", why));
+  document.body.classList.add("stale");
+}
+
+/**
+ * Finds the view for the segments of an address.
+ * @param {string} page
+ * @param {string[]} parts
+ * @returns {View}
+ */
+function viewOf(page, parts) {
+  if (page === "") return cluster;
+  if (page === "actors") return parts.length < 2 ? actors : actor;
+  if (page === "messages") return parts[0] === "traces" && parts[1] ? trace : messages;
+  if (page === "operate") return operate;
+  throw new Error(`The console has no page “${page}”. Choose one above.`);
+}
+
+/** Ends the present view and starts the one that the address names. */
+async function route() {
+  leave.abort();
+  leave = new AbortController();
+  const { signal } = leave;
+  const [page, ...segments] = location.hash.replace(/^#\/?/, "").split("?")[0].split("/");
+  document.title = "Ringhold";
+  for (const link of document.querySelectorAll("header nav a")) {
+    link.ariaCurrent = link.getAttribute("href") === `#/${page}` ? "page" : null;
+    if (link.ariaCurrent) document.title = `${link.textContent} · Ringhold`;
+  }
+  const root = el("div", { class: "view" });
+  part("main").replaceChildren(root);
+  poll(signal, page === "" ? 1000 : 3000, () => refresh(signal));
+  if (!session.cluster) await new Promise((resume) => answers.addEventListener("answer", resume, { signal }));
+  try {
+    const parts = segments.map(decodeURIComponent);
+    await viewOf(page, parts).show(root, parts, signal);
+  } catch (error) {
+    root.append(failure(error));
+  }
+}
+
+part("skip").addEventListener("click", (event) => {
+  event.preventDefault();
+  part("main").focus();
+});
+addEventListener("hashchange", () => {
+  route();
+  part("main").focus({ preventScroll: true });
+  scrollTo(0, 0);
+});
+route();
