@@ -1,0 +1,178 @@
+// The cluster at a glance: what is wrong, its nodes and their devices, and the map of its shards.
+
+import { el, fill, prose, section, table } from "./dom.js";
+import { bytes, count, duration, plural } from "./format.js";
+import { watchCluster } from "./main.js";
+import { movesCard, nodeSymbol, shardMap } from "./shards.js";
+
+/**
+ * The answer of `/console/cluster`. The figures of a node that does not answer are null.
+ * @typedef {{
+ *   name: string, leader: number | null, agreed: boolean, lease: string,
+ *   you: {role: string, tenant: string | null},
+ *   problems: {severity: "warning" | "error", text: string}[],
+ *   nodes: Member[], devices: Device[],
+ *   owners: {device: number | null, shards: Ranges}[],
+ *   moving: Move | null, planned: Move[], balancer_waits: string | null,
+ * }} Cluster
+ * @typedef {{
+ *   number: number, name: string, address: string, zone: string | null, release: string, role: string,
+ *   draining: boolean, answers: boolean, why: string | null, state: string, shards: number,
+ *   uptime_ms: number | null, asks_p50_us: number | null, asks_p99_us: number | null,
+ * }} Member
+ * @typedef {{
+ *   number: number, node: number, name: string, kind: string, state: string | null, detail: string | null,
+ *   shards: number, actors: number | null, memory_bytes: number | null, handled_per_s: number | null,
+ *   inbox_used: number | null, inbox_slots: number | null, wait_p99_us: number | null,
+ *   checkpoint_age_ms: number | null, replicas: number[], in_sync: number[],
+ * }} Device
+ * @typedef {{from: number, to: number, shards: Ranges}} Move From one device to another.
+ * @typedef {[number, number][]} Ranges Of shards, each without its end.
+ */
+
+/**
+ * Shows the view.
+ * @param {HTMLElement} root
+ * @param {string[]} _parts
+ * @param {AbortSignal} signal
+ */
+export function show(root, _parts, signal) {
+  const top = el("div", { class: "stack" });
+  const side = el("div", { class: "stack" });
+  const map = shardMap();
+  root.append(top, el("div", { class: "glance" }, map.card, side));
+  watchCluster(signal, (cluster) => {
+    fill(top, summary(cluster));
+    map.draw(cluster);
+    fill(side, nodesCard(cluster), movesCard(cluster));
+  });
+}
+
+/**
+ * Says in a few words how the cluster is.
+ * @param {Cluster} cluster
+ */
+function headline({ agreed, nodes, problems }) {
+  const silent = nodes.filter((node) => !node.answers).map((node) => node.number);
+  if (silent.length === 1) return `Node ${silent[0]} does not answer`;
+  if (silent.length > 1) return `${silent.length} of ${nodes.length} nodes do not answer`;
+  if (!agreed) return "No majority of the nodes agrees";
+  return problems.length ? `${plural(problems.length, "thing needs", "things need")} attention` : "All is well";
+}
+
+/** @param {Cluster} cluster */
+function summary(cluster) {
+  const { nodes, devices, problems } = cluster;
+  /** @param {"actors" | "memory_bytes" | "handled_per_s"} figure */
+  const sum = (figure) =>
+    devices.some((device) => device[figure] !== null)
+      ? devices.reduce((total, device) => total + (device[figure] ?? 0), 0)
+      : null;
+  const answering = nodes.filter((node) => node.answers).length;
+  const warning = problems.length > 0 || answering < nodes.length || !cluster.agreed;
+  const tone = problems.some(({ severity }) => severity === "error") ? "error" : warning ? "warning" : "good";
+  const about =
+    "An actor is a small piece of state, such as one account, that handles its messages one at a time. " +
+    "A cluster spreads actors over its nodes, and takes each message to the right one.";
+  const figures = facts({
+    "Nodes that answer": `${answering} of ${nodes.length}`,
+    Actors: count(sum("actors")),
+    "Messages a second": count(sum("handled_per_s")),
+    Memory: bytes(sum("memory_bytes")),
+    Leader: cluster.leader === null ? "none" : `node ${cluster.leader}`,
+    Lease: cluster.lease,
+  });
+  const title = el("h1", null, el("span", { class: "if-stale" }, "Last known: "), headline(cluster));
+  const items = problems.map(({ severity, text }) =>
+    el("li", { class: `notice ${severity}` }, el("b", null, severity === "error" ? "Error: " : "Warning: "), prose(text)),
+  );
+  return el(
+    "section",
+    { class: `card summary ${tone}`, "aria-label": "Summary" },
+    el("div", { class: "stack", "aria-live": "polite" }, title, el("p", { class: "about" }, about)),
+    figures,
+    items.length > 0 && el("ul", { class: "problems", "aria-label": "Problems" }, items),
+  );
+}
+
+/**
+ * Lists figures with their names.
+ * @param {Record<string, import("./dom.js").Child>} figures
+ */
+export function facts(figures) {
+  const pairs = Object.entries(figures).map(([name, value]) => [el("dt", null, name), el("dd", null, value)]);
+  return el("dl", { class: "facts" }, pairs.map((pair) => el("div", null, pair)));
+}
+
+/** @param {Cluster} cluster */
+function nodesCard(cluster) {
+  const about =
+    "A node is one process. Its devices, a GPU or CPU threads each, run the actors. The leader gives every node a " +
+    "short lease; if one runs out, other nodes take over from their copies of its checkpoints.";
+  return section("Nodes", about, cluster.nodes.map((node) => nodeRow(cluster, node)));
+}
+
+/**
+ * Shows a node's state in words.
+ * @param {Member} node
+ */
+export function nodeState(node) {
+  const tone = !node.answers ? "error" : node.draining ? "warning" : "good";
+  const text = !node.answers ? "does not answer" : node.draining ? (node.shards ? "draining" : "drained") : node.state;
+  return el("span", { class: `badge ${tone}` }, text);
+}
+
+/**
+ * @param {Cluster} cluster
+ * @param {Member} node
+ */
+function nodeRow(cluster, node) {
+  const name = `Node ${node.number}`;
+  const devices = cluster.devices.filter((device) => device.node === node.number);
+  const uptime = node.uptime_ms !== null && `up ${duration(node.uptime_ms * 1000)}`;
+  const details = [node.name, node.address, node.zone && `zone ${node.zone}`, node.role, node.release, uptime];
+  const asks = `Asks: p50 ${duration(node.asks_p50_us)}, p99 ${duration(node.asks_p99_us)}`;
+  return el(
+    "article",
+    { class: "node", "aria-label": name, "data-key": node.number },
+    el(
+      "div",
+      { class: "row" },
+      el("h3", null, nodeSymbol(node.number), name),
+      nodeState(node),
+      cluster.leader === node.number && el("span", { class: "badge" }, "leader"),
+      el("small", null, details.filter(Boolean).join(" · ")),
+      node.asks_p99_us !== null && el("small", { class: "asks" }, asks),
+    ),
+    table(DEVICE_COLUMNS, devices, { caption: `Devices of ${name}`, key: (row) => row.number, empty: "No devices." }),
+  );
+}
+
+/** @param {Device} device */
+function inbox({ inbox_used: used, inbox_slots: slots }) {
+  return used === null || !slots ? "–" : `${Math.round((100 * used) / slots)} %`;
+}
+
+/** @param {Device} device */
+function copies({ replicas, in_sync: inSync }) {
+  return replicas.map((node) => `node ${node}${inSync.includes(node) ? "" : " (behind)"}`).join(", ") || "none";
+}
+
+/** @param {Device} device */
+function checkpointAge({ checkpoint_age_ms: ageMs }) {
+  return ageMs === null ? "–" : `${duration(ageMs * 1000)} ago`;
+}
+
+/** @type {import("./dom.js").Column<Device>[]} */
+const DEVICE_COLUMNS = [
+  { title: "Device", cell: (device) => el("span", { title: device.kind }, `${device.number} · ${device.name}`) },
+  { title: "State", cell: (device) => [device.state ?? "–", device.detail && el("small", null, prose(device.detail))] },
+  { title: "Shards", numeric: true, cell: (device) => count(device.shards) },
+  { title: "Actors", numeric: true, cell: (device) => count(device.actors) },
+  { title: "Memory", numeric: true, cell: (device) => bytes(device.memory_bytes) },
+  { title: "Messages/s", numeric: true, cell: (device) => count(device.handled_per_s) },
+  { title: "Inbox", numeric: true, cell: inbox },
+  { title: "Wait p99", numeric: true, cell: (device) => duration(device.wait_p99_us) },
+  { title: "Checkpoint", numeric: true, cell: checkpointAge },
+  { title: "Copies on", cell: copies },
+];

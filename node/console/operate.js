@@ -1,0 +1,246 @@
+// What an operator does. Every action shows its preview and asks; without the role there are facts and no controls.
+
+import { get, poll } from "./api.js";
+import { facts, nodeState } from "./cluster.js";
+import { confirmAction, el, failure, fill, prose, section, table } from "./dom.js";
+import { bytes, count, time } from "./format.js";
+import { may, session, watchCluster } from "./main.js";
+import { describeMove, nodeSymbol } from "./shards.js";
+
+/**
+ * The answer of `/console/operate`.
+ * @typedef {{
+ *   settings: Setting[], tenants: Tenant[], revoked: {serial: string, expires_s: number}[], files: string,
+ *   certificate: {subject: string, role: string, tenant: string, serial: string, expires_s: number},
+ * }} Facts
+ * @typedef {{name: string, value: string, about: string, rule: string, fixed: boolean}} Setting
+ * @typedef {{name: string, quota: Amounts, uses: Amounts}} Tenant
+ * @typedef {Record<"actors" | "memory_bytes" | "messages_per_s", number | null>} Amounts
+ */
+/** @typedef {import("./cluster.js").Cluster} Cluster */
+/** @typedef {import("./dom.js").Child} Child */
+
+/** Says that an action has ended, so that its outcome is shown at once. */
+const actions = new EventTarget();
+
+/**
+ * Shows the view.
+ * @param {HTMLElement} root
+ * @param {string[]} _parts
+ * @param {AbortSignal} signal
+ */
+export function show(root, _parts, signal) {
+  const top = el("div", { class: "stack" });
+  const problem = el("div", { class: "stack", hidden: true });
+  const rest = el("div", { class: "stack" });
+  root.append(el("h1", null, "Operate"), top, problem, rest);
+  /** @type {Facts | undefined} */
+  let known;
+  const draw = () => {
+    const { cluster } = session;
+    if (!cluster) return;
+    const cards = [drainCard(cluster), el("div", { class: "stack" }, rebalanceCard(cluster), known && backupCard(known))];
+    fill(top, roleNote(), el("div", { class: "columns" }, cards));
+    if (known) fill(rest, settingsCard(known), tenantsCard(known), certificatesCard(known));
+  };
+  const load = async () => {
+    try {
+      known = await get("/console/operate", signal);
+      problem.hidden = true;
+      draw();
+    } catch (error) {
+      fill(problem, failure(error));
+      problem.hidden = false;
+    }
+  };
+  watchCluster(signal, draw);
+  actions.addEventListener("done", load, { signal });
+  poll(signal, 5000, load);
+}
+
+function roleNote() {
+  if (may("operate")) return el("p", { class: "about" }, "Each action first shows what it will do, and asks.");
+  const text =
+    `This console has the role \`${session.you.role}\`, so it only shows. Actions need the role \`operate\`: ` +
+    "start `ringhold http` with `--tls` and such a certificate.";
+  return el("p", { class: "notice" }, prose(text));
+}
+
+/**
+ * @param {string} action
+ * @param {Record<string, unknown>} parameters
+ */
+async function run(action, parameters) {
+  const done = await confirmAction(action, parameters);
+  actions.dispatchEvent(new Event("done"));
+  return done;
+}
+
+/**
+ * Makes a button for an action, if the role allows it.
+ * @param {string} text
+ * @param {string} action
+ * @param {Record<string, unknown>} parameters
+ * @param {string} [name] The accessible name, where the text alone does not say what it acts on.
+ */
+function button(text, action, parameters, name) {
+  return may("operate") && el("button", { "aria-label": name, onclick: () => run(action, parameters) }, text);
+}
+
+/**
+ * Makes a form whose fields are the parameters of an action, if the role allows it.
+ * @param {string} text
+ * @param {string} action
+ * @param {Child[]} fields
+ * @param {string} [name] The accessible name of the form and its button.
+ */
+function form(text, action, fields, name = text) {
+  /** @param {SubmitEvent} event */
+  const onsubmit = async (event) => {
+    event.preventDefault();
+    const form = /** @type {HTMLFormElement} */ (event.currentTarget);
+    const values = [...new FormData(form)].map(([field, value]) => [field, String(value).trim()]);
+    if (await run(action, Object.fromEntries(values))) form.reset();
+  };
+  const submit = el("button", { "aria-label": name }, text);
+  return may("operate") && el("form", { class: "row", "aria-label": name, onsubmit }, ...fields, submit);
+}
+
+/**
+ * @param {string} label
+ * @param {string} name
+ * @param {Record<string, unknown>} attributes
+ */
+function field(label, name, attributes) {
+  return el("label", null, label, el("input", { name, size: 14, autocomplete: "off", ...attributes }));
+}
+
+/**
+ * Makes the last column of a table, with each row's control, if the role allows it.
+ * @template Row
+ * @param {(row: Row) => Child} cell
+ * @returns {import("./dom.js").Column<Row>[]}
+ */
+function controls(cell) {
+  return may("operate") ? [{ title: el("span", { class: "unseen" }, "Action"), numeric: true, cell }] : [];
+}
+
+/** @param {Cluster} cluster */
+function drainCard({ nodes }) {
+  /** @type {import("./dom.js").Column<import("./cluster.js").Member>[]} */
+  const columns = [
+    { title: "Node", cell: (node) => [nodeSymbol(node.number), `${node.number} · ${node.name}`] },
+    { title: "State", cell: nodeState },
+    { title: "Shards", numeric: true, cell: (node) => count(node.shards) },
+  ];
+  columns.push(
+    ...controls((/** @type {import("./cluster.js").Member} */ { number, draining }) => {
+      const name = draining ? `Undo the drain of node ${number}` : `Drain node ${number}`;
+      return button(draining ? "Undo" : "Drain", "drain", { node: number, undo: draining }, name);
+    }),
+  );
+  const about = "Draining moves a node's shards to the others while actors keep running: do it before maintenance.";
+  return section("Drain", about, table(columns, nodes, { caption: "Nodes", key: (node) => node.number }));
+}
+
+/** @param {Cluster} cluster */
+function rebalanceCard(cluster) {
+  const { moving, planned, balancer_waits: waits } = cluster;
+  const lines = [
+    ...(moving ? [`Moving ${describeMove(cluster, moving)}.`] : []),
+    ...planned.map((move) => `Planned: ${describeMove(cluster, move)}.`),
+    ...(waits ? [`The balancer waits: ${waits}`] : []),
+  ];
+  return section(
+    "Rebalance",
+    "Moves shards until every device has its share.",
+    (lines.length ? lines : ["No shards are moving."]).map((line) => el("p", null, prose(line))),
+    el("div", { class: "row" }, button("Rebalance", "rebalance", {})),
+  );
+}
+
+/** @param {Facts} facts */
+function backupCard({ files }) {
+  const about = ["Writes all actors, as they are at one moment, to a new folder in ", el("code", null, files), "."];
+  return section("Back up", about, el("div", { class: "row" }, button("Back up", "backup", {})));
+}
+
+/** @param {Facts} facts */
+function settingsCard({ settings }) {
+  /** @param {Setting} setting */
+  const editor = ({ name, value, fixed }) => {
+    const input = el("input", { name: "value", value, size: 8, required: true, "aria-label": name });
+    const fields = [el("input", { type: "hidden", name: "name", value: name }), input];
+    return (!fixed && form("Change", "setting", fields, `Change ${name}`)) || el("b", null, value);
+  };
+  const items = settings.map((setting) => {
+    const rule = setting.fixed ? "It cannot be changed." : setting.rule && `Allowed: ${setting.rule}`;
+    const about = [el("small", null, prose(setting.about)), el("small", null, prose(rule))];
+    const label = el("div", null, el("code", null, setting.name), about);
+    return el("li", { "data-key": setting.name }, label, editor(setting));
+  });
+  return section("Settings", "They apply to the whole cluster.", el("ul", { class: "settings" }, items));
+}
+
+/** @param {Facts} facts */
+function tenantsCard({ tenants }) {
+  /** @type {(title: string, amount: keyof Amounts, format: typeof count) => import("./dom.js").Column<Tenant>} */
+  const usage = (title, amount, format) => ({
+    title,
+    numeric: true,
+    cell: ({ uses, quota }) => `${format(uses[amount])} of ${quota[amount] === null ? "any" : format(quota[amount])}`,
+  });
+  const columns = [
+    { title: "Tenant", cell: (/** @type {Tenant} */ tenant) => tenant.name },
+    usage("Actors", "actors", count),
+    usage("Memory", "memory_bytes", bytes),
+    usage("Messages/s", "messages_per_s", count),
+    ...controls((/** @type {Tenant} */ { name }) => button("Remove", "remove-tenant", { name }, `Remove ${name}`)),
+  ];
+  return section(
+    "Tenants",
+    "Teams that share the cluster, each with its own actors and quotas.",
+    table(columns, tenants, { caption: "Tenants", key: (tenant) => tenant.name, empty: "There are no tenants." }),
+    form("Add or change tenant", "tenant", [
+      field("Name", "name", { required: true }),
+      field("Actors", "actors", { placeholder: "1000000" }),
+      field("Memory", "memory", { placeholder: "4GiB" }),
+      field("Messages a second", "messages", { placeholder: "50000" }),
+    ]),
+    may("operate") && el("small", null, prose("An empty quota stays as it is, and `none` removes it.")),
+  );
+}
+
+/** @param {Facts} facts */
+function certificatesCard({ certificate, revoked, files }) {
+  const roles = ["observe", "use", "operate"].map((role) => el("option", null, role));
+  /** @type {import("./dom.js").Column<Facts["revoked"][0]>[]} */
+  const columns = [
+    { title: "Serial number", cell: (row) => el("code", null, row.serial) },
+    { title: "Expires", cell: (row) => time(row.expires_s * 1e6) },
+  ];
+  return section(
+    "Certificates",
+    "A certificate gives a program its tenant and its role: observe reads, use also sends messages, operate does all.",
+    el("h3", null, "This console's"),
+    facts({
+      Subject: certificate.subject,
+      Role: certificate.role,
+      Tenant: certificate.tenant,
+      "Serial number": el("code", null, certificate.serial),
+      Expires: time(certificate.expires_s * 1e6),
+    }),
+    may("operate") && [
+      el("h3", null, "Issue"),
+      el("p", { class: "about" }, "The key is written to ", el("code", null, files), ", and never reaches the browser."),
+    ],
+    form("Issue certificate", "certificate", [
+      el("label", null, "Role", el("select", { name: "role" }, roles)),
+      field("Tenant", "tenant", { value: "default", required: true }),
+      field("Name", "name", { required: true, placeholder: "dashboard" }),
+    ]),
+    el("h3", null, "Revoked"),
+    table(columns, revoked, { caption: "Revoked certificates", key: (row) => row.serial, empty: "None is revoked." }),
+    form("Revoke certificate", "revoke", [field("Serial number", "serial", { required: true, size: 34 })]),
+  );
+}
