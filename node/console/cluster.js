@@ -83,8 +83,9 @@ function summary(cluster) {
     Lease: cluster.lease,
   });
   const title = el("h1", null, el("span", { class: "if-stale" }, "Last known: "), headline(cluster));
+  const labels = { warning: "Warning: ", error: "Error: " };
   const items = problems.map(({ severity, text }) =>
-    el("li", { class: `notice ${severity}` }, el("b", null, severity === "error" ? "Error: " : "Warning: "), prose(text)),
+    el("li", { class: `notice ${severity}` }, el("b", null, labels[severity]), prose(text)),
   );
   return el(
     "section",
@@ -129,7 +130,7 @@ export function nodeState(node) {
 function nodeRow(cluster, node) {
   const name = `Node ${node.number}`;
   const devices = cluster.devices.filter((device) => device.node === node.number);
-  const uptime = node.uptime_ms !== null && `up ${duration(node.uptime_ms * 1000)}`;
+  const uptime = node.uptime_ms !== null && `uptime ${duration(node.uptime_ms * 1000)}`;
   const details = [node.name, node.address, node.zone && `zone ${node.zone}`, node.role, node.release, uptime];
   const asks = `Asks: p50 ${duration(node.asks_p50_us)}, p99 ${duration(node.asks_p99_us)}`;
   return el(
@@ -166,7 +167,7 @@ function checkpointAge({ checkpoint_age_ms: ageMs }) {
 /** @type {import("./dom.js").Column<Device>[]} */
 const DEVICE_COLUMNS = [
   { title: "Device", cell: (device) => el("span", { title: device.kind }, `${device.number} · ${device.name}`) },
-  { title: "State", cell: (device) => [device.state ?? "–", device.detail && el("small", null, prose(device.detail))] },
+  { title: "State", cell: ({ state, detail }) => [state ?? "–", detail && el("small", null, prose(detail))] },
   { title: "Shards", numeric: true, cell: (device) => count(device.shards) },
   { title: "Actors", numeric: true, cell: (device) => count(device.actors) },
   { title: "Memory", numeric: true, cell: (device) => bytes(device.memory_bytes) },

@@ -39,8 +39,8 @@ export function show(root, _parts, signal) {
   const draw = () => {
     const { cluster } = session;
     if (!cluster) return;
-    const cards = [drainCard(cluster), el("div", { class: "stack" }, rebalanceCard(cluster), known && backupCard(known))];
-    fill(top, roleNote(), el("div", { class: "columns" }, cards));
+    const right = el("div", { class: "stack" }, rebalanceCard(cluster), known && backupCard(known));
+    fill(top, roleNote(), el("div", { class: "columns" }, drainCard(cluster), right));
     if (known) fill(rest, settingsCard(known), tenantsCard(known), certificatesCard(known));
   };
   const load = async () => {
@@ -232,7 +232,7 @@ function certificatesCard({ certificate, revoked, files }) {
     }),
     may("operate") && [
       el("h3", null, "Issue"),
-      el("p", { class: "about" }, "The key is written to ", el("code", null, files), ", and never reaches the browser."),
+      el("p", { class: "about" }, "The key goes to ", el("code", null, files), ", and never reaches the browser."),
     ],
     form("Issue certificate", "certificate", [
       el("label", null, "Role", el("select", { name: "role" }, roles)),

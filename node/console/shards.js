@@ -14,6 +14,7 @@ const SHARDS = SIDE * SIDE;
 const CELL = 10;
 const MARKED_US = 20e6;
 const MOVES_MAX = 6;
+const LABELLED_MIN = 4 * SIDE;
 const COLOURS = 7;
 /** Outlines within a cell, from its top left corner: square, disc, triangle, diamond, plus, bar, wedge, pillar. */
 const SHAPES = [
@@ -136,7 +137,8 @@ function describe(cluster, shard) {
   const { moving, nodes } = cluster;
   const facts = [`Shard ${shard} is on ${ownerName(owners[shard])}`];
   if (nodes.some((node) => node.number === owners[shard]?.node && !node.answers)) facts.push("which does not answer");
-  if (moving && expand(moving.shards).includes(shard)) facts.push(`moving to ${ownerName(ownerOf(cluster, moving.to))}`);
+  const target = moving && expand(moving.shards).includes(shard) ? ownerOf(cluster, moving.to) : null;
+  if (target) facts.push(`moving to ${ownerName(target)}`);
   else if (movedUs[shard]) facts.push(`since ${time(movedUs[shard])}`);
   return `${facts.join(", ")}.`;
 }
@@ -181,6 +183,22 @@ function byOwner() {
   return [...NUMBERS].sort((a, b) => rank(a) - rank(b));
 }
 
+/**
+ * Writes a node's name on each long run of its cells.
+ * @param {number[]} order The shard of each cell.
+ */
+function labels(order) {
+  const nodes = order.map((shard) => owners[shard]?.node);
+  const ends = [...NUMBERS.filter((cell) => cell > 0 && nodes[cell] !== nodes[cell - 1]), SHARDS];
+  return ends.map((end, i) => {
+    const first = ends[i - 1] ?? 0;
+    if (end - first < LABELLED_MIN || nodes[first] === undefined) return null;
+    const [x, y] = [(SIDE / 2) * CELL, Math.round((first + end) / 2 / SIDE) * CELL];
+    const plate = svg("rect", { x: x - 6 * CELL, y: y - 2 * CELL, width: 12 * CELL, height: 4 * CELL });
+    return svg("g", { class: "label" }, plate, svg("text", { x, y }, `Node ${nodes[first]}`));
+  });
+}
+
 /** Makes the card with the map, and the function that draws a state of the cluster in it. */
 export function shardMap() {
   /** The shard of each cell, row by row. */
@@ -192,7 +210,8 @@ export function shardMap() {
 
   const cells = svg("g");
   const ring = svg("path", { class: "cursor" });
-  const picture = svg("svg", { class: "cells", role: "img", viewBox: `0 0 ${SIDE * CELL} ${SIDE * CELL}` }, cells, ring);
+  const viewBox = `0 0 ${SIDE * CELL} ${SIDE * CELL}`;
+  const picture = svg("svg", { class: "cells", role: "img", viewBox }, cells, ring);
   const readout = el("p", { class: "about readout", role: "status", "aria-label": "Shard" });
   const legend = el("ul", { class: "legend", "aria-label": "Shards by node" });
   /** @param {number} cell */
@@ -215,7 +234,7 @@ export function shardMap() {
       svg("path", { class: look.class, d: shards.map((shard) => corner(cellOf[shard]) + look.outline).join("") }),
     );
     // The marks come last in the legend, and lie beneath the shapes.
-    fill(cells, paths.reverse());
+    fill(cells, paths.reverse(), labels(order));
     fill(legend, groups.map(({ look, text }) => el("li", null, sample(look), text)));
     picture.setAttribute("aria-label", `${count(SHARDS)} shards. ${groups.map(({ text }) => text).join(". ")}.`);
     point(cursor);
@@ -253,6 +272,6 @@ export function shardMap() {
     draw(cluster);
   };
 
-  const about = `Each actor belongs to one of ${count(SHARDS)} shards, and each shard to one device. A cell is a shard.`;
-  return { card: section("Shards", about, legend, map, el("div", { class: "map-foot" }, readout, choice)), draw };
+  const about = `Each actor belongs to one of these ${count(SHARDS)} shards, and each shard to one device.`;
+  return { card: section("Shards", about, map, legend, el("div", { class: "map-foot" }, readout, choice)), draw };
 }
