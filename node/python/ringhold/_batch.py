@@ -10,6 +10,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple, overload
 
 from . import _native
+from ._values import Record
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
@@ -109,7 +110,7 @@ def hashed(text: Any, /) -> Any:
 
 def _keys(keys: Any) -> Any:
     """Returns the column of any iterable of keys, or the one key."""
-    if isinstance(keys, str | bytes) or getattr(keys, "ndim", None) == 0:
+    if isinstance(keys, str | bytes | bytearray) or getattr(keys, "ndim", None) == 0:
         return keys
     return _column(keys) or (_column(list(keys)) if isinstance(keys, Iterable) else keys)
 
@@ -126,7 +127,8 @@ def _column(value: Any) -> Column | None:
         return _of_numpy(value) if value.ndim else None
     if pandas and isinstance(value, pandas.Series | pandas.Index | pandas.api.extensions.ExtensionArray):
         return _of_pandas(pandas.Series(value, copy=False))
-    if hasattr(type(value), "columns"):
+    # A frame has `columns`, and a reader of Arrow's tables a `schema`. So may a struct of the actor.
+    if not isinstance(value, Record) and (hasattr(type(value), "columns") or hasattr(type(value), "schema")):
         raise TypeError(f"expected one column, found a {type(value).__name__}: choose one, as in frame['id']")
     if hasattr(value, "__arrow_c_array__") or hasattr(value, "__arrow_c_stream__"):
         return Column(value, getattr(value, "to_pylist", None) or getattr(value, "to_list", lambda: list(value)))
@@ -144,8 +146,9 @@ def _of_numpy(values: Any) -> Column:
 def _of_pandas(series: Any) -> Column:
     if isinstance(series.dtype, _numpy().dtype) and series.dtype.kind != "O":
         return _of_numpy(series.to_numpy())._replace(may_be_value=False)
-    # pandas exports its own types through PyArrow.
-    is_exported = series.dtype != object and "pyarrow" in sys.modules
+    # pandas exports its own types through PyArrow: periods as plain numbers, and sparse columns not at all.
+    held = getattr(series.dtype, "categories", series).dtype.name
+    is_exported = series.dtype != object and "pyarrow" in sys.modules and not held.startswith(("period", "Sparse"))
     return Column(series if is_exported else None, lambda: series.to_numpy(object, na_value=None).tolist())
 
 

@@ -21,7 +21,10 @@ def begin(
     address: str | Iterable[str], data_dir: Folder | None, tls: Folder | None, timeout: float, stuck_after: float
 ) -> "_native.Call[_native.Connection]":
     """Returns the call that connects."""
-    addresses = address if isinstance(address, str) else ",".join(address)
+    try:
+        addresses = address if isinstance(address, str) else ",".join(address)
+    except TypeError:
+        raise TypeError(f'an address is a text "HOST:PORT" or a list of them, not {address!r}') from None
     if data_dir is not None and tls is not None:
         raise ValueError("name the certificates with data_dir= or with tls=, not with both")
     folder = Path(tls if tls is not None else Path("ringhold-data" if data_dir is None else data_dir, "tls")).absolute()

@@ -14,7 +14,7 @@ use crate::errors;
 use crate::process::{Local, Process};
 
 /// How often a waiting thread lets Python handle signals.
-const SIGNALS_EVERY: Duration = Duration::from_millis(100);
+pub const SIGNALS_EVERY: Duration = Duration::from_millis(100);
 
 /// Makes a Python value of the result of some work.
 pub type Finish = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;

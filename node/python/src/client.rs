@@ -29,7 +29,6 @@ const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 #[pyclass(frozen, module = "ringhold._native")]
 pub struct Connection {
     session: Local<Arc<Session>>,
-    names: TypeNames,
 }
 
 #[pyclass(frozen, module = "ringhold._native")]
@@ -64,7 +63,7 @@ pub fn connect(
     let work = async move { Spawned::new(process, Session::open(process, options)).await };
     Ok(Call::new(work, |py, session| {
         let session = session.map_err(|error| errors::of_client(py, &error))?;
-        Connection { names: TypeNames::new(session.type_names()), session: Local::new(session) }.into_py_any(py)
+        Connection { session: Local::new(session) }.into_py_any(py)
     }))
 }
 
@@ -76,10 +75,6 @@ impl Connection {
 
     pub fn session(&self) -> PyResult<&Arc<Session>> {
         self.session.get()
-    }
-
-    pub fn names(&self) -> &TypeNames {
-        &self.names
     }
 }
 
@@ -151,6 +146,10 @@ impl ActorType {
         self.session.get()?.client(self.learned.client)
     }
 
+    pub fn session(&self) -> PyResult<&Arc<Session>> {
+        self.session.get()
+    }
+
     pub fn schema(&self) -> &Arc<Schema> {
         &self.learned.schema
     }
@@ -214,7 +213,11 @@ impl ActorType {
         let _runtime = self.session.get()?.process.runtime.enter();
         match work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(told) => none(message.py(), told).map(|_| None),
-            Poll::Pending => Ok(Some(Call::new(work, none).brief())),
+            Poll::Pending => {
+                let session = self.session()?.clone();
+                let work = async move { session.while_open(work).await.unwrap_or(Err(Error::Closed)) };
+                Ok(Some(Call::new(work, none).brief()))
+            }
         }
     }
 

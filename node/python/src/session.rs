@@ -1,8 +1,9 @@
 //! The clients behind one `Cluster`, from connecting until they are closed: by hand, when dropped, or when the interpreter exits.
 
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::{Arc, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -11,6 +12,7 @@ use ringhold_client::client::{Client, Error, Options, Snapshot};
 use ringhold_kernels::json::TypeNames;
 use ringhold_kernels::schema::Schema;
 use ringhold_wire::wire::{ActorType, Request, Response, TypeLayout};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -29,7 +31,7 @@ pub struct Session {
     types: Mutex<Vec<Learned>>,
     /// They are closed before the clients. Otherwise nodes would keep them for a minute.
     pub snapshots: Mutex<Vec<Weak<Snapshot>>>,
-    is_closed: AtomicBool,
+    is_closed: watch::Sender<bool>,
     pub process: &'static Process,
 }
 
@@ -98,16 +100,29 @@ impl Session {
     }
 
     pub fn client(&self, index: usize) -> PyResult<Client> {
-        self.clients.lock().get(index).filter(|_| !self.is_closed.load(Relaxed)).cloned().ok_or_else(errors::closed)
+        self.clients.lock().get(index).filter(|_| !*self.is_closed.borrow()).cloned().ok_or_else(errors::closed)
     }
 
     pub fn clients(&self) -> PyResult<Vec<Client>> {
-        if self.is_closed.load(Relaxed) { Err(errors::closed()) } else { Ok(self.clients.lock().clone()) }
+        if *self.is_closed.borrow() { Err(errors::closed()) } else { Ok(self.clients.lock().clone()) }
+    }
+
+    /// Runs work that sends messages, and returns `None` once closing begins. The flush of that covers all that it has sent.
+    pub async fn while_open<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut watched = self.is_closed.subscribe();
+        let (mut work, mut closing) = (pin!(work), pin!(watched.changed()));
+        poll_fn(|cx| {
+            let has_changed = closing.as_mut().poll(cx).is_ready();
+            // Closing waits for this borrow, and so for a poll that is under way.
+            let is_closed = self.is_closed.borrow();
+            if has_changed || *is_closed { Poll::Ready(None) } else { work.as_mut().poll(cx).map(Some) }
+        })
+        .await
     }
 
     /// Delivers what was told, and closes. If this is interrupted, the drop or the exit goes on waiting.
     pub async fn close(&self) -> Result<(), Error> {
-        self.is_closed.store(true, Relaxed);
+        self.is_closed.send_replace(true);
         let clients = self.clients.lock().clone();
         // A closing client does not wait for a node that restarts, so flush first.
         let flushed = flush(&clients, self.options.ask_deadline).await;

@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import numpy as np
 import pandas as pd
@@ -17,6 +18,7 @@ import pyarrow as pa
 import pytest
 
 import ringhold
+from ringhold import _batch, _values
 
 _starts = itertools.count(7 << 40, 1 << 24)
 
@@ -75,6 +77,7 @@ FLOATS = {"single": 0.5, "double": 1.5}
 OPTIONS = {"number": 7, "label": "x"}
 ARRAYS = {"values": [1, 2, 3, 4], "grid": [[1, 2, 3], [4, 5, 6]]}
 TEXTS = ["", "né ☃ 𝄞", "sixteen bytes ok", "short"]
+DAYS = pd.period_range("2020", periods=2, freq="D")
 GRIDS = [[[row, 1, 2], [3, 4, 255]] for row in range(2)]
 
 
@@ -151,7 +154,7 @@ def test_a_nan_has_one_pattern(sampler):
 def test_keys_name_the_same_actors_in_every_container(counter):
     numbers, names = fresh(3).tolist(), ["batch-é", "b8 bytes", "b"]
     more = [range(numbers[0], numbers[0] + 3), tuple(numbers), iter(numbers), array.array("q", numbers)]
-    more += [pd.Index(numbers), np.array(numbers, "f8")]
+    more += [pd.Index(numbers), np.array(numbers, "f8"), pd.arrays.SparseArray(numbers)]
     encoded = [np.array([name.encode() for name in names], "S8"), pl.Series(names, dtype=pl.Categorical)]
     for keys, columns in (
         (numbers, [*forms(numbers, "i8", pa.uint64()).values(), *more]),
@@ -198,6 +201,10 @@ def test_a_frame_supplies_the_fields_that_are_not_named(sampler, make):
         ("Push", {"value": np.array([True, False])}, "Push.value", 0, "u32"),
         ("Push", {"value": np.array([1, 2], "M8[ns]")}, "Push.value", 0, "u32"),
         ("Push", {"value": np.array([1, 2], "m8[ns]")}, "Push.value", 0, "u32"),
+        ("Push", {"value": DAYS}, "Push.value", 0, "Period"),
+        ("Push", {"value": DAYS.astype("category")}, "Push.value", 0, "Period"),
+        ("SetArrays", {**ARRAYS, "values": [pd.DataFrame(np.eye(4))] * 2}, "SetArrays.values", 0, "a sequence"),
+        ("Push", {"value": np.array([1, 2**24 + 1], "f4")}, "Push.value", 1, "rounded"),
         ("Push", {"value": np.ones((2, 2), "u4")}, "Push.value", 0, "list of 2"),
         ("Push", {"value": np.arange(3)}, "Push.value", None, "3 rows"),
         ("Push", {"valeu": np.arange(2)}, "Push", None, "did you mean `value`"),
@@ -239,6 +246,21 @@ def test_a_wrong_key_is_named(counter, keys, says):
     with pytest.raises(ringhold.MessageError, match=says) as raised:
         counter.tell_many(keys, "Read")
     assert (raised.value.path, raised.value.row) == ("keys", 1)
+
+
+def test_columns_are_told_from_what_resembles_them(counter):
+    with pytest.raises(ringhold.MessageError, match="expected a key"):
+        counter.tell_many(bytearray(b"bob"), "Read")
+    with pytest.raises(TypeError, match="one column"):
+        counter.tell_many(pa.table({"key": fresh(2)}).to_reader(), "Read")
+    assert _batch._column(_values.classes["\nGrid\nrows\ncolumns"](2, 3)) is None
+
+
+def test_a_batch_whose_result_cannot_fit_in_memory_raises(counter):
+    with pytest.raises(MemoryError, match="smaller batches"):
+        counter.ask_many(range(1 << 60), "Read")
+    with pytest.raises(ringhold.MessageError, match="row 0"):
+        ringhold.hashed(range(1 << 60))
 
 
 def test_an_offset_outside_of_its_array_is_refused(sampler):
@@ -297,6 +319,7 @@ def test_arrays_of_replies_show_nested_values(sampler):
 
 
 def test_ctrl_c_stops_a_batch_after_its_first_rows(custom, sampler):
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # ignored if a shell runs this in the background
     key = next(_starts)
     column = np.broadcast_to(np.uint64(key), 1 << 40)
 
@@ -313,6 +336,28 @@ def test_ctrl_c_stops_a_batch_after_its_first_rows(custom, sampler):
     thread.join()
     custom.flush()
     assert sampler.ask_many(column[:3], "Push", value=[4, 5, 6])[2].recent == [4, 5, 6]
+
+
+@pytest.mark.parametrize(("send", "rows"), [("tell_many", 1 << 40), ("ask_many", 1 << 24)])
+def test_closing_stops_the_batch_of_another_thread_and_delivers_what_it_has_sent(cluster, counter, send, rows):
+    key = next(_starts)
+    with (
+        ThreadPoolExecutor() as pool,
+        ringhold.connect(cluster.address, data_dir=cluster.data_dir, timeout=60) as other,
+    ):
+        keys = np.broadcast_to(np.uint64(key), rows)
+        batch = pool.submit(getattr(other.actors("counter"), send), keys, "Add", amount=1)
+        while counter[key].ask("Read").count == 0:
+            assert not batch.done()
+    cluster.settle(60)
+    count = counter[key].ask("Read").count
+    with pytest.raises(ringhold.Error, match="was closed") as raised:
+        batch.result()[count]
+    if send == "tell_many":
+        assert raised.value.sent == count
+    else:
+        with contextlib.suppress(ringhold.Unreachable):
+            assert batch.result()[count - 1].count == count
 
 
 def test_a_batch_to_a_dead_node_says_how_far_it_came():

@@ -11,7 +11,7 @@ import subprocess
 import sys
 import textwrap
 import threading
-from types import SimpleNamespace
+from types import MappingProxyType, SimpleNamespace
 
 import pytest
 
@@ -70,6 +70,7 @@ def test_an_unknown_type_names_the_nearest(cluster):
         ("SetText", {"text": "\ud800"}, "SetText.text", "UTF-8"),
         ("SetArrays", {"values": [1], "grid": []}, "SetArrays.values", "4 items, found one of 1"),
         ("SetArrays", {"values": {1, 2, 3, 4}, "grid": []}, "SetArrays.values", "a sequence"),
+        ("SetPair", {"pair": MappingProxyType({0: 5, 1: 6})}, "SetPair.pair", "a sequence"),
         ("SetArrays", {"values": [0] * 4, "grid": [b"abc", [1, 2, 256]]}, "SetArrays.grid[1][2]", "(u8)"),
         ("SetLine", {"line": {"from": POINT, "to": {"x": 0.5, "y": 0}}}, "SetLine.line.to.x", "(i32)"),
         ("SetLine", {"line": {"from": POINT, "from_": POINT, "to": POINT}}, "SetLine.line", "a field twice"),
@@ -139,6 +140,11 @@ def test_no_node_and_no_certificates(cluster, tmp_path):
         ringhold.connect(cluster.address, data_dir=tmp_path)
     with pytest.raises(ringhold.Error, match="holds no ca"):
         ringhold.connect(cluster.address, tls=tmp_path)
+
+
+def test_a_host_and_a_port_are_no_list_of_addresses(tmp_path):
+    with pytest.raises(TypeError, match="HOST:PORT"):
+        ringhold.connect(("127.0.0.1", 1), data_dir=tmp_path)
 
 
 def test_a_closed_cluster_says_so(cluster):

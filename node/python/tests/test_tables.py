@@ -159,6 +159,7 @@ def test_snapshots_that_are_garbage_do_not_use_up_the_limit_and_tables_keep_thei
 # DuckDB may wait on a thread of its own, which no signal reaches.
 @pytest.mark.parametrize("reader", ["pyarrow", "polars", "dicts"])
 def test_ctrl_c_ends_a_reading_that_waits_for_a_node(custom, reader):
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # ignored if a shell runs this in the background
     with custom.snapshot() as snapshot:
         table, node = snapshot.table("sampler"), custom.nodes[0].pid
         os.kill(node, signal.SIGSTOP)

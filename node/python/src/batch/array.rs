@@ -94,7 +94,8 @@ pub enum Cell<'a> {
     Null,
     Bool(bool),
     Int(i128),
-    Float(f64),
+    /// With the bits of its type's mantissa.
+    Float(f64, u32),
     Text(Text<'a>),
     List(List<'a>),
     /// It points outside of its array.
@@ -239,8 +240,8 @@ impl Item {
                 Item::I16 => Cell::Int(at.read::<i16>(start).into()),
                 Item::I32 => Cell::Int(at.read::<i32>(start).into()),
                 Item::I64 => Cell::Int(at.read::<i64>(start).into()),
-                Item::F32 => Cell::Float(at.read::<f32>(start).into()),
-                Item::F64 => Cell::Float(at.read::<f64>(start)),
+                Item::F32 => Cell::Float(at.read::<f32>(start).into(), f32::MANTISSA_DIGITS),
+                Item::F64 => Cell::Float(at.read::<f64>(start), f64::MANTISSA_DIGITS),
                 Item::Bytes(len) => Cell::Text(Text { at, start, len, is_utf32: false }.unpadded()),
                 Item::Chars(len) => Cell::Text(Text { at, start, len, is_utf32: true }.unpadded()),
             }

@@ -10,19 +10,20 @@ mod source;
 mod target;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
-use ringhold_client::client::{BatchError, Messages};
+use ringhold_client::client::{AskError, BatchError, Error, Messages};
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::schema::{Field, Schema, Type, Variant};
 use tokio::task::yield_now;
 
 use crate::call::Call;
 use crate::client::ActorType;
+use crate::session::Session;
 use crate::{errors, values};
 use replies::{Collector, Memory};
 use source::{Input, ROWS_AT_ONCE, Source};
@@ -53,6 +54,8 @@ struct Rows {
     columns: Vec<(usize, Source)>,
     /// A value that was valid when it was checked was not when it was sent.
     has_changed: AtomicBool,
+    /// The rows that the client has taken so far.
+    sent: AtomicUsize,
 }
 
 enum Keys {
@@ -103,17 +106,16 @@ impl Batch {
             Ok((*offset as usize, Source::new(input, (path.clone(), ty.name()), (Target::of(ty), ty.size()), convert)?))
         });
         let (columns, type_id) = (columns.collect::<PyResult<_>>()?, schema.type_id());
-        let mut rows = Rows { schema, type_id, count: 1, keys, template, columns, has_changed: AtomicBool::new(false) };
+        let (has_changed, sent) = Default::default();
+        let mut rows = Rows { schema, type_id, count: 1, keys, template, columns, has_changed, sent };
         rows.count = rows.common_length(py)?;
         Ok(Batch { actors: actors.unbind(), rows: Arc::new(rows) })
     }
 
     fn tell(&self) -> PyResult<Call> {
         let (client, rows, same) = (self.actors.get().client()?, self.rows.clone(), self.rows.clone());
-        let work = async move {
-            rows.check().await?;
-            Ok(client.tell_many(&*rows).await)
-        };
+        let session = self.actors.get().session()?.clone();
+        let work = async move { rows.send(&session, client.tell_many(&*rows)).await };
         Ok(Call::new(work, move |py, told| {
             same.outcome(py, told)?.map_err(|error| unsent(py, &error))?;
             Ok(py.None())
@@ -124,11 +126,14 @@ impl Batch {
     fn ask(&self) -> PyResult<Call> {
         let (actors, rows, same) = (self.actors.get(), self.rows.clone(), self.rows.clone());
         let (client, limit, names) = (actors.client()?, actors.ask_deadline(), actors.names().clone());
+        let (session, mut answers) = (actors.session()?.clone(), Collector::new(rows.schema.clone(), rows.count)?);
         let work = async move {
-            rows.check().await?;
-            let mut answers = Collector::new(rows.schema.clone(), rows.count);
-            let asked =
-                client.ask_many(&*rows, limit, |row, answer| answers.push(row, answer, || rows.name(row))).await;
+            let asks = client.ask_many(&*rows, limit, |row, answer| answers.push(row, answer, || rows.name(row)));
+            let asked = rows.send(&session, asks).await?;
+            // Closing has given these up.
+            for row in answers.answered()..rows.sent.load(Relaxed) {
+                answers.push(row, Err(AskError::ConnectionLost { actor: rows.name(row) }), String::new);
+            }
             Ok((answers, asked.err()))
         };
         Ok(Call::new(work, move |py, asked| match same.outcome(py, asked)? {
@@ -155,6 +160,22 @@ impl Rows {
             other.path, other.rows, first.path, first.rows
         );
         Err(errors::message_error(py, text, &other.path, None, &format!("{} rows", first.rows)))
+    }
+
+    /// Checks all rows, and then runs `sending` until it ends or the cluster is closed.
+    async fn send(
+        &self,
+        session: &Session,
+        sending: impl Future<Output = Result<(), BatchError>>,
+    ) -> Result<Result<(), BatchError>, Invalid> {
+        let work = async {
+            self.check().await?;
+            Ok(sending.await)
+        };
+        session.while_open(work).await.unwrap_or_else(|| match self.sent.load(Relaxed) {
+            sent if sent == self.count => Ok(Ok(())),
+            sent => Ok(Err(BatchError { sent, error: Error::Closed })),
+        })
     }
 
     async fn check(&self) -> Result<(), Invalid> {
@@ -213,6 +234,7 @@ impl Messages for Rows {
 
     #[inline(always)]
     fn write(&self, row: usize, payload: &mut [u8]) {
+        self.sent.store(row + 1, Relaxed);
         payload.copy_from_slice(&self.template);
         for (offset, source) in &self.columns {
             self.write_checked(source, row, &mut payload[*offset..][..source.size]);
@@ -239,10 +261,9 @@ fn hash_column(py: Python<'_>, texts: Input<'_>) -> PyResult<Memory> {
         Ok(text) => Ok(Key::hashed(text)),
         Err(_) => Err(errors::message_error(py, format!("expected {EXPECTED}, found {text:?}"), "", None, EXPECTED)),
     })?;
-    let mut keys = vec![0; texts.rows * 8];
-    let mut each = keys.chunks_mut(8).enumerate();
-    py.detach(|| each.try_for_each(|(row, key)| texts.write(row, key).map_err(|flaw| (row, flaw))))
-        .map_err(|(row, flaw)| texts.error(py, row, *flaw))?;
+    let (mut keys, mut key) = (Vec::new(), [0; 8]);
+    let hash = |row| texts.write(row, &mut key).map(|()| keys.extend(key)).map_err(|flaw| (row, flaw));
+    py.detach(|| (0..texts.rows).try_for_each(hash)).map_err(|(row, flaw)| texts.error(py, row, *flaw))?;
     Ok(Memory(keys))
 }
 

@@ -3,7 +3,7 @@
 use std::ffi::c_int;
 use std::sync::Arc;
 
-use pyo3::exceptions::PyIndexError;
+use pyo3::exceptions::{PyIndexError, PyMemoryError};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use pyo3::{IntoPyObjectExt, ffi};
@@ -47,9 +47,19 @@ pub struct Answers {
 pub struct Memory(pub Vec<u8>);
 
 impl Collector {
-    pub fn new(schema: Arc<Schema>, rows: usize) -> Collector {
+    pub fn new(schema: Arc<Schema>, rows: usize) -> PyResult<Collector> {
         let variants = vec![Vec::new(); super::variants(&schema.reply).len()];
-        Collector { schema, rows, tags: Vec::with_capacity(rows * 4), variants, errors: Vec::new() }
+        // An allocation that fails later ends the process, so try for the size of the replies too.
+        let mut tags = Vec::new();
+        tags.try_reserve_exact(rows.saturating_mul(4 + schema.reply.size())).map_err(|_| {
+            PyMemoryError::new_err(format!("the replies of {rows} rows do not fit in memory: ask in smaller batches"))
+        })?;
+        tags.shrink_to(rows * 4);
+        Ok(Collector { schema, rows, tags, variants, errors: Vec::new() })
+    }
+
+    pub fn answered(&self) -> usize {
+        self.tags.len() / 4
     }
 
     pub fn push(&mut self, row: usize, answer: Result<&[u8], AskError>, actor: impl FnOnce() -> String) {

@@ -43,9 +43,6 @@ pub struct Flaw {
 
 type Written = Result<(), Box<Flaw>>;
 
-/// From here on, a float may be the rounded form of another integer.
-const EXACT_FLOAT_END: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
-
 impl Target {
     /// Returns `None` for a type that arrays cannot express.
     pub fn of(ty: &Type) -> Option<Target> {
@@ -97,7 +94,7 @@ impl Target {
             (Target::Int { min, max, .. }, Cell::Int(number)) if (*min..=*max).contains(&number) => {
                 write_int(number, out)
             }
-            (Target::F64, Cell::Float(number)) if !number.is_nan() => out.copy_from_slice(&number.to_le_bytes()),
+            (Target::F64, Cell::Float(number, _)) if !number.is_nan() => out.copy_from_slice(&number.to_le_bytes()),
             _ => return self.write_other(cell, out),
         }
         Ok(())
@@ -109,21 +106,23 @@ impl Target {
                 return flaw(cell, &format!("it must be from {min} to {max}"));
             }
             (Target::Key, Cell::Int(_)) => return flaw(cell, &format!("it must be from 0 to {}", u64::MAX)),
-            (Target::Int { .. } | Target::Key, Cell::Float(number)) => {
+            (Target::Int { .. } | Target::Key, Cell::Float(number, bits)) => {
                 return match number {
                     _ if number.fract() != 0.0 => flaw(cell, "it is not a whole number"),
-                    _ if number.abs() >= EXACT_FLOAT_END => {
+                    _ if number.abs() >= (1u64 << bits) as f64 => {
                         flaw(cell, "it may have been rounded: use a column of integers")
                     }
                     _ => self.write(Cell::Int(number as i128), out),
                 };
             }
-            (Target::F32 | Target::F64, Cell::Int(number)) => return self.write(Cell::Float(number as f64), out),
-            (Target::F64, Cell::Float(number)) => write_plain(number, out),
-            (Target::F32, Cell::Float(number)) if number.is_finite() && (number as f32).is_infinite() => {
+            (Target::F32 | Target::F64, Cell::Int(number)) => {
+                return self.write(Cell::Float(number as f64, f64::MANTISSA_DIGITS), out);
+            }
+            (Target::F64, Cell::Float(number, _)) => write_plain(number, out),
+            (Target::F32, Cell::Float(number, _)) if number.is_finite() && (number as f32).is_infinite() => {
                 return flaw(cell, "it is too large");
             }
-            (Target::F32, Cell::Float(number)) => write_plain(number as f32, out),
+            (Target::F32, Cell::Float(number, _)) => write_plain(number as f32, out),
             (Target::Bool, Cell::Bool(value)) => out[0] = value.into(),
             (Target::Text, Cell::Text(text)) => return write_text(text, out, "shorten it"),
             (Target::Key, Cell::Text(text)) => {
@@ -138,7 +137,7 @@ impl Target {
             },
             (Target::Option { .. }, Cell::Null) => {}
             // NumPy and pandas have no other way to say that an integer is missing.
-            (Target::Option { some, .. }, Cell::Float(number))
+            (Target::Option { some, .. }, Cell::Float(number, _))
                 if number.is_nan() && !matches!(**some, Target::F32 | Target::F64) => {}
             (Target::Option { offset, size, some }, _) => {
                 out[0] = 1;
@@ -194,7 +193,7 @@ fn flaw(cell: Cell<'_>, why: &str) -> Written {
         Cell::Null => "a null".into(),
         Cell::Bool(value) => if value { "True" } else { "False" }.into(),
         Cell::Int(number) => number.to_string(),
-        Cell::Float(number) => format!("{number:?}"),
+        Cell::Float(number, _) => format!("{number:?}"),
         Cell::Text(text) => {
             format!("{:?}", String::from_utf8_lossy(&text.to_vec()).chars().take(SHOWN_CHARS_MAX).collect::<String>())
         }

@@ -7,7 +7,6 @@
 use std::ffi::{CString, c_char, c_int};
 use std::ptr;
 use std::thread::{self, ThreadId};
-use std::time::Duration;
 
 use pyo3::exceptions::PyKeyboardInterrupt;
 use pyo3::prelude::*;
@@ -16,9 +15,8 @@ use ringhold_client::client::{ArrowArray, ArrowSchema};
 use tokio::time::timeout;
 
 use super::{Rows, TableReader};
-use crate::call::block_on;
+use crate::call::{SIGNALS_EVERY, block_on};
 
-const SIGNALS_EVERY: Duration = Duration::from_millis(100);
 const EIO: c_int = 5;
 
 pub enum Source {

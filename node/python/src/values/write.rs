@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use pyo3::prelude::*;
-use pyo3::types::{PyBool, PyDict, PyFrozenSet, PySet, PyString};
+use pyo3::types::{PyBool, PyDict, PyFrozenSet, PyList, PyMapping, PySet, PyString, PyTuple};
 use ringhold_kernels::collections::Shape;
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::json::{self, TypeNames};
@@ -252,18 +252,26 @@ fn one_of(e: &Enum) -> String {
     format!("a {}: one of {}", e.name, suggest::list(e.variants.iter().map(|variant| variant.name.as_str())))
 }
 
-/// Returns the items of anything that has a length and an order, but text.
 fn items<'py>(value: &Bound<'py, PyAny>, min: usize, max: usize) -> Result<Vec<Bound<'py, PyAny>>, Mismatch> {
     let expected = || format!("a sequence of {}{max} items", if min < max { "up to " } else { "" });
-    let is_unordered =
-        value.is_instance_of::<PyDict>() || value.is_instance_of::<PySet>() || value.is_instance_of::<PyFrozenSet>();
-    let len = value.len().ok().filter(|_| !is_unordered && !value.is_instance_of::<PyString>());
+    let len = value.len().ok().filter(|_| is_sequence(value));
     let len = len.ok_or_else(|| Mismatch::of(expected(), value))?;
     if !(min..=max).contains(&len) {
         return Err(Mismatch::new(expected(), format!("one of {len}")));
     }
     let items = value.try_iter().and_then(|items| items.take(len).collect::<PyResult<Vec<_>>>());
     items.ok().filter(|items| items.len() == len).ok_or_else(|| Mismatch::of(expected(), value))
+}
+
+/// Returns whether it iterates over its values, in an order. Mappings and data frames iterate over their labels.
+fn is_sequence(value: &Bound<'_, PyAny>) -> bool {
+    value.is_instance_of::<PyList>()
+        || value.is_instance_of::<PyTuple>()
+        || !(value.is_instance_of::<PyString>()
+            || value.is_instance_of::<PySet>()
+            || value.is_instance_of::<PyFrozenSet>()
+            || value.cast::<PyMapping>().is_ok()
+            || value.get_type().hasattr(pyo3::intern!(value.py(), "columns")).unwrap_or(false))
 }
 
 fn text(capacity: usize, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
