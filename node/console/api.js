@@ -45,7 +45,7 @@ async function request(path, options) {
     options.signal?.throwIfAborted();
     throw new ApiError(0, response ? "The answer broke off." : "`ringhold http` does not answer.");
   }
-  if (response.ok) return text;
+  if (response.ok) return { text, headers: response.headers };
   const details = response.headers.get("content-type")?.includes("json") ? parse(text).error : undefined;
   throw new ApiError(response.status, details?.message ?? `HTTP status ${response.status}`, details);
 }
@@ -56,16 +56,17 @@ async function request(path, options) {
  * @param {AbortSignal} [signal]
  */
 export async function get(path, signal) {
-  return parse(await request(path, { signal }));
+  return parse((await request(path, { signal })).text);
 }
 
 /**
- * Gets a JSON value for each line.
+ * Gets a JSON value for each line, and the headers.
  * @param {string} path
  * @param {AbortSignal} [signal]
  */
 export async function lines(path, signal) {
-  return (await request(path, { signal })).split("\n").filter(Boolean).map(parse);
+  const { text, headers } = await request(path, { signal });
+  return { rows: text.split("\n").filter(Boolean).map(parse), headers };
 }
 
 /**
@@ -77,7 +78,7 @@ export async function lines(path, signal) {
  */
 export async function post(path, body, signal, headers) {
   const options = { method: "POST", body: json(body), headers: { "content-type": "application/json", ...headers } };
-  const text = await request(path, { ...options, signal });
+  const { text } = await request(path, { ...options, signal });
   return text ? parse(text) : null;
 }
 

@@ -1,0 +1,149 @@
+// One actor: its state, how that has changed since the page was opened, and a form to send it messages.
+
+import { ApiError, get } from "./api.js";
+import { el, fill, prose, section, table } from "./dom.js";
+import { messageForm } from "./form.js";
+import { count, json, plural, time } from "./format.js";
+import { actorLink, address, explicit, remember } from "./keys.js";
+import { live, once } from "./live.js";
+import { may } from "./main.js";
+
+/** @typedef {{key: string | number | bigint, device: string, handled: number, faults: number, state: any}} Actor */
+/** @typedef {{path: string, from: unknown, to: unknown}} Change */
+/** @typedef {{atUs: number, what: string, changes: Change[]}} Entry */
+
+const ENTRIES_MAX = 100;
+const CHANGES_MAX = 12;
+/** A large state is read in many pieces, so the page rests this many times as long as a reading takes. */
+const REST = 30;
+
+/**
+ * Shows a value of a state: text as it is, an actor id as a link, and all else as JSON.
+ * @param {any} value
+ * @param {number} lengthMax Longer text is cut.
+ */
+export function valueOf(value, lengthMax) {
+  if (typeof value?.type === "string" && Object.keys(value).join() === "type,key") return actorLink(value);
+  const text = typeof value === "string" && value !== "" ? value : (json(value) ?? "nothing");
+  return el("bdi", { class: "value" }, text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text);
+}
+
+/**
+ * Yields the innermost values that differ between two states.
+ * @param {any} from
+ * @param {any} to
+ * @param {string} path
+ * @returns {Generator<Change>}
+ */
+function* differences(from, to, path) {
+  if (from === to) return;
+  if (!(from instanceof Object && to instanceof Object)) {
+    yield { path: path || "state", from, to };
+    return;
+  }
+  for (const name of new Set([...Object.keys(from), ...Object.keys(to)])) {
+    const [before, after] = [from, to].map((value) => (Object.hasOwn(value, name) ? value[name] : undefined));
+    yield* differences(before, after, Array.isArray(to) ? `${path}[${name}]` : path ? `${path}.${name}` : name);
+  }
+}
+
+/**
+ * Says what has happened between two readings. Returns null if the state is the same.
+ * @param {Actor | null} before Null if the actor did not exist.
+ * @param {Actor | null} after
+ * @returns {Entry | null}
+ */
+function entryOf(before, after) {
+  const atUs = Date.now() * 1000;
+  if (!before || !after) {
+    return before === after ? null : { atUs, what: after ? "Created" : "Stopped or deleted", changes: [] };
+  }
+  const changes = [...differences(before.state, after.state, "")];
+  if (changes.length === 0) return null;
+  const messages = after.handled > before.handled ? plural(after.handled - before.handled, "message") : "Restored";
+  const what = changes.length > CHANGES_MAX ? `${messages}, ${CHANGES_MAX} of ${changes.length} values` : messages;
+  return { atUs, what, changes: changes.slice(0, CHANGES_MAX) };
+}
+
+/** @param {Entry[]} entries */
+function historyTable(entries) {
+  /** @param {Change} change */
+  const line = ({ path, from, to }) => el("div", null, `${path}: `, valueOf(from, 80), " → ", valueOf(to, 80));
+  return table(
+    [
+      { title: "Seen at", cell: (entry) => [time(entry.atUs), el("small", null, entry.what)] },
+      { title: "Changes", cell: (entry) => entry.changes.map(line) },
+    ],
+    entries,
+    { caption: "Changes", key: (entry) => entry.atUs, empty: "No change yet. Send it a message to see one." },
+  );
+}
+
+/**
+ * @param {Actor | null} actor
+ * @param {string} typed The key in the page's address.
+ */
+function stateOf(actor, typed) {
+  if (!actor) return [el("p", { class: "empty" }, "This actor does not exist. Its first message creates it.")];
+  const facts = { Messages: count(actor.handled), Faults: count(actor.faults), Device: actor.device };
+  const alias = String(actor.key) === typed ? [] : [["Same key as", String(actor.key)]];
+  const terms = [...Object.entries(facts), ...alias];
+  const fields = Object.entries(actor.state instanceof Object ? actor.state : { state: actor.state });
+  const list = terms.map(([name, text]) => el("div", null, el("dt", null, name), el("dd", null, text)));
+  return [
+    el("dl", { class: "facts" }, list),
+    table(
+      [
+        { title: "Field", cell: ([name]) => name },
+        { title: "Value", cell: ([, value]) => valueOf(value, 2000) },
+      ],
+      fields,
+      { caption: "Fields", empty: "Its state has no fields." },
+    ),
+  ];
+}
+
+/**
+ * @param {HTMLElement} root
+ * @param {string[]} parts
+ * @param {AbortSignal} signal
+ */
+export function show(root, [type, ...segments], signal) {
+  const key = segments.join("/");
+  const typePath = `/actors/${encodeURIComponent(type)}`;
+  const path = `${typePath}/${encodeURIComponent(explicit(key))}`;
+  const trail = [el("a", { href: "#/actors" }, "Actors"), " / ", el("a", { href: address(type) }, type)];
+  const title = el("h1", null, `${type} `, el("bdi", { class: "key" }, key));
+  const history = el("div", { class: "history", tabindex: 0 }, historyTable([]));
+  /** @type {Entry[]} */
+  let entries = [];
+  /** @type {Actor | null | undefined} Undefined before the first reading. */
+  let last;
+
+  /** @param {AbortSignal} signal */
+  async function load(signal) {
+    /** @type {Actor | null} */
+    const actor = await get(path, signal).catch((error) => {
+      if (error instanceof ApiError && error.details.kind === "no_actor") return null;
+      throw error;
+    });
+    const entry = last === undefined ? null : entryOf(last, actor);
+    last = actor;
+    if (actor) remember({ type, key: actor.key }, key);
+    if (entry) {
+      entries = [entry, ...entries].slice(0, ENTRIES_MAX);
+      fill(history, historyTable(entries));
+    }
+    return stateOf(actor, key);
+  }
+
+  const state = live(signal, 1000, load, REST);
+  const about = `The last ${ENTRIES_MAX} changes since this page was opened. One may cover several messages.`;
+  const form = may("use")
+    ? once(signal, typePath, ({ message }) => [messageForm(message, path, state.refresh)])
+    : el("p", { class: "empty" }, prose("Sending messages needs a certificate with the role `use`."));
+  const send = section("Ask or tell", "An ask waits for the actor's reply. A tell does not.", form);
+  const side = el("div", { class: "stack" }, send, section("History", about, history));
+  const columns = el("div", { class: "columns top" }, section("State", null, state.element), side);
+  root.append(el("nav", { "aria-label": "Breadcrumb" }, trail), title, columns);
+}

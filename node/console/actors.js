@@ -1,0 +1,195 @@
+// The actor types, and the table of one type's actors.
+
+import { valueOf } from "./actor.js";
+import { get, lines } from "./api.js";
+import { el, prose, section, table } from "./dom.js";
+import { bytes, count, plural, time } from "./format.js";
+import { actorLink, address } from "./keys.js";
+import { live, once } from "./live.js";
+
+/** @typedef {import("./form.js").Field} Field */
+/**
+ * @typedef {object} Totals A type's figures, summed over the nodes.
+ * @property {string} name
+ * @property {string} about
+ * @property {number} actors
+ * @property {number} memory_bytes
+ * @property {number} handled
+ * @property {number | null} handled_per_s
+ * @property {number} faults
+ */
+/** @typedef {{name: string, about: string, state: {Struct?: {size: number, fields: Field[]}}}} Schema */
+
+const ROWS_MAX = 50;
+const FIELD_BYTES_MAX = 1024;
+/** A table makes every node write a checkpoint and read all its actors. This rest keeps that to 1 % of the time. */
+const REST = 100;
+const TEXT = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
+
+/**
+ * @param {HTMLElement} root
+ * @param {string[]} parts
+ * @param {AbortSignal} signal
+ */
+export function show(root, [type], signal) {
+  if (type) {
+    root.append(
+      el("nav", { "aria-label": "Breadcrumb" }, el("a", { href: "#/actors" }, "Actors")),
+      el("h1", null, type),
+      once(signal, `/actors/${encodeURIComponent(type)}`, (schema) => typePage(schema, signal)),
+    );
+    return;
+  }
+  const types = live(signal, 2000, async (signal) => [typeTable(await get("/console/types", signal))]);
+  const about = "An actor has a type, a key and a state of its own. It handles one message at a time.";
+  const open = once(signal, "/actors", (/** @type {Schema[]} */ all) => [opener(all.map(({ name }) => name))]);
+  root.append(el("h1", null, "Actors"), section("Types", about, types.element), openSection(open));
+}
+
+/** @param {Totals[]} types */
+function typeTable(types) {
+  /** @param {Totals} type */
+  const name = ({ name, about }) => [
+    el("a", { href: address(name) }, name),
+    el("small", { class: "wide" }, prose(about.split("\n\n")[0])),
+  ];
+  return table(
+    [
+      { title: "Type", cell: name },
+      { title: "Actors", numeric: true, cell: (type) => count(type.actors) },
+      { title: "Messages/s", numeric: true, cell: (type) => count(type.handled_per_s) },
+      { title: "Memory", numeric: true, cell: (type) => bytes(type.memory_bytes) },
+      { title: "Handled", numeric: true, cell: (type) => count(type.handled) },
+      { title: "Faults", numeric: true, cell: (type) => count(type.faults) },
+    ],
+    types,
+    { caption: "Actor types", key: (type) => type.name, empty: "The nodes have no actor types." },
+  );
+}
+
+/** @param {HTMLElement} form */
+function openSection(form) {
+  const about = "By a name of up to 8 bytes, by a number, or by `hash:` and longer text. It need not exist yet.";
+  return section("Open an actor", prose(about), form);
+}
+
+/**
+ * Makes the form that goes to an actor's page.
+ * @param {string[]} types
+ */
+function opener(types) {
+  const type = el("select", { "aria-label": "Type" }, types.map((name) => el("option", null, name)));
+  const key = el("input", { ...TEXT, required: true });
+  /** @param {Event} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    location.hash = address(type.value, key.value);
+  };
+  const labels = [types.length > 1 && el("label", null, "Type", type), el("label", null, "Key", key)];
+  return el("form", { class: "row", onsubmit }, labels, el("button", null, "Open"));
+}
+
+/**
+ * Returns a field's name as a path of a filter.
+ * @param {string} name
+ */
+function pathOf(name) {
+  return /^(not|and|or|is|in|between|null|true|false|inf|nan)$/i.test(name) ? `\`${name}\`` : name;
+}
+
+/**
+ * Returns the fields of a state, and which of them are too large for a table.
+ * @param {Schema} schema
+ */
+function fieldsOf({ state }) {
+  const { size = 0, fields = [] } = state.Struct ?? {};
+  const isLarge = fields.map(({ offset }, i) => (fields[i + 1]?.offset ?? size) - offset > FIELD_BYTES_MAX);
+  return { small: fields.filter((_, i) => !isLarge[i]), large: fields.filter((_, i) => isLarge[i]) };
+}
+
+/**
+ * Makes the table of a type, with the filter and the order that the page's address has.
+ * @param {Schema} schema
+ * @param {AbortSignal} signal
+ */
+function typePage(schema, signal) {
+  const { small, large } = fieldsOf(schema);
+  const numeric = small.find(({ ty }) => typeof ty === "string" && /^[UIF]\d/.test(ty));
+  const example = pathOf(numeric?.name ?? "_handled");
+  let query = new URLSearchParams(location.hash.replace(/^[^?]*/, ""));
+  const where = el("input", { ...TEXT, value: query.get("where"), placeholder: `${example} > 0 and _faults = 0` });
+  const sort = el("input", { ...TEXT, value: query.get("sort"), placeholder: `${example} desc` });
+
+  /** @param {Event} event */
+  function apply(event) {
+    event.preventDefault();
+    query = new URLSearchParams([["where", where.value], ["sort", sort.value]].filter(([, text]) => text.trim()));
+    const hash = address(schema.name) + (query.size ? `?${query}` : "");
+    // Unlike a link, this keeps the page, and with it the focus.
+    if (hash !== location.hash) history.pushState(null, "", hash);
+    rows.refresh();
+  }
+
+  /**
+   * Makes a column's title, which sorts by it.
+   * @param {string} title
+   * @param {string} path
+   */
+  function sorter(title, path) {
+    const arrow = { [path]: " ↑", [`${path} desc`]: " ↓" }[query.get("sort") ?? ""];
+    /** @param {Event} event */
+    const onclick = (event) => {
+      sort.value = arrow === " ↓" ? path : `${path} desc`;
+      apply(event);
+    };
+    return el("button", { class: "sorter", "aria-label": `Sort by ${title}`, onclick }, title, arrow);
+  }
+
+  /** @param {AbortSignal} signal */
+  async function load(signal) {
+    const filter = query.get("where");
+    const request = new URLSearchParams({ sort: query.get("sort") || "_key", limit: String(ROWS_MAX) });
+    if (filter) request.set("where", filter);
+    const names = small.map(({ name }) => `,\`${name}\``);
+    if (large.length) request.set("columns", `_key,_name,_handled,_faults${names.join("")}`);
+    const { rows, headers } = await lines(`/tables/${encodeURIComponent(schema.name)}?${request}`, signal);
+    const matching = Number(headers.get("ringhold-matching"));
+    const shown = matching > rows.length ? `The first ${rows.length} of ` : "";
+    const at = time(Number(headers.get("ringhold-at-us")));
+    const without = large.length > 0 && ` Too large for a table: ${large.map(({ name }) => name).join(", ")}.`;
+    const empty = filter ? "No actor matches the filter." : "There are none yet. Open one above and send it a message.";
+    const columns = rows.length ? columnsOf(schema.name, rows, sorter) : [];
+    return [
+      el("p", { class: "about" }, `${shown}${plural(matching, "actor")}, at ${at}.`, without),
+      table(columns, rows, { caption: `Actors of ${schema.name}`, key: (row) => row._key, empty }),
+    ];
+  }
+
+  const rows = live(signal, 2000, load, REST);
+  const labels = [el("label", { class: "grow" }, "Filter", where), el("label", null, "Sort", sort)];
+  const form = el("form", { class: "row query", onsubmit: apply }, labels, el("button", null, "Apply"));
+  const about = "Filter and sort as with `ringhold actor list`. The more actors, the less often it is refreshed.";
+  return [
+    el("p", { class: "about" }, prose(schema.about)),
+    openSection(opener([schema.name])),
+    section("Table", prose(about), form, el("div", { class: "rows" }, rows.element)),
+  ];
+}
+
+/**
+ * @param {string} type
+ * @param {Record<string, any>[]} rows
+ * @param {(title: string, path: string) => HTMLElement} sorter
+ * @returns {import("./dom.js").Column<Record<string, any>>[]}
+ */
+function columnsOf(type, rows, sorter) {
+  /** @param {Record<string, any>} row */
+  const link = (row) => actorLink({ type, key: row._name ?? row._key }, false);
+  const fields = Object.keys(rows[0]).filter((name) => !["_key", "_name", "_handled", "_faults"].includes(name));
+  const values = [...fields, "_handled", "_faults"].map((name) => ({
+    title: rows.some((row) => row[name] instanceof Object) ? name : sorter(name, pathOf(name)),
+    numeric: rows.some((row) => ["number", "bigint"].includes(typeof row[name])),
+    cell: (/** @type {Record<string, any>} */ row) => valueOf(row[name], 40),
+  }));
+  return [{ title: sorter("Key", rows.some((row) => row._name) ? "_name" : "_key"), cell: link }, ...values];
+}
