@@ -6,18 +6,19 @@ import { watchCluster } from "./main.js";
 import { movesCard, nodeSymbol, shardMap } from "./shards.js";
 
 /**
- * The answer of `/console/cluster`. The figures of a node that does not answer are null.
+ * The answer of `/console/cluster`. The figures of a node that does not answer are null. `limited` says why a
+ * tenant's certificate gets no devices and owners.
  * @typedef {{
- *   name: string, leader: number | null, agreed: boolean, lease: string,
- *   you: {role: string, tenant: string | null},
+ *   name: string, leader: number | null, agreed: boolean, lease: string | null, limited: string | null,
+ *   you: {role: string, tenant: string},
  *   problems: {severity: "warning" | "error", text: string}[],
  *   nodes: Member[], devices: Device[],
  *   owners: {device: number | null, shards: Ranges}[],
  *   moving: Move | null, planned: Move[], balancer_waits: string | null,
  * }} Cluster
  * @typedef {{
- *   number: number, name: string, address: string, zone: string | null, release: string, role: string,
- *   draining: boolean, answers: boolean, why: string | null, state: string, shards: number,
+ *   number: number, name: string, address: string, zone: string | null, release: string, role: string | null,
+ *   draining: boolean, answers: boolean, why: string | null, state: string, shards: number | null,
  *   uptime_ms: number | null, asks_p50_us: number | null, asks_p99_us: number | null,
  * }} Member
  * @typedef {{
@@ -30,6 +31,9 @@ import { movesCard, nodeSymbol, shardMap } from "./shards.js";
  * @typedef {[number, number][]} Ranges Of shards, each without its end.
  */
 
+export const LIMITED =
+  "Only the tenant `default` may see and operate the whole cluster. This tenant's actors are on the page Actors.";
+
 /**
  * Shows the view.
  * @param {HTMLElement} root
@@ -40,8 +44,10 @@ export function show(root, _parts, signal) {
   const top = el("div", { class: "stack" });
   const side = el("div", { class: "stack" });
   const map = shardMap();
-  root.append(top, el("div", { class: "glance" }, map.card, side));
+  const glance = el("div", { class: "glance" }, map.card, side);
+  root.append(top, glance);
   watchCluster(signal, (cluster) => {
+    glance.hidden = Boolean(cluster.limited);
     fill(top, summary(cluster));
     map.draw(cluster);
     fill(side, nodesCard(cluster), movesCard(cluster));
@@ -74,13 +80,14 @@ function summary(cluster) {
   const about =
     "An actor is a small piece of state, such as one account, that handles its messages one at a time. " +
     "A cluster spreads actors over its nodes, and takes each message to the right one.";
+  const answers = { "Nodes that answer": `${answering} of ${nodes.length}` };
   const figures = facts({
-    "Nodes that answer": `${answering} of ${nodes.length}`,
+    ...answers,
     Actors: count(sum("actors")),
     "Messages a second": count(sum("handled_per_s")),
     Memory: bytes(sum("memory_bytes")),
     Leader: cluster.leader === null ? "none" : `node ${cluster.leader}`,
-    Lease: cluster.lease,
+    Lease: cluster.lease ?? "–",
   });
   const title = el("h1", null, el("span", { class: "if-stale" }, "Last known: "), headline(cluster));
   const labels = { warning: "Warning: ", error: "Error: " };
@@ -91,7 +98,8 @@ function summary(cluster) {
     "section",
     { class: `card summary ${tone}`, "aria-label": "Summary" },
     el("div", { class: "stack", "aria-live": "polite" }, title, el("p", { class: "about" }, about)),
-    figures,
+    cluster.limited ? facts(answers) : figures,
+    cluster.limited && el("p", { class: "notice" }, prose(LIMITED)),
     items.length > 0 && el("ul", { class: "problems", "aria-label": "Problems" }, items),
   );
 }

@@ -173,6 +173,16 @@ export function failure(error) {
 }
 
 /**
+ * Lists what a command says. Lines with two spaces in a row belong to a table.
+ * @param {string[]} lines
+ */
+function list(lines) {
+  const rows = lines.filter((line) => line.includes("  "));
+  const items = lines.filter((line) => !rows.includes(line)).map((line) => el("li", null, prose(line)));
+  return [el("ul", null, items), rows.length > 0 && el("pre", { class: "scroll" }, rows.join("\n"))];
+}
+
+/**
  * Shows in a dialog what an operator's action will do, asks, runs it, and shows the outcome.
  * @param {string} action
  * @param {Record<string, unknown>} parameters
@@ -189,8 +199,6 @@ export async function confirmAction(action, parameters) {
   /** @param {string} name */
   const event = (name, target = /** @type {Element} */ (dialog)) =>
     new Promise((resolve) => target.addEventListener(name, resolve, { once: true }));
-  /** @param {string[]} sentences */
-  const list = (sentences) => el("ul", null, sentences.map((sentence) => el("li", null, prose(sentence))));
   const closed = event("close");
   document.body.append(dialog);
   dialog.showModal();

@@ -22,7 +22,7 @@ const ANSWER_WITHIN_MS = 8000;
 
 /** The latest answer of the cluster. No view is shown before the first. */
 export const session = {
-  you: /** @type {Cluster["you"]} */ ({ role: "observe", tenant: null }),
+  you: /** @type {Cluster["you"]} */ ({ role: "observe", tenant: "default" }),
   cluster: /** @type {Cluster | null} */ (null),
 };
 
@@ -76,7 +76,7 @@ async function refresh(signal) {
   fill(part("banner"));
   document.body.classList.remove("stale");
   const { role, tenant } = answer.you;
-  fill(part("you"), el("b", null, answer.name), ` · role ${role}`, tenant ? ` · tenant ${tenant}` : null);
+  fill(part("you"), answer.name && [el("b", null, answer.name), " · "], `role ${role} · tenant ${tenant}`);
   answers.dispatchEvent(new Event("answer"));
 }
 

@@ -1,7 +1,7 @@
 // What an operator does. Every action shows its preview and asks; without the role there are facts and no controls.
 
 import { get, poll } from "./api.js";
-import { facts, nodeState } from "./cluster.js";
+import { LIMITED, facts, nodeState } from "./cluster.js";
 import { confirmAction, el, failure, fill, prose, section, table } from "./dom.js";
 import { bytes, count, time } from "./format.js";
 import { may, session, watchCluster } from "./main.js";
@@ -11,7 +11,7 @@ import { describeMove, nodeSymbol } from "./shards.js";
  * The answer of `/console/operate`.
  * @typedef {{
  *   settings: Setting[], tenants: Tenant[], revoked: {serial: string, expires_s: number}[], files: string,
- *   certificate: {subject: string, role: string, tenant: string, serial: string, expires_s: number},
+ *   certificate: {subject: string, role: string, tenant: string, serial: string, expires_s: number | null},
  * }} Facts
  * @typedef {{name: string, value: string, about: string, rule: string, fixed: boolean}} Setting
  * @typedef {{name: string, quota: Amounts, uses: Amounts}} Tenant
@@ -39,6 +39,11 @@ export function show(root, _parts, signal) {
   const draw = () => {
     const { cluster } = session;
     if (!cluster) return;
+    if (cluster.limited) {
+      fill(top, el("p", { class: "notice" }, prose(LIMITED)));
+      fill(rest, known && section("This console's certificate", null, ownCertificate(known.certificate)));
+      return;
+    }
     const right = el("div", { class: "stack" }, rebalanceCard(cluster), known && backupCard(known));
     fill(top, roleNote(), el("div", { class: "columns" }, drainCard(cluster), right));
     if (known) fill(rest, settingsCard(known), tenantsCard(known), certificatesCard(known));
@@ -169,9 +174,9 @@ function backupCard({ files }) {
 function settingsCard({ settings }) {
   /** @param {Setting} setting */
   const editor = ({ name, value, fixed }) => {
-    const input = el("input", { name: "value", value, size: 8, required: true, "aria-label": name });
+    const input = el("input", { name: "value", value, size: 10, "aria-label": name });
     const fields = [el("input", { type: "hidden", name: "name", value: name }), input];
-    return (!fixed && form("Change", "setting", fields, `Change ${name}`)) || el("b", null, value);
+    return (!fixed && form("Change", "setting", fields, `Change ${name}`)) || el("b", null, value || "–");
   };
   const items = settings.map((setting) => {
     const rule = setting.fixed ? "It cannot be changed." : setting.rule && `Allowed: ${setting.rule}`;
@@ -211,6 +216,12 @@ function tenantsCard({ tenants }) {
   );
 }
 
+/** @param {Facts["certificate"]} certificate */
+function ownCertificate({ subject, role, tenant, serial, expires_s: expiresS }) {
+  const expires = expiresS && time(expiresS * 1e6);
+  return facts({ Subject: subject, Role: role, Tenant: tenant, "Serial number": serial, Expires: expires ?? "–" });
+}
+
 /** @param {Facts} facts */
 function certificatesCard({ certificate, revoked, files }) {
   const roles = ["observe", "use", "operate"].map((role) => el("option", null, role));
@@ -223,13 +234,7 @@ function certificatesCard({ certificate, revoked, files }) {
     "Certificates",
     "A certificate gives a program its tenant and its role: observe reads, use also sends messages, operate does all.",
     el("h3", null, "This console's"),
-    facts({
-      Subject: certificate.subject,
-      Role: certificate.role,
-      Tenant: certificate.tenant,
-      "Serial number": el("code", null, certificate.serial),
-      Expires: time(certificate.expires_s * 1e6),
-    }),
+    ownCertificate(certificate),
     may("operate") && [
       el("h3", null, "Issue"),
       el("p", { class: "about" }, "The key goes to ", el("code", null, files), ", and never reaches the browser."),
@@ -237,7 +242,7 @@ function certificatesCard({ certificate, revoked, files }) {
     form("Issue certificate", "certificate", [
       el("label", null, "Role", el("select", { name: "role" }, roles)),
       field("Tenant", "tenant", { value: "default", required: true }),
-      field("Name", "name", { required: true, placeholder: "dashboard" }),
+      field("Name", "name", { placeholder: "dashboard" }),
     ]),
     el("h3", null, "Revoked"),
     table(columns, revoked, { caption: "Revoked certificates", key: (row) => row.serial, empty: "None is revoked." }),
