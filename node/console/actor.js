@@ -1,21 +1,19 @@
 // One actor: its state, how that has changed since the page was opened, and a form to send it messages.
 
-import { ApiError, get } from "./api.js";
+import { ApiError, get, lines } from "./api.js";
 import { el, fill, prose, section, table } from "./dom.js";
 import { messageForm } from "./form.js";
 import { count, json, plural, time } from "./format.js";
 import { actorLink, address, explicit, remember } from "./keys.js";
-import { live, once } from "./live.js";
+import { live, once, tablePauseMs } from "./live.js";
 import { may } from "./main.js";
 
-/** @typedef {{key: string | number | bigint, device: string, handled: number, faults: number, state: any}} Actor */
+/** @typedef {{key: string | number | bigint, device?: string, handled: number, faults: number, state: any}} Actor */
 /** @typedef {{path: string, from: unknown, to: unknown}} Change */
 /** @typedef {{atUs: number, what: string, changes: Change[]}} Entry */
 
 const ENTRIES_MAX = 100;
 const CHANGES_MAX = 12;
-/** A large state is read in many pieces, so the page rests this many times as long as a reading takes. */
-const REST = 30;
 
 /**
  * Shows a value of a state: text as it is, an actor id as a link, and all else as JSON.
@@ -26,6 +24,43 @@ export function valueOf(value, lengthMax) {
   if (typeof value?.type === "string" && Object.keys(value).join() === "type,key") return actorLink(value);
   const text = typeof value === "string" && value !== "" ? value : (json(value) ?? "nothing");
   return el("bdi", { class: "value" }, text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text);
+}
+
+/**
+ * Reads an actor's state, or null if it does not exist. Its device gives the state in small pieces, and begins again
+ * after each message. That may never end for a busy actor, which is therefore read from its type's table.
+ * @param {string} type
+ * @param {string} key
+ * @param {string} path
+ */
+function readerOf(type, key, path) {
+  const query = new URLSearchParams({ where: `_key = '${explicit(key).replaceAll("'", "''")}'` });
+  let isBusy = false;
+  let length = 0;
+
+  /** @type {(signal: AbortSignal) => Promise<Actor | null>} */
+  async function read(signal) {
+    if (!isBusy) {
+      try {
+        const actor = await get(`${path}?timeout=1s`, signal);
+        length = json(actor.state).length;
+        return actor;
+      } catch (error) {
+        if (error instanceof ApiError && error.details.kind === "no_actor") return null;
+        if (!(error instanceof ApiError) || ![422, 502, 504].includes(error.status)) throw error;
+      }
+    }
+    // If there is no table either, the next reading asks the device again.
+    isBusy = false;
+    const { rows } = await lines(`/tables/${encodeURIComponent(type)}?${query}`, signal);
+    isBusy = true;
+    if (rows.length === 0) return null;
+    const { _key, _name, _handled, _faults, ...state } = rows[0];
+    return { key: _name ?? _key, handled: _handled, faults: _faults, state };
+  }
+
+  // The larger the state, the more pieces: a millisecond more for each character.
+  return { read, pauseMs: () => (isBusy ? tablePauseMs() : 1000 + length) };
 }
 
 /**
@@ -85,7 +120,7 @@ function historyTable(entries) {
  */
 function stateOf(actor, typed) {
   if (!actor) return [el("p", { class: "empty" }, "This actor does not exist. Its first message creates it.")];
-  const facts = { Messages: count(actor.handled), Faults: count(actor.faults), Device: actor.device };
+  const facts = { Messages: count(actor.handled), Faults: count(actor.faults), "Read from": actor.device ?? "tables" };
   const alias = String(actor.key) === typed ? [] : [["Same key as", String(actor.key)]];
   const terms = [...Object.entries(facts), ...alias];
   const fields = Object.entries(actor.state instanceof Object ? actor.state : { state: actor.state });
@@ -115,6 +150,7 @@ export function show(root, [type, ...segments], signal) {
   const trail = [el("a", { href: "#/actors" }, "Actors"), " / ", el("a", { href: address(type) }, type)];
   const title = el("h1", null, `${type} `, el("bdi", { class: "key" }, key));
   const history = el("div", { class: "history", tabindex: 0 }, historyTable([]));
+  const reader = readerOf(type, key, path);
   /** @type {Entry[]} */
   let entries = [];
   /** @type {Actor | null | undefined} Undefined before the first reading. */
@@ -122,11 +158,7 @@ export function show(root, [type, ...segments], signal) {
 
   /** @param {AbortSignal} signal */
   async function load(signal) {
-    /** @type {Actor | null} */
-    const actor = await get(path, signal).catch((error) => {
-      if (error instanceof ApiError && error.details.kind === "no_actor") return null;
-      throw error;
-    });
+    const actor = await reader.read(signal);
     const entry = last === undefined ? null : entryOf(last, actor);
     last = actor;
     if (actor) remember({ type, key: actor.key }, key);
@@ -137,7 +169,7 @@ export function show(root, [type, ...segments], signal) {
     return stateOf(actor, key);
   }
 
-  const state = live(signal, 1000, load, REST);
+  const state = live(signal, reader.pauseMs, load);
   const about = `The last ${ENTRIES_MAX} changes since this page was opened. One may cover several messages.`;
   const form = may("use")
     ? once(signal, typePath, ({ message }) => [messageForm(message, path, state.refresh)])

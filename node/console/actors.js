@@ -5,7 +5,7 @@ import { get, lines } from "./api.js";
 import { el, prose, section, table } from "./dom.js";
 import { bytes, count, plural, time } from "./format.js";
 import { actorLink, address } from "./keys.js";
-import { live, once } from "./live.js";
+import { live, once, tablePauseMs } from "./live.js";
 
 /** @typedef {import("./form.js").Field} Field */
 /**
@@ -22,8 +22,6 @@ import { live, once } from "./live.js";
 
 const ROWS_MAX = 50;
 const FIELD_BYTES_MAX = 1024;
-/** A table makes every node write a checkpoint and read all its actors. This rest keeps that to 1 % of the time. */
-const REST = 100;
 const TEXT = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
 
 /**
@@ -78,7 +76,11 @@ function openSection(form) {
  * @param {string[]} types
  */
 function opener(types) {
-  const type = el("select", { "aria-label": "Type" }, types.map((name) => el("option", null, name)));
+  const type = el(
+    "select",
+    { "aria-label": "Type" },
+    types.map((name) => el("option", null, name)),
+  );
   const key = el("input", { ...TEXT, required: true });
   /** @param {Event} event */
   const onsubmit = (event) => {
@@ -123,7 +125,12 @@ function typePage(schema, signal) {
   /** @param {Event} event */
   function apply(event) {
     event.preventDefault();
-    query = new URLSearchParams([["where", where.value], ["sort", sort.value]].filter(([, text]) => text.trim()));
+    query = new URLSearchParams(
+      [
+        ["where", where.value],
+        ["sort", sort.value],
+      ].filter(([, text]) => text.trim()),
+    );
     const hash = address(schema.name) + (query.size ? `?${query}` : "");
     // Unlike a link, this keeps the page, and with it the focus.
     if (hash !== location.hash) history.pushState(null, "", hash);
@@ -165,7 +172,7 @@ function typePage(schema, signal) {
     ];
   }
 
-  const rows = live(signal, 2000, load, REST);
+  const rows = live(signal, tablePauseMs, load);
   const labels = [el("label", { class: "grow" }, "Filter", where), el("label", null, "Sort", sort)];
   const form = el("form", { class: "row query", onsubmit: apply }, labels, el("button", null, "Apply"));
   const about = "Filter and sort as with `ringhold actor list`. The more actors, the less often it is refreshed.";

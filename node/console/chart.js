@@ -59,7 +59,7 @@ export function chart(title, { timesUs, stepUs }, lines, format) {
   const label = `${title}, from ${time(timesUs[0])} to ${time(endUs)}. ${summaries.join(". ")}`;
   const keys = summaries.map((text, i) => el("li", null, el("span", { class: `stroke line${i}` }), text));
   const picture = svg("svg", { role: "img", "aria-label": label }, axes, plot);
-  return el("figure", { class: "chart" }, el("h3", null, title), picture, el("ul", { class: "legend" }, keys));
+  return el("figure", { class: "chart" }, el("h3", null, title), picture, el("ul", { class: "samples" }, keys));
 }
 
 /** @typedef {{what: string, us: number, pattern: number}} Part `pattern` is from 0 to 5. */
@@ -88,5 +88,5 @@ export function legend(parts) {
   const items = parts.map(({ what, us, pattern }) =>
     el("li", null, el("span", { class: `part pattern${pattern}` }), what, us !== undefined && `: ${duration(us)}`),
   );
-  return el("ul", { class: "legend" }, items);
+  return el("ul", { class: "samples" }, items);
 }

@@ -73,7 +73,9 @@ export function deadLetters(signal) {
   if (may("operate")) columns.push({ title: "Actions", cell: actions });
 
   const list = live(signal, 5000, async (signal) => {
-    const chosen = Object.entries(filters).map(([name, { select }]) => [name, select.value]).filter(([, text]) => text);
+    const chosen = Object.entries(filters)
+      .map(([name, { select }]) => [name, select.value])
+      .filter(([, text]) => text);
     const query = new URLSearchParams([...chosen, ["limit", String(LETTERS_MAX)]]);
     /** @type {{matching: number, letters: Letter[], silent: import("./live.js").Silent}} */
     const { matching, letters, silent } = await get(`/console/letters?${query}`, signal);

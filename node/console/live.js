@@ -7,22 +7,33 @@ import { session } from "./main.js";
 /** @typedef {import("./dom.js").Child} Child */
 /** @typedef {{node: number | string, why: string}[]} Silent The nodes that did not answer a request. */
 
-/** How many readings the pause follows. The quickest counts, since the others have also waited for something else. */
-const READINGS = 3;
+const TICK_MS = 500;
 
 /**
- * Shows what `load` returns, again and again. After an error the last content stays, below the error.
- * @param {AbortSignal} signal
- * @param {number} everyMs The shortest pause between two readings.
- * @param {(signal: AbortSignal) => Promise<Child[]>} load
- * @param {number} rest For readings whose cost grows with the data: the pause is this many times as long as they take.
+ * Returns the pause between two readings of a table. Each makes every node write a checkpoint and read all its
+ * actors, which takes about 5 ms of a core and 2 ms for each MB. The pause keeps that below 1 % on the fullest node.
  */
-export function live(signal, everyMs, load, rest = 0) {
+export function tablePauseMs() {
+  const { nodes = [], devices = [] } = session.cluster ?? {};
+  const bytes = nodes.map(({ number }) =>
+    devices.reduce((sum, { node, memory_bytes }) => sum + (node === number ? (memory_bytes ?? 0) : 0), 0),
+  );
+  return 2000 + 300 * (Math.max(0, ...bytes) / 1e6);
+}
+
+/**
+ * Shows what `load` returns, again and again. After an error the last content stays, below the error. A request that
+ * is wrong is not repeated.
+ * @param {AbortSignal} signal
+ * @param {number | (() => number)} pauseMs The time between two readings.
+ * @param {(signal: AbortSignal) => Promise<Child[]>} load
+ */
+export function live(signal, pauseMs, load) {
   const problem = el("div", { class: "problem" });
-  const content = el("div", { class: "stack" }, el("span", { class: "empty" }, "Loading…"));
+  const loading = el("span", { class: "empty" }, "Loading…");
+  const content = el("div", { class: "stack" }, loading);
+  const pause = typeof pauseMs === "number" ? () => pauseMs : pauseMs;
   let run = new AbortController();
-  /** @type {number[]} */
-  let tookMs = [];
 
   /** Reads at once, in place of a reading that is under way. */
   function refresh() {
@@ -30,21 +41,19 @@ export function live(signal, everyMs, load, rest = 0) {
     run = new AbortController();
     const either = AbortSignal.any([signal, run.signal]);
     let dueMs = 0;
-    poll(either, everyMs, async () => {
-      const startMs = performance.now();
-      if (startMs < dueMs) return;
+    poll(either, TICK_MS, async () => {
+      if (performance.now() < dueMs) return;
       try {
-        const children = await load(either);
-        tookMs = [...tookMs, performance.now() - startMs].slice(-READINGS);
-        dueMs = tookMs.length > 1 ? performance.now() + rest * Math.min(...tookMs) : 0;
-        fill(content, ...children);
+        fill(content, ...(await load(either)));
         fill(problem);
+        dueMs = performance.now() + pause();
       } catch (error) {
         if (either.aborted) return;
-        if (!(error instanceof ApiError)) throw error;
+        const isWrong = error instanceof ApiError && error.status === 400;
+        dueMs = isWrong ? Infinity : performance.now() + pause();
+        loading.remove();
+        if (isWrong) fill(content);
         fill(problem, refusal(error));
-        if (tookMs.length === 0 || error.status === 400) fill(content);
-        if (error.status === 400) dueMs = Infinity;
       }
     });
   }

@@ -8,7 +8,7 @@ import { actorLink } from "./keys.js";
 import { deadLetters } from "./letters.js";
 import { lacking, live, place } from "./live.js";
 
-/** @typedef {{type: string, key: string, node: number, device: string}} Located An actor, and where it runs. */
+/** @typedef {{type: string, key: string, node: number | string, device: string | null}} Located An actor, and where it runs. */
 /** @typedef {{at_us: number, took_us: number, failed: boolean}} Timed */
 /** @typedef {{client: string, parts: {what: string, us: number}[], meanwhile: string[], trace: string | null}} Why */
 /** @typedef {Located & Timed & Why} SlowAsk */
@@ -34,7 +34,7 @@ function charts({ step_s, points }) {
   const axis = { timesUs: points.map((point) => point.at_us), stepUs: step_s * 1e6 };
   /** @type {(name: string, field: string) => import("./chart.js").Line} */
   const line = (name, field) => ({ name, values: points.map((point) => point[field]) });
-  const rates = [line("All", "messages_per_s"), ...("asks_per_s" in points[0] ? [line("Asks", "asks_per_s")] : [])];
+  const rates = [line("All", "messages_per_s"), line("Asks", "asks_per_s")];
   return el(
     "div",
     { class: "charts" },

@@ -14,7 +14,7 @@ import { lacking, live, place } from "./live.js";
  * @property {"ask" | "message" | "handler"} kind
  * @property {string} type
  * @property {string} key
- * @property {number} node
+ * @property {string} node
  * @property {string | null} device
  * @property {number | null} worker
  * @property {number} at_us
@@ -56,7 +56,11 @@ function partsOf({ span, children }) {
   const held = Math.min(span.held_us, span.took_us);
   const handler = children.find(({ kind }) => kind === "handler");
   const begun = handler ? Math.max(held, Math.min(handler.at_us - span.at_us, span.took_us)) : held;
-  const parts = [{ ...HELD, us: held }, { ...WAITING, us: begun - held }, { ...OPEN, us: span.took_us - begun }];
+  const parts = [
+    { ...HELD, us: held },
+    { ...WAITING, us: begun - held },
+    { ...OPEN, us: span.took_us - begun },
+  ];
   return parts.filter(({ us }) => us > 0);
 }
 
