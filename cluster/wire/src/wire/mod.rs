@@ -30,6 +30,7 @@
 //! | operators' requests about the cluster; plans for moving shards | `admin.rs`, `plan.rs` |
 //! | tables of actors, and their changes | `table.rs` |
 //! | importing and deleting actors | `edit.rs` |
+//! | recent figures, slow asks and traces | `recent.rs` |
 //! | the role that each request needs | `rules.rs` |
 //! | values on a stream | `control.rs` |
 //!
@@ -56,6 +57,7 @@ mod letters;
 mod limits;
 pub mod plan;
 mod preamble;
+pub mod recent;
 mod request;
 mod rules;
 mod status;

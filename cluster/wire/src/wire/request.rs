@@ -94,6 +94,8 @@ pub enum Request {
     Table(super::table::Request),
     /// A step of an import, or a deletion by filter.
     Edit(super::EditRequest),
+    /// What nodes remember of the recent past: figures, slow asks and traces.
+    Recent(super::recent::Request),
 }
 
 impl Request {
@@ -101,7 +103,7 @@ impl Request {
     pub const fn since(&self) -> u16 {
         match self {
             Request::OfActor { .. } | Request::BusyOfTenants(_) | Request::Cluster(admin::Request::Balancing) => 8,
-            Request::Tenancy | Request::Table(_) | Request::Edit(_) => 8,
+            Request::Tenancy | Request::Table(_) | Request::Edit(_) | Request::Recent(_) => 8,
             Request::Cluster(admin::Request::RemoveTenant { .. } | admin::Request::TenantCount { .. }) => 8,
             Request::DeadLettersOf { .. }
             | Request::Busy(_)
@@ -230,6 +232,7 @@ pub enum Response {
     Tenancy(Tenancy),
     Table(super::table::Response),
     Edit(super::EditResponse),
+    Recent(super::recent::Response),
 }
 
 /// Whose actors a client reaches.

@@ -8,7 +8,7 @@ use std::fmt;
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::tenant::Tenant;
 
-use super::{EditRequest, EditScope, EditStep, Request, admin, table};
+use super::{EditRequest, EditScope, EditStep, Request, admin, recent, table};
 use crate::tls::{DEFAULT_TENANT, Permission, Principal};
 
 /// What a request does, and the role that it needs.
@@ -120,6 +120,8 @@ rules! {
         Request::Edit(EditRequest { step: EditStep::Delete { .. }, .. }) => Rule::edit("delete actors by filter", true),
         Request::Busy(_) => Rule::observe("list the busiest actors"),
         Request::Latencies => Rule::observe("read how long messages take on a node"),
+        Request::Recent(recent::Request { query: recent::Query::History, .. }) => Rule::observe("read the figures of the last hour"),
+        Request::Recent(_) => Rule::observe("read slow asks and recent traces"),
         Request::Settle { .. } => Rule::observe("wait until no actor has anything left to do"),
         Request::DeadLetters { .. } => Rule::observe("read dead letters"),
         Request::RetryDeadLetters { .. } => Rule::operate("send dead letters again"),
@@ -196,6 +198,9 @@ impl Request {
                 Err("only nodes ask for one node's part of an import or a deletion".into())
             }
             Request::Edit(edit) => Ok(Request::Edit(EditRequest { type_id: id(edit.type_id), ..edit })),
+            Request::Recent(request) if request.query != recent::Query::History => {
+                Ok(Request::Recent(recent::Request { tenant: tenant.0, ..request }))
+            }
             other if tenant == Tenant::DEFAULT => Ok(other),
             other => Err(format!(
                 "only clients of the tenant `{DEFAULT_TENANT}` may {}, and the certificate that was shown is of `{name}`",

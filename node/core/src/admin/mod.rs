@@ -13,6 +13,7 @@
 //! | removing a tenant | `tenant_removal.rs` |
 //! | tables of actors, and their changes | `table/` |
 //! | importing and deleting actors | `edit/` |
+//! | recent figures, slow asks and traces of all nodes | `recent.rs` |
 //! | backups | `backup/` |
 //! | the log of operators' changes | `audit.rs` |
 
@@ -24,6 +25,7 @@ mod cluster;
 pub(crate) mod edit;
 mod letters;
 mod placing;
+mod recent;
 mod removal;
 mod settle;
 mod status;
@@ -44,6 +46,7 @@ use crate::membership::Requests;
 use crate::messaging::Router;
 use crate::migration::Migrator;
 use crate::telemetry::health::{self, Pulse};
+use crate::telemetry::recent::Recent;
 use crate::telemetry::snapshot;
 use actors::Actors;
 use backup::Backups;
@@ -60,6 +63,7 @@ pub struct Admin {
     letters: Letters,
     backups: Backups,
     pub(crate) tables: Tables,
+    pub(crate) recent: Arc<Recent>,
     pulse: Arc<Pulse>,
     /// Notified when an operator asks the node to stop.
     pub drain_asked: Notify,
@@ -79,6 +83,7 @@ impl Admin {
             edits: Edits::new(router.clone(), migrator.clone(), jobs.clone()),
             tables: Tables::new(router.clone(), migrator.clone(), jobs.clone()),
             letters: Letters::new(router.clone(), jobs),
+            recent: Arc::new(Recent::new(router.clone())),
             backups,
             router,
             migrator,
@@ -142,6 +147,7 @@ impl Requests for Admin {
                     self.tables.request(request).await.map_or_else(Response::Failed, Response::Table)
                 }
                 Request::Edit(request) => self.edits.answer(request).await,
+                Request::Recent(request) => Response::Recent(self.recent(request).await),
                 Request::Latencies => Response::Latencies(self.latencies()),
                 Request::TenantUse => Response::TenantUse(self.router.sessions.tenants().uses()),
                 Request::LogLevel { level } => self.log_level(&level),

@@ -45,6 +45,8 @@ pub struct Figures {
     /// How long the device was paused for it, and how long it took until it was durable.
     pub pause: Duration,
     pub took: Duration,
+    /// The longest that one took since the device's condition was read, and how much of that it has waited for replicas.
+    pub longest: (Duration, Duration),
     /// Why the last attempt failed, if it did.
     pub failed: Option<String>,
     pub recoveries: u64,

@@ -4,6 +4,7 @@
 pub mod breaker;
 pub mod checkpointer;
 mod checkpointing;
+pub(crate) mod condition;
 pub mod cuda;
 pub(crate) mod edit;
 pub mod emptied;

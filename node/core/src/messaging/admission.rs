@@ -32,7 +32,7 @@ impl Ingress for Router {
         let mut full = self.lanes.are_crowded();
         let now = session.time(self.now());
         let shed = self.shedder.level();
-        let tracer = Some(self.tracer()).filter(|tracer| tracer.is_on());
+        let tracer = Some(self.tracer()).filter(|tracer| session.traces.may_have_any(tracer));
         let new = session.sends_now();
         // Lock once for each run of messages to one device.
         while let Some((first, _, _)) = split_first(rest)

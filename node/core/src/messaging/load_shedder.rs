@@ -73,6 +73,11 @@ impl LoadShedder {
         text(self.level()).map(|what| format!("{what}: {why}"))
     }
 
+    /// Does the same without the reason.
+    pub(crate) fn refuses(&self) -> Option<&'static str> {
+        text(self.level())
+    }
+
     /// Returns what is refused, for `status`.
     pub fn status(&self, devices: &DeviceTable) -> Shedding {
         let LoadShedder { now, sessions, tells, asks, .. } = self;
@@ -99,8 +104,8 @@ impl LoadShedder {
     }
 }
 
-/// Updates what is refused, for as long as the node runs.
-pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>) {
+/// Updates what is refused, for as long as the node runs. Calls `looked` after each update.
+pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>, looked: impl Fn()) {
     let (origin, mut shed, mut before) = (Instant::now(), ShedPolicy::default(), Level::Nothing);
     loop {
         let hosts = router.devices().iter().filter_map(|device| device.running_pid());
@@ -126,6 +131,7 @@ pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>) {
         }
         *router.shedder.now.lock() = pressure;
         router.shedder.level.store(level as u8, Relaxed);
+        looked();
         sleep(LOOK_EVERY).await;
     }
 }

@@ -16,6 +16,7 @@ pub(crate) mod own_asks;
 mod routes;
 pub mod session;
 pub mod shed_policy;
+pub(crate) mod slowest;
 pub mod tenants;
 pub(crate) mod traces;
 

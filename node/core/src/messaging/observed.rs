@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use ringhold_kernels::histogram::{Counts, Histogram};
 
+use super::slowest::Slowest;
 use crate::runtime::tracer::Tracer;
 
 #[derive(Default)]
@@ -16,6 +17,7 @@ pub struct Observed {
     pub(crate) dequeue: Histogram,
     /// Answers to timed asks that were stamped earlier than something that the client had seen: there must not be any.
     pub(crate) acausal: AtomicU64,
+    pub(crate) slowest: Slowest,
     pub(crate) tracer: Tracer,
     /// Points of metrics that the collector has rejected.
     pub(crate) points_rejected: AtomicU64,

@@ -1,6 +1,7 @@
 //! A client's session as the node sees it.
 
 mod clock;
+mod open_asks;
 mod table;
 mod timed_ask;
 mod traces;
@@ -30,16 +31,21 @@ use tokio::time::Instant;
 use super::clients::{Arrival, Client};
 use super::former::FormerTypes;
 use super::observed::Observed;
+use super::slowest::Answered;
 use super::tenants::Tenants;
 use crate::device::gateway::NewMessages;
 use crate::runtime::signal::Signal;
 use crate::runtime::tracer::Origin;
 use clock::ClientClock;
+use open_asks::{Came, OpenAsks};
 use timed_ask::TimedAsk;
 use traces::Traces;
 
 /// Why the node no longer serves a client whose certificate was revoked.
 pub(crate) const REVOKED: &str = "the client's certificate was revoked: have an operator issue another";
+
+/// How much of the name of a client is kept with its slow asks.
+pub(crate) const CLIENT_CHARS_MAX: usize = 64;
 
 /// The first version whose clients know [`Reason::OverQuota`].
 const OVER_QUOTA_SINCE: u16 = 7;
@@ -104,6 +110,7 @@ pub struct Session {
 #[derive(Default)]
 struct Outgoing {
     frames: FrameBuffer,
+    open: OpenAsks,
     closed: bool,
 }
 
@@ -295,6 +302,35 @@ impl Session {
         self.timed.begin(header, self.opened, &self.clock);
     }
 
+    /// Records the arrival of a frame with so many asks among the messages after `mark` and up to `last`.
+    pub(crate) fn asks_came(&self, mark: u64, last: u64, asks: u32) {
+        if asks > 0 {
+            self.outgoing.lock().open.arrive(mark, last, asks, Instant::now());
+        }
+    }
+
+    /// Records that the messages of the current frame from this number on have waited for admission until now.
+    pub(crate) fn was_held_back(&self, from: u64) {
+        self.outgoing.lock().open.hold_back(from, Instant::now());
+    }
+
+    /// Offers an ask that is answered as one of the slowest.
+    #[cold]
+    fn was_slow(&self, answer: &Header, came: Came, now: Instant, trace: Option<u128>) {
+        self.observed.slowest.offer(Answered {
+            came: came.at,
+            took: now - came.at,
+            held: came.held,
+            stamp: Hlc(answer.hlc),
+            actor: answer.from(),
+            client: self.client.chars().take(CLIENT_CHARS_MAX).collect(),
+            tenant: self.tenant,
+            failed: answer.is(Kind::Error),
+            is_resent: self.comes_again(self.whole_number(session_and_number(answer.to()).1)),
+            trace,
+        });
+    }
+
     /// Follows a traced message that was admitted with this timestamp.
     pub(crate) fn follow(&self, header: &Header, stamp: Hlc, origin: Origin) {
         let mut stamped = *header;
@@ -322,12 +358,19 @@ impl Session {
         let (sent, first) = {
             let mut outgoing = self.outgoing.lock();
             let (closed, first) = (outgoing.closed, outgoing.frames.is_empty());
-            let mut sent = 0;
+            let (mut sent, now, slowest) = (0, Instant::now(), &self.observed.slowest);
+            let mut slow_before = now.checked_sub(slowest.floor());
             for (mut header, payload) in answers {
                 debug_assert_eq!(session_and_number(header.to()).0, self.number());
                 sent += 1;
                 self.timed.end(&header, self.opened, &self.observed);
-                self.traces.end_ask(&header, &self.observed.tracer);
+                let trace = self.traces.end_ask(&header, &self.observed.tracer);
+                if let Some(came) = outgoing.open.answer(session_and_number(header.to()).1)
+                    && Some(came.at) < slow_before
+                {
+                    self.was_slow(&header, came, now, trace);
+                    slow_before = now.checked_sub(slowest.floor());
+                }
                 if closed {
                     bump(&self.counters.answers_dropped);
                 } else {

@@ -15,11 +15,18 @@ const TRACES_EVERY: Duration = Duration::from_millis(50);
 /// Reads what the devices say of traced messages, and what handlers log, for as long as the node runs.
 pub(crate) async fn follow(router: Arc<Router>) {
     loop {
-        for device in router.devices() {
-            device.follow_traces();
-            device.read_traces(router.tracer());
-        }
+        router.read_traces();
         sleep(TRACES_EVERY).await;
+    }
+}
+
+impl Router {
+    /// Reads what the devices have said of traced messages since the last call.
+    pub(crate) fn read_traces(&self) {
+        for device in self.devices() {
+            device.follow_traces();
+            device.read_traces(self.tracer());
+        }
     }
 }
 

@@ -288,7 +288,9 @@ impl Node {
                      `limits.memory_bytes` sets another limit"
                 );
             }
-            tasks.spawn("sheds load of the node", load_shedder::run(router.clone(), memory_max));
+            let recent = admin.recent.clone();
+            let shedding = load_shedder::run(router.clone(), memory_max, move || recent.look());
+            tasks.spawn("sheds load of the node, and records its recent past", shedding);
             tasks.spawn("tells whether the node lives", pulse.beat(storage.jobs.clone()));
             tasks.spawn("carries messages to other nodes", lanes::run(router.clone()));
             tasks.spawn("moves shards", moving);

@@ -4,20 +4,30 @@
 //! it was sent, or came to the node, until it was handled or, of an ask, answered. Below that lies the span of its handler. An ask has
 //! the caller's span as its parent. What is sent without waiting for an answer has none: it is linked to the span that it was sent in,
 //! in the same trace. A message that an actor sends with a delay begins a trace of its own.
+//!
+//! With a collector, a [`Sampler`] decides which messages are traced. Without one, none is, except for a while after traces were read.
+//! Either way the newest spans are kept.
+
+mod watch;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::trace::{Event, Handled};
 use ringhold_wire::trace::TraceContext;
+
+use watch::Watch;
 
 /// Messages that are followed at a time, half of them for sure.
 const FOLLOWED_MAX: usize = 1 << 16;
 /// Spans that wait to be exported.
 const WAITING_MAX: usize = 1 << 13;
+/// Spans that are kept to be read.
+const RECENT_MAX: usize = 1 << 12;
+const _: () = assert!(RECENT_MAX * size_of::<Span>() <= 832 << 10);
 /// How often an event of a device is looked at again whose message is not known yet.
 const TRIES_MAX: u8 = 5;
 
@@ -135,11 +145,14 @@ pub struct Origin {
 /// See the module's documentation.
 #[derive(Default)]
 pub struct Tracer {
-    /// Set once messages are followed.
+    /// Set once spans are exported.
     sampler: OnceLock<Sampler>,
+    watch: Watch,
     names: OnceLock<BTreeMap<TypeId, String>>,
     table: Mutex<Table>,
     waiting: Mutex<VecDeque<Span>>,
+    /// The oldest first.
+    recent: Mutex<VecDeque<Span>>,
     spans: AtomicU64,
     dropped: AtomicU64,
 }
@@ -150,7 +163,7 @@ const fn handler_of(span: u64) -> u64 {
 }
 
 impl Tracer {
-    /// Begins to follow messages. `names` are those of the actor types.
+    /// Begins to follow messages for a collector. `names` are those of the actor types.
     pub fn begin(&self, sampler: Sampler, names: BTreeMap<TypeId, String>) {
         let _ = self.names.set(names);
         let _ = self.sampler.set(sampler);
@@ -159,7 +172,38 @@ impl Tracer {
     /// Whether messages are followed.
     #[inline]
     pub fn is_on(&self) -> bool {
+        self.exports() || self.is_watched()
+    }
+
+    #[inline]
+    fn exports(&self) -> bool {
         self.sampler.get().is_some()
+    }
+
+    /// Whether messages are followed only because traces were read.
+    #[inline]
+    pub fn is_watched(&self) -> bool {
+        self.watch.is_on()
+    }
+
+    /// Whether a message that is in no trace may begin one now.
+    #[inline]
+    pub fn begins_traces(&self) -> bool {
+        self.exports() || self.watch.has_turn()
+    }
+
+    /// Follows messages for a while, unless that is done for a collector anyway. `now_us` is the wall time.
+    pub fn watch(&self, now_us: u64) {
+        if !self.exports() {
+            self.watch.renew(now_us);
+        }
+    }
+
+    /// Lets one more trace begin while traces are watched, and ends that when its time is over.
+    pub fn tick(&self, now_us: u64) {
+        if self.watch.tick(now_us) {
+            *self.table.lock() = Table::default();
+        }
     }
 
     /// Returns how many spans were exported, or are about to be.
@@ -167,13 +211,15 @@ impl Tracer {
         self.spans.load(Relaxed)
     }
 
-    /// Returns how many spans and events were lost.
+    /// Returns how many spans and events were lost to the collector.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Relaxed)
     }
 
     pub fn count_dropped(&self, count: u64) {
-        self.dropped.fetch_add(count, Relaxed);
+        if self.exports() {
+            self.dropped.fetch_add(count, Relaxed);
+        }
     }
 
     /// Returns the name of an actor's type.
@@ -188,16 +234,23 @@ impl Tracer {
             Caller::NotRecorded => (Origin { trace: new_trace(hash), cause: None }, Some(false)),
             Caller::InNoTrace => (Origin { trace: new_trace(hash), cause: None }, None),
         };
-        self.sampler.get()?.samples(origin.trace, parent).then_some(origin)
+        let is_traced = match self.sampler.get() {
+            Some(sampler) => sampler.samples(origin.trace, parent),
+            None => self.is_watched() && parent.unwrap_or_else(|| self.watch.has_turn()),
+        };
+        is_traced.then_some(origin)
     }
 
     /// Decides whether to trace a message that another node traces.
     pub fn continues(&self, cause: TraceContext) -> bool {
-        self.sampler.get().is_some_and(|sampler| sampler.samples(cause.trace, Some(true)))
+        self.sampler.get().map_or(self.is_watched(), |sampler| sampler.samples(cause.trace, Some(true)))
     }
 
     /// Follows a message that has come from a client. It had to wait for so long.
     pub fn follow_client(&self, span: u64, Origin { trace, cause }: Origin, asked_ns: Option<u64>, held_ns: u64) {
+        if cause.is_none() {
+            self.watch.take_turn();
+        }
         self.table.lock().insert(span, Followed { trace, cause, asked_ns, held_ns });
     }
 
@@ -220,10 +273,10 @@ impl Tracer {
             .map(|followed| TraceContext { trace: followed.trace, span })
     }
 
-    /// Ends the span of an ask that is answered.
-    pub fn answered(&self, span: u64, to: ActorId, failed: bool, now_ns: u64) {
+    /// Ends the span of an ask that is answered, and returns its trace.
+    pub fn answered(&self, span: u64, to: ActorId, failed: bool, now_ns: u64) -> Option<u128> {
         let Some(Followed { trace, cause, asked_ns: Some(asked_ns), held_ns }) = self.table.lock().get(span) else {
-            return;
+            return None;
         };
         self.finish(Span {
             context: TraceContext { trace, span },
@@ -237,6 +290,7 @@ impl Tracer {
             held_ns,
             device: None,
         });
+        Some(trace)
     }
 
     /// Takes in what a device says of traced messages.
@@ -310,6 +364,22 @@ impl Tracer {
     }
 
     fn finish(&self, span: Span) {
+        if self.exports() {
+            self.export(span.clone());
+        }
+        let mut recent = self.recent.lock();
+        if recent.len() == RECENT_MAX {
+            recent.pop_front();
+        }
+        recent.push_back(span);
+    }
+
+    /// Returns the newest spans, the oldest of them first. No span is finished while the guard lives.
+    pub fn recent(&self) -> MutexGuard<'_, VecDeque<Span>> {
+        self.recent.lock()
+    }
+
+    fn export(&self, span: Span) {
         let mut waiting = self.waiting.lock();
         if waiting.len() >= WAITING_MAX {
             return self.count_dropped(1);
@@ -348,6 +418,12 @@ mod tests {
 
     use super::*;
 
+    fn exporting() -> Tracer {
+        let tracer = Tracer::default();
+        tracer.begin(Sampler::one_in(1), BTreeMap::new());
+        tracer
+    }
+
     fn handled(span: u64) -> Event {
         Event::Handled(Handled {
             span,
@@ -363,7 +439,7 @@ mod tests {
 
     #[test]
     fn a_trace_follows_an_ask_and_what_it_leads_to() {
-        let tracer = Tracer::default();
+        let tracer = exporting();
         let device = OfDevice { name: "cpu0".into(), worker: 0, clock_error_ns: None };
         let caller = TraceContext { trace: 7, span: 8 };
         // What the device says may come before the node has noted the ask.
@@ -389,7 +465,7 @@ mod tests {
 
     #[test]
     fn a_message_with_a_delay_begins_a_trace_that_is_linked() {
-        let tracer = Tracer::default();
+        let tracer = exporting();
         let device = OfDevice { name: "cpu0".into(), worker: 0, clock_error_ns: None };
         tracer.follow_client(1, Origin { trace: 7, cause: None }, None, 0);
         tracer.hear([handled(1), Event::Sent { span: 5, cause: 1, later: true }], &device);
@@ -402,11 +478,34 @@ mod tests {
 
     #[test]
     fn what_is_never_explained_is_dropped_and_counted() {
-        let tracer = Tracer::default();
+        let tracer = exporting();
         let device = OfDevice { name: "cpu0".into(), worker: 0, clock_error_ns: None };
         tracer.hear([handled(5)], &device);
         (0..TRIES_MAX).for_each(|_| tracer.hear([], &device));
         assert_eq!((tracer.finished(9).len(), tracer.dropped()), (0, 1));
+    }
+
+    #[test]
+    fn without_a_collector_one_trace_begins_in_each_tick_until_nothing_reads_them() {
+        let tracer = Tracer::default();
+        let device = OfDevice { name: "cpu0".into(), worker: 0, clock_error_ns: None };
+        let caller = Caller::Recorded(TraceContext { trace: 7, span: 8 });
+        let send = |caller, spans: std::ops::Range<u64>| {
+            for span in spans {
+                if let Some(origin) = tracer.samples(span, caller) {
+                    tracer.follow_client(span, origin, None, 0);
+                    tracer.hear([handled(span)], &device);
+                }
+            }
+            tracer.recent().len()
+        };
+        tracer.watch(0);
+        tracer.tick(29_000_000);
+        assert_eq!((send(caller, 1..4), send(Caller::InNoTrace, 4..100)), (6, 8));
+        assert_eq!(send(caller, 100..5_000), RECENT_MAX);
+        assert_eq!((tracer.finished(9).len(), tracer.spans()), (0, 0), "nothing is exported");
+        tracer.tick(30_000_000);
+        assert!(!tracer.is_on() && !tracer.begins_traces() && tracer.samples(1, caller).is_none());
     }
 
     #[test]

@@ -107,7 +107,10 @@ async fn read(
         counters.frames_in.fetch_add(1, Relaxed);
         counters.bytes_in.fetch_add((body.len() + FRAME_HEADER_BYTES) as u64, Relaxed);
         session.expect_answers(checked.asks);
-        wait_for_lease(shared).await;
+        session.asks_came(header.mark, checked.last, checked.asks);
+        if wait_for_lease(shared).await {
+            session.was_held_back(header.mark + 1);
+        }
         let AdmittedFrame { refused, left } = admit(&messages, session, shared).await;
         session.wait_for_room(false);
         let left = (left > 0).then(|| split(&messages, messages.len() - left, header.mark));
@@ -138,11 +141,11 @@ async fn read(
     }
 }
 
-/// Waits while the node does not hold its lease.
-async fn wait_for_lease(shared: &Shared) {
-    if let Some(lease) = &shared.services().lease {
-        lease.held().await;
-    }
+/// Waits while the node does not hold its lease. Returns whether it had to.
+async fn wait_for_lease(shared: &Shared) -> bool {
+    let Some(lease) = shared.services().lease.as_ref().filter(|lease| !lease.holds()) else { return false };
+    lease.held().await;
+    true
 }
 
 /// The outcome of a frame's messages.
@@ -213,6 +216,7 @@ async fn admit(body: &[u8], session: &Arc<Session>, shared: &Shared) -> Admitted
             () = tokio::time::sleep(ROOM_RETRY) => {}
         }
         session.held_back.store(false, SeqCst);
+        session.was_held_back(session.whole_number(frame::session_and_number(next.from()).1));
     }
 }
 

@@ -4,4 +4,5 @@ pub mod health;
 pub mod metrics;
 #[cfg(feature = "otlp")]
 pub mod otlp;
+pub(crate) mod recent;
 pub(crate) mod snapshot;

@@ -34,6 +34,7 @@ pub(in crate::client) fn request_name(request: &Request) -> &'static str {
         Request::Latencies => "how long messages take",
         Request::LogLevel { .. } => "a change of its log level",
         Request::Tenancy | Request::Table(_) => "tables of actors",
+        Request::Recent(_) => "recent figures, slow asks and traces",
         Request::TenantUse => "what tenants use",
     }
 }

@@ -251,10 +251,16 @@ impl Checkpointer {
             }
             Err(why) => Err(why),
         };
+        let written = began.elapsed();
         let (committed, manifest) = match committed {
             Ok(manifest) => (self.copied().await, Some(manifest)),
             Err(why) => (Err(why.into()), None),
         };
+        {
+            // Before the answers leave that have waited for it.
+            let (mut figures, took) = (self.figures.lock(), began.elapsed());
+            figures.longest = figures.longest.max((took, took - written));
+        }
         let adopted_before = {
             let mut gateway = device.gateway.lock();
             let before = gateway.adoptions.durable();

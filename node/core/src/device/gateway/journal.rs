@@ -281,9 +281,14 @@ impl Journal {
     /// the type that did not handle it.
     pub(super) fn is_committed(&self, header: &Header) -> bool {
         let by = if header.is(Kind::DeadLetter) { header.to() } else { header.from() };
-        let mut holds = self.retention.committed.contains(&by.type_id);
+        let mut holds = self.commits(by.type_id);
         failpoint!(Failpoint::ReleasesEarly => holds = false);
         holds
+    }
+
+    /// Whether a type has the grade `committed`.
+    pub(crate) fn commits(&self, type_id: TypeId) -> bool {
+        self.retention.committed.contains(&type_id)
     }
 
     /// Holds all output from now on for the checkpoint from which the device is to continue: what is sent after the cut is

@@ -40,6 +40,11 @@ impl Traces {
         *self.noted.lock() = TraceContext::from_bytes(context).map(|context| (next, context));
     }
 
+    /// Returns whether any message of the current frame may be traced.
+    pub fn may_have_any(&self, tracer: &Tracer) -> bool {
+        tracer.begins_traces() || tracer.is_on() && self.decides.load(Relaxed)
+    }
+
     /// Returns to which trace a message belongs, if it is to be traced.
     pub fn origin(&self, header: &Header, tracer: &Tracer) -> Option<Origin> {
         let (_, number) = session_and_number(header.from());
@@ -62,22 +67,19 @@ impl Traces {
         self.any_waits.store(true, Release);
     }
 
-    /// Ends the span of an ask if it is traced.
+    /// Ends the span of an ask if it is traced, and returns its trace.
     #[inline]
-    pub(super) fn end_ask(&self, answer: &Header, tracer: &Tracer) {
-        if self.any_waits.load(Acquire) {
-            self.end_waiting(answer, tracer);
-        }
+    pub(super) fn end_ask(&self, answer: &Header, tracer: &Tracer) -> Option<u128> {
+        if self.any_waits.load(Acquire) { self.end_waiting(answer, tracer) } else { None }
     }
 
-    fn end_waiting(&self, answer: &Header, tracer: &Tracer) {
+    fn end_waiting(&self, answer: &Header, tracer: &Tracer) -> Option<u128> {
         let (_, number) = session_and_number(answer.to());
         let mut waiting = self.waiting.lock();
-        if let Some(at) = waiting.iter().position(|(waits, _)| *waits == number) {
-            let (_, span) = waiting.remove(at).expect("it was just found");
-            self.any_waits.store(!waiting.is_empty(), Release);
-            let now_ns = MonotonicClock::of_this_process().now_ns();
-            tracer.answered(span, answer.from(), answer.is(Kind::Error), now_ns);
-        }
+        let at = waiting.iter().position(|(waits, _)| *waits == number)?;
+        let (_, span) = waiting.remove(at)?;
+        self.any_waits.store(!waiting.is_empty(), Release);
+        let now_ns = MonotonicClock::of_this_process().now_ns();
+        tracer.answered(span, answer.from(), answer.is(Kind::Error), now_ns)
     }
 }

@@ -18,7 +18,7 @@ use tokio::task::spawn_blocking;
 
 use super::settings::Target;
 use super::*;
-use crate::runtime::tracer::{OfDevice, Origin};
+use crate::runtime::tracer::{OfDevice, Origin, Sampler};
 use crate::telemetry::metrics::tests::full;
 
 const TAKEN: &str = "HTTP/1.1 200 OK\r\n";
@@ -118,6 +118,7 @@ async fn spans_that_a_collector_rejects_are_counted_as_lost() {
     let partial = ExportTraceServiceResponse { partial_success: Some(partial) }.encode_to_vec();
     let observed = Observed::default();
     let tracer = observed.tracer();
+    tracer.begin(Sampler::one_in(1), Default::default());
     let device = OfDevice { name: "cpu0".into(), worker: 0, clock_error_ns: None };
     // A message makes two spans: its own, and that of its handler.
     let message = |span| {

@@ -1,0 +1,56 @@
+//! Gathers what the nodes of the cluster remember of the recent past.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringhold_cluster::state::NodeNumber;
+use ringhold_kernels::tenant::Tenant;
+use ringhold_wire::wire::recent::{self, Found};
+use ringhold_wire::wire::{Request, Response, SilentNode};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::Admin;
+use crate::membership::Cluster;
+use crate::telemetry::recent::merge;
+
+/// The first version of what nodes agree on whose nodes know [`Request::Recent`].
+const RECENT_SINCE: u16 = 3;
+/// How long another node has to answer.
+const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+
+impl Admin {
+    pub(super) async fn recent(&self, request: recent::Request) -> recent::Response {
+        let cluster = &self.router.cluster;
+        let (mut asked, mut others, mut silent) = (JoinSet::new(), Vec::new(), Vec::new());
+        let state = cluster.state();
+        for (&number, member) in state.nodes.iter().filter(|(n, _)| request.all_nodes && **n != cluster.number()) {
+            let (node, cluster) = (member.name.clone(), cluster.clone());
+            if member.versions.1 < RECENT_SINCE {
+                silent.push(SilentNode { node, why: "it runs an earlier release, which keeps none of this".into() });
+                continue;
+            }
+            asked.spawn(async move { ask(cluster, number, request).await.map_err(|why| SilentNode { node, why }) });
+        }
+        let own = self.recent.find(request.query, Tenant(request.tenant));
+        for answer in asked.join_all().await {
+            match answer {
+                Ok(found) => others.push(found),
+                Err(node) => silent.push(node),
+            }
+        }
+        silent.sort_by(|one, other| one.node.cmp(&other.node));
+        recent::Response { found: merge(own, others), silent }
+    }
+}
+
+/// Asks another node for its own part.
+async fn ask(cluster: Arc<Cluster>, node: NodeNumber, request: recent::Request) -> Result<Found, String> {
+    let request = Request::Recent(recent::Request { all_nodes: false, ..request });
+    match timeout(ANSWER_LIMIT, cluster.ask_node(node, request)).await {
+        Ok(Ok(Response::Recent(response))) => Ok(response.found),
+        Ok(Ok(Response::Failed(failed)) | Err(failed)) => Err(failed.text),
+        Ok(Ok(_)) => Err("unexpected response".into()),
+        Err(_) => Err(format!("it did not answer within {} s", ANSWER_LIMIT.as_secs())),
+    }
+}
