@@ -110,7 +110,11 @@ function summary(cluster) {
  */
 export function facts(figures) {
   const pairs = Object.entries(figures).map(([name, value]) => [el("dt", null, name), el("dd", null, value)]);
-  return el("dl", { class: "facts" }, pairs.map((pair) => el("div", null, pair)));
+  return el(
+    "dl",
+    { class: "facts" },
+    pairs.map((pair) => el("div", null, pair)),
+  );
 }
 
 /** @param {Cluster} cluster */
@@ -118,7 +122,11 @@ function nodesCard(cluster) {
   const about =
     "A node is one process. Its devices, a GPU or CPU threads each, run the actors. The leader gives every node a " +
     "short lease; if one runs out, other nodes take over from their copies of its checkpoints.";
-  return section("Nodes", about, cluster.nodes.map((node) => nodeRow(cluster, node)));
+  return section(
+    "Nodes",
+    about,
+    cluster.nodes.map((node) => nodeRow(cluster, node)),
+  );
 }
 
 /**
@@ -139,7 +147,8 @@ function nodeRow(cluster, node) {
   const name = `Node ${node.number}`;
   const devices = cluster.devices.filter((device) => device.node === node.number);
   const uptime = node.uptime_ms !== null && `uptime ${duration(node.uptime_ms * 1000)}`;
-  const details = [node.name, node.address, node.zone && `zone ${node.zone}`, node.role, node.release, uptime];
+  const zone = node.zone && `zone ${node.zone}`;
+  const details = [node.name, node.address, zone, node.role !== "leader" && node.role, node.release, uptime];
   const asks = `Asks: p50 ${duration(node.asks_p50_us)}, p99 ${duration(node.asks_p99_us)}`;
   return el(
     "article",
@@ -150,9 +159,9 @@ function nodeRow(cluster, node) {
       el("h3", null, nodeSymbol(node.number), name),
       nodeState(node),
       cluster.leader === node.number && el("span", { class: "badge" }, "leader"),
-      el("small", null, details.filter(Boolean).join(" · ")),
       node.asks_p99_us !== null && el("small", { class: "asks" }, asks),
     ),
+    el("small", null, details.filter(Boolean).join(" · ")),
     table(DEVICE_COLUMNS, devices, { caption: `Devices of ${name}`, key: (row) => row.number, empty: "No devices." }),
   );
 }
@@ -164,7 +173,8 @@ function inbox({ inbox_used: used, inbox_slots: slots }) {
 
 /** @param {Device} device */
 function copies({ replicas, in_sync: inSync }) {
-  return replicas.map((node) => `node ${node}${inSync.includes(node) ? "" : " (behind)"}`).join(", ") || "none";
+  const lines = replicas.map((node) => el("div", null, `node ${node}`, !inSync.includes(node) && " (behind)"));
+  return lines.length ? lines : "none";
 }
 
 /** @param {Device} device */

@@ -137,11 +137,15 @@ export function table(columns, rows, { caption, key, empty }) {
   const align = columns.map((column) => (column.numeric ? "number" : null));
   const head = columns.map((column, i) => el("th", { scope: "col", class: align[i] }, column.title));
   const body = rows.map((row) =>
-    el("tr", { "data-key": key?.(row) }, columns.map((column, i) => el("td", { class: align[i] }, column.cell(row)))),
+    el(
+      "tr",
+      { "data-key": key?.(row) },
+      columns.map((column, i) => el("td", { class: align[i] }, column.cell(row))),
+    ),
   );
   const label = el("caption", { class: "unseen" }, caption);
   const content = el("table", null, label, el("thead", null, el("tr", null, head)), el("tbody", null, body));
-  return el("div", { class: "scroll" }, content);
+  return el("div", { class: "scroll", tabindex: 0 }, content);
 }
 
 /**
@@ -179,7 +183,7 @@ export function failure(error) {
 function list(lines) {
   const rows = lines.filter((line) => line.includes("  "));
   const items = lines.filter((line) => !rows.includes(line)).map((line) => el("li", null, prose(line)));
-  return [el("ul", null, items), rows.length > 0 && el("pre", { class: "scroll" }, rows.join("\n"))];
+  return [el("ul", null, items), rows.length > 0 && el("pre", { class: "scroll", tabindex: 0 }, rows.join("\n"))];
 }
 
 /**

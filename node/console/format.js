@@ -40,7 +40,13 @@ function scaled(value, units) {
  * @param {Figure} value
  */
 export function bytes(value) {
-  return scaled(value, [["B", 1], ["KiB", 2 ** 10], ["MiB", 2 ** 20], ["GiB", 2 ** 30], ["TiB", 2 ** 40]]);
+  return scaled(value, [
+    ["B", 1],
+    ["KiB", 2 ** 10],
+    ["MiB", 2 ** 20],
+    ["GiB", 2 ** 30],
+    ["TiB", 2 ** 40],
+  ]);
 }
 
 /**
@@ -48,7 +54,14 @@ export function bytes(value) {
  * @param {Figure} us
  */
 export function duration(us) {
-  return scaled(us, [["µs", 1], ["ms", 1e3], ["s", 1e6], ["min", 60e6], ["h", 3600e6], ["d", 86400e6]]);
+  return scaled(us, [
+    ["µs", 1],
+    ["ms", 1e3],
+    ["s", 1e6],
+    ["min", 60e6],
+    ["h", 3600e6],
+    ["d", 86400e6],
+  ]);
 }
 
 /**

@@ -62,10 +62,13 @@ function part(id) {
 async function refresh(signal) {
   /** @type {Cluster} */
   let answer;
+  const askedUs = Date.now() * 1000;
   try {
     answer = await get("/console/cluster", AbortSignal.any([signal, AbortSignal.timeout(ANSWER_WITHIN_MS)]));
   } catch (error) {
-    if (!signal.aborted) showSilence(error);
+    if (signal.aborted) return;
+    silentSinceUs ||= askedUs;
+    showSilence(error);
     return;
   }
   answeredUs = Date.now() * 1000;
@@ -82,7 +85,6 @@ async function refresh(signal) {
 
 /** @param {unknown} error */
 function showSilence(error) {
-  silentSinceUs ||= Date.now() * 1000;
   const reason = error instanceof ApiError && error.status !== 0 ? error.text : null;
   const what = error instanceof ApiError && error.status === 0 ? "`ringhold http`" : "The cluster";
   const headline = el("b", null, prose(`${what} does not answer, since ${time(silentSinceUs)}.`));

@@ -144,7 +144,7 @@ function drainCard({ nodes }) {
       return button(draining ? "Undo" : "Drain", "drain", { node: number, undo: draining }, name);
     }),
   );
-  const about = "Draining moves a node's shards to the others while actors keep running: do it before maintenance.";
+  const about = "Drain a node before maintenance: it gets no more shards, and the next rebalance moves its own away.";
   return section("Drain", about, table(columns, nodes, { caption: "Nodes", key: (node) => node.number }));
 }
 
@@ -176,12 +176,13 @@ function settingsCard({ settings }) {
   const editor = ({ name, value, fixed }) => {
     const input = el("input", { name: "value", value, size: 10, "aria-label": name });
     const fields = [el("input", { type: "hidden", name: "name", value: name }), input];
-    return (!fixed && form("Change", "setting", fields, `Change ${name}`)) || el("b", null, value || "–");
+    return !fixed && form("Change", "setting", fields, `Change ${name}`);
   };
   const items = settings.map((setting) => {
-    const rule = setting.fixed ? "It cannot be changed." : setting.rule && `Allowed: ${setting.rule}`;
+    const rule = setting.fixed ? "It cannot be changed here." : setting.rule && `Allowed: ${setting.rule}`;
     const about = [el("small", null, prose(setting.about)), el("small", null, prose(rule))];
-    const label = el("div", null, el("code", null, setting.name), about);
+    const value = setting.value ? el("b", null, setting.value) : el("span", { class: "muted" }, "empty");
+    const label = el("div", null, el("code", null, setting.name), ": ", value, about);
     return el("li", { "data-key": setting.name }, label, editor(setting));
   });
   return section("Settings", "They apply to the whole cluster.", el("ul", { class: "settings" }, items));

@@ -49,6 +49,15 @@ function ownerName(owner) {
 }
 
 /**
+ * @param {Owner} from
+ * @param {Owner} to
+ */
+function describeWay(from, to) {
+  if (!from || from.device !== to?.device) return `from ${ownerName(from)} to ${ownerName(to)}`;
+  return `from node ${from.node} to node ${to.node}, which took over device ${to.device}`;
+}
+
+/**
  * @param {Cluster} cluster
  * @param {number | null} number
  * @returns {Owner}
@@ -74,7 +83,7 @@ export function recordOwners(cluster, atUs) {
   const ways = new Map();
   owners.forEach((before, shard) => {
     if (before?.device === now[shard]?.device && before?.node === now[shard]?.node) return;
-    const way = `from ${ownerName(before)} to ${ownerName(now[shard])}`;
+    const way = describeWay(before, now[shard]);
     ways.set(way, (ways.get(way) ?? 0) + 1);
     movedUs[shard] = atUs;
   });
@@ -87,7 +96,7 @@ function nodeLook(node) {
   return { class: `node-${(node - 1) % COLOURS}`, outline: SHAPES[(node - 1) % SHAPES.length] };
 }
 
-/** @param {keyof MARKS} mark */
+/** @param {keyof typeof MARKS} mark */
 function markLook(mark) {
   return { class: mark, outline: MARKS[mark] };
 }
@@ -117,14 +126,22 @@ function classify(cluster) {
     return { shards, text, look: node.answers ? nodeLook(node.number) : markLook("silent") };
   });
   const recentUs = Date.now() * 1000 - MARKED_US;
-  /** @type {(mark: keyof MARKS, name: string, shards: number[]) => typeof nodes} */
+  /** @type {(mark: keyof typeof MARKS, name: string, shards: number[]) => typeof nodes} */
   const marked = (mark, name, shards) =>
     shards.length ? [{ shards, text: `${name}: ${count(shards.length)}`, look: markLook(mark) }] : [];
   return [
     ...nodes,
-    ...marked("free", "Without an owner", NUMBERS.filter((shard) => !owners[shard])),
+    ...marked(
+      "free",
+      "Without an owner",
+      NUMBERS.filter((shard) => !owners[shard]),
+    ),
     ...marked("moving", "Moving", expand(cluster.moving?.shards ?? [])),
-    ...marked("moved", "Just moved", NUMBERS.filter((shard) => movedUs[shard] > recentUs)),
+    ...marked(
+      "moved",
+      "Just moved",
+      NUMBERS.filter((shard) => movedUs[shard] > recentUs),
+    ),
   ];
 }
 
@@ -149,7 +166,7 @@ function describe(cluster, shard) {
  * @param {import("./cluster.js").Move} move
  */
 export function describeMove(cluster, { from, to, shards }) {
-  const way = `from ${ownerName(ownerOf(cluster, from))} to ${ownerName(ownerOf(cluster, to))}`;
+  const way = describeWay(ownerOf(cluster, from), ownerOf(cluster, to));
   return `${plural(expand(shards).length, "shard")} ${way}`;
 }
 
@@ -235,7 +252,10 @@ export function shardMap() {
     );
     // The marks come last in the legend, and lie beneath the shapes.
     fill(cells, paths.reverse(), labels(order));
-    fill(legend, groups.map(({ look, text }) => el("li", null, sample(look), text)));
+    fill(
+      legend,
+      groups.map(({ look, text }) => el("li", null, sample(look), text)),
+    );
     picture.setAttribute("aria-label", `${count(SHARDS)} shards. ${groups.map(({ text }) => text).join(". ")}.`);
     point(cursor);
   }
