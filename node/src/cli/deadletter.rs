@@ -17,6 +17,7 @@ use super::output::{Output, Table, counted, number};
 use super::status::{reason_text, reason_word};
 use super::{DeadLetterCommand, Globals, LetterArgs, WhichLetters};
 use crate::runtime::time::utc;
+pub use nodes::with_node;
 use nodes::{AskedNodes, LettersFound, Silent};
 
 pub fn run(command: &DeadLetterCommand, globals: &Globals, output: Output) -> Result<u8, Failure> {
@@ -153,7 +154,7 @@ fn done_text(word: &str, done: &LettersDone, missing: u64, silent: &[Silent]) ->
 }
 
 /// Parses the name of a reason.
-fn reason(which: &WhichLetters) -> Result<Option<u8>, Failure> {
+pub(super) fn reason(which: &WhichLetters) -> Result<Option<u8>, Failure> {
     let Some(word) = &which.reason else { return Ok(None) };
     let words: Vec<(u8, String)> = Reason::ALL.map(|reason| (reason as u8, reason_word(reason as u8))).into();
     let asked = word.to_ascii_lowercase().replace('-', "_");
@@ -168,7 +169,7 @@ fn reason(which: &WhichLetters) -> Result<Option<u8>, Failure> {
     }
 }
 
-fn filter(which: &WhichLetters, reason: Option<u8>, types: &[ActorType]) -> Result<LetterFilter, Failure> {
+pub(super) fn filter(which: &WhichLetters, reason: Option<u8>, types: &[ActorType]) -> Result<LetterFilter, Failure> {
     let to_type = match &which.to_type {
         None => None,
         // An unknown type is shown by its id.
@@ -181,18 +182,18 @@ fn filter(which: &WhichLetters, reason: Option<u8>, types: &[ActorType]) -> Resu
 }
 
 /// A dead letter, decoded as far as its actor type's schema allows.
-struct Letter {
-    json: Value,
-    from: String,
-    to: String,
+pub struct Letter {
+    pub json: Value,
+    pub from: String,
+    pub to: String,
     /// The message, or its size if it cannot be decoded.
-    message: String,
+    pub message: String,
     row: [String; 7],
 }
 
 impl Letter {
     /// Describes a letter; `number` is its number in the list.
-    fn new(node: u32, number: u64, letter: &DeadLetter, types: &[ActorType]) -> Letter {
+    pub fn new(node: u32, number: u64, letter: &DeadLetter, types: &[ActorType]) -> Letter {
         let names = TypeNames::new(types.iter().map(|t| t.schema.name.as_str()));
         let schema: Option<&Schema> = types.iter().map(|t| &t.schema).find(|s| s.type_id() == letter.to_type);
         let message = schema.and_then(|schema| json::from_bytes(&schema.message, &letter.payload, &names));

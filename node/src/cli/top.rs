@@ -55,7 +55,7 @@ pub fn run(options: &Options, globals: &Globals, output: Output) -> Result<u8, F
 }
 
 /// How long messages took, by node.
-type All = BTreeMap<NodeNumber, Latencies>;
+pub type All = BTreeMap<NodeNumber, Latencies>;
 
 async fn look(node: &Connection, options: &Options, output: Output, live: bool) -> Result<u8, Failure> {
     let (mut next, mut looks) = (Instant::now(), 0);
@@ -98,7 +98,7 @@ async fn look(node: &Connection, options: &Options, output: Output, live: bool) 
 }
 
 /// Returns how long messages took since the last look; at the first, since the nodes started.
-fn since(now: &All, before: &All) -> All {
+pub fn since(now: &All, before: &All) -> All {
     let counts = |now: &[u64], before: Option<&[u64]>| {
         let before = before.unwrap_or_default();
         let difference = |(at, now): (usize, &u64)| now.checked_sub(before.get(at).copied().unwrap_or(0));
@@ -118,7 +118,7 @@ fn since(now: &All, before: &All) -> All {
 }
 
 /// Returns a share of all durations that were counted, in nanoseconds.
-fn quantile<'a>(counted: impl IntoIterator<Item = &'a Vec<u64>>, share: f64) -> Option<u64> {
+pub fn quantile<'a>(counted: impl IntoIterator<Item = &'a Vec<u64>>, share: f64) -> Option<u64> {
     let mut all = Counts::default();
     for counted in counted {
         all.buckets.iter_mut().zip(counted).for_each(|(sum, count)| *sum += count);
@@ -127,7 +127,7 @@ fn quantile<'a>(counted: impl IntoIterator<Item = &'a Vec<u64>>, share: f64) -> 
 }
 
 /// Returns how long the messages of a device waited.
-fn waits<'a>(latencies: &'a All, node: NodeNumber, device: &str) -> Option<&'a Vec<u64>> {
+pub fn waits<'a>(latencies: &'a All, node: NodeNumber, device: &str) -> Option<&'a Vec<u64>> {
     latencies.get(&node)?.waits.iter().find(|(name, _)| name == device).map(|(_, waits)| waits)
 }
 

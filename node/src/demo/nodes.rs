@@ -7,6 +7,7 @@ use std::fmt;
 use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
@@ -75,7 +76,7 @@ pub struct Node {
     pub name: &'static str,
     pub number: NodeNumber,
     pub address: String,
-    pid: Pid,
+    pub pid: Pid,
     /// The client that monitors the node, and knows whether it was killed.
     pub watched: Arc<Watched>,
 }
@@ -163,6 +164,20 @@ impl Nodes {
         }
     }
 
+    /// Resolves once a node has failed, or none is left. Nodes that the user has stopped or killed are reported to `gone`.
+    pub async fn failed(&mut self, gone: impl Fn(&str)) -> Error {
+        loop {
+            let ended = self.ended().await;
+            let Error::Ended { name, status } = ended else { return ended };
+            self.nodes.iter().filter(|node| node.name == name).for_each(|node| node.watched.set_gone());
+            let is_by_user = status.success() || status.signal() == Some(Signal::KILL.as_raw());
+            if !is_by_user || self.nodes.iter().all(|node| node.watched.is_gone()) {
+                return ended;
+            }
+            gone(name);
+        }
+    }
+
     /// Returns the last lines of each node's log.
     pub fn logs(&self) -> String {
         let mut text = String::new();
@@ -205,22 +220,12 @@ impl Nodes {
         let mut config = config(name, self.data_dir(name), device);
         config.health.listen = self.metrics.get(self.processes.len()).copied();
         std::fs::write(&file, config.to_toml()).map_err(failed)?;
-        let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+        let mut command = this_binary(&self.log(name)).map_err(failed)?;
         command.args(["node", "start", "--json", "--config"]).arg(file);
         command.args(["--listen", &SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).to_string()]);
         if let Some((address, token)) = join {
             command.args(["--join", address, "--token"]).arg(token);
         }
-        command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(File::create(self.log(name)).map_err(failed)?)
-            // A Ctrl-C in the terminal is for the demo, which then stops its nodes in an orderly way.
-            .process_group(0)
-            .kill_on_drop(true);
-        // The signal is sent when the forking thread ends: it is the thread that waits for the whole demo.
-        // SAFETY: between fork and exec only `prctl` is called.
-        unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
         self.processes.push((name, command.spawn().map_err(failed)?));
         Ok(())
     }
@@ -228,19 +233,7 @@ impl Nodes {
     /// Waits until a node reports its address.
     async fn listens(&mut self, index: usize) -> Result<String, Error> {
         let (name, process) = &mut self.processes[index];
-        let stdout: ChildStdout = process.stdout.take().expect("it is piped, and taken once");
-        let mut line = String::new();
-        let mut stdout = BufReader::new(stdout);
-        let not_up = |why: String| Error::NotUp { name, why };
-        match timeout(UP_LIMIT, stdout.read_line(&mut line)).await {
-            Err(_) => return Err(not_up(format!("it said nothing for {} s", UP_LIMIT.as_secs()))),
-            Ok(read) => read.map_err(|why| not_up(why.to_string()))?,
-        };
-        let said: Value = serde_json::from_str(&line).unwrap_or_default();
-        match said["listening"].as_str() {
-            Some(address) => Ok(address.into()),
-            None => Err(not_up(said["error"]["message"].as_str().unwrap_or("it does not say why").into())),
-        }
+        listening(process).await.map_err(|why| Error::NotUp { name, why })
     }
 
     async fn watch(&self, name: &'static str, address: &str) -> Result<Watched, Error> {
@@ -274,6 +267,37 @@ impl Node {
     pub fn kill(&self) -> io::Result<()> {
         self.watched.set_gone();
         Ok(kill_process(self.pid, Signal::KILL)?)
+    }
+}
+
+/// Returns a command for a process of this binary that ends with the demo, and logs to this file.
+pub fn this_binary(log: &Path) -> io::Result<Command> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(File::create(log)?)
+        // A Ctrl-C in the terminal is for the demo, which then stops its nodes in an orderly way.
+        .process_group(0)
+        .kill_on_drop(true);
+    // The signal is sent when the forking thread ends: it is the thread that waits for the whole demo.
+    // SAFETY: between fork and exec only `prctl` is called.
+    unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
+    Ok(command)
+}
+
+/// Waits until a process that was started with `--json` reports its address, or why it has none.
+pub async fn listening(process: &mut Child) -> Result<String, String> {
+    let stdout: ChildStdout = process.stdout.take().expect("it is piped, and taken once");
+    let mut line = String::new();
+    match timeout(UP_LIMIT, BufReader::new(stdout).read_line(&mut line)).await {
+        Err(_) => return Err(format!("it said nothing for {} s", UP_LIMIT.as_secs())),
+        Ok(read) => read.map_err(|why| why.to_string())?,
+    };
+    let said: Value = serde_json::from_str(&line).unwrap_or_default();
+    match said["listening"].as_str() {
+        Some(address) => Ok(address.into()),
+        None => Err(said["error"]["message"].as_str().unwrap_or("it does not say why").into()),
     }
 }
 

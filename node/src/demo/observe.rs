@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::process::{Child, Command};
@@ -12,6 +13,7 @@ use tokio::process::{Child, Command};
 use super::drive;
 use super::feed;
 use super::flights::Flight;
+use super::nodes::{self, Node};
 use crate::client::Client;
 use crate::shipped::counter;
 
@@ -24,19 +26,50 @@ const RULES: &str = include_str!("../../data/ringhold.rules.yml");
 /// Where Prometheus listens by default.
 const PROMETHEUS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9090);
 
+/// Where `ringhold http` listens by default, and any free port.
+const CONSOLE: [&str; 2] = ["127.0.0.1:7481", "127.0.0.1:0"];
+
 /// Returns an address on which nothing listens now.
 pub fn free_address() -> io::Result<SocketAddr> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()
 }
 
-/// Prometheus, if this machine has it. It ends with the demo.
-pub struct Prometheus {
-    _process: Option<Child>,
+/// What there is to look at.
+pub struct Observed<'a> {
+    /// The addresses of the nodes, and the data folder of the first.
+    pub addresses: &'a [String],
+    pub data_dir: &'a Path,
+    pub metrics: &'a [SocketAddr],
+    /// The nodes that are processes of their own.
+    pub processes: &'a [Arc<Node>],
 }
 
-/// Starts Prometheus for nodes whose metrics are at these addresses, and says where everything is.
-pub fn start(folder: &Path, nodes: &[SocketAddr], status: &str) -> io::Result<Prometheus> {
-    let targets: Vec<String> = nodes.iter().map(|address| format!("\"{address}\"")).collect();
+/// The console, and Prometheus if this machine has it. They end with the demo.
+pub struct Observers {
+    _console: Child,
+    _prometheus: Option<Child>,
+}
+
+/// Starts `ringhold http`, and returns its address.
+async fn console(folder: &Path, observed: &Observed<'_>) -> io::Result<(Child, String)> {
+    let mut failed = String::new();
+    for listen in CONSOLE {
+        let mut command = nodes::this_binary(&folder.join("http.log"))?;
+        command.args(["http", "--json", "--listen", listen, "--address", &observed.addresses.join(",")]);
+        let mut process =
+            command.arg("--data-dir").arg(observed.data_dir).arg("--files").arg(folder.join("files")).spawn()?;
+        match nodes::listening(&mut process).await {
+            Ok(address) => return Ok((process, address)),
+            Err(why) => failed = why,
+        }
+    }
+    Err(io::Error::other(format!("the console did not come up: {failed}")))
+}
+
+/// Starts the console and Prometheus, and says where everything is.
+pub async fn start(folder: &Path, observed: Observed<'_>) -> io::Result<Observers> {
+    let (console, console_address) = console(folder, &observed).await?;
+    let targets: Vec<String> = observed.metrics.iter().map(|address| format!("\"{address}\"")).collect();
     let config = folder.join("prometheus.yml");
     let text = format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\n\
@@ -63,7 +96,17 @@ pub fn start(folder: &Path, nodes: &[SocketAddr], status: &str) -> io::Result<Pr
         .ok();
     let mut said = String::new();
     let _ = writeln!(said, "the nodes run, and flights go through them until you press Ctrl-C\n");
-    for address in nodes {
+    let _ = writeln!(said, "  console      http://{console_address}");
+    for (index, node) in observed.processes.iter().enumerate() {
+        let pid = node.pid.as_raw_nonzero();
+        let how = if index == 0 {
+            format!("; `kill -9 {pid}` ends it, and the others take over its shards")
+        } else {
+            String::new()
+        };
+        let _ = writeln!(said, "  node {:<8}process {pid}{how}", node.name);
+    }
+    for address in observed.metrics {
         let _ = writeln!(said, "  metrics      http://{address}/metrics");
     }
     let _ = match process {
@@ -78,10 +121,16 @@ pub fn start(folder: &Path, nodes: &[SocketAddr], status: &str) -> io::Result<Pr
         said,
         "  dashboards   import the files in deploy/grafana/ into Grafana, with that Prometheus as data source"
     );
-    let _ = writeln!(said, "  a live view  {status}\n");
+    let (addresses, data_dir) = (observed.addresses.join(","), observed.data_dir.display());
+    let _ = writeln!(said, "  a live view  ringhold top --address {addresses} --data-dir {data_dir}\n");
     // If stderr is closed, there is no user to tell.
     let _ = io::stderr().write_all(said.as_bytes());
-    Ok(Prometheus { _process: process })
+    Ok(Observers { _console: console, _prometheus: process })
+}
+
+/// Tells the user that a node has gone.
+pub fn gone(name: &str) {
+    let _ = writeln!(io::stderr(), "node {name} has ended. The flights go on for as long as two of the nodes run");
 }
 
 /// Streams the flights again and again.
@@ -93,8 +142,9 @@ pub async fn stream(client: &Client, flights: &[Flight], rate: Option<u32>) -> R
             client.tell(aircraft, message).await?;
             sent += 1;
             if sent.is_multiple_of(ASK_EVERY) {
-                // An answer that does not come is seen in the metrics.
-                let _ = client.ask(sent % 100, counter::Message::Add { amount: 1 }).await;
+                // The flights do not wait for it. An answer that does not come is seen in the metrics.
+                let (client, key) = (client.clone(), sent % 100);
+                tokio::spawn(async move { client.ask(key, counter::Message::Add { amount: 1 }).await });
             }
             if sent.is_multiple_of(step) {
                 let due = started + Duration::from_secs_f64(sent as f64 / f64::from(rate));

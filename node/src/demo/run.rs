@@ -19,7 +19,7 @@ use super::drive::{self, Driven, Harm, Watched, drive};
 use super::failover::{self, Kill};
 use super::flights::{self, Flight};
 use super::nodes::{self, Nodes};
-use super::observe;
+use super::observe::{self, Observed};
 use super::reference::Reference;
 use super::report::Run;
 use crate::client::{self, Client};
@@ -49,7 +49,7 @@ pub struct Options {
     #[arg(long)]
     pub chaos: bool,
 
-    /// Keep flights going until Ctrl-C, with metrics for Prometheus: to look at the nodes, and for dashboards
+    /// Keep flights going until Ctrl-C, with the console and metrics for Prometheus: to look at the nodes
     #[arg(long, conflicts_with = "chaos")]
     pub observe: bool,
 
@@ -305,9 +305,11 @@ async fn observe_node(flights: &[Flight], options: &Options, registry: Registry)
     let streamed = interrupt
         .or(async {
             let identity = Identity::load(Files::client(&folder.path().join("tls")), Role::Client, &RealNetwork)?;
-            let status = format!("ringhold top --address {address} --data-dir {}", folder.path().display());
-            let _prometheus = observe::start(folder.path(), &[metrics], &status).map_err(Error::Start)?;
-            let client = connect([address], identity).await?;
+            let addresses = [address];
+            let observed =
+                Observed { addresses: &addresses, data_dir: folder.path(), metrics: &[metrics], processes: &[] };
+            let _observers = observe::start(folder.path(), observed).await.map_err(Error::Start)?;
+            let client = connect(addresses, identity).await?;
             Ok(observe::stream(&client, flights, options.rate).await?)
         })
         .await;
@@ -327,16 +329,16 @@ async fn observe_nodes(flights: &[Flight], options: &Options) -> Result<(), Erro
     let streamed = interrupt
         .or(async {
             nodes.start().await?;
-            let first = &nodes.all()[0];
-            let data_dir = nodes.data_dir(first.name);
-            let status = format!("ringhold top --address {} --data-dir {}", first.address, data_dir.display());
-            let _prometheus = observe::start(folder.path(), &nodes.metrics, &status).map_err(Error::Start)?;
             let addresses: Vec<String> = nodes.all().iter().map(|node| node.address.clone()).collect();
+            let data_dir = &nodes.data_dir(nodes::NAMES[0]);
+            let observed =
+                Observed { addresses: &addresses, data_dir, metrics: &nodes.metrics, processes: nodes.all() };
+            let _observers = observe::start(folder.path(), observed).await.map_err(Error::Start)?;
             let client = connect(addresses, nodes.identity()?).await?;
             tokio::select! {
                 biased;
                 streamed = observe::stream(&client, flights, options.rate) => Ok(streamed?),
-                ended = nodes.ended() => Err(ended.into()),
+                failed = nodes.failed(observe::gone) => Err(failed.into()),
             }
         })
         .await;

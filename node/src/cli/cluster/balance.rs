@@ -40,11 +40,11 @@ async fn balance(node: &Connection, status: &Status) -> Option<Balance> {
 }
 
 /// Returns the setting `rebalance`, if the node has it.
-pub(super) fn mode(status: &Status) -> Option<&str> {
+pub fn mode(status: &Status) -> Option<&str> {
     status.settings.iter().find(|setting| setting.name == "rebalance").map(|setting| setting.value.as_str())
 }
 
-fn judge(status: &Status, balance: Option<&Balance>) -> Verdict {
+pub fn judge(status: &Status, balance: Option<&Balance>) -> Verdict {
     let mut reasons = Vec::new();
     if !status.agreed {
         reasons.push(format!("no majority of the voters agrees: {}", status.why_not));

@@ -125,7 +125,7 @@ fn is_silent(node: &Node) -> bool {
 }
 
 /// What the cluster can still bear after a change to its nodes.
-struct Left {
+pub struct Left {
     voters: usize,
     /// Of these.
     up: usize,
@@ -135,7 +135,7 @@ struct Left {
 
 impl Left {
     /// Returns what is left once these nodes are gone, or this one drains.
-    fn when(status: &Status, gone: &[NodeNumber], drains: Option<NodeNumber>) -> Left {
+    pub fn when(status: &Status, gone: &[NodeNumber], drains: Option<NodeNumber>) -> Left {
         let members = status.nodes.iter().filter(|node| !gone.contains(&node.number) && node.role != Role::Joining);
         let candidates = members.map(|node| {
             let presence = if is_silent(node) { Presence::Behind } else { Presence::Follows };
@@ -167,7 +167,7 @@ impl Left {
         json!({"voters": self.voters, "voters_up": self.up, "may_fail": self.may_fail(), "single_copies": self.single})
     }
 
-    fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let then = match (self.voters, self.may_fail()) {
             (1, _) => "if it fails, the cluster stops".into(),
             (_, 0) => "if one of these fails, the cluster stops".into(),

@@ -27,7 +27,8 @@ use crate::config::Config;
 use crate::device::topology;
 use crate::node::{Storage, found};
 use crate::runtime::time::utc;
-pub use members::{drain, remove};
+pub use members::{Left, drain, remove};
+pub use shards::{broken_off, migrated_text};
 use shards::{migrate, plan, rebalance, shards};
 
 /// How often the progress of a migration is updated.
@@ -205,7 +206,7 @@ fn nodes_text(status: &Status) -> String {
     table.text()
 }
 
-fn state(node: &Node) -> String {
+pub fn state(node: &Node) -> String {
     let heard = match node.heard_ms {
         Some(ago) if ago < SILENT_MS => "up".to_string(),
         Some(ago) => format!("silent for {}", span(ago)),
@@ -298,7 +299,7 @@ fn settings(globals: &Globals, set: &[String], yes: bool, output: Output) -> Res
 }
 
 /// Describes which copies of checkpoints these settings would delete; `None` if there are none.
-fn copies_deleted(status: &Status, set: &[(&str, &str)]) -> Option<String> {
+pub fn copies_deleted(status: &Status, set: &[(&str, &str)]) -> Option<String> {
     let wanted = set.iter().rfind(|(name, _)| *name == "replication_factor")?.1.parse::<usize>().ok()?;
     let now = status.settings.iter().find(|setting| setting.name == "replication_factor")?.value.parse().ok()?;
     // A device's temporary extra copies are deleted anyway.

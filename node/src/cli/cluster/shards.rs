@@ -156,7 +156,7 @@ async fn has_moved(node: &Connection, to_do: &placement::Move) -> bool {
 }
 
 /// Reports a failed move, after which no others are tried. The moves before it stand, and are listed.
-pub(super) fn broken_off(why: Failure, to_do: &placement::Move, migrated: &[Migrated]) -> Failure {
+pub fn broken_off(why: Failure, to_do: &placement::Move, migrated: &[Migrated]) -> Failure {
     let before: String = migrated.iter().map(migrated_text).collect();
     let before =
         if before.is_empty() { "nothing was moved before\n".into() } else { format!("before that:\n{before}") };
@@ -192,7 +192,7 @@ impl MigrationProgress {
     }
 }
 
-fn migrated_text(done: &Migrated) -> String {
+pub fn migrated_text(done: &Migrated) -> String {
     format!(
         "{} moved with {} in {}; they stood still for {}\n",
         counted(u64::from(done.shards), "shard"),

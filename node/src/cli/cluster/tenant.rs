@@ -59,13 +59,7 @@ pub fn tenant(globals: &Globals, options: &Options, output: Output) -> Result<u8
         if let Some(name) = &options.name {
             let there = tenants.iter().find(|tenant| tenant.name == *name);
             if there.is_none() && !options.yes {
-                let first =
-                    if tenants.is_empty() { ", and clients of tenants that are not added are refused" } else { "" };
-                let what = format!(
-                    "the cluster has no tenant `{name}`. Once it is added, its clients have actors of their own and reach no \
-                     others{first}"
-                );
-                output.confirm(&what, "Add it?")?;
+                output.confirm(&effect_of_adding(name, tenants.is_empty()), "Add it?")?;
             }
             let quota = options.changed(there.map(|tenant| tenant.quota).unwrap_or_default());
             if there.is_none_or(|tenant| tenant.quota != quota) {
@@ -86,16 +80,26 @@ async fn remove(node: &Connection, name: &str, yes: bool, output: Output) -> Res
             let why = format!("the cluster has no tenant `{name}`: `ringhold cluster tenant` lists them");
             return Err(Failure::new(exit::FAILED, why));
         }
-        let what = format!(
-            "once tenant `{name}` is removed, its clients are refused and its dead letters are dropped. It still counts towards the \
-             {} tenants that a cluster can have",
-            TENANTS_MAX - 1
-        );
-        output.confirm(&what, "Remove it?")?;
+        output.confirm(&effect_of_removing(name), "Remove it?")?;
     }
     change(node, Request::RemoveTenant { name: name.into() }).await?;
     output.result(json!({"removed": name}), || format!("removed tenant `{name}`\n"));
     Ok(exit::OK)
+}
+
+pub fn effect_of_adding(name: &str, is_first: bool) -> String {
+    let first = if is_first { ", and clients of tenants that are not added are refused" } else { "" };
+    format!(
+        "the cluster has no tenant `{name}`. Once it is added, its clients have actors of their own and reach no others{first}"
+    )
+}
+
+pub fn effect_of_removing(name: &str) -> String {
+    format!(
+        "once tenant `{name}` is removed, its clients are refused and its dead letters are dropped. It still counts towards the {} \
+         tenants that a cluster can have",
+        TENANTS_MAX - 1
+    )
 }
 
 async fn tenants(node: &Connection) -> Result<(Vec<Tenant>, Vec<u32>), Failure> {

@@ -135,8 +135,13 @@ impl<'a> AskedNodes<'a> {
 
     /// Returns the number of a node's letter in the list.
     fn listed(&self, node: u32, number: u64) -> u64 {
-        if node == self.own { number } else { u64::from(node) * STEP + number }
+        if node == self.own { number } else { with_node(node, number) }
     }
+}
+
+/// Returns the number by which any node finds the letter of a node.
+pub fn with_node(node: u32, number: u64) -> u64 {
+    u64::from(node) * STEP + number
 }
 
 /// Returns the node of the letter with this number in the list, and its number there.

@@ -138,9 +138,14 @@ impl From<TableError> for Error {
     }
 }
 
+/// Returns whether a node's refusal is about the role or the tenant of the certificate.
+pub fn is_denial(text: &str) -> bool {
+    text.contains("needs the role `") || text.contains("only clients of the tenant `")
+}
+
 /// Classifies a refusal for which the protocol has only a text.
 fn kind_of_refusal(text: &str) -> Kind {
-    if text.contains("needs the role `") {
+    if is_denial(text) {
         Kind::Denied
     } else if !text.starts_with("no snapshot was taken") {
         Kind::Conflict

@@ -8,6 +8,7 @@ mod actors;
 mod batches;
 mod body;
 mod changes;
+mod console;
 mod error;
 mod guard;
 mod listen;
@@ -20,6 +21,7 @@ mod sse;
 mod tables;
 mod upstream;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
@@ -29,9 +31,10 @@ use serde_json::json;
 use super::exit::{self, Failure};
 use super::output::Output;
 use super::signals::Signals;
-use super::{Globals, connect};
+use super::{Globals, connect, values};
 use crate::config::{Format, Level, Log};
 use crate::runtime::logs;
+use console::Console;
 use listen::{Listen, Listener};
 use server::Server;
 use upstream::{PROBE_LIMIT, Upstream};
@@ -45,6 +48,10 @@ pub struct Options {
     /// How many connections may be open, streams included; further ones are answered with 503
     #[arg(long, value_name = "COUNT", default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..))]
     max_connections: u16,
+
+    /// The folder for the backups and certificates that are made in the console
+    #[arg(long, value_name = "FOLDER", default_value = "ringhold-files", value_parser = values::path())]
+    files: PathBuf,
 }
 
 pub fn run(options: &Options, globals: &Globals, registry: Registry, output: Output) -> Result<u8, Failure> {
@@ -57,6 +64,7 @@ pub fn run(options: &Options, globals: &Globals, registry: Registry, output: Out
         reconnect_limit: None,
         ..connect::options(globals)?
     };
+    let console = Console::new(client.clone(), globals, options.files.clone());
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -68,7 +76,7 @@ pub fn run(options: &Options, globals: &Globals, registry: Registry, output: Out
             upstream = Upstream::start(client) => upstream.map_err(connect::failure)?,
             _ = signals.next() => return Ok(exit::OK),
         };
-        let server = Arc::new(Server::new(upstream, registry, globals.deadline, options.max_connections));
+        let server = Arc::new(Server::new(upstream, console, registry, globals.deadline, options.max_connections));
         let address = listener.address();
         output.result(json!({"listening": address.to_string(), "url": address.url()}), || {
             format!("listening at {address}; Ctrl-C ends it. Try: {}/actors\n", address.curl())

@@ -10,7 +10,7 @@ use super::body::{self, Request, Response};
 use super::error::{Error, Kind};
 use super::query::{self, Query};
 use super::server::Server;
-use super::{actors, batches, changes, openapi, tables};
+use super::{actors, batches, changes, console, openapi, tables};
 use crate::client::in_trace;
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
@@ -36,7 +36,8 @@ async fn route(server: &Server, request: Request) -> Result<Response, Error> {
         (&Method::POST, ["actors", of, key, "tell"]) => actors::tell(server, request, of, key).await,
         (&Method::POST, ["actors", of, "ask"]) => Box::pin(batches::ask(server, request, of)).await,
         (&Method::POST, ["actors", of, "tell"]) => Box::pin(batches::tell(server, request, of)).await,
-        (&Method::GET, [""]) => index(&request),
+        (&Method::GET, [""]) => console::page(&request).map_or_else(|| index(&request), Ok),
+        (_, ["console", below @ ..]) => Box::pin(console::answer(server, request, below)).await,
         (&Method::GET, ["openapi.json"]) => openapi::serve(server, &request),
         (&Method::GET, ["actors"]) => Box::pin(actors::types(server, request, None)).await,
         (&Method::GET, ["actors", of]) => Box::pin(actors::types(server, request, Some(of))).await,

@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
 use super::body::{READ_LIMIT, Request, Response};
+use super::console::Console;
 use super::error::{Error, Kind};
 use super::listen::Listener;
 use super::malformed::Explaining;
@@ -32,6 +33,7 @@ const HEAD_BYTES_MAX: usize = 256 << 10;
 /// What all requests share.
 pub struct Server {
     pub upstream: Arc<Upstream>,
+    pub console: Console,
     /// The types of this binary, which know the numbers of their versions.
     pub registry: Registry,
     /// How long a request waits for the cluster, unless it has a `timeout`.
@@ -42,9 +44,23 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn new(upstream: Arc<Upstream>, registry: Registry, deadline: Duration, connections_max: u16) -> Server {
+    pub fn new(
+        upstream: Arc<Upstream>,
+        console: Console,
+        registry: Registry,
+        deadline: Duration,
+        connections_max: u16,
+    ) -> Server {
         let connections = Arc::new(Semaphore::new(connections_max.into()));
-        Server { upstream, registry, deadline, connections_max, connections, stopping: watch::Sender::new(false) }
+        Server {
+            upstream,
+            console,
+            registry,
+            deadline,
+            connections_max,
+            connections,
+            stopping: watch::Sender::new(false),
+        }
     }
 
     /// Resolves once the server has begun to stop. Streams without an end of their own end then.

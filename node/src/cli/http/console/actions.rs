@@ -1,0 +1,343 @@
+//! What an operator can do in the console: for each action, what it would change and the command that does it.
+//!
+//! Nothing here changes anything. An action is checked in the same way for its preview and before it is done.
+
+use std::path::PathBuf;
+
+use ringhold_cluster::state::{NodeNumber, Settings};
+use ringhold_wire::network::{Network, RealNetwork};
+use ringhold_wire::tls::{DEFAULT_TENANT, Grant, Permission, SigningRequest, VALIDITY_YEARS, check_tenant, hex, unhex};
+use ringhold_wire::wire::admin::{self, LEASE, STATE_VERSION, Tenant};
+use ringhold_wire::wire::plan::Move;
+use ringhold_wire::wire::{LetterFilter, Request, Response};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::nodes::pick;
+use super::{Console, actors, cluster};
+use crate::cli::cluster::{Left, balance, copies_deleted, tenant};
+use crate::cli::deadletter::{self, Letter};
+use crate::cli::http::error::{Error, Kind};
+use crate::cli::output::{bytes, counted, number};
+use crate::cli::values::{Limit, count_limit, size_limit};
+use crate::runtime::time::utc;
+
+/// An action with its parameters, as the page sends them.
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Action {
+    Drain {
+        node: NodeNumber,
+        #[serde(default)]
+        undo: bool,
+    },
+    Rebalance {},
+    Backup {},
+    Setting {
+        name: String,
+        value: String,
+    },
+    Tenant {
+        name: String,
+        #[serde(default)]
+        actors: String,
+        #[serde(default)]
+        memory: String,
+        #[serde(default)]
+        messages: String,
+    },
+    RemoveTenant {
+        name: String,
+    },
+    Certificate {
+        role: Permission,
+        #[serde(default)]
+        tenant: String,
+        #[serde(default)]
+        name: String,
+    },
+    Revoke {
+        serial: String,
+    },
+    RetryLetter {
+        node: NodeNumber,
+        number: u64,
+    },
+    DropLetter {
+        node: NodeNumber,
+        number: u64,
+    },
+}
+
+#[derive(Default)]
+pub struct Preview {
+    pub title: String,
+    /// Each may have several lines.
+    pub effects: Vec<String>,
+    /// The arguments of the command. Text of users is either the value of a `--flag=`, or follows `--`.
+    pub arguments: Vec<String>,
+    /// The new folder that the command writes.
+    pub folder: Option<PathBuf>,
+    /// Ties the action to its preview.
+    pub token: Option<String>,
+    pub nothing_to_do: bool,
+}
+
+impl Preview {
+    fn new(title: String, effects: Vec<String>, arguments: &[&str]) -> Preview {
+        Preview { title, effects, arguments: arguments.iter().map(|&text| text.into()).collect(), ..Preview::default() }
+    }
+
+    fn unless(self, nothing_to_do: bool, why: &str) -> Preview {
+        if nothing_to_do { Preview { effects: vec![why.into()], nothing_to_do, ..self } } else { self }
+    }
+}
+
+impl Action {
+    /// Returns an action and the token of its preview.
+    pub fn parse(name: &str, body: &str) -> Result<(Action, Option<String>), Error> {
+        let wrong = |why: serde_json::Error| Error::invalid(format!("the action `{name}`: {why}. Nothing was changed"));
+        let mut parameters: serde_json::Map<String, Value> = serde_json::from_str(body).map_err(wrong)?;
+        let token = serde_json::from_value(parameters.remove("token").unwrap_or_default()).map_err(wrong)?;
+        Ok((serde_json::from_value(serde_json::json!({name: parameters})).map_err(wrong)?, token))
+    }
+
+    pub async fn preview(&self, console: &Console, token: Option<&str>) -> Result<Preview, Error> {
+        match self {
+            Action::Drain { node, undo } => drain(console, *node, *undo).await,
+            Action::Rebalance {} => rebalance(console).await,
+            Action::Backup {} => backup(console, token).await,
+            Action::Setting { name, value } => setting(console, name, value).await,
+            Action::Tenant { name, actors, memory, messages } => quota(console, name, [actors, memory, messages]).await,
+            Action::RemoveTenant { name } => remove_tenant(console, name).await,
+            Action::Certificate { role, tenant, name } => certificate(console, *role, tenant, name, token),
+            Action::Revoke { serial } => revoke(console, serial),
+            Action::RetryLetter { node, number } => letter(console, *node, *number, true).await,
+            Action::DropLetter { node, number } => letter(console, *node, *number, false).await,
+        }
+    }
+}
+
+async fn drain(console: &Console, number: NodeNumber, undo: bool) -> Result<Preview, Error> {
+    let status = cluster::status(&console.nodes).await?;
+    let node = status.nodes.iter().find(|node| node.number == number).ok_or_else(|| no_node(number))?;
+    let (named, which) = (format!("node {number} ({})", node.name), number.to_string());
+    if undo {
+        let effects = vec![format!("{named} may be given shards and copies of checkpoints again")];
+        let preview = Preview::new(format!("Stop draining {named}"), effects, &["node", "drain", "--undo", &which]);
+        return Ok(preview.unless(!node.draining, "the node is not draining"));
+    }
+    let shards = counted(node.shards.into(), "shard");
+    let effects = vec![
+        format!("{named} keeps running, and gets no more shards"),
+        match balance::mode(&status) {
+            Some("auto") => format!("the cluster moves its {shards} to other nodes, if they can take them"),
+            _ => format!("it keeps its {shards} until you rebalance"),
+        },
+        Left::when(&status, &[], Some(number)).text(),
+    ];
+    let preview = Preview::new(format!("Drain {named}"), effects, &["node", "drain", &which]);
+    Ok(preview.unless(node.draining, "the node is draining already"))
+}
+
+async fn rebalance(console: &Console) -> Result<Preview, Error> {
+    let (basis, request) = (basis_of_plans(console).await?, Request::Cluster(admin::Request::Plan));
+    let plans = console.nodes.any(request, pick!(Response::Cluster(admin::Response::Plans(plans)) => plans)).await?;
+    let (mut moves, mut effects): (Vec<&Move>, _) = (Vec::new(), Vec::new());
+    for of in &plans {
+        match &of.plan {
+            Ok(plan) => {
+                moves.extend(&plan.moves);
+                effects.extend(plan.moves.iter().map(|each| format!("move {each}")));
+                effects.extend(plan.obstacles.iter().map(ToString::to_string));
+            }
+            Err(why) => effects.push(format!("nothing moves from node {} or to it: {why}", of.node)),
+        }
+    }
+    effects.push(match moves.is_empty() {
+        true => "there is nothing to move".into(),
+        false => "messages to these shards wait while they move".into(),
+    });
+    let token = serde_json::to_string(&(basis, &moves)).expect("moves are numbers");
+    let preview = Preview::new("Rebalance the shards".into(), effects, &["cluster", "rebalance", "--yes"]);
+    Ok(Preview { token: Some(token), nothing_to_do: moves.is_empty(), ..preview })
+}
+
+/// Returns the moves that a preview has shown. Plans depend on the load, so a new one could differ although this one is still good.
+pub async fn previewed_moves(console: &Console, token: Option<&str>) -> Result<Vec<Move>, Error> {
+    let (basis, moves): (u32, _) = token.and_then(|token| serde_json::from_str(token).ok()).ok_or_else(bad_token)?;
+    if basis != basis_of_plans(console).await? {
+        let why = "shards, nodes or settings have changed since the preview, and nothing was moved: preview it again";
+        return Err(Error::new(Kind::Conflict, why));
+    }
+    Ok(moves)
+}
+
+/// Returns a checksum of what plans are made from, except for the load.
+async fn basis_of_plans(console: &Console) -> Result<u32, Error> {
+    let (status, owners) = tokio::try_join!(cluster::status(&console.nodes), cluster::owners(&console.nodes))?;
+    let nodes: Vec<_> = status.nodes.iter().map(|node| (node.number, node.draining)).collect();
+    let devices: Vec<_> = status.devices.iter().map(|device| (device.number, device.node)).collect();
+    Ok(crc32fast::hash(&serde_json::to_vec(&(nodes, devices, owners, status.settings)).expect("these have no maps")))
+}
+
+async fn backup(console: &Console, token: Option<&str>) -> Result<Preview, Error> {
+    let (folder, token) = new_folder(console, "backup", token)?;
+    let (status, path) = (cluster::status(&console.nodes).await?, folder.display().to_string());
+    let effects = vec![
+        format!(
+            "the state of all actors of cluster `{}` is written to {path}, on the machine of `ringhold http`",
+            status.name
+        ),
+        "the cluster keeps running, but commits nothing for a moment".into(),
+    ];
+    let preview =
+        Preview::new("Back up the cluster".into(), effects, &["cluster", "backup", "--deadline=10m", "--", &path]);
+    Ok(Preview { folder: Some(folder), token: Some(token), ..preview })
+}
+
+/// Returns a folder that is named after the time of its preview, and that time as a token.
+fn new_folder(console: &Console, what: &str, token: Option<&str>) -> Result<(PathBuf, String), Error> {
+    let now_ms = RealNetwork.wall_us() / 1_000;
+    let at_ms = token.map_or(Some(now_ms), |token| token.parse().ok().filter(|at_ms| *at_ms <= now_ms));
+    let at_ms = at_ms.ok_or_else(bad_token)?;
+    let time = utc(at_ms * 1_000).replace(['-', ':'], "").replace(' ', "-");
+    Ok((console.folder.join(format!("{what}-{time}-{:03}", at_ms % 1_000)), at_ms.to_string()))
+}
+
+async fn setting(console: &Console, name: &str, value: &str) -> Result<Preview, Error> {
+    if [LEASE, STATE_VERSION].contains(&name) {
+        return Err(Error::invalid(format!("`{name}` comes from the configuration and the release of each node")));
+    }
+    Settings::check(name, value).map_err(|refused| Error::invalid(refused.to_string()))?;
+    let status = cluster::status(&console.nodes).await?;
+    let now = status.settings.iter().find(|setting| setting.name == name);
+    let now = now.ok_or_else(|| Error::invalid(format!("the cluster has no setting `{name}`: upgrade its nodes")))?;
+    let shown = |value: &str| if value.is_empty() { "nothing".into() } else { format!("`{value}`") };
+    let mut effects =
+        vec![format!("`{name}` changes from {} to {}", shown(&now.value), shown(value)), now.about.clone()];
+    effects.extend(copies_deleted(&status, &[(name, value)]));
+    let preview =
+        Preview::new(format!("Set {name}"), effects, &["cluster", "settings", "--yes", &format!("{name}={value}")]);
+    Ok(preview.unless(now.value == value, "the setting has this value already"))
+}
+
+pub async fn tenants(console: &Console) -> Result<Vec<Tenant>, Error> {
+    let request = Request::Cluster(admin::Request::Tenants);
+    console.nodes.any(request, pick!(Response::Cluster(admin::Response::Tenants { tenants, .. }) => tenants)).await
+}
+
+fn check_added_tenant(name: &str) -> Result<(), Error> {
+    if name == DEFAULT_TENANT {
+        return Err(Error::invalid(format!("`{name}` has no quotas and cannot be removed: name another tenant")));
+    }
+    check_tenant(name).map_err(Error::invalid)
+}
+
+/// Adds a tenant or changes its quota. `limits` are those of actors, memory and messages; an empty one stays as it is.
+async fn quota(console: &Console, name: &str, limits: [&str; 3]) -> Result<Preview, Error> {
+    check_added_tenant(name)?;
+    let tenants = tenants(console).await?;
+    let there = tenants.iter().find(|tenant| tenant.name == name);
+    let verb = if there.is_some() { "Change" } else { "Add" };
+    let mut preview = Preview::new(format!("{verb} the tenant {name}"), Vec::new(), &["cluster", "tenant", "--yes"]);
+    preview.effects.extend(there.is_none().then(|| tenant::effect_of_adding(name, tenants.is_empty())));
+    let now = there.map(|tenant| tenant.quota).unwrap_or_default();
+    let kinds = [
+        ("actors", "actors", now.actors),
+        ("memory", "memory", now.memory_bytes),
+        ("messages", "messages a second", now.messages_per_s),
+    ];
+    for ((flag, what, now), text) in kinds.into_iter().zip(limits.map(str::trim)).filter(|(_, text)| !text.is_empty()) {
+        let parsed = if flag == "memory" { size_limit(text) } else { count_limit(text) };
+        let Limit(new) = parsed.map_err(|why| Error::invalid(format!("the limit of {what} is `{text}`: {why}")))?;
+        let shown = |limit: Option<u64>| limit.map_or("none".into(), if flag == "memory" { bytes } else { number });
+        if new != now {
+            preview.effects.push(format!("its limit of {what} changes from {} to {}", shown(now), shown(new)));
+        }
+        preview.arguments.push(format!("--{flag}={text}"));
+    }
+    preview.arguments.extend(["--".into(), name.into()]);
+    let is_same = preview.effects.is_empty();
+    Ok(preview.unless(is_same, "the tenant has these limits already"))
+}
+
+async fn remove_tenant(console: &Console, name: &str) -> Result<Preview, Error> {
+    check_added_tenant(name)?;
+    let tenant = tenants(console).await?.into_iter().find(|tenant| tenant.name == name);
+    let tenant = tenant.ok_or_else(|| Error::invalid(format!("the cluster has no tenant `{name}`")))?;
+    let mut effects = vec![tenant::effect_of_removing(name)];
+    effects.extend((tenant.uses.actors > 0).then(|| {
+        let actors = counted(tenant.uses.actors, "actor");
+        format!("this is refused while it has {actors}: `ringhold actor delete --tenant {name} --all` deletes them")
+    }));
+    let arguments = ["cluster", "tenant", "--remove", "--yes", "--", name];
+    Ok(Preview::new(format!("Remove the tenant {name}"), effects, &arguments))
+}
+
+fn certificate(
+    console: &Console,
+    role: Permission,
+    tenant: &str,
+    name: &str,
+    token: Option<&str>,
+) -> Result<Preview, Error> {
+    let tenant = if tenant.is_empty() { DEFAULT_TENANT } else { tenant };
+    let name = if name.is_empty() { tenant } else { name };
+    check_tenant(tenant).map_err(Error::invalid)?;
+    let grant = Grant { tenant: tenant.into(), role };
+    SigningRequest::new(name, Some(grant), &RealNetwork).map_err(|why| Error::invalid(why.to_string()))?;
+    let (folder, token) = new_folder(console, &format!("certificate-{tenant}-{role}"), token)?;
+    let path = folder.display();
+    let effects = vec![
+        format!(
+            "`{name}` gets the role `{role}` in the tenant `{tenant}`, for {VALIDITY_YEARS} years or until it is revoked"
+        ),
+        format!("the certificate and its key are written to {path}, on the machine of `ringhold http`"),
+    ];
+    let mut preview = Preview::new("Issue a certificate".into(), effects, &["cluster", "certificate"]);
+    let flags =
+        [format!("--role={role}"), format!("--tenant={tenant}"), format!("--name={name}"), format!("--out={path}")];
+    preview.arguments.extend(flags);
+    Ok(Preview { folder: Some(folder), token: Some(token), ..preview })
+}
+
+fn revoke(console: &Console, serial: &str) -> Result<Preview, Error> {
+    // The command would take the name of a file too.
+    let bytes: Vec<u8> = unhex(serial.trim()).into_iter().flatten().skip_while(|byte| *byte == 0).collect();
+    if bytes.is_empty() {
+        return Err(Error::invalid(format!("`{serial}` is no serial number: write it in hexadecimal")));
+    }
+    let serial = hex(&bytes);
+    let mut effects =
+        vec![format!("all nodes refuse the certificate with the serial number {serial}. This cannot be undone")];
+    if console.nodes.principal()?.serial == bytes {
+        effects.push("it is the certificate of this console, which stops working".into());
+    }
+    Ok(Preview::new("Revoke a certificate".into(), effects, &["cluster", "revoke", &serial]))
+}
+
+async fn letter(console: &Console, node: NodeNumber, number: u64, retries: bool) -> Result<Preview, Error> {
+    let types = actors::types_of_any(&console.nodes).await?;
+    console.nodes.list().get(&node).ok_or_else(|| no_node(node))?;
+    let filter = LetterFilter { numbers: Some(vec![number]), ..LetterFilter::default() };
+    let request = Request::DeadLetters { filter, limit: 1 };
+    let found = console.nodes.one(node, request, pick!(Response::DeadLetters(found) => found.letters)).await?;
+    let gone =
+        || Error::new(Kind::Conflict, format!("node {node} keeps no dead letter {number}: it may have been handled"));
+    let Letter { to, message, .. } = Letter::new(node, number, found.first().ok_or_else(gone)?, &types);
+    let (title, command, effect) = match retries {
+        true => ("Send a dead letter again", "retry", "is sent again"),
+        false => ("Drop a dead letter", "drop", "is deleted for good"),
+    };
+    let arguments = ["deadletter", command, "--yes", &deadletter::with_node(node, number).to_string()];
+    Ok(Preview::new(title.into(), vec![format!("the message {message} to {to} {effect}")], &arguments))
+}
+
+fn no_node(number: NodeNumber) -> Error {
+    Error::invalid(format!("the cluster has no node {number}"))
+}
+
+fn bad_token() -> Error {
+    Error::invalid("`token` must be the one that the preview has returned. Nothing was changed")
+}

@@ -1,0 +1,120 @@
+//! `/console/types`, `/console/busy` and `/console/letters`: the actors of all nodes, and what could not be delivered to them.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ringhold_cluster::state::NodeNumber;
+use ringhold_kernels::id::Key;
+use ringhold_kernels::table::Slot;
+use ringhold_wire::wire::{ActorType, Busy, BusyActor, DeadLetter, Request, Response};
+use serde_json::{Value, json};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use super::nodes::{Nodes, pick};
+use super::{Answer, RECENT};
+use crate::cli::deadletter::{self, Letter};
+use crate::cli::http::error::{Error, Kind};
+use crate::cli::http::query::Query;
+use crate::cli::status::reason_text;
+use crate::cli::{WhichLetters, actor};
+
+const BUSY_SHOWN: u32 = 20;
+const LETTERS_SHOWN: u32 = 50;
+const LETTERS_MAX: u32 = 1_000;
+
+/// The last counts of the nodes, and when they came.
+pub type Earlier = Option<(Instant, BTreeMap<NodeNumber, Vec<ActorType>>)>;
+
+pub async fn types_of_any(nodes: &Arc<Nodes>) -> Result<Vec<ActorType>, Error> {
+    nodes.any(Request::ActorTypes, pick!(Response::ActorTypes(types) => types)).await
+}
+
+/// Sums the figures of each type over the nodes that answer.
+pub async fn types(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
+    let asked = Instant::now();
+    let now = nodes.each(Request::ActorTypes, pick!(Response::ActorTypes(types) => types)).await;
+    let now = now.at_least_one()?.answered;
+    let before = earlier.lock().await.replace((asked, now.clone())).filter(|(at, _)| at.elapsed() < RECENT);
+    let mut by_name: BTreeMap<&str, Vec<(NodeNumber, &ActorType)>> = BTreeMap::new();
+    for (node, types) in &now {
+        types.iter().for_each(|of| by_name.entry(&of.schema.name).or_default().push((*node, of)));
+    }
+    let describe = |(name, each): (&&str, &Vec<(NodeNumber, &ActorType)>)| {
+        let sum = |figure: fn(&ActorType) -> u64| each.iter().map(|(_, of)| figure(of)).sum::<u64>();
+        let per_second = before.as_ref().map(|(at, before)| {
+            // The counts of a node that was restarted are new.
+            let grown = each.iter().filter_map(|(node, of)| {
+                of.handled.checked_sub(before.get(node)?.iter().find(|then| then.type_id == of.type_id)?.handled)
+            });
+            (grown.sum::<u64>() as f64 / (asked - *at).as_secs_f64()).round()
+        });
+        json!({
+            "name": name,
+            "about": each[0].1.schema.about,
+            "actors": sum(|of| of.actors),
+            "memory_bytes": sum(|of| of.actors * (size_of::<Slot>() as u64 + (of.schema.state.size() as u64).next_multiple_of(8))),
+            "handled": sum(|of| of.handled),
+            "handled_per_s": per_second,
+            "faults": sum(|of| of.faults),
+        })
+    };
+    Ok(by_name.iter().map(describe).collect())
+}
+
+pub async fn busy(nodes: &Arc<Nodes>) -> Answer {
+    let request = Request::BusyOfTenants(Busy { type_id: None, limit: BUSY_SHOWN, all_nodes: false });
+    let (types, busy) =
+        tokio::join!(types_of_any(nodes), nodes.each(request, pick!(Response::BusyOfTenants(busy) => busy.actors)));
+    let (busy, names) = (busy.at_least_one()?, actor::names(&types?));
+    let mut all: Vec<_> =
+        busy.answered.iter().flat_map(|(node, actors)| actors.iter().map(move |one| (node, one))).collect();
+    all.sort_by_key(|(_, (actor, _))| Reverse(actor.per_second));
+    let actors = all.into_iter().take(BUSY_SHOWN as usize).map(|(node, (actor, tenant))| {
+        let BusyActor { type_id, key, device, per_second, .. } = actor;
+        let (name, key) = (names.name(*type_id), Key::from(*key).to_string());
+        json!({"type": name, "key": key, "tenant": tenant, "node": node, "device": device, "per_second": per_second})
+    });
+    Ok(json!({"actors": actors.collect::<Value>(), "silent": busy.silent_json()}))
+}
+
+pub async fn letters(nodes: &Arc<Nodes>, query: &Query) -> Answer {
+    let given = |name| query.text(name).filter(|text| !text.is_empty()).map(String::from);
+    let which = WhichLetters { to_type: given("type"), reason: given("reason") };
+    let parse = |text: &str| {
+        text.parse().ok().filter(|limit| *limit <= LETTERS_MAX).ok_or(format!("write a number up to {LETTERS_MAX}"))
+    };
+    let limit = query.value("limit", parse)?.unwrap_or(LETTERS_SHOWN);
+    let reason = deadletter::reason(&which).map_err(|failure| Error::of(Kind::Invalid, failure))?;
+    let types = types_of_any(nodes).await?;
+    let filter = deadletter::filter(&which, reason, &types).map_err(|failure| Error::of(Kind::UnknownType, failure))?;
+    let found = nodes.each(Request::DeadLetters { filter, limit }, pick!(Response::DeadLetters(found) => found)).await;
+    let found = found.at_least_one()?;
+    let mut all: Vec<_> =
+        found.answered.iter().flat_map(|(node, found)| found.letters.iter().map(|letter| (*node, letter))).collect();
+    all.sort_by_key(|(node, letter)| Reverse((letter.at_us, *node, letter.number)));
+    let letters = all.into_iter().take(limit as usize).map(|(node, letter)| letter_json(node, letter, &types));
+    Ok(json!({
+        "matching": found.answered.values().map(|found| found.matching).sum::<u64>(),
+        "letters": letters.collect::<Value>(),
+        "silent": found.silent_json(),
+    }))
+}
+
+fn letter_json(node: NodeNumber, letter: &DeadLetter, types: &[ActorType]) -> Value {
+    let Letter { json, from, .. } = Letter::new(node, letter.number, letter, types);
+    json!({
+        "node": node,
+        "number": letter.number,
+        "at_us": letter.at_us,
+        "reason": json["reason"],
+        "explanation": reason_text(letter.reason),
+        "type": json["to"]["type"],
+        "key": letter.to().key.to_string(),
+        "from": from,
+        "message": json["message"],
+        "device": letter.device,
+        "can_retry": !json["message"].is_null(),
+    })
+}

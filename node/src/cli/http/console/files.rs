@@ -1,0 +1,40 @@
+//! The files of the page, which are compiled into the binary from `node/console`.
+
+use hyper::header::{ACCEPT, CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY};
+
+use crate::cli::http::body::{self, Request, Response};
+
+/// The page loads its own files and nothing else, cannot be framed, and cannot turn text into markup.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
+                      trusted-types 'none'";
+
+macro_rules! files {
+    ($($name:literal)*) => {
+        &[$(($name, include_str!(concat!("../../../../console/", $name))),)*]
+    };
+}
+
+const FILES: &[(&str, &str)] = files! {
+    "actor.js" "actors.js" "api.js" "chart.js" "cluster.js" "dom.js" "form.js" "format.js" "index.html"
+    "keys.js" "letters.js" "live.js" "main.js" "messages.js" "operate.js" "shards.js" "style.css" "trace.js" "views.css"
+};
+
+/// Returns the page, if the client accepts HTML.
+pub fn page(request: &Request) -> Option<Response> {
+    let mut accepted = request.headers().get_all(ACCEPT).iter().filter_map(|types| types.to_str().ok());
+    accepted.any(|types| types.contains("text/html")).then(|| file("index.html")).flatten()
+}
+
+pub fn file(name: &str) -> Option<Response> {
+    let (_, text) = FILES.iter().find(|(known, _)| *known == name)?;
+    let content_type = match name.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        _ => "text/javascript; charset=utf-8",
+    };
+    let mut response = body::whole(content_type, *text);
+    response.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    response.headers_mut().insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+    Some(response)
+}

@@ -1,0 +1,122 @@
+//! The console: the files of its page, and the routes below `/console` that the page reads.
+//!
+//! Nothing here runs by itself. Nodes are asked when a page asks, and pages that ask at about the same time share the answer.
+
+mod actions;
+mod actors;
+mod cluster;
+mod files;
+mod nodes;
+mod operate;
+mod recent;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::Method;
+use ringhold_wire::wire::recent::Query::{History, SlowAsks, Trace, Traces};
+use serde_json::Value;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use super::body::{self, Request, Response};
+use super::error::{Error, Kind};
+use super::query::Query;
+use super::server::Server;
+use crate::cli::Globals;
+use crate::client::Options;
+pub use files::page;
+use nodes::Nodes;
+
+/// A page asks about once a second.
+const SHARED_FOR: Duration = Duration::from_millis(900);
+/// To find the busiest actors, a node samples its workers.
+const BUSY_SHARED_FOR: Duration = Duration::from_secs(5);
+/// Rates and quantiles are measured over at most this time.
+const RECENT: Duration = Duration::from_secs(10);
+
+pub struct Console {
+    nodes: Arc<Nodes>,
+    /// The flags of `ringhold http`, for the commands that it runs.
+    globals: Globals,
+    /// The only folder below which anything is written.
+    folder: PathBuf,
+    cluster: (Shared, Mutex<cluster::Earlier>),
+    types: (Shared, Mutex<actors::Earlier>),
+    busy: Shared,
+    history: Shared,
+    slow: Shared,
+    traces: Shared,
+}
+
+impl Console {
+    pub fn new(options: Options, globals: &Globals, folder: PathBuf) -> Console {
+        Console {
+            nodes: Nodes::new(options),
+            globals: globals.clone(),
+            folder: std::path::absolute(&folder).unwrap_or(folder),
+            cluster: Default::default(),
+            types: Default::default(),
+            busy: Shared::default(),
+            history: Shared::default(),
+            slow: Shared::default(),
+            traces: Shared::default(),
+        }
+    }
+}
+
+/// Answers a request for a path below `/console`.
+pub async fn answer(server: &Server, mut request: Request, path: &[&str]) -> Result<Response, Error> {
+    let (console, nodes) = (&server.console, &server.console.nodes);
+    let (method, allowed) = match path {
+        ["operate", _] | ["operate", _, "preview"] => (Method::POST, "POST"),
+        _ => (Method::GET, "GET, HEAD"),
+    };
+    if request.method() != method && (request.method(), &method) != (&Method::HEAD, &Method::GET) {
+        return Err(Error::method(request.method(), allowed));
+    }
+    if let [name] = path
+        && let Some(file) = files::file(name)
+    {
+        return Ok(file);
+    }
+    let query = Query::parse(request.uri(), if path == ["letters"] { &["type", "reason", "limit"] } else { &[] })?;
+    nodes.begin(&server.upstream)?;
+    let value = match path {
+        ["cluster"] => console.cluster.0.get(SHARED_FOR, cluster::look(nodes, &console.cluster.1)).await,
+        ["types"] => console.types.0.get(SHARED_FOR, actors::types(nodes, &console.types.1)).await,
+        ["busy"] => console.busy.get(BUSY_SHARED_FOR, actors::busy(nodes)).await,
+        ["history"] => console.history.get(SHARED_FOR, recent::answer(nodes, History)).await,
+        ["slow"] => console.slow.get(SHARED_FOR, recent::answer(nodes, SlowAsks)).await,
+        ["traces"] => console.traces.get(SHARED_FOR, recent::answer(nodes, Traces)).await,
+        ["traces", id] => recent::answer(nodes, Trace(recent::trace_id(id)?)).await,
+        ["letters"] => actors::letters(nodes, &query).await,
+        ["operate"] => operate::overview(console).await,
+        ["operate", action] => operate::run(console, action, &body::text(request.body_mut()).await?).await,
+        ["operate", action, "preview"] => {
+            operate::preview(console, action, &body::text(request.body_mut()).await?).await
+        }
+        _ => Err(Error::new(Kind::NotFound, format!("the console has no path `{}`", request.uri().path()))),
+    };
+    Ok(body::json(&value?))
+}
+
+type Answer = Result<Value, Error>;
+
+/// The last answer of a route.
+#[derive(Default)]
+struct Shared(Mutex<Option<(Instant, Answer)>>);
+
+impl Shared {
+    /// Returns the last answer if it is young enough, and otherwise makes one. Other requests wait for that.
+    async fn get(&self, age_max: Duration, make: impl Future<Output = Answer>) -> Answer {
+        let mut last = self.0.lock().await;
+        if let Some((_, answer)) = last.as_ref().filter(|(at, _)| at.elapsed() < age_max) {
+            return answer.clone();
+        }
+        let answer = make.await;
+        *last = Some((Instant::now(), answer.clone()));
+        answer
+    }
+}
