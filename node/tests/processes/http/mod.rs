@@ -1,6 +1,7 @@
 //! `ringhold http` as its users meet it: the real binary, in front of real nodes.
 
 mod actors;
+mod console;
 mod limits;
 mod outages;
 mod tables;
