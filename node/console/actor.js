@@ -47,7 +47,7 @@ function readerOf(type, key, path) {
         return actor;
       } catch (error) {
         if (error instanceof ApiError && error.details.kind === "no_actor") return null;
-        if (!(error instanceof ApiError) || ![422, 502, 504].includes(error.status)) throw error;
+        if (!(error instanceof ApiError) || ![409, 422, 504].includes(error.status)) throw error;
       }
     }
     // If there is no table either, the next reading asks the device again.

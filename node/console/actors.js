@@ -49,7 +49,7 @@ function typeTable(types) {
   /** @param {Totals} type */
   const name = ({ name, about }) => [
     el("a", { href: address(name) }, name),
-    el("small", { class: "wide" }, prose(about.split("\n\n")[0])),
+    el("small", { class: "optional" }, prose(about.split("\n\n")[0])),
   ];
   return table(
     [

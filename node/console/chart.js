@@ -43,7 +43,9 @@ export function chart(title, { timesUs, stepUs }, lines, format) {
 
   const axes = [0, 0.5, 1].flatMap((share) => {
     const [at, anchor] = [`${100 * share}%`, ["start", "middle", "end"][2 * share]];
-    const clock = new Date((endUs - spanUs * (1 - share)) / 1000).toTimeString().slice(0, 5);
+    const clock = new Date((endUs - spanUs * (1 - share)) / 1000)
+      .toTimeString()
+      .slice(0, spanUs > 2 * MINUTE_US ? 5 : 8);
     return [
       svg("line", { x2: "100%", y1: at, y2: at }),
       svg("text", { x: -6, y: at, dy: 4, "text-anchor": "end" }, format(top * (1 - share))),

@@ -86,12 +86,13 @@ export function deadLetters(signal) {
     }
     const shown = matching > letters.length ? `The newest ${letters.length} of ` : "";
     const role = !may("operate") && prose(" Sending again and dropping need the role `operate`.");
-    const empty = chosen.length ? "None match." : "None. A message that makes its handler fault would be kept here.";
+    const empty = chosen.length ? "None match." : "None. A tell that makes its handler fault would be kept here.";
     return [
       lacking(silent),
       matching > 0 && el("p", { class: "about" }, `${shown}${plural(matching, "letter")}.`, role),
       table(columns, letters, { caption: "Dead letters", key: ({ node, number }) => `${node} ${number}`, empty }),
     ];
   });
+  list.element.className = "letters";
   return section("Dead letters", "Messages that no actor has handled, and why.", controls, list.element);
 }

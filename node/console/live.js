@@ -91,7 +91,7 @@ export function refusal(error) {
  * Returns the name of a node that is given by its number.
  * @param {number | string} node
  */
-export function nodeName(node) {
+function nodeName(node) {
   return session.cluster?.nodes.find(({ number }) => number === node)?.name ?? String(node);
 }
 
@@ -100,7 +100,7 @@ export function nodeName(node) {
  * @param {{node: number | string, device?: string | null}} at
  */
 export function place({ node, device }) {
-  return device ? `${nodeName(node)}, ${device}` : nodeName(node);
+  return `node ${nodeName(node)}${device ? `, ${device}` : ""}`;
 }
 
 /**

@@ -56,7 +56,7 @@ function busiest({ actors }) {
     {
       caption: "Busiest actors",
       key: ({ tenant, type, key }) => `${tenant} ${type} ${key}`,
-      empty: "No actor is busy now. One appears here when it takes about 1 % of its worker's time.",
+      empty: "None was found at work. A type's table, sorted by _handled, shows which have had the most messages.",
     },
   );
 }
@@ -90,7 +90,8 @@ function slowAsk(ask) {
     el("div", { class: "row" }, el("b", null, duration(ask.took_us)), actorLink(ask), failed(ask), where, trace),
     bar(parts, ask.took_us),
     legend(parts),
-    ask.meanwhile.map((text) => el("p", { class: "about" }, "Meanwhile: ", prose(text))),
+    ask.meanwhile.length > 0 &&
+      el("p", { class: "about" }, el("b", null, "Meanwhile: "), prose(ask.meanwhile.join(" "))),
   );
 }
 
@@ -119,6 +120,7 @@ export function show(root, _parts, signal) {
       return [lacking(answer.silent), draw(answer)];
     }).element;
   const latency = "All nodes together. Half of the asks are answered within p50, and 99 of 100 within p99.";
+  const busy = "Sampled every ten seconds. An actor that takes less than 1 % of its worker's time may be missing.";
   const sample = "The newest that nodes have. They trace a sample of messages while this page is open.";
   root.append(
     el("h1", null, "Messages"),
@@ -126,7 +128,7 @@ export function show(root, _parts, signal) {
     el(
       "div",
       { class: "columns" },
-      section("Busiest actors", "Counted for half a second, every ten seconds.", panel("busy", 10000, busiest)),
+      section("Busiest actors", busy, panel("busy", 10000, busiest)),
       section("Traces", sample, panel("traces", 5000, traceTable)),
     ),
     section("Slowest asks", "Nodes keep those of each hour, with where the time went.", panel("slow", 10000, slowest)),

@@ -28,7 +28,7 @@ const VERBS = { ask: "Ask", message: "Message to", handler: "Handler of" };
 const HELD = { what: "held back", pattern: 3 };
 const WAITING = { what: "on its way and in the queue", pattern: 1 };
 const HANDLER = { what: "in the handler", pattern: 0 };
-const OPEN = { what: "until it is done", pattern: 2 };
+const OPEN = { what: "the rest, such as a commit", pattern: 2 };
 const INDENT_MAX = 8;
 
 /**
