@@ -8,7 +8,7 @@ import { actorLink } from "./keys.js";
 import { deadLetters } from "./letters.js";
 import { lacking, live, place } from "./live.js";
 
-/** @typedef {{type: string, key: string, node: number | string, device: string | null}} Located An actor, and where it runs. */
+/** @typedef {{type: string, key: string, node: number | string, device: string | null}} Located */
 /** @typedef {{at_us: number, took_us: number, failed: boolean}} Timed */
 /** @typedef {{client: string, parts: {what: string, us: number}[], meanwhile: string[], trace: string | null}} Why */
 /** @typedef {Located & Timed & Why} SlowAsk */
