@@ -7,7 +7,6 @@ use std::fmt;
 use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
@@ -87,6 +86,8 @@ pub struct Nodes {
     pub metrics: Vec<SocketAddr>,
     /// What runs the actors of the first node. The others have a CPU device.
     pub first_device: DeviceKind,
+    /// Replaces the lease that suits this machine.
+    pub lease: Option<Duration>,
     folder: PathBuf,
     processes: Vec<(&'static str, Child)>,
     nodes: Vec<Arc<Node>>,
@@ -98,6 +99,7 @@ impl Nodes {
         Nodes {
             metrics: Vec::new(),
             first_device: DeviceKind::Cpu,
+            lease: None,
             folder: folder.into(),
             processes: Vec::new(),
             nodes: Vec::new(),
@@ -164,17 +166,16 @@ impl Nodes {
         }
     }
 
-    /// Resolves once a node has failed, or none is left. Nodes that the user has stopped or killed are reported to `gone`.
-    pub async fn failed(&mut self, gone: impl Fn(&str)) -> Error {
+    /// Resolves once no node is left. Each earlier one is reported to `gone`, with its log.
+    pub async fn all_ended(&mut self, gone: impl Fn(&str, ExitStatus, &Path)) -> Error {
         loop {
             let ended = self.ended().await;
             let Error::Ended { name, status } = ended else { return ended };
             self.nodes.iter().filter(|node| node.name == name).for_each(|node| node.watched.set_gone());
-            let is_by_user = status.success() || status.signal() == Some(Signal::KILL.as_raw());
-            if !is_by_user || self.nodes.iter().all(|node| node.watched.is_gone()) {
+            if self.nodes.iter().all(|node| node.watched.is_gone()) {
                 return ended;
             }
-            gone(name);
+            gone(name, status, &self.log(name));
         }
     }
 
@@ -218,6 +219,7 @@ impl Nodes {
         let file = self.folder.join(format!("{name}.toml"));
         let device = if join.is_none() { self.first_device } else { DeviceKind::Cpu };
         let mut config = config(name, self.data_dir(name), device);
+        config.node.lease = self.lease.unwrap_or(config.node.lease);
         config.health.listen = self.metrics.get(self.processes.len()).copied();
         std::fs::write(&file, config.to_toml()).map_err(failed)?;
         let mut command = this_binary(&self.log(name)).map_err(failed)?;

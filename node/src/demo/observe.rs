@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,6 +21,8 @@ use crate::shipped::counter;
 const RATE: u32 = 1_000;
 /// Every so many flights the client asks an actor something, so that there are answers to time.
 const ASK_EVERY: u64 = 10;
+/// The nodes share the machine with a browser and whatever else its user does, and must not give each other up for that.
+pub const LEASE: Duration = Duration::from_secs(2);
 /// What the dashboards in `deploy/grafana` need, with the alerts.
 const RULES: &str = include_str!("../../data/ringhold.rules.yml");
 /// Where Prometheus listens by default.
@@ -129,8 +131,9 @@ pub async fn start(folder: &Path, observed: Observed<'_>) -> io::Result<Observer
 }
 
 /// Tells the user that a node has gone.
-pub fn gone(name: &str) {
-    let _ = writeln!(io::stderr(), "node {name} has ended. The flights go on for as long as two of the nodes run");
+pub fn gone(name: &str, status: ExitStatus, log: &Path) {
+    let (log, then) = (log.display(), "The flights go on for as long as two of the nodes run");
+    let _ = writeln!(io::stderr(), "node {name} has ended ({status}); its log is {log}. {then}");
 }
 
 /// Streams the flights again and again.

@@ -325,6 +325,7 @@ async fn observe_nodes(flights: &[Flight], options: &Options) -> Result<(), Erro
     for _ in nodes::NAMES {
         nodes.metrics.push(observe::free_address().map_err(Error::Start)?);
     }
+    nodes.lease = Some(observe::LEASE);
     nodes.first_device = options.device.unwrap_or(DeviceKind::Cpu);
     let streamed = interrupt
         .or(async {
@@ -338,7 +339,7 @@ async fn observe_nodes(flights: &[Flight], options: &Options) -> Result<(), Erro
             tokio::select! {
                 biased;
                 streamed = observe::stream(&client, flights, options.rate) => Ok(streamed?),
-                failed = nodes.failed(observe::gone) => Err(failed.into()),
+                ended = nodes.all_ended(observe::gone) => Err(ended.into()),
             }
         })
         .await;
