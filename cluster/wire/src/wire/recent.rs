@@ -115,7 +115,7 @@ pub struct SlowAsk {
     pub at_us: u64,
     /// The time from then until its answer left.
     pub took_us: u64,
-    /// The actor that has answered.
+    /// The actor that was asked.
     pub actor: Actor,
     pub node: String,
     /// `None` if no device of the node had the actor's shard.

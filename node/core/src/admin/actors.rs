@@ -32,6 +32,7 @@ use crate::device::checkpointer;
 use crate::device::gateway::Admitted;
 use crate::messaging::own_asks::{Answer, OwnAsks};
 use crate::messaging::{OWN_SESSION, Router, SETTLE_EVERY};
+use crate::runtime::tracer::SpanKind;
 
 /// How long the node waits for an actor's answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
@@ -40,6 +41,8 @@ const INSPECT_TRIES: usize = 20;
 /// How long workers are sampled for the busiest actors, and at what interval.
 const WATCHED_FOR: Duration = Duration::from_millis(500);
 const WATCH_EVERY: Duration = Duration::from_millis(1);
+/// How many of the newest spans are searched for them too.
+const TRACED_MAX: usize = 512;
 /// The time between the two counts of an actor's messages.
 const COUNTED_FOR: Duration = Duration::from_millis(500);
 /// The most actors that a node reports; it counts the messages of this many times as many.
@@ -293,8 +296,10 @@ impl Actors {
     ) -> Result<Vec<(BusyActor, Option<String>)>, Failed> {
         let mut seen: Vec<(ActorId, u32)> = self.watch(type_id).await.into_iter().collect();
         seen.sort_by_key(|(id, times)| (std::cmp::Reverse(*times), id.type_id, id.key));
-        seen.truncate(most * COUNTED_OF_EACH);
-        let ids: Vec<ActorId> = seen.into_iter().map(|(id, _)| id).collect();
+        let mut traced: Vec<(ActorId, u32)> = self.traced(type_id).into_iter().collect();
+        traced.retain(|(id, _)| seen.iter().all(|(other, _)| other != id));
+        traced.sort_by_key(|(id, times)| (std::cmp::Reverse(*times), id.type_id, id.key));
+        let ids: Vec<ActorId> = seen.into_iter().chain(traced).take(most * COUNTED_OF_EACH).map(|(id, _)| id).collect();
         let before = self.count(&ids).await?;
         sleep(COUNTED_FOR).await;
         let after = self.count(&ids).await?;
@@ -337,6 +342,16 @@ impl Actors {
             sleep(WATCH_EVERY).await;
         }
         seen
+    }
+
+    /// Counts the newest traced messages of each actor. They reveal actors whose handlers are too quick to be seen running.
+    fn traced(&self, type_id: Option<TypeId>) -> HashMap<ActorId, u32> {
+        let (mut traced, spans) = (HashMap::new(), self.router.tracer().recent());
+        let newest = spans.iter().rev().take(TRACED_MAX).filter(|span| span.kind == SpanKind::Handler);
+        for span in newest.filter(|span| type_id.is_none_or(|wanted| wanted.is_type_of(span.to.type_id))) {
+            *traced.entry(span.to).or_default() += 1;
+        }
+        traced
     }
 
     /// Returns how many messages the actors have handled, and when that was. Actors that do not answer are left out.

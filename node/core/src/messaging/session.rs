@@ -37,7 +37,7 @@ use crate::device::gateway::NewMessages;
 use crate::runtime::signal::Signal;
 use crate::runtime::tracer::Origin;
 use clock::ClientClock;
-use open_asks::{Came, OpenAsks};
+use open_asks::{Came, Frame, OpenAsks};
 use timed_ask::TimedAsk;
 use traces::Traces;
 
@@ -302,10 +302,11 @@ impl Session {
         self.timed.begin(header, self.opened, &self.clock);
     }
 
-    /// Records the arrival of a frame with so many asks among the messages after `mark` and up to `last`.
-    pub(crate) fn asks_came(&self, mark: u64, last: u64, asks: u32) {
+    /// Records the arrival of a frame with so many asks among its messages, which are numbered after `mark` and up to `last`.
+    pub(crate) fn asks_came(&self, messages: &[u8], asks: u32, mark: u64, last: u64) {
         if asks > 0 {
-            self.outgoing.lock().open.arrive(mark, last, asks, Instant::now());
+            let frame = Frame::new(messages, asks as usize, (mark, last), Instant::now());
+            self.outgoing.lock().open.arrive(frame);
         }
     }
 
@@ -322,9 +323,9 @@ impl Session {
             took: now - came.at,
             held: came.held,
             stamp: Hlc(answer.hlc),
-            actor: answer.from(),
+            actor: came.to,
+            answered_by: answer.from().type_id,
             client: self.client.chars().take(CLIENT_CHARS_MAX).collect(),
-            tenant: self.tenant,
             failed: answer.is(Kind::Error),
             is_resent: self.comes_again(self.whole_number(session_and_number(answer.to()).1)),
             trace,
@@ -365,9 +366,7 @@ impl Session {
                 sent += 1;
                 self.timed.end(&header, self.opened, &self.observed);
                 let trace = self.traces.end_ask(&header, &self.observed.tracer);
-                if let Some(came) = outgoing.open.answer(session_and_number(header.to()).1)
-                    && Some(came.at) < slow_before
-                {
+                if let Some(came) = outgoing.open.answer(session_and_number(header.to()).1, slow_before) {
                     self.was_slow(&header, came, now, trace);
                     slow_before = now.checked_sub(slowest.floor());
                 }

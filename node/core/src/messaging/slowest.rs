@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::tenant::Tenant;
+use ringhold_kernels::id::{ActorId, TypeId};
 use tokio::time::Instant;
 
 /// How many are picked from one taking to the next. Few, so that the asks of one stall leave room for others of that hour.
@@ -21,11 +20,10 @@ pub(crate) struct Answered {
     pub held: Duration,
     /// The timestamp of the answer.
     pub stamp: Hlc,
-    /// The actor that has answered.
+    /// The actor that was asked, and the type of the one that has answered.
     pub actor: ActorId,
+    pub answered_by: TypeId,
     pub client: String,
-    /// The client's tenant.
-    pub tenant: Tenant,
     pub failed: bool,
     /// An earlier connection may have carried it.
     pub is_resent: bool,

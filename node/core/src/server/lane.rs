@@ -107,7 +107,7 @@ async fn read(
         counters.frames_in.fetch_add(1, Relaxed);
         counters.bytes_in.fetch_add((body.len() + FRAME_HEADER_BYTES) as u64, Relaxed);
         session.expect_answers(checked.asks);
-        session.asks_came(header.mark, checked.last, checked.asks);
+        session.asks_came(&messages, checked.asks, header.mark, checked.last);
         if wait_for_lease(shared).await {
             session.was_held_back(header.mark + 1);
         }

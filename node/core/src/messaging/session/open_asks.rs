@@ -1,4 +1,4 @@
-//! When the asks of a client came that have no answer yet.
+//! When the asks of a client came that have no answer yet, and for which actors.
 //!
 //! The asks of a frame come together and their numbers rise, so one entry serves a whole frame, and an answer finds it by its
 //! number. The entry goes with the frame's last answer: however many quick asks follow a slow one, they do not push it out.
@@ -6,25 +6,55 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use ringhold_wire::frame::whole_number;
+use ringhold_kernels::id::{ActorId, Key, TypeId};
+use ringhold_kernels::message::{Kind, split_first};
+use ringhold_wire::frame::{session_and_number, whole_number};
 use tokio::time::Instant;
 
-/// How many frames may wait for answers. Beyond that the oldest and the newest are timed, and those between them are not.
+/// How many frames may wait for answers, and how many asks they may have had. Beyond that the oldest and the newest are timed, and
+/// those between them are not.
 const FRAMES_MAX: usize = 256;
-const _: () = assert!(FRAMES_MAX * size_of::<Frame>() <= 14 << 10);
+const ASKS_MAX: usize = 1 << 15;
+const _: () = assert!(FRAMES_MAX * size_of::<Frame>() + ASKS_MAX * size_of::<Ask>() <= 532 << 10);
 
 /// A frame with asks.
-#[derive(Clone, Copy)]
-struct Frame {
+pub(super) struct Frame {
     /// The number before its first message, and that of its last.
     after: u64,
     last: u64,
     came: Instant,
-    /// Its asks without an answer.
-    open: u32,
+    asks: Box<[Ask]>,
+    /// How many of them have no answer.
+    open: usize,
     /// The first message that had to wait for admission, and for how long after the frame's arrival any has waited.
     held_from: u64,
     held_us: u64,
+}
+
+/// The low half of an ask's number, and its actor. The answer does not name that if the ask was kept, passed on or lost.
+struct Ask(u32, TypeId, Key);
+
+impl Frame {
+    /// Notes the `count` asks among the messages of a frame, which are numbered after `after` and up to `last`.
+    pub fn new(mut messages: &[u8], count: usize, (after, last): (u64, u64), came: Instant) -> Frame {
+        let mut asks = Vec::with_capacity(count);
+        while asks.len() < count
+            && let Some((header, _, rest)) = split_first(messages)
+        {
+            if header.is(Kind::Ask) || header.is(Kind::Inspect) {
+                asks.push(Ask(session_and_number(header.from()).1, header.to().type_id, header.to().key));
+            }
+            messages = rest;
+        }
+        Frame { after, last, came, asks: asks.into(), open: count, held_from: u64::MAX, held_us: 0 }
+    }
+
+    #[cold]
+    fn arrival_of(&self, number: u64) -> Option<Came> {
+        let Ask(_, type_id, key) = self.asks.iter().find(|Ask(low, ..)| *low == number as u32)?;
+        let held = Duration::from_micros(if number >= self.held_from { self.held_us } else { 0 });
+        Some(Came { at: self.came, held, to: ActorId::new(*type_id, *key) })
+    }
 }
 
 /// The arrival of an ask.
@@ -33,6 +63,7 @@ pub(super) struct Came {
     pub at: Instant,
     /// For how long it was held back, at most.
     pub held: Duration,
+    pub to: ActorId,
 }
 
 /// See the module's documentation.
@@ -40,17 +71,23 @@ pub(super) struct Came {
 pub(super) struct OpenAsks {
     /// By their numbers.
     frames: VecDeque<Frame>,
+    /// How many asks they have had.
+    asks: usize,
     /// Where the last answer has found its frame. The next one mostly belongs there too.
     found: usize,
 }
 
 impl OpenAsks {
-    /// Records a frame with so many asks among the messages after `after` and up to `last`.
-    pub fn arrive(&mut self, after: u64, last: u64, asks: u32, now: Instant) {
-        if self.frames.len() == FRAMES_MAX {
-            self.frames.remove(FRAMES_MAX / 2);
+    pub fn arrive(&mut self, frame: Frame) {
+        self.asks += frame.asks.len();
+        while self.frames.len() == FRAMES_MAX || self.asks > ASKS_MAX && !self.frames.is_empty() {
+            self.remove(self.frames.len() / 2);
         }
-        self.frames.push_back(Frame { after, last, came: now, open: asks, held_from: u64::MAX, held_us: 0 });
+        self.frames.push_back(frame);
+    }
+
+    fn remove(&mut self, at: usize) {
+        self.asks -= self.frames.remove(at).map_or(0, |frame| frame.asks.len());
     }
 
     /// Records that the messages of the current frame from this number on have waited for admission until now.
@@ -61,60 +98,82 @@ impl OpenAsks {
         }
     }
 
-    /// Records the answer to the ask with this low half of a number. Returns `None` for an ask that is not timed.
+    /// Records the answer to the ask with this low half of a number. Returns its arrival if that was before `slow_before`.
     #[inline]
-    pub fn answer(&mut self, low: u32) -> Option<Came> {
+    pub fn answer(&mut self, low: u32, slow_before: Option<Instant>) -> Option<Came> {
         let number = whole_number(self.frames.back()?.last, low);
         let has_it = |frame: &Frame| frame.after < number && number <= frame.last;
         if !self.frames.get(self.found).is_some_and(has_it) {
             self.found = self.frames.partition_point(|frame| frame.last < number);
         }
         let frame = self.frames.get_mut(self.found).filter(|frame| has_it(frame))?;
-        let held = if number >= frame.held_from { Duration::from_micros(frame.held_us) } else { Duration::ZERO };
-        let came = Came { at: frame.came, held };
+        let came = if Some(frame.came) < slow_before { frame.arrival_of(number) } else { None };
         frame.open -= 1;
         if frame.open == 0 {
-            self.frames.remove(self.found);
+            self.remove(self.found);
         }
-        Some(came)
+        came
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
+    use ringhold_kernels::hlc::Hlc;
+    use ringhold_kernels::message::{Header, append};
+    use ringhold_wire::frame::client_id;
+
     use super::*;
 
     const MS: Duration = Duration::from_millis(1);
+
+    fn actor(number: u64) -> ActorId {
+        ActorId::new(TypeId(7), Key(number))
+    }
+
+    fn frame(numbers: Range<u64>, came: Instant) -> Frame {
+        let mut messages = Vec::new();
+        for number in numbers.clone() {
+            append(&mut messages, &Header::new(Kind::Ask, actor(number), client_id(1, number as u32), 0, Hlc(0)), &[]);
+        }
+        Frame::new(&messages, numbers.clone().count(), (numbers.start - 1, numbers.end - 1), came)
+    }
 
     #[test]
     fn a_slow_ask_keeps_its_time_behind_any_number_of_quick_ones() {
         // The low halves of the numbers wrap around.
         let (mut open, start, first) = (OpenAsks::default(), Instant::now(), u64::from(u32::MAX) - 50);
-        open.arrive(first - 1, first + 1, 2, start);
-        assert!(open.answer(first as u32 + 1).is_some());
-        for (frame, number) in (first + 2..first + 10_000).enumerate() {
-            let at = start + MS * frame as u32;
-            open.arrive(number - 1, number, 1, at);
-            assert_eq!(open.answer(number as u32).map(|came| came.at), Some(at));
+        let slow_before = Some(start + MS);
+        open.arrive(frame(first..first + 2, start));
+        assert_eq!(open.answer(first as u32, None), None);
+        for number in first + 2..first + 50_000 {
+            open.arrive(frame(number..number + 1, start + MS));
+            assert_eq!(open.answer(number as u32, slow_before), None);
         }
-        assert_eq!(open.answer(first as u32), Some(Came { at: start, held: Duration::ZERO }));
-        assert_eq!(open.answer(first as u32), None, "it has its answer");
+        let came = Came { at: start, held: Duration::ZERO, to: actor(first + 1) };
+        assert_eq!(open.answer(first as u32 + 1, slow_before), Some(came));
+        assert_eq!((open.frames.len(), open.asks), (0, 0));
     }
 
     #[test]
     fn the_oldest_and_the_newest_are_timed_when_too_many_wait() {
-        let (mut open, start) = (OpenAsks::default(), Instant::now());
-        (1..=1_000).for_each(|number| open.arrive(number - 1, number, 1, start));
-        assert_eq!([1, 500, 1_000].map(|number| open.answer(number).is_some()), [true, false, true]);
+        for (frames, each) in [(1_000, 1), (100, 1_000)] {
+            let (mut open, start, last) = (OpenAsks::default(), Instant::now(), frames * each);
+            (0..frames).for_each(|nth| open.arrive(frame(nth * each + 1..(nth + 1) * each + 1, start)));
+            let timed = [1, last / 2, last].map(|number| open.answer(number as u32, Some(start + MS)).is_some());
+            assert_eq!(timed, [true, false, true]);
+        }
     }
 
     #[test]
     fn only_the_asks_that_had_to_wait_were_held_back() {
         let (mut open, start) = (OpenAsks::default(), Instant::now());
-        open.arrive(0, 3, 3, start);
+        open.arrive(frame(1..4, start));
         open.hold_back(2, start + MS * 5);
         // This is of a later frame, which has no asks.
         open.hold_back(4, start + MS * 9);
-        assert_eq!([1, 2, 3].map(|number| open.answer(number).unwrap().held), [Duration::ZERO, MS * 5, MS * 5]);
+        let held = [1, 2, 3].map(|number| open.answer(number, Some(start + MS)).unwrap().held);
+        assert_eq!(held, [Duration::ZERO, MS * 5, MS * 5]);
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Acquire, Ordering::Relaxed, Orderi
 
 use parking_lot::Mutex;
 use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
+use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::{Header, Kind};
 use ringhold_wire::frame::session_and_number;
 use ringhold_wire::trace::TraceContext;
@@ -22,8 +23,8 @@ pub(crate) struct Traces {
     any_noted: AtomicBool,
     /// The low half of a message's number, and the span that the client sends it in.
     noted: Mutex<Option<(u32, TraceContext)>>,
-    /// Traced asks without an answer: the low half of the number, and the span. The newest first.
-    waiting: Mutex<VecDeque<(u32, u64)>>,
+    /// Traced asks without an answer: the low half of the number, the span, and the actor. The newest first.
+    waiting: Mutex<VecDeque<(u32, u64, ActorId)>>,
     any_waits: AtomicBool,
 }
 
@@ -63,7 +64,7 @@ impl Traces {
         let (_, number) = session_and_number(header.from());
         let mut waiting = self.waiting.lock();
         waiting.truncate(TRACED_ASKS_MAX - 1);
-        waiting.push_front((number, span));
+        waiting.push_front((number, span, header.to()));
         self.any_waits.store(true, Release);
     }
 
@@ -76,10 +77,10 @@ impl Traces {
     fn end_waiting(&self, answer: &Header, tracer: &Tracer) -> Option<u128> {
         let (_, number) = session_and_number(answer.to());
         let mut waiting = self.waiting.lock();
-        let at = waiting.iter().position(|(waits, _)| *waits == number)?;
-        let (_, span) = waiting.remove(at)?;
+        let at = waiting.iter().position(|(waits, ..)| *waits == number)?;
+        let (_, span, to) = waiting.remove(at)?;
         self.any_waits.store(!waiting.is_empty(), Release);
         let now_ns = MonotonicClock::of_this_process().now_ns();
-        tracer.answered(span, answer.from(), answer.is(Kind::Error), now_ns)
+        tracer.answered(span, to, answer.is(Kind::Error), now_ns)
     }
 }

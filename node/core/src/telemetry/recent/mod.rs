@@ -64,14 +64,13 @@ impl Recent {
         let (now, steady_us) = (Instant::now(), router.network.steady_us());
         let (mut incidents, mut slow) = (self.incidents.lock(), self.slow.lock());
         incidents.look(router, now);
-        // The node's answer to an ask that it has lost names no actor.
         for ask in asks.into_iter().filter(|ask| router.registry.get(ask.actor.type_id).is_some()) {
             let (ago_us, device) = ((now - ask.came).as_micros() as u64, router.routes.device_of(ask.actor));
             let kept = Kept {
                 at_us: now_us.saturating_sub(ago_us),
                 steady_us: steady_us.saturating_sub(ago_us),
                 device,
-                is_committed: device.is_some_and(|index| router.devices()[index].commits(ask.actor.type_id)),
+                is_committed: device.is_some_and(|index| router.devices()[index].commits(ask.answered_by)),
                 meanwhile: incidents.during(ask.came, ask.came + ask.took),
                 ask,
             };

@@ -67,10 +67,7 @@ impl SlowAsks {
 
     /// Returns those that a tenant may see.
     pub fn hours(&self, router: &Router, tenant: Tenant, now_us: u64) -> Vec<Hour> {
-        // An actor that tenants share may pass an ask on to another tenant's.
-        let is_seen = |Kept { ask, .. }: &&Kept| {
-            sees(router, tenant, ask.actor) && [Tenant::DEFAULT, ask.tenant].contains(&tenant)
-        };
+        let is_seen = |kept: &&Kept| sees(router, tenant, kept.ask.actor);
         let hours = self.hours.iter().filter(|(hour, _)| is_kept(**hour, now_us / HOUR_US));
         let hour = |(hour, asks): (&u64, &Vec<Kept>)| Hour {
             at_us: hour * HOUR_US,
@@ -162,7 +159,7 @@ mod tests {
             stamp: Hlc::at_us(stamp_us),
             actor: Default::default(),
             client: String::new(),
-            tenant: Tenant::DEFAULT,
+            answered_by: Default::default(),
             failed: false,
             is_resent: false,
             trace: None,
