@@ -1,10 +1,11 @@
 //! Asks in flight: one slot each, found by the sequence number of the ask's message.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::task::{Context, Poll, Waker};
 
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_wire::wire::Lane;
+use rustc_hash::FxHashMap;
 
 /// Identifies an ask: the low half of its message's sequence number, which the answer carries.
 pub(super) type Ticket = u32;
@@ -13,7 +14,8 @@ pub(super) type Ticket = u32;
 pub(super) struct Asks {
     slots: Vec<Slot>,
     free: Vec<u16>,
-    by_ticket: HashMap<Ticket, u16>,
+    /// The keys are this client's own numbers, so a cheap hash is safe.
+    by_ticket: FxHashMap<Ticket, u16>,
     /// The asks sent, in order, starting with the first that still waits for its answer.
     begun: VecDeque<(u64, Ticket)>,
     last: u64,
