@@ -120,7 +120,7 @@ export function show(root, _parts, signal) {
       return [lacking(answer.silent), draw(answer)];
     }).element;
   const latency = "All nodes together. Half of the asks are answered within p50, and 99 of 100 within p99.";
-  const busy = "Sampled every ten seconds. An actor that takes less than 1 % of its worker's time may be missing.";
+  const busy = "Sampled every ten seconds. An actor with few messages may be missing.";
   const sample = "The newest that nodes have. They trace a sample of messages while this page is open.";
   root.append(
     el("h1", null, "Messages"),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::{Header, Kind, Reason, payload_bytes_max, split_first};
 use ringhold_wire::frame::session_and_number;
@@ -73,6 +74,8 @@ impl Ingress for Router {
                 }
                 let sender = sender(session, &header, began);
                 let traced = tracer.and_then(|tracer| session.traces.origin(&header, tracer));
+                // The time is read now, because the handler may begin as soon as the message is admitted.
+                let traced = traced.map(|origin| (origin, MonotonicClock::of_this_process().now_ns()));
                 if traced.is_some() {
                     header = header.traced(0);
                 }
@@ -106,11 +109,11 @@ impl Ingress for Router {
                     Err(reason) => gateway.turn_away(&header, sender, reason, now),
                 };
                 // One that has come before is traced already.
-                if let Some(origin) = traced
+                if let Some((origin, came_ns)) = traced
                     && admitted == Admitted::Taken
                     && gateway.last_stamp() != before
                 {
-                    session.follow(&header, gateway.last_stamp(), origin);
+                    session.follow(&header, gateway.last_stamp(), origin, came_ns);
                 }
                 match admitted {
                     Admitted::Taken => {}

@@ -17,7 +17,6 @@ use std::sync::atomic::{
 
 use parking_lot::Mutex;
 use ringhold_cluster::fault::Fault;
-use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_kernels::tenant::Tenant;
@@ -333,16 +332,15 @@ impl Session {
     }
 
     /// Follows a traced message that was admitted with this timestamp.
-    pub(crate) fn follow(&self, header: &Header, stamp: Hlc, origin: Origin) {
+    pub(crate) fn follow(&self, header: &Header, stamp: Hlc, origin: Origin, came_ns: u64) {
         let mut stamped = *header;
         stamped.hlc = stamp.0;
         let (span, asked) = (stamped.span(), header.is(Kind::Ask));
-        let now_ns = MonotonicClock::of_this_process().now_ns();
         let held_ns = match self.waits_since.load(Relaxed) {
             0 => 0,
             since => (self.opened.elapsed().as_nanos() as u64).saturating_sub(since),
         };
-        self.observed.tracer.follow_client(span, origin, asked.then_some(now_ns), held_ns);
+        self.observed.tracer.follow_client(span, origin, asked.then_some(came_ns), held_ns);
         if asked {
             self.traces.begin_ask(header, span);
         }
