@@ -119,6 +119,10 @@ impl From<AskError> for Error {
     fn from(error: AskError) -> Error {
         match (error.reason(), error) {
             (_, AskError::NotSent(error)) => error.into(),
+            // A device that stops also fails asks that it has admitted, and its next start may handle them.
+            (Some(Reason::Stopping | Reason::NoDevice | Reason::Unreachable), error) => {
+                Error::of(Kind::Lost, connect::ask_failure(error))
+            }
             (reason, error) => Error::of(reason.map_or(Kind::Failed, kind_of_reason), connect::ask_failure(error)),
         }
     }

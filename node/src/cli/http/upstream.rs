@@ -23,6 +23,8 @@ const PROBE_EVERY: Duration = Duration::from_secs(1);
 pub const PROBE_LIMIT: Duration = Duration::from_secs(5);
 /// How long the nodes have to take note that the client leaves.
 const CLOSE_LIMIT: Duration = Duration::from_millis(500);
+/// How long a client with former types lives on. It retains tells that are not durable yet, and nodes restart during an upgrade.
+const FORMER_KEPT: Duration = Duration::from_secs(60);
 
 /// A client, and the types that it has connected with.
 pub struct Session {
@@ -142,7 +144,14 @@ impl Upstream {
         };
         match types {
             Ok(types) if layouts(&types) == layouts(&session.types) => Ok(session),
-            Ok(types) => Ok(self.upgraded(&session, types).await.map_or(session, Arc::new)),
+            Ok(types) => {
+                let Some(upgraded) = self.upgraded(&session, types).await else { return Ok(session) };
+                tokio::spawn(async move {
+                    sleep(FORMER_KEPT).await;
+                    drop(session);
+                });
+                Ok(Arc::new(upgraded))
+            }
             // The node is connected, but too busy for the request.
             Err(client::Error::Failed(_)) => Ok(session),
             Err(error) if error.is_final() => self.reopen().await,
