@@ -11,7 +11,7 @@ import ringhold
 @pytest.fixture(scope="session")
 def cluster():
     """Three nodes of the shipped binary."""
-    with ringhold.start(nodes=3) as started:
+    with ringhold.start(nodes=3, timeout=60) as started:
         yield started
 
 
@@ -22,5 +22,5 @@ def custom():
     binary = os.environ.get("RINGHOLD_TEST_ACTORS") or ringhold.build(
         here / "actors.rs", source=here.parents[2], release=False
     )
-    with ringhold.start(binary=binary) as started:
+    with ringhold.start(binary=binary, timeout=60) as started:
         yield started

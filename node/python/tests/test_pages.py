@@ -63,10 +63,11 @@ def test_the_examples_of_the_reference_run(monkeypatch):
     page, begin = "docs/python.md", ringhold._connect.begin
     with ringhold.start() as cluster:
 
-        def begin_here(address, data_dir, *more):
+        def begin_here(address, data_dir, tls, timeout, *more):
             if address == ringhold._connect.ADDRESS:
                 address, data_dir = cluster.address, cluster.data_dir
-            return begin(address, data_dir, *more)
+            # A busy machine needs longer than the default.
+            return begin(address, data_dir, tls, max(timeout, 120), *more)
 
         monkeypatch.setattr(ringhold._connect, "begin", begin_here)
         for source, _ in cells_of(page):

@@ -54,9 +54,10 @@ def test_a_node_outlives_the_thread_that_started_it_and_closing_leaves_nothing()
     cluster.close()
 
 
-def test_three_nodes_can_lose_one_when_start_returns(cluster):
-    shown = command("--json", "--address", cluster.address, "--data-dir", str(cluster.data_dir), "cluster", "status")
-    status = json.loads(shown.stdout)
+def test_three_nodes_can_lose_one_when_start_returns():
+    with ringhold.start(nodes=3, config={"node": {"lease": "10s"}}) as cluster:
+        where = ["--address", cluster.address, "--data-dir", str(cluster.data_dir)]
+        status = json.loads(command("--json", "--deadline", "60s", *where, "cluster", "status").stdout)
     assert sorted(node["role"] for node in status["nodes"]) == ["leader", "voter", "voter"]
     assert {node["address"] for node in status["nodes"]} == {node.address for node in cluster.nodes}
     assert all(device["shards"] > 1000 and len(device["in_sync"]) == 2 for device in status["devices"])

@@ -85,8 +85,9 @@ fn figures(http: &Http) {
     let traced = format!("traceparent: 00-{id}-b7ad6b7169203331-01\r\n");
     http.send("POST", "/actors/account/name:%3Cb%3Ex%3C%2Fb%3E/ask", &traced, r#"{"Deposit": {"cents": 1}}"#).json(200);
     let trace = http.shows(&format!("traces/{id}"), |trace| each(&trace["spans"]).count() >= 2);
-    let (ask, handler) = (&trace["spans"][0], &trace["spans"][1]);
-    assert_eq!((&ask["kind"], &handler["kind"], &handler["parent"]), (&json!("ask"), &json!("handler"), &ask["id"]));
+    let [ask, handler] =
+        ["ask", "handler"].map(|kind| each(&trace["spans"]).find(|span| span["kind"] == kind).unwrap());
+    assert_eq!(handler["parent"], ask["id"]);
     let key = ask["key"].as_str().unwrap().replace('<', "%3C").replace('>', "%3E").replace('/', "%2F");
     assert_eq!(http.deposit(&key, 1), 2, "a key is given as routes take it");
     http.shows("traces", |found| each(&found["traces"]).any(|trace| trace["id"] == id && trace["type"] == "account"));

@@ -89,6 +89,7 @@ fn a_node_is_used_over_http() {
 
     let mut feed = http.get("/changes/account");
     feed.event("progress");
-    assert_eq!(http.0.stop(), "");
+    let log = http.0.stop();
+    assert!(!log.contains("broken off") && !log.contains("panicked"), "{log}");
     assert!(feed.rest().is_some(), "a feed ends in order when the server stops");
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use ringhold::Registry;
 use ringhold::config::{Config, Device, DeviceKind, Devices, Host};
 use ringhold::node::{self, Environment};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 use serde_json::json;
 use tokio::runtime::Runtime;
 
@@ -26,6 +26,7 @@ fn a_table_breaks_off_with_its_node_and_the_server_comes_back_with_it() {
     assert_eq!(table.status, 200);
 
     node.signal(Signal::STOP);
+    waitpid(Some(Pid::from_child(&node.process)), WaitOptions::UNTRACED).unwrap();
     for verb in ["ask", "tell"] {
         http.post(&format!("/actors/account/alice/{verb}?timeout=10ms"), "Read").fails(504, "deadline", "be handled");
     }
@@ -96,23 +97,26 @@ pub mod gauge {
     }
 }
 
-fn embedded(runtime: &Runtime, data: &Path, address: &str, registry: Registry) -> node::Node {
+fn embedded(runtime: &Runtime, data: &Path, address: &str, register: fn(&mut Registry)) -> node::Node {
     let mut config = Config::default();
     (config.node.data_dir, config.node.listen) = (data.into(), address.parse().unwrap());
     config.devices = Devices(vec![Device { kind: DeviceKind::Cpu, host: Host::InProcess, ..Device::default() }]);
-    runtime.block_on(async { node::Node::start(&config, registry, Environment::real(&config).unwrap()).await.unwrap() })
+    // The node before it releases its port and its folder a moment after it has ended.
+    testkit::until("the node's start", || {
+        let mut registry = Registry::new();
+        register(&mut registry);
+        runtime.block_on(async { node::Node::start(&config, registry, Environment::real(&config).ok()?).await.ok() })
+    })
 }
 
 #[test]
 fn types_that_change_or_appear_are_learnt() {
     let (folder, address, runtime) =
         (tempfile::tempdir().unwrap(), free_address().to_string(), Runtime::new().unwrap());
-    let (data, mut old, mut new) = (folder.path().join("data"), Registry::new(), Registry::new());
-    old.register::<before::gauge::Actor>().unwrap();
-    new.register::<gauge::Actor>().unwrap();
-    new.register::<ringhold::shipped::account::Actor>().unwrap();
-
-    let node = embedded(&runtime, &data, &address, old);
+    let data = folder.path().join("data");
+    let node = embedded(&runtime, &data, &address, |old| {
+        old.register::<before::gauge::Actor>().unwrap();
+    });
     let http = Http::spawn(&address, &data, &["--listen", "127.0.0.1:0"]).unwrap();
     http.until("/actors", 200);
     let ask = |message: &str| http.post("/actors/gauge/tank/ask", json!({message: {"by": 5}}));
@@ -122,7 +126,10 @@ fn types_that_change_or_appear_are_learnt() {
     ask("Lower").fails(400, "invalid", "`Lower`");
     assert!(runtime.block_on(async { node.drain().await }).complete);
 
-    let _node = embedded(&runtime, &data, &address, new);
+    let _node = embedded(&runtime, &data, &address, |new| {
+        new.register::<gauge::Actor>().unwrap();
+        new.register::<ringhold::shipped::account::Actor>().unwrap();
+    });
     assert_eq!(level("Raise"), json!({"Level": {"level": 10}}));
     http.until("/tables/account/count", 200);
     assert_eq!(level("Lower"), json!({"Level": {"level": 5}}));

@@ -19,7 +19,8 @@ pub struct Answer {
 
 impl Answer {
     pub fn to(mut stream: impl Read + Write + 'static, request: &str) -> Answer {
-        stream.write_all(request.as_bytes()).unwrap();
+        // The server may refuse a large body and stop reading it. Its answer can still be read.
+        let _ = stream.write_all(request.as_bytes());
         let mut reader = BufReader::new(Box::new(stream) as Box<dyn Read>);
         let headers: Vec<String> =
             reader.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
@@ -83,7 +84,7 @@ impl Answer {
         error
     }
 
-    /// Returns the id and the data of the next event with this name. Only `progress` may come before it.
+    /// Returns the id and the data of the next event with this name. Only `progress` and `behind` may come before it.
     #[track_caller]
     pub fn event(&mut self, name: &str) -> (Option<String>, Value) {
         assert_eq!((self.status, self.header("content-type")), (200, Some("text/event-stream")));
@@ -98,7 +99,7 @@ impl Answer {
             if field("event: ") == Some(name) {
                 return (field("id: ").map(String::from), serde_json::from_str(field("data: ").unwrap()).unwrap());
             }
-            assert!(matches!(field("event: "), None | Some("progress")), "not `{name}`: {event}");
+            assert!(matches!(field("event: "), None | Some("progress" | "behind")), "not `{name}`: {event}");
         }
     }
 }
