@@ -36,11 +36,13 @@ export function valueOf(value, lengthMax) {
 function readerOf(type, key, path) {
   const query = new URLSearchParams({ where: `_key = '${explicit(key).replaceAll("'", "''")}'` });
   let isBusy = false;
+  let busyUntilMs = 0;
   let length = 0;
 
   /** @type {(signal: AbortSignal) => Promise<Actor | null>} */
   async function read(signal) {
-    if (!isBusy) {
+    if (!isBusy || performance.now() > busyUntilMs) {
+      isBusy = false;
       try {
         const actor = await get(`${path}?timeout=1s`, signal);
         length = json(actor.state).length;
@@ -48,6 +50,7 @@ function readerOf(type, key, path) {
       } catch (error) {
         if (error instanceof ApiError && error.details.kind === "no_actor") return null;
         if (!(error instanceof ApiError) || ![409, 422, 504].includes(error.status)) throw error;
+        busyUntilMs = performance.now() + 30000;
       }
     }
     // If there is no table either, the next reading asks the device again.
