@@ -22,7 +22,7 @@ const RATE: u32 = 1_000;
 /// Every so many flights the client asks an actor something, so that there are answers to time.
 const ASK_EVERY: u64 = 10;
 /// The nodes share the machine with a browser and whatever else its user does, and must not give each other up for that.
-pub const LEASE: Duration = Duration::from_secs(2);
+pub const LEASE: Duration = Duration::from_secs(5);
 /// What the dashboards in `deploy/grafana` need, with the alerts.
 const RULES: &str = include_str!("../../data/ringhold.rules.yml");
 /// Where Prometheus listens by default.
