@@ -101,7 +101,9 @@ class Console:
         page.on("pageerror", lambda error: self.problems.append(error.stack))
         page.on("console", self._logged)
         page.on("request", self._requested)
-        page.on("response", lambda answer: answer.status == 500 and self.problems.append(f"500 for {answer.url}"))
+        page.on("response", self._answered)
+        # An ask may come during a failover, which takes long on a busy machine.
+        page.route(re.compile(r"/(ask|tell)$"), lambda route: route.continue_(url=f"{route.request.url}?timeout=100s"))
         if options.sources:
             files = re.compile(r"/console/\w+\.(js|css)$")
             page.route(files, lambda route: route.fulfill(path=SOURCES / route.request.url.rsplit("/")[-1]))
@@ -114,6 +116,10 @@ class Console:
     def _requested(self, request):
         if urlsplit(request.url)[:2] != urlsplit(self.url)[:2]:
             self.problems.append(f"a request for {request.url}")
+
+    def _answered(self, response):
+        if response.status == 500 or (not response.ok and response.request.resource_type != "fetch"):
+            self.problems.append(f"status {response.status} for {response.url}")
 
     def open(self, address):
         self.page.goto(f"{self.url}/#/{address}")
