@@ -6,6 +6,7 @@ mod embedded;
 mod many;
 mod migration;
 mod node_lanes;
+mod recent;
 mod recovery;
 mod ring;
 mod setup;

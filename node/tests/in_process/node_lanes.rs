@@ -140,8 +140,8 @@ pub mod clock {
 
 /// The machine's network, with a wall clock that may be ahead.
 #[derive(Debug, Default)]
-struct Machine {
-    ahead_us: AtomicU64,
+pub struct Machine {
+    pub ahead_us: AtomicU64,
 }
 
 impl Network for Machine {

@@ -18,7 +18,7 @@ use ringhold_storage::dead_letters::{self, DeadLetters};
 use ringhold_storage::folder::DataFolder;
 use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::network::{Network, RealNetwork};
-use ringhold_wire::tls::{Authority, Identity, Role};
+use ringhold_wire::tls::{Authority, Grant, Identity, Issued, Permission, Role, SigningRequest, identity_under};
 
 use crate::testkit::PATIENCE;
 
@@ -137,6 +137,15 @@ pub fn authority() -> Authority {
 pub fn options(node: &Node, authority: &Authority, role: Role) -> Options {
     let identity = authority.identity(role, &RealNetwork).unwrap();
     Options { ask_deadline: PATIENCE, ..Options::new(node.address().to_string(), identity) }
+}
+
+/// Does the same for a client of a tenant.
+pub fn options_of(node: &Node, authority: &Authority, tenant: &str, role: Permission) -> Options {
+    let (request, key) =
+        SigningRequest::new("test", Some(Grant { tenant: tenant.into(), role }), &RealNetwork).unwrap();
+    let issued = Issued { certificate: authority.sign_request(&request, &RealNetwork).unwrap(), key };
+    let identity = identity_under(authority.certificate(), Path::new("in memory"), &issued, Role::Client, &RealNetwork);
+    Options { ask_deadline: PATIENCE, ..Options::new(node.address().to_string(), identity.unwrap()) }
 }
 
 /// A store in memory that is full when the test says so.

@@ -1,20 +1,17 @@
 //! Edits in a cluster: shards that move, a node that goes, tenants, roles and the audit log.
 
-use std::path::Path;
-
-use ringhold::client::{Client, Edited, Existing, ImportOptions, Options};
+use ringhold::client::{Client, Edited, Existing, ImportOptions};
 use ringhold::node::Node;
 use ringhold_cluster::state::Command;
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::outbox::SHARDS;
-use ringhold_wire::network::RealNetwork;
-use ringhold_wire::tls::{Authority, Grant, Issued, Permission, Role, SigningRequest, identity_under};
+use ringhold_wire::tls::{Authority, Permission, Role};
 use ringhold_wire::wire::{Request, admin};
 use serde_json::{Value, json};
 
 use super::actors::{counter, purse};
 use super::{Load, cents, connect, created, delete, how, import, import_purses, purse_of, setup};
-use crate::setup::{authority, options};
+use crate::setup::{authority, options, options_of};
 use crate::testkit::{PATIENCE, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -64,11 +61,7 @@ async fn every_shard_is_edited_once_while_shards_move_and_what_was_edited_outliv
 }
 
 async fn client_of(node: &Node, authority: &Authority, tenant: &str, role: Permission) -> Client {
-    let (request, key) =
-        SigningRequest::new("test", Some(Grant { tenant: tenant.into(), role }), &RealNetwork).unwrap();
-    let issued = Issued { certificate: authority.sign_request(&request, &RealNetwork).unwrap(), key };
-    let identity = identity_under(authority.certificate(), Path::new("in memory"), &issued, Role::Client, &RealNetwork);
-    connect(Options { ask_deadline: PATIENCE, ..Options::new(node.address().to_string(), identity.unwrap()) }).await
+    connect(options_of(node, authority, tenant, role)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
