@@ -87,7 +87,7 @@ function summary(cluster) {
     "Messages a second": count(sum("handled_per_s")),
     Memory: bytes(sum("memory_bytes")),
     Leader: cluster.leader === null ? "none" : `node ${cluster.leader}`,
-    Lease: cluster.lease ?? "–",
+    Lease: cluster.lease?.replace(/000ms$/, " s") ?? "–",
   });
   const title = el("h1", null, el("span", { class: "if-stale" }, "Last known: "), headline(cluster));
   const labels = { warning: "Warning: ", error: "Error: " };

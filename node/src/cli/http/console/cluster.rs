@@ -168,13 +168,14 @@ impl Look {
         })
     }
 
-    /// Returns what is wrong, errors first. Most of it is what `ringhold health` says.
+    /// Returns what is wrong: silent nodes, other errors, warnings. Most of it is what `ringhold health` says.
     fn problems(&self, owners: &[Owned], expires_s: Option<u64>) -> Value {
         let (mut errors, mut warnings) = (balance::judge(&self.cluster, None).reasons, Vec::new());
+        let mut silent = Vec::new();
         for node in &self.cluster.nodes {
             let named = format!("node {} ({})", node.number, node.name);
             if self.health.silent.contains_key(&node.number) {
-                errors.push(format!(
+                silent.push(format!(
                     "{named} does not answer at {}. Start it again, or remove it with `ringhold node remove {}` if it is gone for good",
                     node.address, node.number
                 ));
@@ -197,7 +198,8 @@ impl Look {
                 utc(expires_s * 1_000_000)
             ));
         }
-        let all = errors.iter().map(|text| ("error", text)).chain(warnings.iter().map(|text| ("warning", text)));
+        let errors = silent.iter().chain(&errors).map(|text| ("error", text));
+        let all = errors.chain(warnings.iter().map(|text| ("warning", text)));
         all.map(|(severity, text)| json!({"severity": severity, "text": sentence(text)})).collect()
     }
 }
