@@ -79,7 +79,11 @@ pub fn run(options: &Options, globals: &Globals, registry: Registry, output: Out
         let server = Arc::new(Server::new(upstream, console, registry, globals.deadline, options.max_connections));
         let address = listener.address();
         output.result(json!({"listening": address.to_string(), "url": address.url()}), || {
-            format!("listening at {address}; Ctrl-C ends it. Try: {}/actors\n", address.curl())
+            let console = match address {
+                Listen::Tcp(_) => format!("The console is at {}/\n", address.url()),
+                Listen::Unix(_) => String::new(),
+            };
+            format!("listening at {address}; Ctrl-C ends it. Try: {}/actors\n{console}", address.curl())
         });
         tokio::select! {
             never = server.accept(&listener) => match never {},
