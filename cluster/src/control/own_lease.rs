@@ -84,6 +84,9 @@ pub enum Dismissed {
          shuts down. From now on, use only the other process's folder"
     )]
     Replaced,
+    /// `cluster recover` has replaced its cluster. The text says by which, and what to do.
+    #[error("{0}")]
+    Fenced(String),
     /// Its control plane has stopped for good.
     #[error("the node shuts down, because its control plane has stopped: {0}")]
     Stopped(String),

@@ -59,6 +59,9 @@ pub trait PeerService: Send + Sync + 'static {
     /// connected from, or was reached at. Both sides call this.
     fn judge(&self, hello: &PeerHello, from: SocketAddr) -> Result<(), PeerRefused>;
 
+    /// Reports that the node at `address` belongs to another cluster, which has this id. Both sides call this.
+    fn met_other_cluster(&self, _cluster: [u8; 16], _address: &str) {}
+
     /// Answers a request of another node, or returns why not.
     ///
     /// `from` is how that node introduced itself when it connected. Whether it has been admitted since is for the service to

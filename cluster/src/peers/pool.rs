@@ -365,6 +365,11 @@ async fn connect_to(inner: Arc<Inner>, address: String, to: SocketAddr) -> Resul
     match judged {
         Ok((version, peer, presence)) => Ok(NewLink { link: Link::new(connection, peer, version), control, presence }),
         Err(refused) => {
+            if let PeerRefused::Cluster { node, .. } = &refused
+                && !super::is_revoked(&*service, &connection)
+            {
+                service.met_other_cluster(*node, &address);
+            }
             connection.close(Close::Refused.code(), refused.to_string().as_bytes());
             Err(CallError::Refused { address, refused })
         }

@@ -83,7 +83,11 @@ async fn admit(inner: &Inner, connection: &Connection, hello: &[u8]) -> Result<A
     let about = service.about();
     let version = hello::version(wire::decode_beginning(hello).map_err(invalid)?, &about)?;
     let peer: PeerHello = wire::decode(hello).map_err(invalid)?;
-    hello::compare(&peer, &about)?;
+    hello::compare(&peer, &about).inspect_err(|refused| {
+        if let PeerRefused::Cluster { caller, .. } = refused {
+            service.met_other_cluster(*caller, &peer.node.address);
+        }
+    })?;
     service.judge(&peer, connection.remote_address())?;
     let presence = inner.present.arrive(&peer.node, connection).await?;
     // If the certificate was revoked in the meantime, only the connections that existed then were closed.

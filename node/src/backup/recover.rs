@@ -1,6 +1,6 @@
 //! Founds a cluster again from what is left of it, once its majority is lost for good.
 //!
-//! It is a new cluster with another id, so that no node of the old one takes part in it, and with everything else that the old one had agreed
+//! It is a new cluster whose id [fences](membership::fence) the nodes of the old one, with everything else that the old one had agreed
 //! on. Its first node is the one whose data folder this is. All devices start there, as after a failover, from copies in its store of
 //! checkpoints: what other folders or the node's own devices have is copied there first. Until the new cluster's log takes the place of
 //! the old one's, as the last step, the folder is that of the old cluster's node, and the command can be run again.
@@ -15,6 +15,7 @@ use ringhold_storage::blocks::Reopening;
 use ringhold_storage::checkpoints::replica_name;
 use ringhold_storage::folder::write_durably;
 use ringhold_storage::raft_log::RaftLog;
+use ringhold_wire::lineage;
 use ringhold_wire::network::Network;
 
 use super::remains::{Error, LeftNode, Remains, terms};
@@ -54,8 +55,7 @@ impl Remains {
             }
         }
         let has_authority = self.take_authority()?;
-        let mut id = [0; 16];
-        network.random(&mut id);
+        let id = lineage::successor(&self.newest_id(), network);
         let cluster = Cluster { id, name: self.cluster().0.into() };
         let state = self.state.clone().for_recovered_cluster(cluster, &terms(&self.devices));
         let next = first.folder.next_control_path();
@@ -70,6 +70,7 @@ impl Remains {
             membership::restore(&log, &state)?;
             // What is stored under these names belongs to devices that start from copies of it: the node's next start deletes it.
             membership::keep_devices(&log, &first.member.devices)?;
+            membership::fence::record_old_nodes(&log, self.addresses(), network.wall_us())?;
         }
         first.folder.replace_control()?;
         let data_dir = first.folder.path().to_path_buf();

@@ -1,6 +1,6 @@
 //! What is left of a cluster in the data folders of some of its nodes.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,10 +13,12 @@ use ringhold_storage::blocks::{self, Reopening};
 use ringhold_storage::checkpoints::{self, Checkpoints, replica_name};
 use ringhold_storage::folder::{self, DataFolder};
 use ringhold_storage::raft_log::{self, RaftLog};
+use ringhold_wire::lineage::{self, ClusterId};
 
 use crate::config::DEVICES_MAX;
 use crate::device::switch::Carried;
 use crate::membership::chain::adopted;
+use crate::membership::fence::{self, Reached, Successor};
 use crate::membership::{self, StoppedMember, stopped_member};
 
 /// Why a cluster is not recovered. Nothing has changed, or the same command can be run again.
@@ -45,6 +47,16 @@ pub enum Error {
          that is gone for good, and without the shards of which nothing is left, run `ringhold node remove NODE --lose-shards` then"
     )]
     HasMajority { name: String, nodes: String },
+    #[error(
+        "cannot recover cluster `{name}`: its quorum is reachable, with running nodes at {addresses}. Start the stopped nodes \
+         (`ringhold node start`), and the cluster continues. If the running nodes are beyond repair, stop them first"
+    )]
+    QuorumReachable { name: String, addresses: String },
+    #[error(
+        "cannot recover cluster `{name}`: it was already recovered as cluster {id}, which is running at {address}. Join that \
+         cluster with an empty data directory"
+    )]
+    AlreadyRecovered { name: String, id: String, address: String },
     #[error("the cluster has {0} devices, and a node runs at most {DEVICES_MAX} with its own")]
     TooManyDevices(usize),
     #[error("what has moved to device {0} cannot be read: it has a format that this build does not know")]
@@ -62,6 +74,8 @@ pub(super) struct LeftNode {
     pub folder: DataFolder,
     pub store: Checkpoints,
     pub member: StoppedMember,
+    /// Set if the node is fenced.
+    pub successor: Option<Successor>,
 }
 
 /// What is left of a cluster.
@@ -70,6 +84,7 @@ pub struct Remains {
     pub(super) nodes: Vec<LeftNode>,
     /// What the cluster had agreed on, as the node knew it that knew most.
     pub state: State,
+    voters: BTreeSet<u64>,
     /// By number.
     pub devices: Vec<LeftDevice>,
 }
@@ -147,7 +162,48 @@ impl Remains {
             let (name, shards) = (device.about.name.clone(), counts[number]);
             devices.push(LeftDevice { number: *number, name, node, shards, copy: best(copies), term });
         }
-        Ok(Remains { nodes, state, devices })
+        Ok(Remains { nodes, state, voters: known.voters, devices })
+    }
+
+    /// Returns the addresses at which nodes of this cluster, or of a cluster that has replaced it, may be running.
+    pub fn addresses(&self) -> BTreeSet<String> {
+        let members = self.state.nodes.values().map(|member| member.address.clone());
+        members.chain(self.successors().map(|successor| successor.address.clone())).collect()
+    }
+
+    /// Checks that the cluster is still lost, given the nodes that are running at its [addresses](Remains::addresses).
+    ///
+    /// # Errors
+    /// The running nodes have a quorum, alone or together with the stopped ones, or belong to a recovered cluster.
+    pub fn check_running(&self, running: &[Reached]) -> Result<(), Error> {
+        let (name, id) = (self.cluster().0.to_string(), self.id());
+        if let Some(node) = running.iter().find(|node| lineage::replaces(&node.cluster, &id)) {
+            return Err(Error::AlreadyRecovered { name, id: id_text(&node.cluster), address: node.address.clone() });
+        }
+        let running: Vec<&Reached> = running.iter().filter(|node| node.cluster == id).collect();
+        let stopped = self.nodes.iter().filter(|node| node.successor.is_none()).map(|node| node.member.number);
+        let available: BTreeSet<u64> = running.iter().map(|node| node.number).chain(stopped).map(u64::from).collect();
+        let votes = available.intersection(&self.voters).count();
+        if 2 * votes > self.voters.len() || running.iter().any(|node| node.has_quorum) {
+            let addresses: BTreeSet<&str> = running.iter().map(|node| node.address.as_str()).collect();
+            return Err(Error::QuorumReachable { name, addresses: Vec::from_iter(addresses).join(", ") });
+        }
+        Ok(())
+    }
+
+    /// Returns the id of the newest cluster that the recovered one replaces: this cluster, or one that has fenced its nodes.
+    pub(super) fn newest_id(&self) -> ClusterId {
+        let newer = |a, b| if lineage::replaces(&b, &a) { b } else { a };
+        self.successors().map(|successor| successor.cluster).fold(self.id(), newer)
+    }
+
+    /// Returns the clusters that have fenced these nodes.
+    pub fn successors(&self) -> impl Iterator<Item = &Successor> {
+        self.nodes.iter().filter_map(|node| node.successor.as_ref())
+    }
+
+    fn id(&self) -> ClusterId {
+        self.state.cluster.as_ref().expect("it was checked when the folders were read").id
     }
 
     /// The name and the id of the cluster.
@@ -179,17 +235,18 @@ fn open(path: &Path, kept: usize) -> Result<LeftNode, Error> {
     }
     let folder = DataFolder::open(path, || unreachable!("the folder is there, and has its id"))?;
     let control = folder.control_path();
-    // Closed at once, so that another can take its place.
-    let member = stopped_member(&RaftLog::open(Arc::new(Reopening::open_from_disk(&control)?), &control)?)?;
+    // The log is closed when this function returns, so that another can take its place.
+    let log = RaftLog::open(Arc::new(Reopening::open_from_disk(&control)?), &control)?;
+    let (member, successor) = (stopped_member(&log)?, fence::successor(&log)?);
     let member =
         member.filter(|member| member.known.state.cluster.is_some()).ok_or_else(|| Error::KnowsNothing(path.into()))?;
     let blocks = Arc::new(Reopening::open_from_disk(&folder.checkpoints_path())?);
     let store = Checkpoints::open(blocks, checkpoints::Options { kept })?;
-    Ok(LeftNode { folder, store, member })
+    Ok(LeftNode { folder, store, member, successor })
 }
 
 /// Refuses to recover a cluster that can go on by itself.
-fn check_that_it_is_lost(nodes: &[LeftNode], voters: &std::collections::BTreeSet<u64>) -> Result<(), Error> {
+fn check_that_it_is_lost(nodes: &[LeftNode], voters: &BTreeSet<u64>) -> Result<(), Error> {
     let cluster =
         |node: &LeftNode| node.member.known.state.cluster.clone().expect("it was checked when the folder was read");
     let first = cluster(&nodes[0]);
@@ -203,7 +260,8 @@ fn check_that_it_is_lost(nodes: &[LeftNode], voters: &std::collections::BTreeSet
             return Err(Error::NotStarted { path, name: cluster.name });
         }
     }
-    let vote = nodes.iter().filter(|node| voters.contains(&node.member.number.into()));
+    // A fenced node never starts again.
+    let vote = nodes.iter().filter(|node| node.successor.is_none() && voters.contains(&node.member.number.into()));
     let vote: Vec<String> = vote.map(LeftNode::name).collect();
     match 2 * vote.len() > voters.len() {
         true => Err(Error::HasMajority { name: first.name, nodes: vote.join(" and ") }),

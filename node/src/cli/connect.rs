@@ -370,7 +370,7 @@ pub fn failure(error: Error) -> Failure {
             );
             return Failure::new(exit::UNREACHABLE, message);
         }
-        Error::ConnectionLost { .. } | Error::Stuck { .. } => exit::UNREACHABLE,
+        Error::ConnectionLost { .. } | Error::Stuck { .. } | Error::Replaced { .. } => exit::UNREACHABLE,
         // It starts, stops or has no room: waiting helps.
         Error::Refused { .. } if !error.is_final() => exit::UNREACHABLE,
         Error::CertificateRequired { .. }

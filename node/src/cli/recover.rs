@@ -1,11 +1,14 @@
 //! `cluster recover`.
 
+use std::io::{Write, stderr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ringhold_cluster::state::id_text;
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::checkpoints;
 use ringhold_wire::network::{Network, RealNetwork};
+use ringhold_wire::tls::{Files, Identity, Role};
 use serde_json::{Value, json};
 
 use super::backup::progress_of;
@@ -14,7 +17,8 @@ use super::output::{Output, Table, counted, number};
 use super::{Globals, config};
 use crate::admin::audit::{Audit, By, Change};
 use crate::backup::{LeftDevice, NotRecovered, Remains};
-use crate::config::{Format, Log};
+use crate::config::{Config, Format, Log};
+use crate::membership::fence;
 use crate::runtime::logs;
 use crate::runtime::time::utc;
 
@@ -34,11 +38,14 @@ pub fn recover(
     let folders: Vec<PathBuf> = [std::slice::from_ref(&config.node.data_dir), also].concat();
     let remains = Remains::find(&folders, config.checkpoints.kept as usize, registry, &mut progress_of("read"));
     let remains = remains.map_err(failure)?;
+    check_running(&config, &remains)?;
     let (left, missing) = (left_json(&remains), missing(&remains));
     if !yes {
         let asked = output.confirm(&left_text(&remains, &missing), "Found the cluster again with this?");
         let details = json!({"left": left, "missing": missing}).as_object().cloned();
         asked.map_err(|why| Failure { details: details.map(Value::Object), ..why })?;
+        // Nodes may have started while the question was open.
+        check_running(&config, &remains)?;
     }
     let old = remains.cluster().1;
     let name = remains.cluster().0.to_string();
@@ -78,11 +85,35 @@ pub fn recover(
     Ok(exit::OK)
 }
 
+/// Refuses to replace a cluster whose quorum is reachable from this machine.
+fn check_running(config: &Config, remains: &Remains) -> Result<(), Failure> {
+    let files = match (&config.tls.ca_file, &config.tls.certificate_file, &config.tls.key_file) {
+        (Some(ca), Some(certificate), Some(key)) => {
+            Files { ca: ca.clone(), own: Some((certificate.clone(), key.clone())) }
+        }
+        _ => Files::node(&config.node.data_dir.join("tls")),
+    };
+    let identity = match Identity::load(files, Role::Node, &RealNetwork) {
+        Ok(identity) => identity,
+        // A certificate that has expired during the outage must not prevent the recovery.
+        Err(why) => {
+            let _ = writeln!(stderr(), "warning: cannot check whether nodes of the cluster are still running: {why}");
+            return Ok(());
+        }
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|why| Failure::new(exit::FAILED, format!("cannot start: {why}")))?;
+    let running = runtime.block_on(fence::probe(Arc::new(RealNetwork), identity, remains.addresses()));
+    remains.check_running(&running).map_err(failure)
+}
+
 fn failure(error: NotRecovered) -> Failure {
     let code = match error {
         NotRecovered::NoFolder(_)
         | NotRecovered::OtherCluster { .. }
         | NotRecovered::NotStarted { .. }
+        | NotRecovered::QuorumReachable { .. }
+        | NotRecovered::AlreadyRecovered { .. }
         | NotRecovered::HasMajority { .. } => exit::USAGE,
         NotRecovered::Checkpoints(checkpoints::Error::Types { .. }) => exit::REFUSED,
         _ => exit::FAILED,
@@ -121,9 +152,14 @@ fn left_text(remains: &Remains, missing: &[String]) -> String {
         missing => missing.iter().map(|what| format!("Missing: {what}\n")).collect::<String>(),
     };
     let lost = remains.lost_nodes().join(", ");
+    let replaced = remains.successors().next().map_or(String::new(), |successor| {
+        let id = id_text(&successor.cluster);
+        format!("This cluster was already recovered as cluster {id}. Recovering it again discards everything that was written there.\n")
+    })
+;
     format!(
-        "What is left of cluster `{name}` ({id}):\n\n{}\n{missing}\nDo this only if its majority is lost for good. The nodes that are not used here ({lost}) \
-         must never start again with their present data folders: the cluster would then run twice, and clients could reach either.",
+        "What is left of cluster `{name}` ({id}):\n\n{}\n{missing}{replaced}\nDo this only if its majority is lost for good. The nodes that are not used here ({lost}) \
+         stop for good when they reach the recovered cluster. Keep them stopped: until then they could serve outdated data.",
         table.text()
     )
 }

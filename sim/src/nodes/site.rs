@@ -221,7 +221,9 @@ impl Site {
         match why {
             Dismissed::Removed => return self.leaves(world),
             // Its disk keeps what it has synced.
-            Dismissed::Stopped(why) => world.violation(format!("node {} takes no part any more: {why}", self.number)),
+            Dismissed::Stopped(why) | Dismissed::Fenced(why) => {
+                world.violation(format!("node {} takes no part any more: {why}", self.number))
+            }
             Dismissed::GivenUp | Dismissed::Replaced => {}
         }
         world.trace.event(format_args!("node {} was given up, and ends", self.number));

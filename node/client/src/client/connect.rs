@@ -272,6 +272,7 @@ async fn enter(
         }
         Err(e) => return Err(not_open(options, address, &connection, &e)),
     };
+    options.visited.enter(address, &welcome.home).inspect_err(|_| connection.close(Close::Done.code(), b""))?;
     // The node may have stopped since its answer.
     let preamble = Preamble { version: welcome.version, kind: StreamKind::Lane };
     let lane = open(&connection, preamble).await.map_err(|e| not_open(options, address, &connection, &e))?;

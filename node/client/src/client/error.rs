@@ -71,6 +71,12 @@ pub enum Error {
     Timeout { doing: &'static str, waited: Duration },
     #[error("the node at {address} broke the protocol: {detail}. Use a client and a node of the same release")]
     Protocol { address: String, detail: String },
+    /// Only nodes of a cluster that `cluster recover` has replaced answer. The client keeps trying its other addresses.
+    #[error(
+        "cannot use the node at {address}: its cluster {cluster} was replaced by cluster {by} (`ringhold cluster recover`), which this \
+         client has already used, and lacks the writes made there. Stop that node, and check that the recovered cluster is running"
+    )]
+    Replaced { address: String, cluster: String, by: String },
 }
 
 fn refused_text(address: &str, refused: &Refused) -> String {
@@ -136,6 +142,7 @@ impl Error {
             | Error::Unreachable { .. }
             | Error::NoneAnswers { .. }
             | Error::Stuck { .. }
+            | Error::Replaced { .. }
             | Error::ConnectionLost { .. }
             | Error::Timeout { .. } => false,
         }

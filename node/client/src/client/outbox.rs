@@ -32,6 +32,8 @@ pub(super) struct Outbox {
     pub gathered: u64,
     /// Why nothing can be sent any more.
     pub failed: Option<Error>,
+    /// [`Error::Replaced`], while no link is connected and only nodes of a replaced cluster answer.
+    pub replaced: Option<Error>,
 }
 
 /// A link as seen by senders.
@@ -167,6 +169,7 @@ impl Outbox {
             live: 1,
             gathered: u64::MAX,
             failed: None,
+            replaced: None,
         }
     }
 
@@ -181,6 +184,7 @@ impl Outbox {
             }
         }
         self.links[index].learn(welcome);
+        self.replaced = None;
     }
 
     /// Marks that nothing can be sent any more.
@@ -206,7 +210,7 @@ impl Outbox {
     /// Returns why a message may not be pushed, if that is so.
     #[cold]
     pub fn check(&self, to: ActorId, size: usize) -> Result<(), Error> {
-        if let Some(error) = &self.failed {
+        if let Some(error) = self.failed.as_ref().or(self.replaced.as_ref()) {
             return Err(error.clone());
         }
         let out = &self.links[self.routes.of(to.key)];

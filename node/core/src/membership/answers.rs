@@ -67,6 +67,10 @@ impl PeerService for Cluster {
         }
     }
 
+    fn met_other_cluster(&self, cluster: [u8; 16], address: &str) {
+        self.fence_if_replaced_by(cluster, address);
+    }
+
     fn answer(&self, from: PeerName, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, String>> {
         Box::pin(async move {
             let message = protocol::decode(&request)?;

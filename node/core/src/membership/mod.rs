@@ -8,6 +8,7 @@ mod answers;
 mod calls;
 pub mod chain;
 pub(crate) mod clocks;
+pub mod fence;
 pub(crate) mod issue;
 mod join;
 pub(crate) mod protocol;
@@ -102,6 +103,7 @@ pub struct Cluster {
     record: OnceLock<issue::Record>,
     /// Why the node has to stop, once it does.
     dismissed: (OnceLock<Dismissed>, Notify),
+    fence: fence::Fence,
     /// How this machine's clock differs from those of the other nodes, if it does.
     clock: Mutex<Option<ClockDiffers>>,
     /// Set when the node stops: it accepts nothing more for its actors.
@@ -190,6 +192,7 @@ impl Cluster {
             spread: Mutex::default(),
             record: OnceLock::new(),
             dismissed: Default::default(),
+            fence: Default::default(),
             clock: Mutex::default(),
             closed: Default::default(),
             over: AtomicBool::new(false),
@@ -201,7 +204,7 @@ impl Cluster {
     /// admitted it. Other nodes reach it at `address`; it already listens on `port`. `waits_for` is told what this waits for.
     pub async fn start(&self, address: String, port: u16, waits_for: &WaitsFor) -> Result<Vec<DeviceNumber>, Error> {
         self.known.lock().address = address;
-        let devices = join::start(self, port, waits_for).await?;
+        let devices = self.unless_fenced(join::start(self, port, waits_for)).await?;
         self.known.lock().devices = devices.clone();
         Ok(devices)
     }

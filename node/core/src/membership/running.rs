@@ -45,6 +45,7 @@ impl Cluster {
             () = self.forget_copies() => {}
             () = self.forget_addresses() => {}
             () = self.end_removed() => {}
+            () = self.notify_old_nodes() => {}
         }
     }
 
@@ -78,6 +79,7 @@ impl Cluster {
             why = self.control().stopped() => Dismissed::Stopped(why),
             why = self.control().keep_lease(self.this_start()) => why,
             why = self.left_out() => why,
+            successor = self.fenced() => Dismissed::Fenced(successor.explain()),
         }
     }
 

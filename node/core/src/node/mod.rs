@@ -124,7 +124,7 @@ impl Error {
         use membership::Error::{Duplicate, Removed, Unwanted};
         matches!(
             self,
-            Error::Dismissed(Dismissed::Removed | Dismissed::Replaced)
+            Error::Dismissed(Dismissed::Removed | Dismissed::Replaced | Dismissed::Fenced(_))
                 | Error::Cluster(Removed { .. } | Unwanted { .. } | Duplicate { .. })
         )
     }

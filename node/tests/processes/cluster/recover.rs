@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fs;
 
+use ringhold::client::{AskError, Error};
+
 use super::*;
 
 /// Runs `cluster recover` on the data folder of a node that does not run, and returns its exit code and its JSON.
@@ -170,5 +172,124 @@ fn what_no_node_that_is_left_has_is_named_and_the_rest_goes_on() {
         let before = if left[&owner(key)] == "complete" { 1 } else { 0 };
         assert_eq!(runtime.block_on(add(&client, key)), before + 1, "actor {key}");
     }
+    runtime.block_on(client.close()).unwrap();
+}
+
+/// Starts three nodes, each with a replica of every device, and adds 1 to every counter.
+fn replicated_cluster(place: &Place, runtime: &Runtime) -> ([Node; 3], Client) {
+    let a = place.start("a", &[]);
+    let (b, c) = (place.join("b", &a), place.join("c", &a));
+    a.until("three voters", three_voters);
+    a.json(&["cluster", "settings", "replication_factor=3"]);
+    a.until("each node has everything", |status| copies(status, 3));
+    let client = runtime.block_on(client(&[&a, &b, &c]));
+    runtime.block_on(add_to_all(&client, 1));
+    c.until("`c` knows the in-sync sets", |status| copies(status, 3));
+    ([a, b, c], client)
+}
+
+/// Starts the nodes `a` and `b` together, because neither starts without a quorum.
+fn start_old_quorum(place: &Place) -> [Node; 2] {
+    std::thread::scope(|scope| {
+        ["a", "b"].map(|name| scope.spawn(move || place.start(name, &[]))).map(|node| node.join().unwrap())
+    })
+}
+
+/// Makes the next start of a node choose another port.
+fn move_node(place: &Place, name: &str) {
+    fs::remove_file(place.folder(&format!("{name}.address"))).unwrap();
+}
+
+#[track_caller]
+fn assert_not_recovered(place: &Place, node: &str, why: &str) {
+    let (code, refused) = recover(place, node, &["--yes"]);
+    assert!(code == 2 && refused["error"]["message"].as_str().unwrap().contains(why), "{refused:#}");
+}
+
+#[track_caller]
+fn assert_fenced(mut node: Node) {
+    assert_eq!(node.exit().code(), Some(1));
+    assert!(node.log().contains("was replaced by cluster"), "{}", node.log());
+}
+
+fn read(runtime: &Runtime, client: &Client) -> Result<u64, AskError> {
+    let reply = runtime.block_on(client.ask_with(0, counter::Message::Read, Duration::from_secs(1)));
+    reply.map(|counter::Reply::Count { count }| count)
+}
+
+#[test]
+fn a_client_never_returns_to_the_replaced_cluster_whose_nodes_stop_for_good() {
+    let (runtime, place) = (Runtime::new().unwrap(), Place::new());
+    let ([a, b, c], client) = replicated_cluster(&place, &runtime);
+    c.kill();
+    assert_not_recovered(&place, "c", "its quorum is reachable");
+    b.kill();
+    // `a` has no quorum now, but would have one with `c`.
+    assert_not_recovered(&place, "c", "its quorum is reachable");
+    a.kill();
+    let (code, recovered) = recover(&place, "c", &["--yes"]);
+    assert_eq!(code, 0, "{recovered:#}");
+    let c = place.start("c", &[]);
+    assert_eq!(testkit::until("the recovered cluster", || read(&runtime, &client).ok()), 1);
+    runtime.block_on(add_to_all(&client, 2));
+
+    // The old cluster runs while the recovered one is down, so nothing fences it.
+    c.stop();
+    let old = start_old_quorum(&place);
+    let error = testkit::until("the client to find the old cluster", || match read(&runtime, &client) {
+        Ok(count) => panic!("the old cluster answered {count}"),
+        Err(AskError::NotSent(error @ Error::Replaced { .. })) => Some(error.to_string()),
+        Err(_) => None,
+    });
+    for id in ["id", "before"] {
+        assert!(error.contains(recovered["cluster"][id].as_str().unwrap()), "{error}");
+    }
+
+    let c = place.start("c", &[]);
+    old.into_iter().for_each(assert_fenced);
+    assert_eq!(testkit::until("the recovered cluster", || read(&runtime, &client).ok()), 2);
+    runtime.block_on(client.close()).unwrap();
+    assert_not_recovered(&place, "a", "already recovered");
+    c.kill();
+    let refused = place.refused("a", &[]);
+    assert!(refused.contains("was replaced by cluster") && refused.contains("an empty one"), "{refused}");
+}
+
+#[test]
+fn old_nodes_are_fenced_whichever_side_has_moved_and_a_second_recovery_undoes_the_first() {
+    let (runtime, place) = (Runtime::new().unwrap(), Place::new());
+    let (nodes, client) = replicated_cluster(&place, &runtime);
+    runtime.block_on(client.close()).unwrap();
+    nodes.into_iter().for_each(Node::kill);
+    assert_eq!(recover(&place, "c", &["--yes"]).0, 0);
+
+    // Only the recovered node knows the address of the other side.
+    let [a, b] = start_old_quorum(&place);
+    b.kill();
+    let old_address = fs::read_to_string(place.folder("c.address")).unwrap();
+    move_node(&place, "c");
+    let c = place.start("c", &[]);
+    assert_fenced(a);
+
+    // Only the old node does.
+    c.stop();
+    fs::write(place.folder("c.address"), old_address).unwrap();
+    let c = place.start("c", &[]);
+    move_node(&place, "b");
+    let refused = place.refused("b", &[]);
+    assert!(refused.contains("was replaced by cluster"), "{refused}");
+
+    // The fenced directories can be recovered, although they are a majority. That fences the first recovered cluster.
+    c.stop();
+    let also = place.folder("b");
+    let (_, asked) = recover(&place, "a", &["--also", also.to_str().unwrap()]);
+    assert!(asked["error"]["message"].as_str().unwrap().contains("discards everything"), "{asked:#}");
+    let (code, again) = recover(&place, "a", &["--yes", "--also", also.to_str().unwrap()]);
+    assert_eq!(code, 0, "{again:#}");
+    let c = place.start("c", &[]);
+    let a = place.start("a", &[]);
+    assert_fenced(c);
+    let client = runtime.block_on(self::client(&[&a]));
+    runtime.block_on(add_to_all(&client, 2));
     runtime.block_on(client.close()).unwrap();
 }

@@ -109,6 +109,15 @@ impl Link {
         };
     }
 
+    /// Closes the connection if its node belongs to another cluster than `home`, so that the node answers no more requests.
+    fn disconnect_unless_in(&self, home: &str) {
+        let mut state = self.state.lock();
+        let is_elsewhere = state.welcome.as_ref().is_some_and(|welcome| welcome.home != home);
+        if let Some(connection) = state.connection.take_if(|_| is_elsewhere) {
+            connection.close(Close::Done.code(), b"");
+        }
+    }
+
     /// Explains why nothing reaches the node, as far as the client knows.
     pub fn why_not(&self) -> String {
         let state = self.state.lock();
@@ -162,7 +171,7 @@ pub(super) async fn connect_first(options: Options) -> Result<(Arc<Shared>, Sess
         over: AtomicBool::new(false),
         reconnects: Default::default(),
     });
-    learn(&shared, &welcome.owners);
+    learn(&shared, &connected.connection, &welcome.owners);
     Ok((shared, Session { connected, generation: 0 }))
 }
 
@@ -383,6 +392,7 @@ async fn reach(
         }
         tracing::debug!("connecting again after: {error}");
         link.state.lock().failed = Some(error.to_string());
+        report_replaced(shared, error);
         tokio::select! {
             biased;
             stop = &mut leaves => return Err(stop),
@@ -395,6 +405,21 @@ async fn reach(
         (wait, failures) = (backoff.after(failures, chance()), failures + 1);
     }
     unreachable!("it only ends by returning")
+}
+
+/// Makes asks and requests fail at once, with the reason, for as long as only nodes of a replaced cluster answer.
+fn report_replaced(shared: &Shared, error: Error) {
+    let mut outbox = shared.outbox.lock();
+    if !matches!(error, Error::Replaced { .. }) || outbox.connected().next().is_some() {
+        outbox.replaced = None;
+        return;
+    }
+    if outbox.replaced.is_none() {
+        tracing::warn!("{error}");
+    }
+    outbox.replaced = Some(error);
+    drop(outbox);
+    shared.changed.notify_waiters();
 }
 
 /// Resolves when connecting has become pointless. A closing client does not wait for a node that was lost or from which
@@ -469,6 +494,10 @@ fn join(
         if outbox.failed.is_some() || link.retained.lock().generation() != generation {
             return false;
         }
+        // Another link may have reached the recovered cluster since the handshake.
+        if shared.options.visited.enter(&connected.address, &welcome.home).is_err() {
+            return false;
+        }
         let who = who(welcome);
         let at_home = said.before.as_ref().is_some_and(|before| before.home == who.home);
         shared.known.lock().who = Some(who);
@@ -480,6 +509,7 @@ fn join(
             for out in &outbox.links {
                 let (routes, written) = ((&outbox.routes, None), &out.link);
                 wakers.extend(give_up_written(shared, routes, &mut asks, written, &none, &lost_for_good));
+                out.link.disconnect_unless_in(&welcome.home);
             }
             let learnt = outbox.routes.restart_link(link.index, welcome.number);
             driven.extend(outbox.deal(&learnt, &asks));

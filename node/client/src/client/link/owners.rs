@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use quinn::Connection;
+use quinn::{Connection, ConnectionError};
 use ringhold_wire::wire::{Owners, Request, Response};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -30,12 +30,12 @@ pub(super) async fn ask_others(shared: &Arc<Shared>, link: &Link, round: usize, 
     let mut asked = JoinSet::new();
     let (first, count) = (round % live.len().max(1), live.len().min(count));
     for (connection, version) in live.into_iter().cycle().skip(first).take(count) {
-        asked.spawn(async move { ask_owners(&connection, version).await });
+        asked.spawn(async move { (ask_owners(&connection, version).await, connection) });
     }
     let mut limit = OWNERS_LIMIT;
     while let Ok(Some(answer)) = timeout(limit, asked.join_next()).await {
-        if let Ok(Some(owners)) = answer {
-            learn(shared, &owners);
+        if let Ok((Some(owners), connection)) = answer {
+            learn(shared, &connection, &owners);
             if owners.version > before {
                 return;
             }
@@ -111,10 +111,14 @@ pub(super) async fn ask_owners(connection: &Connection, version: u16) -> Option<
     }
 }
 
-/// Applies a table of shard owners if it is newer.
-pub(super) fn learn(shared: &Arc<Shared>, owners: &Owners) {
+/// Applies a table of shard owners, which came over this connection, if it is newer.
+pub(super) fn learn(shared: &Arc<Shared>, connection: &Connection, owners: &Owners) {
     let driven = {
         let mut outbox = shared.outbox.lock();
+        // The client closes its connections to a cluster that it leaves, under this lock. That cluster's table no longer applies.
+        if connection.close_reason() == Some(ConnectionError::LocallyClosed) {
+            return;
+        }
         let asks = shared.asks.lock();
         outbox.learn(owners, &asks)
     };

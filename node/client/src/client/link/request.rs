@@ -85,7 +85,7 @@ async fn connected_link(shared: &Shared) -> Result<Arc<Link>, Error> {
         changed.as_mut().enable();
         {
             let outbox = shared.outbox.lock();
-            if let Some(error) = &outbox.failed {
+            if let Some(error) = outbox.failed.as_ref().or(outbox.replaced.as_ref()) {
                 return Err(error.clone());
             }
             if let Some(link) = outbox.connected().next() {

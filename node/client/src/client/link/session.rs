@@ -79,7 +79,7 @@ pub(super) async fn run(shared: &Arc<Shared>, link: &Arc<Link>, session: &mut Se
         }),
         Ok(Read::Moved) => {
             if let Some(owners) = ask_owners(connection, welcome.version).await {
-                learn(shared, &owners);
+                learn(shared, connection, &owners);
             }
             SessionEnd::Moved
         }
