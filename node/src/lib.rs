@@ -18,6 +18,7 @@ pub mod cli;
 pub mod demo;
 mod export;
 mod progress;
+mod s3;
 pub mod testing;
 
 #[doc(hidden)]

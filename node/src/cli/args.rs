@@ -8,9 +8,9 @@ use clap::{ArgAction, Args, Parser, Subcommand};
 use clap_complete::Shell;
 
 use super::tables::args::{ChangesArgs, CountArgs, DeleteArgs, ExportArgs, ImportArgs, ListArgs, RestoreArgs};
-use super::values::{path, time};
+use super::values::{location, path, time};
 use super::{certificate, cluster, exit, http, top};
-use crate::config::rule;
+use crate::config::{Location, rule};
 
 /// Actors that live on GPUs: runs nodes, and talks to them.
 #[derive(Parser)]
@@ -234,19 +234,19 @@ pub(super) enum ClusterCommand {
         yes: bool,
     },
 
-    /// Back up the whole cluster, as it is at one moment, to a folder on this machine
+    /// Back up the whole cluster, as it is at one moment, to a directory or to S3
     Backup {
-        /// A folder that does not exist yet
-        #[arg(value_parser = path())]
-        folder: PathBuf,
+        /// A directory that does not exist yet, or s3://BUCKET/PREFIX (with the usual AWS_* variables)
+        #[arg(value_parser = location())]
+        folder: Location,
     },
 
     /// Restore a backup into a data folder (--data-dir), as the first node of a new cluster; or, with --type, one
     /// actor type of it into the cluster that runs
     Restore {
-        /// The folder of the backup
-        #[arg(value_parser = path())]
-        folder: PathBuf,
+        /// The directory of the backup, or s3://BUCKET/PREFIX
+        #[arg(value_parser = location())]
+        folder: Location,
 
         #[command(flatten)]
         part: RestoreArgs,
@@ -515,8 +515,9 @@ pub(super) enum StorageCommand {
 
     /// Write each device's newest whole checkpoint to one file
     Export {
-        #[arg(value_parser = path())]
-        file: PathBuf,
+        /// A file that does not exist yet, or s3://BUCKET/KEY
+        #[arg(value_parser = location())]
+        file: Location,
 
         /// Only this device's
         #[arg(long)]
@@ -527,8 +528,9 @@ pub(super) enum StorageCommand {
     ///
     /// The folder must belong to the node that exported them, or be new. It asks before it replaces anything.
     Import {
-        #[arg(value_parser = path())]
-        file: PathBuf,
+        /// The file that `ringhold storage export` made, or s3://BUCKET/KEY
+        #[arg(value_parser = location())]
+        file: Location,
 
         /// Replace what is there without asking
         #[arg(long)]

@@ -11,13 +11,16 @@ use serde_json::json;
 use super::connect::{self, Connection};
 use super::exit::{self, Failure};
 use super::output::{Output, bytes, counted, fine_span};
-use super::{Globals, config};
+use super::{Globals, config, location};
 use crate::admin::audit::{Audit, By, Change};
 use crate::backup::{self, Contents, Error};
-use crate::config::{Config, Format, Log};
+use crate::config::{Config, Format, Location, Log};
 use crate::progress::{Progress, Unit};
 use crate::runtime::logs;
 use crate::runtime::time::utc;
+use crate::s3::Layout;
+
+pub(super) const BACKUP: Layout = Layout::Directory { manifest: backup::CONTENTS };
 
 /// Commands that finish sooner show no progress.
 const QUIET: Duration = Duration::from_secs(1);
@@ -46,40 +49,54 @@ fn bytes_of(contents: &Contents) -> u64 {
 }
 
 /// Backs up the running cluster.
-pub fn backup(globals: &Globals, folder: &Path, output: Output) -> Result<u8, Failure> {
-    connect::run(globals, async |node: &Connection| {
-        let began = Instant::now();
-        let contents = backup::fetch(node.client(), node.limit(), folder, &mut progress("fetched")).await?;
-        let took_ms = began.elapsed().as_millis() as u64;
-        let value = json!({
-            "folder": folder.display().to_string(),
-            "bytes": bytes_of(&contents),
-            "took_ms": took_ms,
-            "backup": contents,
-        });
-        output.result(value, || {
-            format!(
-                "{} of cluster `{}`, as it was at {} UTC, in {}\n{}; devices committed nothing for {} of it\n",
-                counted(contents.devices.len() as u64, "device"),
-                contents.cluster.name,
-                contents.at,
-                folder.display(),
-                bytes(bytes_of(&contents)),
-                fine_span(contents.held_us * 1_000),
-            )
-        });
-        Ok(exit::OK)
-    })
+pub fn backup(globals: &Globals, to: &Location, output: Output) -> Result<u8, Failure> {
+    let began = Instant::now();
+    let contents = location::write(globals, to, BACKUP, |folder| {
+        let mut contents = None;
+        connect::run(globals, async |node: &Connection| {
+            contents = Some(backup::fetch(node.client(), node.limit(), &folder, &mut progress("fetched")).await?);
+            Ok(exit::OK)
+        })?;
+        Ok(contents.expect("the work has succeeded"))
+    })?;
+    let value = json!({
+        "folder": to.to_string(),
+        "bytes": bytes_of(&contents),
+        "took_ms": began.elapsed().as_millis() as u64,
+        "backup": contents,
+    });
+    output.result(value, || {
+        format!(
+            "{} of cluster `{}`, as it was at {} UTC, in {to}\n{}; devices committed nothing for {} of it\n",
+            counted(contents.devices.len() as u64, "device"),
+            contents.cluster.name,
+            contents.at,
+            bytes(bytes_of(&contents)),
+            fine_span(contents.held_us * 1_000),
+        )
+    });
+    Ok(exit::OK)
 }
 
 /// Restores a backup into a data folder.
-pub fn restore(globals: &Globals, folder: &Path, registry: &Registry, output: Output) -> Result<u8, Failure> {
+pub fn restore(globals: &Globals, from: &Location, registry: &Registry, output: Output) -> Result<u8, Failure> {
     logs::start(&Log { level: logs::level_of_client(globals.verbose), format: Format::Text });
     let config = Config::load(globals.config.as_deref(), &config::overrides(globals))?;
+    location::read(globals, from, BACKUP, |folder| restore_copy(&config, from, &folder, registry, output))
+}
+
+/// Restores the backup at `from`, whose files are in `folder`.
+fn restore_copy(
+    config: &Config,
+    from: &Location,
+    folder: &Path,
+    registry: &Registry,
+    output: Output,
+) -> Result<u8, Failure> {
     let verified = backup::verify(folder, registry, &mut progress("read"))?;
-    let restored = verified.restore(&config, &RealNetwork, &mut progress("written"))?;
+    let restored = verified.restore(config, &RealNetwork, &mut progress("written"))?;
     let audit = Arc::new(Audit::open(&restored.data_dir));
-    let what = json!({"Restore": {"backup": folder.display().to_string()}});
+    let what = json!({"Restore": {"backup": from.to_string()}});
     Change::begin(Some(audit), RealNetwork.wall_us(), &By::Here, what).end(Ok(()));
     let (contents, data_dir) = (&verified.contents, restored.data_dir.display().to_string());
     let value = json!({

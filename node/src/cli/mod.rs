@@ -20,6 +20,7 @@ mod exit;
 mod health;
 mod http;
 mod left_out;
+mod location;
 mod node;
 mod output;
 mod recover;

@@ -21,13 +21,14 @@ use serde_json::{Value, json};
 
 use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes, counted, number};
-use super::{ActorArgs, Globals, StorageCommand, config, left_out};
+use super::{ActorArgs, Globals, StorageCommand, config, left_out, location};
 use crate::admin::audit::{Audit, By, Change};
-use crate::config::{Config, Format, Log};
+use crate::config::{Config, Format, Location, Log};
 use crate::membership::{StoppedMember, stopped_member};
 use crate::progress::{Progress, Unit};
 use crate::runtime::logs;
 use crate::runtime::time::utc;
+use crate::s3::Layout;
 
 /// Commands that finish sooner show no progress.
 const QUIET: Duration = Duration::from_secs(1);
@@ -49,8 +50,10 @@ pub fn run(command: &StorageCommand, globals: &Globals, registry: &Registry, out
             }
         }
         StorageCommand::Compact { device } => compact(&Store::open(globals)?, device.as_deref(), output),
-        StorageCommand::Export { file, device } => export(&Store::open(globals)?, file, device.as_deref(), output),
-        StorageCommand::Import { file, yes } => import(globals, file, *yes, output),
+        StorageCommand::Export { file, device } => export(globals, file, device.as_deref(), output),
+        StorageCommand::Import { file, yes } => {
+            location::read(globals, file, Layout::File, |copy| import(globals, file, &copy, *yes, output))
+        }
     }
 }
 
@@ -468,7 +471,29 @@ fn compact(store: &Store, device: Option<&str>, output: Output) -> Result<u8, Fa
     Ok(exit::OK)
 }
 
-fn export(store: &Store, file: &Path, device: Option<&str>, output: Output) -> Result<u8, Failure> {
+fn export(globals: &Globals, to: &Location, device: Option<&str>, output: Output) -> Result<u8, Failure> {
+    let Written { length, chosen, lacks } =
+        location::write(globals, to, Layout::File, |file| export_to(&Store::open(globals)?, &file, device))?;
+    let checkpoints: Vec<Value> =
+        chosen.iter().map(|(device, epoch)| json!({"device": device, "epoch": epoch})).collect();
+    let file = to.to_string();
+    let value = json!({"file": file, "bytes": length, "checkpoints": checkpoints, "lacks": lacks});
+    output.result(value, || {
+        let chosen: String = chosen.iter().map(|(device, epoch)| format!("  {device}, checkpoint {epoch}\n")).collect();
+        format!("{file}, {}:\n{chosen}", bytes(length))
+    });
+    Ok(left_out(&file, &lacks))
+}
+
+/// What an export contains.
+struct Written {
+    length: u64,
+    /// Devices and epochs.
+    chosen: Vec<(String, u64)>,
+    lacks: Vec<String>,
+}
+
+fn export_to(store: &Store, file: &Path, device: Option<&str>) -> Result<Written, Failure> {
     let devices = device.map_or_else(|| store.checkpoints.devices(), |device| vec![device.into()]);
     if devices.is_empty() {
         return Err(failed(match store.checkpoints.replicas().len() as u64 {
@@ -504,18 +529,11 @@ fn export(store: &Store, file: &Path, device: Option<&str>, output: Output) -> R
     let length = written.as_file().metadata().map_err(|e| at(&e))?.len();
     written.persist_noclobber(file).map_err(|error| at(&error.error))?;
     File::open(folder).and_then(|folder| folder.sync_all()).map_err(|e| at(&e))?;
-    let checkpoints: Vec<Value> =
-        chosen.iter().map(|(device, epoch)| json!({"device": device, "epoch": epoch})).collect();
-    let file = file.display().to_string();
-    let value = json!({"file": file, "bytes": length, "checkpoints": checkpoints, "lacks": lacks});
-    output.result(value, || {
-        let chosen: String = chosen.iter().map(|(device, epoch)| format!("  {device}, checkpoint {epoch}\n")).collect();
-        format!("{file}, {}:\n{chosen}", bytes(length))
-    });
-    Ok(left_out(&file, &lacks))
+    Ok(Written { length, chosen, lacks })
 }
 
-fn import(globals: &Globals, file: &Path, yes: bool, output: Output) -> Result<u8, Failure> {
+/// Imports the export at `from`, whose contents are in `file`.
+fn import(globals: &Globals, from: &Location, file: &Path, yes: bool, output: Output) -> Result<u8, Failure> {
     let read = |error: &dyn ToString| failed(format!("{} cannot be imported: {}", file.display(), error.to_string()));
     let open = || File::open(file).map(BufReader::new).map_err(|error| read(&error));
     let length = std::fs::metadata(file).map_err(|error| read(&error))?.len();
@@ -537,7 +555,7 @@ fn import(globals: &Globals, file: &Path, yes: bool, output: Output) -> Result<u
         output.confirm(&replaced.join("\n"), "Replace them?")?;
     }
     let total = contents.checkpoints.iter().map(|found| found.bytes).sum();
-    let what = json!({"Import": {"file": file.display().to_string(), "replaced": replaced}});
+    let what = json!({"Import": {"file": from.to_string(), "replaced": replaced}});
     let audit = Arc::new(Audit::open(store.folder.path()));
     let change = Change::begin(Some(audit), RealNetwork.wall_us(), &By::Here, what);
     let imported = export::import(&store.checkpoints, &mut open()?, &mut progress(total, "written"));

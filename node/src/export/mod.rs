@@ -25,7 +25,7 @@ use crate::client::{EditError, TableError};
 /// The folder format that this build reads and writes.
 pub const FORMAT: u32 = 1;
 
-const MANIFEST: &str = "export.json";
+pub const MANIFEST: &str = "export.json";
 
 /// Why an export was not written, read or imported.
 #[derive(Debug, thiserror::Error)]

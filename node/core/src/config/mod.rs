@@ -8,6 +8,7 @@ mod check;
 mod cores;
 mod defaults;
 mod fields;
+mod location;
 mod print;
 mod read;
 #[doc(hidden)]
@@ -25,6 +26,7 @@ use std::time::Duration;
 
 pub use crate::runtime::logs::{Format, Level, Log};
 pub use cores::{CoreList, Cores};
+pub use location::{Location, S3Url};
 #[doc(hidden)]
 pub use source::Source;
 

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args, ValueEnum};
 
 use crate::cli::TenantArgs;
-use crate::cli::values::path;
+use crate::cli::values::{location, path};
+use crate::config::Location;
 
 #[derive(Args)]
 pub struct FilterArgs {
@@ -118,16 +119,16 @@ pub struct ExportArgs {
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<String>,
 
-    /// A folder that does not exist yet
-    #[arg(long, value_name = "FOLDER", value_parser = path())]
-    pub out: PathBuf,
+    /// A directory that does not exist yet, or s3://BUCKET/PREFIX
+    #[arg(long, value_name = "FOLDER", value_parser = location())]
+    pub out: Location,
 }
 
 #[derive(Args)]
 pub struct ImportArgs {
-    /// The folder that `ringhold actor export` made
-    #[arg(value_parser = path())]
-    pub folder: PathBuf,
+    /// The directory that `ringhold actor export` made, or s3://BUCKET/PREFIX
+    #[arg(value_parser = location())]
+    pub folder: Location,
 
     /// Only the actors of this type
     #[arg(long = "type", value_name = "TYPE")]

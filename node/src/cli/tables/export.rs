@@ -1,5 +1,7 @@
 //! `actor export`.
 
+use std::path::Path;
+
 use ringhold_kernels::schema::Schema;
 use serde_json::{Value, json};
 
@@ -7,23 +9,33 @@ use super::args::ExportArgs;
 use super::scope::{IfLacking, Scope};
 use super::{parse_filter, progress};
 use crate::backup::OfCluster;
-use crate::cli::Globals;
 use crate::cli::connect::{self, Connection};
 use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, counted};
+use crate::cli::{Globals, location};
 use crate::client::Snapshot;
-use crate::export::{Draft, Manifest, Origin};
+use crate::export::{Draft, MANIFEST, Manifest, Origin};
+use crate::s3::Layout;
+
+pub(super) const EXPORT: Layout = Layout::Directory { manifest: MANIFEST };
 
 pub fn export(globals: &Globals, args: &ExportArgs, output: Output) -> Result<u8, Failure> {
-    let filter = args.only.filter.as_deref();
-    if filter.is_some() && args.type_name.is_none() {
+    if args.only.filter.is_some() && args.type_name.is_none() {
         return Err(Failure::usage(
             "--where is about the fields of one type: name it, as in `actor export TYPE --where …`",
         ));
     }
-    if args.out.is_file() {
-        return Err(Failure::usage(format!("{} is a file: name a folder that does not exist yet", args.out.display())));
+    let (value, text) = location::write(globals, &args.out, EXPORT, |folder| export_to(globals, args, &folder))?;
+    output.result(value, || text);
+    Ok(exit::OK)
+}
+
+/// Writes the export to a local directory. Returns the result for programs and for people.
+fn export_to(globals: &Globals, args: &ExportArgs, folder: &Path) -> Result<(Value, String), Failure> {
+    if folder.is_file() {
+        return Err(Failure::usage(format!("{} is a file: name a folder that does not exist yet", args.out)));
     }
+    let (filter, mut result) = (args.only.filter.as_deref(), None);
     connect::run(globals, async |node: &Connection| {
         let scope = Scope::of(node, args.tenant.as_deref()).await?;
         let (schemas, left_out): (Vec<&Schema>, Vec<&Schema>) = match &args.type_name {
@@ -31,32 +43,29 @@ pub fn export(globals: &Globals, args: &ExportArgs, output: Output) -> Result<u8
             None => scope.types.iter().map(|of| &of.schema).partition(|schema| !scope.is_foreign(schema)),
         };
         schemas.iter().try_for_each(|schema| parse_filter(filter, schema).map(drop))?;
-        let draft = Draft::begin(&args.out)?;
+        let draft = Draft::begin(folder)?;
         let read = async |snapshot: &Snapshot| write(draft, &scope, snapshot, &schemas, filter).await;
         let manifest =
             scope.read(IfLacking::Fail(""), read).await.map_err(|failure| failure.and("nothing was exported"))?;
         let types: Vec<Value> = manifest.types.iter().map(|of| json!({"type": of.name, "actors": of.actors})).collect();
         let actors: u64 = manifest.types.iter().map(|of| of.actors).sum();
         let value = json!({
-            "folder": args.out.display().to_string(),
+            "folder": args.out.to_string(),
             "tenant": scope.tenant,
             "at_us": manifest.at_us,
             "actors": actors,
             "types": types,
             "left_out": left_out.iter().map(|schema| &schema.name).collect::<Vec<_>>(),
         });
-        output.result(value, || {
-            let (actors, place, folder) = (counted(actors, "actor"), scope.place(), args.out.display());
-            let mut text = format!("{actors} of {place}, as of {} UTC, in {folder}\n", manifest.at);
-            let held = manifest.types.iter().filter(|of| of.actors > 0 && args.type_name.is_none());
-            text.extend(held.map(|of| format!("  {}\n", scope.counted(of.actors, &of.schema))));
-            text.extend(
-                left_out.iter().map(|schema| format!("left out: `{}`, which all tenants share\n", schema.name)),
-            );
-            text
-        });
+        let (actors, place, out) = (counted(actors, "actor"), scope.place(), &args.out);
+        let mut text = format!("{actors} of {place}, as of {} UTC, in {out}\n", manifest.at);
+        let held = manifest.types.iter().filter(|of| of.actors > 0 && args.type_name.is_none());
+        text.extend(held.map(|of| format!("  {}\n", scope.counted(of.actors, &of.schema))));
+        text.extend(left_out.iter().map(|schema| format!("left out: `{}`, which all tenants share\n", schema.name)));
+        result = Some((value, text));
         Ok(exit::OK)
-    })
+    })?;
+    Ok(result.expect("the work has succeeded"))
 }
 
 async fn write(

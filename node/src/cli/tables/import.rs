@@ -7,20 +7,26 @@ use ringhold_kernels::suggest;
 use serde_json::{Value, json};
 
 use super::args::ImportArgs;
+use super::export::EXPORT;
 use super::scope::Scope;
 use super::waiting::{confirm, edit, interruptible};
 use super::{finished, progress};
-use crate::cli::Globals;
 use crate::cli::connect::{self, Connection};
 use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, counted, number, printable};
+use crate::cli::{Globals, location};
 use crate::client::{Edited, Existing, ImportOptions};
+use crate::config::Location;
 use crate::export::rows::RowFile;
 use crate::export::{Export, Manifest};
 use crate::runtime::time::utc;
 
 pub fn import(globals: &Globals, args: &ImportArgs, output: Output) -> Result<u8, Failure> {
-    let export = Export::open(&args.folder)?;
+    location::read(globals, &args.folder, EXPORT, |folder| import_from(globals, args, &folder, output))
+}
+
+fn import_from(globals: &Globals, args: &ImportArgs, folder: &Path, output: Output) -> Result<u8, Failure> {
+    let export = Export::open(folder)?;
     let manifest = &export.manifest;
     let names = || manifest.types.iter().map(|of| of.name.as_str());
     if let Some(name) = args.type_name.as_deref().filter(|name| !names().any(|has| has == *name)) {
@@ -109,9 +115,12 @@ fn options(scope: &Scope<'_>) -> ImportOptions {
     ImportOptions { tenant: scope.other_tenant().map(String::from), limit: scope.limit, ..ImportOptions::default() }
 }
 
-/// Names a folder for the audit log.
-pub(super) fn source(kind: &str, folder: &Path) -> String {
-    format!("{kind} {}", folder.canonicalize().as_deref().unwrap_or(folder).display())
+/// Names a location for the audit log.
+pub(super) fn source(kind: &str, location: &Location) -> String {
+    match location {
+        Location::Local(folder) => format!("{kind} {}", folder.canonicalize().as_deref().unwrap_or(folder).display()),
+        Location::S3(url) => format!("{kind} {url}"),
+    }
 }
 
 /// Imports the files one after the other, and returns what became of each.

@@ -19,17 +19,31 @@ use super::parse_filter;
 use super::scope::Scope;
 use super::waiting::{confirm, interruptible, on_thread};
 use crate::backup::{self, BackedUp, Verified};
-use crate::cli::Globals;
-use crate::cli::backup::progress;
+use crate::cli::backup::{BACKUP, progress};
 use crate::cli::connect::{self, Connection};
 use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, counted, number, printable};
+use crate::cli::{Globals, location};
 use crate::client::{Edited, Existing};
+use crate::config::Location;
 use crate::export::rows::{RowFile, RowWriter};
 use crate::runtime::time::utc;
 
 pub fn restore(
     globals: &Globals,
+    from: &Location,
+    name: &str,
+    args: &RestoreArgs,
+    registry: &Registry,
+    output: Output,
+) -> Result<u8, Failure> {
+    location::read(globals, from, BACKUP, |folder| restore_copy(globals, from, &folder, name, args, registry, output))
+}
+
+/// Restores a type from the backup at `location`, whose files are in `folder`.
+fn restore_copy(
+    globals: &Globals,
+    location: &Location,
     folder: &Path,
     name: &str,
     args: &RestoreArgs,
@@ -60,7 +74,7 @@ pub fn restore(
             confirm(output, what.trim_end().into(), "Restore them?").await?;
         }
         let Edited { created, replaced, .. } =
-            sum(&send(&scope, &files, Existing::Replace, source("backup", folder)).await?);
+            sum(&send(&scope, &files, Existing::Replace, source("backup", location)).await?);
         let value = json!({
             "type": name,
             "tenant": scope.tenant,

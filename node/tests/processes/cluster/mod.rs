@@ -7,6 +7,7 @@ mod failures;
 mod leaving;
 mod members;
 mod recover;
+mod s3;
 mod shards;
 mod unfit;
 mod upgrade;
