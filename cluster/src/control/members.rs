@@ -271,7 +271,8 @@ impl Control {
     /// Proposes new replicas for devices where they have to change. `led`: how long this node has led.
     async fn maintain_replicas(&self, led: Duration) -> Result<(), Error> {
         let (state, heard) = (self.state(), self.heard());
-        let silent = |node: &NodeNumber| heard.get(&u64::from(*node)).copied().unwrap_or(led) > voters::LOST_AFTER;
+        let limit = replicas::lost_after(self.0.timing.lease);
+        let silent = |node: &NodeNumber| heard.get(&u64::from(*node)).copied().unwrap_or(led) > limit;
         let lost = state.nodes.keys().copied().filter(silent).collect();
         for (device, replicas) in replicas::choose(&state, &lost) {
             let command = Command::Replicate { device, replicas };

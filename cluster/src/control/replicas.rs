@@ -1,57 +1,128 @@
 //! Which nodes replicate a device's checkpoints: a pure decision.
 //!
 //! There are as many copies as `replication_factor` demands, including the device's own, if the cluster has enough nodes. A
-//! replica stays where it is, because another would have to be copied. It is replaced if its node is draining or has been silent
-//! for long, or if it is in the device's own failure domain, provided that there is a better node. It is kept until its
-//! replacement has everything.
+//! replica normally stays where it is, because a new one has to be copied. It is replaced if its node is draining or silent, if
+//! another node is in a better zone, or if its node holds at least two replicas more than another that is just as suitable. A
+//! replaced replica is kept until its replacement is in sync.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::placement;
 use crate::state::{Device, DeviceNumber, NodeNumber, State};
 
+/// Returns for how long a node must be silent before its replicas are replaced. A quick restart copies nothing.
+pub(super) fn lost_after(lease: Duration) -> Duration {
+    2 * lease + Duration::from_secs(2)
+}
+
 /// Returns the devices whose replicas have to change, and their new replicas. `lost`: nodes that have been silent for long.
 pub fn choose(state: &State, lost: &BTreeSet<NodeNumber>) -> Vec<(DeviceNumber, Vec<NodeNumber>)> {
-    let devices = state.devices.iter().map(|(number, device)| (*number, device, wanted(state, device, lost)));
-    devices
+    let mut load = Load::new();
+    let mut choices: Vec<Choice> = state.devices.values().map(|device| Choice::new(state, device, lost)).collect();
+    for choice in &mut choices {
+        choice.fill(&mut load);
+    }
+    // Moves that are under way are found again first, so that none is abandoned for one that is no better.
+    for only_listed in [true, false] {
+        while choices.iter_mut().map(|choice| choice.even_out(&mut load, only_listed)).filter(|moved| *moved).count()
+            > 0
+        {}
+    }
+    let wanted = state.devices.iter().zip(choices).map(|((number, device), choice)| (number, device, choice.finish()));
+    wanted
         .filter(|(_, device, wanted)| device.replicas != *wanted)
-        .map(|(number, _, wanted)| (number, wanted))
+        .map(|(number, _, wanted)| (*number, wanted))
         .collect()
 }
 
-fn wanted(state: &State, device: &Device, lost: &BTreeSet<NodeNumber>) -> Vec<NodeNumber> {
-    let copies = (state.settings.replication_factor as usize).saturating_sub(1);
-    let drains = |node: &NodeNumber| state.nodes.get(node).is_none_or(|member| member.draining);
-    let serves = |node: &NodeNumber| !drains(node) && !lost.contains(node);
-    let has_all = |node: &NodeNumber| device.in_sync.contains(node);
-    // If there are to be fewer replicas, the complete ones stay.
-    let (whole, behind): (Vec<_>, Vec<_>) = device.replicas.iter().copied().partition(has_all);
-    let before: Vec<NodeNumber> = whole.into_iter().chain(behind).collect();
-    let others = placement::replicas(state, device.node, state.nodes.len());
-    // Replicas that would be lost together with the device come last. Nothing else in this choice depends on where the replicas
-    // are now, so they move once, and then stay.
-    let zone = |node: &NodeNumber| state.nodes.get(node).map(|member| member.zone.as_str()).unwrap_or_default();
-    let fails_with_it = |node: &NodeNumber| !zone(node).is_empty() && zone(node) == zone(&device.node);
-    let serving = before.iter().copied().filter(serves).chain(others.into_iter().filter(serves));
-    let (near, apart): (Vec<_>, Vec<_>) = serving.partition(fails_with_it);
-    // A lost node may come back, and keeps its place if there is no other node for it.
-    let lost = before.iter().copied().filter(|node| !drains(node) && lost.contains(node));
-    let mut stay: Vec<NodeNumber> = Vec::new();
-    for node in apart.into_iter().chain(near).chain(lost) {
-        if stay.len() < copies && !stay.contains(&node) {
-            stay.push(node);
+/// How many replicas each node is to hold.
+type Load = BTreeMap<NodeNumber, usize>;
+
+fn load_of(load: &Load, node: NodeNumber) -> usize {
+    load.get(&node).copied().unwrap_or(0)
+}
+
+/// The choice of replicas for one device.
+struct Choice<'a> {
+    state: &'a State,
+    device: &'a Device,
+    lost: &'a BTreeSet<NodeNumber>,
+    /// The nodes that can hold a replica: the present replicas, then the others.
+    candidates: Vec<NodeNumber>,
+    chosen: Vec<NodeNumber>,
+}
+
+impl<'a> Choice<'a> {
+    fn new(state: &'a State, device: &'a Device, lost: &'a BTreeSet<NodeNumber>) -> Choice<'a> {
+        // A lost node may come back, and keeps its place if there is no other node for it.
+        let stays = |node: &NodeNumber| state.nodes.get(node).is_some_and(|member| !member.draining);
+        let others = placement::replicas(state, device.node, state.nodes.len()).into_iter();
+        let others = others.filter(|node| !lost.contains(node) && !device.replicas.contains(node));
+        let candidates = device.replicas.iter().copied().filter(stays).chain(others).collect();
+        Choice { state, device, lost, candidates, chosen: Vec::new() }
+    }
+
+    /// Returns the drawbacks of a node as a replica, in place of the chosen replica `replaced`. Less is better.
+    fn drawbacks(&self, node: NodeNumber, replaced: Option<NodeNumber>) -> (bool, bool, bool) {
+        let zone = |node: NodeNumber| self.state.nodes.get(&node).map_or("", |member| member.zone.as_str());
+        let fails_with = |other: NodeNumber| !zone(node).is_empty() && zone(node) == zone(other);
+        let mut others = self.chosen.iter().copied().filter(|other| Some(*other) != replaced);
+        (self.lost.contains(&node), fails_with(self.device.node), others.any(fails_with))
+    }
+
+    /// Returns how much a node would have to copy. Less is better.
+    fn copying(&self, node: NodeNumber) -> (bool, bool) {
+        (!self.device.in_sync.contains(&node), !self.device.replicas.contains(&node))
+    }
+
+    fn unchosen(&self) -> impl Iterator<Item = NodeNumber> {
+        self.candidates.iter().copied().filter(|node| !self.chosen.contains(node))
+    }
+
+    /// Chooses as many replicas as the replication factor demands.
+    fn fill(&mut self, load: &mut Load) {
+        for _ in 1..self.state.settings.replication_factor {
+            let cost = |node: &NodeNumber| {
+                let is_new = !self.device.replicas.contains(node);
+                (self.drawbacks(*node, None), self.copying(*node), is_new.then(|| load_of(load, *node)))
+            };
+            let Some(best) = self.unchosen().min_by_key(cost) else { return };
+            self.chosen.push(best);
+            *load.entry(best).or_default() += 1;
         }
     }
-    let in_their_order = |node: &NodeNumber| device.replicas.iter().position(|r| r == node).unwrap_or(usize::MAX);
-    stay.sort_by_key(in_their_order);
-    let mut missing = stay.iter().filter(|node| !has_all(node)).count();
-    for node in device.replicas.iter().filter(|node| has_all(node) && state.nodes.contains_key(node)) {
-        if missing > 0 && !stay.contains(node) {
-            stay.push(*node);
-            missing -= 1;
-        }
+
+    /// Moves one replica to a node that holds at least two fewer, and returns whether there was such a move. `only_listed`: to a
+    /// node that is a replica already. Each move lowers the sum of the squared loads, so repeating this comes to an end.
+    fn even_out(&mut self, load: &mut Load, only_listed: bool) -> bool {
+        let targets = || self.unchosen().filter(|to| !only_listed || self.device.replicas.contains(to));
+        let moves =
+            self.chosen.iter().enumerate().flat_map(|(place, from)| targets().map(move |to| (place, *from, to)));
+        let useful = moves.filter(|(_, from, to)| {
+            load_of(load, *to) + 2 <= load_of(load, *from)
+                && !self.lost.contains(to)
+                && self.drawbacks(*to, Some(*from)) <= self.drawbacks(*from, Some(*from))
+        });
+        let best = useful.min_by_key(|(_, from, to)| (self.device.in_sync.contains(from), load_of(load, *to)));
+        let Some((place, from, to)) = best else { return false };
+        self.chosen[place] = to;
+        *load.entry(from).or_default() -= 1;
+        *load.entry(to).or_default() += 1;
+        true
     }
-    stay
+
+    /// Returns the chosen replicas, followed by the in-sync replicas that are kept until those have everything.
+    fn finish(self) -> Vec<NodeNumber> {
+        let Choice { state, device, mut chosen, .. } = self;
+        chosen.sort_by_key(|node| device.replicas.iter().position(|replica| replica == node).unwrap_or(usize::MAX));
+        let missing = chosen.iter().filter(|node| !device.in_sync.contains(node)).count();
+        let is_outgoing = |node: &NodeNumber| {
+            device.in_sync.contains(node) && state.nodes.contains_key(node) && !chosen.contains(node)
+        };
+        let outgoing: Vec<NodeNumber> = device.replicas.iter().copied().filter(is_outgoing).take(missing).collect();
+        [chosen, outgoing].concat()
+    }
 }
 
 #[cfg(test)]
@@ -105,6 +176,67 @@ mod tests {
             state.apply(Command::Replicate { device, replicas }).unwrap();
         }
         assert_eq!(choose(state, &lost), [], "once it is so, it stays");
+    }
+
+    /// Lets replicas catch up, one at a time, until nothing changes. Returns how many were copied.
+    fn settle(state: &mut State) -> usize {
+        for copied in 0..1_000 {
+            for (device, replicas) in choose(state, &BTreeSet::new()) {
+                state.apply(Command::Replicate { device, replicas }).unwrap();
+            }
+            let behind = state.devices.iter().find_map(|(number, device)| {
+                let node = *device.replicas.iter().find(|node| !device.in_sync.contains(node))?;
+                Some(Command::InSync {
+                    device: *number,
+                    term: device.term,
+                    changes: device.changes,
+                    node,
+                    in_sync: true,
+                })
+            });
+            let Some(enters) = behind else {
+                assert_eq!(choose(state, &BTreeSet::new()), []);
+                return copied;
+            };
+            state.apply(enters).unwrap();
+        }
+        panic!("the replicas keep moving");
+    }
+
+    fn held(state: &State) -> Vec<usize> {
+        let holds = |node| state.devices.values().filter(|device| device.replicas.contains(node)).count();
+        state.nodes.keys().map(holds).collect()
+    }
+
+    #[test]
+    fn replicas_spread_evenly_over_nodes_that_join_one_after_the_other() {
+        for factor in [2, 3] {
+            let mut state = cluster(&[""]);
+            set(&mut state, factor);
+            for number in 2..=16 {
+                join(&mut state, number, "");
+                let copied = settle(&mut state);
+                assert!(copied <= 2 * factor as usize, "{copied} replicas were copied for node {number}");
+                let each = (factor as usize).min(number.into()) - 1;
+                assert_eq!(held(&state), vec![each; number.into()], "factor {factor}");
+            }
+        }
+    }
+
+    #[test]
+    fn zones_come_before_an_even_spread() {
+        let mut state = cluster(&["a"]);
+        set(&mut state, 3);
+        for (number, zone) in (2..).zip(["a", "a", "a", "b", "b", "c"]) {
+            join(&mut state, number, zone);
+            settle(&mut state);
+        }
+        for device in state.devices.values() {
+            let zones: BTreeSet<_> = device.in_sync.iter().map(|node| &state.nodes[node].zone).collect();
+            assert_eq!((zones.len(), device.replicas.len()), (3, 2));
+        }
+        let held = held(&state);
+        assert!(held[..4].iter().all(|count| *count <= 1) && held[4].abs_diff(held[5]) <= 1, "{held:?}");
     }
 
     fn enter(state: &mut State, node: NodeNumber) {

@@ -75,6 +75,7 @@ impl State {
         self.nodes.insert(number, Member { draining, ..member });
         if is_new_cluster {
             self.begin_rebalance();
+            self.begin_copies();
         }
         if self.shards.iter().all(|shard| shard.owner.is_none()) {
             self.deal(&numbers, |_| true);

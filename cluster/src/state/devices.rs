@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringhold_wire::wire::admin::Place;
 use serde::{Deserialize, Serialize};
 
-use super::{DeviceNumber, NodeNumber, Outcome, Refused, State};
+use super::{COPIES_SINCE, DeviceNumber, NodeNumber, Outcome, Refused, State};
 
 /// The most replicas a device may have, beside its own node. Replicas that are being replaced count too, until their successors
 /// are in sync.
@@ -23,7 +23,7 @@ pub struct Device {
     /// The nodes that replicate its checkpoints, beside the one that runs it.
     pub replicas: Vec<NodeNumber>,
     /// The nodes that have everything that is committed: the one that runs the device, and the replicas that must confirm each
-    /// commit.
+    /// commit. After a failover the former node is one of them, until the new node has checked its own copy and removes it.
     pub in_sync: BTreeSet<NodeNumber>,
     /// Grows with each change of `replicas` and each decision on which replica is in sync. A proposal names the count that it is
     /// based on, so one that was abandoned and arrives late has no effect.
@@ -142,6 +142,7 @@ impl State {
             };
             return Err(Refused::CannotBegin { device: *number, node: *to, why });
         }
+        let keeps_copy = !loses && self.version() >= Some(COPIES_SINCE);
         for (number, to) in devices {
             if let Some(device) = self.devices.get_mut(number) {
                 if !device.adopted {
@@ -149,6 +150,11 @@ impl State {
                     device.about.name = format!("{}@{number}", device.about.name);
                 }
                 device.begin_on(*to);
+                // The copy on the new node may turn out to be damaged or behind. Then the former node may have the only good one.
+                if keeps_copy {
+                    device.replicas.push(node);
+                    device.in_sync.insert(node);
+                }
             }
             for shard in self.shards.iter_mut().filter(|shard| shard.owner == Some(*number)) {
                 shard.term += 1;

@@ -10,7 +10,7 @@
 //! | the commands, and why one is refused | `command.rs`, `refused.rs` |
 //! | nodes and their actor types; how a node is admitted | `members.rs`, `admission.rs` |
 //! | devices, replicas and failover; the owners of shards | `devices.rs`, `shards.rs` |
-//! | settings | `settings.rs`, `placement.rs`, `rebalance.rs` |
+//! | settings | `settings.rs`, `placement.rs`, `rebalance.rs`, `copies.rs` |
 //! | join tokens and revoked certificates; tenants | `tokens.rs`, `tenants.rs` |
 //! | founding a cluster from the state of another | `restored.rs` |
 
@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 mod admission;
 mod command;
+mod copies;
 mod devices;
 mod members;
 pub mod placement;
@@ -33,6 +34,7 @@ mod tokens;
 
 pub use admission::{DEVICES_MAX, NAME_BYTES_MAX, NODES_MAX, TYPES_MAX};
 pub use command::{Admission, Command, Outcome};
+pub use copies::COPIES_SINCE;
 pub use devices::{AboutDevice, Device, REPLICAS_MAX};
 pub use members::{Member, former_type};
 pub use rebalance::{REBALANCES_SINCE, Rebalance};
@@ -55,7 +57,9 @@ pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
 ///
 /// Version 3 adds the setting `rebalance`, [`Command::RemoveTenant`], [`Command::LimitTenant`], and a place for
 /// [facts](State::tokens) of later versions. Everything else is encoded as in version 2.
-pub const VERSION: u16 = 3;
+///
+/// Version 4 adds the setting `min_copies`, and keeps the former node of a device [in sync](Device::in_sync) after a failover.
+pub const VERSION: u16 = 4;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all nodes read a
 /// newer one, so a build reads every version before its own.
 pub const VERSION_MIN: u16 = 1;
@@ -101,6 +105,12 @@ pub fn id_text(id: &[u8; 16]) -> String {
 impl State {
     /// Applies a command, or returns why it is refused and changes nothing.
     pub fn apply(&mut self, command: Command) -> Result<Outcome, Refused> {
+        let outcome = self.execute(command)?;
+        self.update_copies_reached();
+        Ok(outcome)
+    }
+
+    fn execute(&mut self, command: Command) -> Result<Outcome, Refused> {
         match command {
             Command::Found { cluster, shards } => self.found(cluster, shards),
             Command::Admit(admission) => self.admit(admission),
@@ -119,6 +129,7 @@ impl State {
                 self.move_shards(&shards, from, to, at_s)
             }
             Command::Set { name, value } if name == rebalance::REBALANCE.name => self.set_rebalance(&value),
+            Command::Set { name, value } if name == copies::MIN_COPIES.name => self.set_min_copies(&value),
             Command::Set { name, value } => self.settings.set(&name, &value).map(|()| Outcome::Done),
             Command::Replicate { device, replicas } => self.replicate(device, replicas),
             Command::InSync { device, term, changes, node, in_sync } => {
@@ -145,9 +156,10 @@ impl State {
 
     /// Returns the value of a setting as text; `None` if there is no such setting.
     pub fn setting(&self, name: &str) -> Option<String> {
-        match name == rebalance::REBALANCE.name {
-            true => Some(self.rebalance().to_string()),
-            false => self.settings.get(name),
+        match name {
+            _ if name == rebalance::REBALANCE.name => Some(self.rebalance().to_string()),
+            _ if name == copies::MIN_COPIES.name => Some(self.min_copies_setting().to_string()),
+            _ => self.settings.get(name),
         }
     }
 

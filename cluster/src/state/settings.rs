@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::copies::{self, MIN_COPIES};
 use super::rebalance::REBALANCE;
 use super::{REPLICATION_FACTOR_MAX, Rebalance, Refused, placement};
 
@@ -15,6 +16,8 @@ pub struct Settings {
     pub placement: placement::Settings,
 }
 
+/// The settings before the first command. They are part of the format, because old logs are replayed on them. The defaults of a new
+/// cluster are applied when its first node is admitted.
 impl Default for Settings {
     fn default() -> Settings {
         Settings { voters_max: 5, replication_factor: 2, placement: placement::Settings::default() }
@@ -42,6 +45,7 @@ pub const SETTINGS: &[Setting] = &[
                 survives the loss of all but one of them; each additional one is one more to wait for.",
         rule: "1, 2 or 3",
     },
+    MIN_COPIES,
     REBALANCE,
     placement::PLACEMENT,
     placement::AFFINITY,
@@ -63,9 +67,10 @@ impl Settings {
 
     /// Checks that a setting accepts this value.
     pub fn check(name: &str, value: &str) -> Result<(), Refused> {
-        match name == REBALANCE.name {
-            true => Rebalance::parse(value).map(|_| ()),
-            false => Settings::default().set(name, value),
+        match name {
+            _ if name == REBALANCE.name => Rebalance::parse(value).map(|_| ()),
+            _ if name == MIN_COPIES.name => copies::parse(value).map(|_| ()),
+            _ => Settings::default().set(name, value),
         }
     }
 

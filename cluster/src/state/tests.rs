@@ -542,3 +542,79 @@ fn nodes_with_two_versions_of_a_type_are_members_and_only_the_newer_one_takes_ov
     assert_eq!(failover::choose(&state, 3, &others, false), BTreeMap::from([(2, 2)]));
     state.apply(given_up(2)).unwrap();
 }
+
+/// Admits a node that reads the present version.
+fn admit_current(state: &mut State, number: u8) {
+    let member = Member { versions: (VERSION_MIN, VERSION), ..member(number) };
+    state.apply(Command::Admit(Admission { member, ..admission(number, &["a"]) })).unwrap();
+}
+
+/// Returns a new cluster of three nodes, in which device 0 has all shards and two in-sync replicas.
+fn three_in_sync() -> State {
+    let mut state = founded();
+    (1..=3).for_each(|number| admit_current(&mut state, number));
+    state.apply(Command::Replicate { device: 0, replicas: vec![2, 3] }).unwrap();
+    for node in [2, 3] {
+        state.apply(in_sync(&state, 0, node, true)).unwrap();
+    }
+    state
+}
+
+#[test]
+fn min_copies_is_in_force_once_it_was_reached_and_no_failure_lowers_it() {
+    let mut state = founded();
+    admit_current(&mut state, 1);
+    assert_eq!((state.settings.replication_factor, state.min_copies_setting(), state.min_copies()), (3, 2, 1));
+    admit_current(&mut state, 2);
+    assert_eq!(state.min_copies(), 1, "the new node has nothing yet, and may never come up");
+
+    let mut state = three_in_sync();
+    assert_eq!(state.min_copies(), 2);
+    for node in [2, 3] {
+        state.apply(in_sync(&state, 0, node, false)).unwrap();
+    }
+    assert_eq!(state.min_copies(), 2);
+    state.apply(Command::Remove { node: 3 }).unwrap();
+    assert_eq!(state.min_copies(), 2);
+    state.apply(Command::Drain { node: 2, draining: true }).unwrap();
+    assert_eq!(state.min_copies(), 1, "a draining node holds no replicas");
+}
+
+#[test]
+fn min_copies_is_limited_by_the_replication_factor() {
+    let set = |name: &str, value: &str| Command::Set { name: name.into(), value: value.into() };
+    let mut state = three_in_sync();
+    state.apply(in_sync(&state, 0, 3, false)).unwrap();
+    state.apply(set("min_copies", "3")).unwrap();
+    assert_eq!(state.min_copies(), 3, "an operator's value is in force at once");
+    state.apply(set("replication_factor", "1")).unwrap();
+    assert_eq!((state.min_copies_setting(), state.min_copies()), (3, 1));
+    for wrong in ["0", "4", "two", ""] {
+        assert!(matches!(state.apply(set("min_copies", wrong)), Err(Refused::BadSetting { .. })));
+        assert!(Settings::check("min_copies", wrong).is_err());
+    }
+}
+
+#[test]
+fn an_upgraded_cluster_keeps_its_replication_settings() {
+    let set = || Command::Set { name: "min_copies".into(), value: "2".into() };
+    let mut state = three();
+    assert_eq!(state.apply(set()), Err(Refused::NoSuchSetting("min_copies".into())), "not before all nodes know it");
+    (1..=3).for_each(|number| admit_current(&mut state, number));
+    assert_eq!((state.settings.replication_factor, state.min_copies()), (2, 1));
+    state.apply(set()).unwrap();
+    assert_eq!(state.min_copies(), 2);
+}
+
+#[test]
+fn the_former_node_of_a_device_stays_in_sync_unless_it_is_lost_for_good() {
+    let devices = BTreeMap::from([(0, 2)]);
+    let mut state = three_in_sync();
+    state.apply(Command::GiveUp { node: 1, times: 0, devices: devices.clone() }).unwrap();
+    assert_eq!(state.devices[&0].replicas, [3, 1]);
+    assert_eq!(state.devices[&0].in_sync, BTreeSet::from([1, 2, 3]));
+
+    let mut state = three_in_sync();
+    state.apply(Command::Lose { node: 1, run: 1, times: 0, devices }).unwrap();
+    assert_eq!(state.devices[&0].in_sync, BTreeSet::from([2, 3]));
+}

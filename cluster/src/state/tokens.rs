@@ -11,7 +11,8 @@ pub const REVOKED_MAX: usize = 16_384;
 /// The prefix of a revoked certificate's serial number in [`State::tokens`]. No token's serial number begins with it, because
 /// serial numbers are positive (RFC 5280 §4.1.2.2).
 pub(super) const REVOKED: u8 = 0xff;
-/// The prefix of facts that version 3 and later ones add, in [`State::tokens`]. The next byte says which: 0 is the setting `rebalance`.
+/// The prefix of facts that version 3 and later ones add, in [`State::tokens`]. The next byte says which: 0 is the setting `rebalance`,
+/// 1 and 2 belong to `min_copies`.
 pub(super) const FACT: u8 = 0xfd;
 /// How long an expired token or certificate is remembered, if there is room: a node whose clock is behind may still accept it.
 const TOKEN_KEPT_S: u64 = 24 * 3_600;

@@ -1,0 +1,96 @@
+//! The setting `min_copies`: how many disks must have a commit before it is acknowledged.
+//!
+//! The setting is stored among the [tokens](State::tokens), so that [`Settings`](super::Settings) is encoded as in earlier versions.
+//!
+//! A cluster that grows does not have its replicas at once, and a node that has joined may never come up. Commits must not stop
+//! for that. So the state also records how many copies the cluster has *reached*: the number that all devices with shards have had
+//! at one time. The minimum in force is never higher. A failure does not lower it; only a setting or a smaller membership does.
+
+use super::tokens::FACT;
+use super::{Outcome, REPLICATION_FACTOR_MAX, Refused, Setting, State};
+
+/// The first version that has the setting, and in which nodes compare their copies of a device.
+pub const COPIES_SINCE: u16 = 4;
+
+const SETTING_KEY: [u8; 2] = [FACT, 1];
+const REACHED_KEY: [u8; 2] = [FACT, 2];
+
+/// The settings of a new cluster: one failure neither stops commits nor leaves them on one disk.
+const NEW_REPLICATION_FACTOR: u32 = 3;
+const NEW_MIN_COPIES: usize = 2;
+
+pub const MIN_COPIES: Setting = Setting {
+    name: "min_copies",
+    about: "How many disks must have a change of a `committed` actor before it is answered, limited by `replication_factor` and \
+            by the number of nodes. While fewer copies are in sync, commits wait.",
+    rule: "1, 2 or 3",
+};
+
+pub(super) fn parse(value: &str) -> Result<usize, Refused> {
+    let allowed = 1..=REPLICATION_FACTOR_MAX as usize;
+    value.parse().ok().filter(|copies| allowed.contains(copies)).ok_or_else(|| Refused::BadSetting {
+        name: MIN_COPIES.name.into(),
+        value: value.into(),
+        rule: MIN_COPIES.rule.into(),
+    })
+}
+
+impl State {
+    /// Returns how many in-sync copies a commit needs now, including that of the device's own node.
+    pub fn min_copies(&self) -> usize {
+        self.min_copies_possible().min(self.count(REACHED_KEY))
+    }
+
+    /// Returns the setting `min_copies`. It is 1 in a cluster that was founded before the setting existed.
+    pub fn min_copies_setting(&self) -> usize {
+        self.count(SETTING_KEY)
+    }
+
+    /// Returns the setting, limited by the replication factor and by the members that can hold replicas.
+    fn min_copies_possible(&self) -> usize {
+        let members = self.nodes.values().filter(|member| !member.draining).count().max(1);
+        self.min_copies_setting().min(self.settings.replication_factor as usize).min(members)
+    }
+
+    /// Sets `min_copies`. An operator's value is in force at once, also if commits then have to wait.
+    pub(super) fn set_min_copies(&mut self, value: &str) -> Result<Outcome, Refused> {
+        // Nodes of earlier releases give this answer, and all nodes must agree.
+        if self.version() < Some(COPIES_SINCE) {
+            return Err(Refused::NoSuchSetting(MIN_COPIES.name.into()));
+        }
+        self.set_count(SETTING_KEY, parse(value)?);
+        self.set_count(REACHED_KEY, self.min_copies_possible());
+        Ok(Outcome::Done)
+    }
+
+    /// Gives a new cluster its replication settings, when its first node is admitted.
+    pub(super) fn begin_copies(&mut self) {
+        if self.version() >= Some(COPIES_SINCE) {
+            self.settings.replication_factor = NEW_REPLICATION_FACTOR;
+            self.set_count(SETTING_KEY, NEW_MIN_COPIES);
+        }
+    }
+
+    /// Updates the number of copies that the cluster has reached. Called after every command.
+    pub(super) fn update_copies_reached(&mut self) {
+        let (possible, mut reached) = (self.min_copies_possible(), self.count(REACHED_KEY));
+        if reached < possible {
+            let owners = self.shards.iter().filter_map(|shard| self.devices.get(&shard.owner?));
+            reached = reached.max(owners.map(|device| device.in_sync.len()).min().unwrap_or(1));
+        }
+        self.set_count(REACHED_KEY, reached.min(possible));
+    }
+
+    fn count(&self, key: [u8; 2]) -> usize {
+        self.tokens.get(&key[..]).map_or(1, |count| *count as usize)
+    }
+
+    /// A count of 1 is not stored, so the state of a cluster without the setting is the same as in earlier versions.
+    fn set_count(&mut self, key: [u8; 2], count: usize) {
+        if count > 1 {
+            self.tokens.insert(key.into(), count as u64);
+        } else {
+            self.tokens.remove(&key[..]);
+        }
+    }
+}
