@@ -8,6 +8,8 @@
 //! | `tls/` | certificates and keys |
 //! | `dead-letters/` | sled: see [`crate::dead_letters`] |
 //! | `checkpoints/` | sled: see [`crate::checkpoints`] |
+//! | `checkpoints.damaged/` | the same, after it was [set aside](DataFolder::set_checkpoints_aside) |
+//! | `ACCEPT_LOSS.N` | see [`crate::accepted_loss`] |
 //! | `control/` | sled: what the cluster has agreed on, see [`crate::raft_log`] |
 //! | `control.new/`, `control.old/` | the same, before and after it [takes the place](DataFolder::replace_control) of another |
 //! | `kernels/` | compiled kernels: see [`crate::kernels`] |
@@ -189,6 +191,16 @@ impl DataFolder {
         }
         fs::rename(&control, &old).map_err(at("rename", &control))?;
         complete_replacement(&self.path)
+    }
+
+    /// Renames `checkpoints/`, which must be closed, to `checkpoints.damaged/` in place of an earlier one. Returns the new path.
+    pub fn set_checkpoints_aside(&self) -> Result<PathBuf, Error> {
+        let (checkpoints, aside) = (self.checkpoints_path(), self.path.join("checkpoints.damaged"));
+        if aside.exists() {
+            fs::remove_dir_all(&aside).map_err(at("remove", &aside))?;
+        }
+        fs::rename(&checkpoints, &aside).map_err(at("rename", &checkpoints))?;
+        Ok(aside)
     }
 }
 

@@ -9,6 +9,7 @@
 //!
 //! This layer knows messages but not their senders: no networks, no devices, no clocks. Time and randomness are arguments.
 
+pub mod accepted_loss;
 pub mod backup;
 pub mod blocks;
 pub mod checkpoints;

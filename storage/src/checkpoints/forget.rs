@@ -1,6 +1,7 @@
-//! Forgets a device that no longer belongs to the node.
+//! Forgets a device that no longer belongs to the node, or its newest checkpoints.
 
 use super::layout::manifest_key;
+use super::tag::tag_key;
 use super::{Checkpoints, Error, Store, hold};
 
 impl Checkpoints {
@@ -11,7 +12,24 @@ impl Checkpoints {
         store.remove_manifests(device)?;
         self.forget_adoptions(device, u64::MAX)?;
         store.blocks.sync()?;
+        // Only now: checkpoints without a tag count as those of the present device.
+        store.blocks.remove(&tag_key(device))?;
         store.sweep(u64::MAX)
+    }
+
+    /// Forgets the checkpoints of a device or replica after this epoch, or all if there is none. They are damaged.
+    pub fn forget_after(&self, device: &str, epoch: Option<u64>) -> Result<(), Error> {
+        let store = &*self.0;
+        let _manifests = hold(&store.manifests);
+        let epochs = hold(&store.catalog).epochs_newest_first(device);
+        for newer in epochs.into_iter().take_while(|newer| Some(*newer) > epoch) {
+            store.blocks.remove(&manifest_key(device, newer))?;
+            hold(&store.catalog).remove(device, newer);
+        }
+        if epoch.is_none() {
+            hold(&store.catalog).remove_device(device);
+        }
+        Ok(store.blocks.sync()?)
     }
 }
 

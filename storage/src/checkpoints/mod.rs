@@ -25,6 +25,7 @@ mod read;
 mod replica;
 mod scan;
 mod schemas;
+mod tag;
 mod verify;
 
 use std::sync::{Arc, Mutex};

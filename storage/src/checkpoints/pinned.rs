@@ -64,13 +64,22 @@ impl Checkpoints {
     /// # Errors
     /// If the disk fails, or an adoption is damaged.
     pub fn pin(&self, device: &str) -> Result<Pinned, Error> {
+        self.pin_after(device, None, 0)
+    }
+
+    /// Pins the part of that which a copy lacks whose newest checkpoint is `has`, with the adoptions after number `adopted`.
+    ///
+    /// # Errors
+    /// If the disk fails, or an adoption is damaged.
+    pub fn pin_after(&self, device: &str, has: Option<Mark>, adopted: u64) -> Result<Pinned, Error> {
         let chain = self.newest_chain(device);
-        let adoptions: VecDeque<_> = self.adoptions_after(device, 0)?.into();
+        let sendings = self.sendings_after(&chain, has);
+        let adoptions: VecDeque<_> = self.adoptions_after(device, adopted)?.into();
         let carried: u64 = adoptions.iter().map(|(_, bytes)| bytes.len() as u64).sum();
         Ok(Pinned {
             mark: chain.first().map(|manifest| Mark::of(manifest)),
-            bytes: chain.iter().map(|manifest| manifest.bytes()).sum::<u64>() + carried,
-            sendings: self.sendings(&chain, None, None).into(),
+            bytes: sendings.iter().map(Sending::bytes).sum::<u64>() + carried,
+            sendings: sendings.into(),
             adoptions,
         })
     }

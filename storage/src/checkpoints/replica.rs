@@ -17,6 +17,10 @@ use super::{About, Checkpoints, Draft, Error, Manifest, Part};
 use crate::blocks::hold;
 
 const PREFIX: &str = "replica/";
+/// The round trip and the two syncs of one checkpoint take about as long as sending and writing this many bytes.
+const SENDING_COST_BYTES: u64 = 256 << 10;
+/// A copy that lacks no more checkpoints than this is never far behind.
+const FAR_BEHIND_MIN: usize = 16;
 
 /// Returns the name of the copy of a device's checkpoints, given the device's number in the cluster.
 pub fn replica_name(device: u16) -> String {
@@ -133,6 +137,10 @@ impl Sending {
         Mark::of(&self.manifest)
     }
 
+    pub(super) fn bytes(&self) -> u64 {
+        self.manifest.bytes()
+    }
+
     /// Returns the next piece, of about `bytes` bytes, or `None` after the last.
     ///
     /// # Errors
@@ -205,9 +213,23 @@ impl Checkpoints {
             }
             chain
         };
+        Ok(self.sendings_after(&chain, has))
+    }
+
+    /// Returns whether a copy whose newest checkpoint is `has` catches up sooner if the device's chain is compacted first.
+    pub fn is_far_behind(&self, device: &str, has: Option<Mark>) -> bool {
+        let Ok(all) = self.lacks(device, None) else { return false };
+        let lacks = all.iter().rev().take_while(|sending| Some(sending.mark()) != has);
+        let one_by_one: u64 = lacks.clone().map(|sending| sending.bytes() + SENDING_COST_BYTES).sum();
+        // The chain is read and written once, and then sent.
+        lacks.count() > FAR_BEHIND_MIN && one_by_one > 2 * all.iter().map(Sending::bytes).sum::<u64>()
+    }
+
+    /// Returns the checkpoints of `chain` that follow `has`, or all if it is not among them, in the order to send.
+    pub(super) fn sendings_after(&self, chain: &[Arc<Manifest>], has: Option<Mark>) -> Vec<Sending> {
         let known = chain.iter().position(|manifest| Some(Mark::of(manifest)) == has);
         let base = has.filter(|_| known.is_some());
-        Ok(self.sendings(&chain[..known.unwrap_or(chain.len())], base, has))
+        self.sendings(&chain[..known.unwrap_or(chain.len())], base, has)
     }
 
     /// Returns the checkpoints of `chain`, which is newest first, in the order to send. The copy already has `base` and `after`.
@@ -257,7 +279,19 @@ impl Checkpoints {
         Reader(held).u64().ok_or_else(|| Error::Term { name: name.into(), what: "is cut short".into() })
     }
 
-    fn set_term(&self, name: &str, term: u64) -> Result<(), Error> {
+    /// Records that a copy has heard of this term, and returns the newest term that it has heard of. A damaged record is replaced.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn raise_term(&self, name: &str, term: u64) -> Result<u64, Error> {
+        match self.copy_term(name) {
+            Ok(heard) if heard >= term => Ok(heard),
+            Ok(_) | Err(Error::Term { .. }) => self.set_term(name, term).map(|()| term),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) fn set_term(&self, name: &str, term: u64) -> Result<(), Error> {
         let (key, mut value) = (term_key(name), empty_chunk());
         value.extend(term.to_le_bytes());
         seal(&key, &mut value);
@@ -307,7 +341,8 @@ impl Replica {
     /// Opens the copy of the checkpoints of the device with this number. Reads and checks every byte of its newest checkpoint.
     pub fn open(store: &Checkpoints, device: u16) -> Result<Replica, Error> {
         let name = replica_name(device);
-        let term = store.copy_term(&name)?;
+        // If the record is damaged, the agreed state still fences nodes of older terms until the next request rewrites it.
+        let term = store.raise_term(&name, 0)?;
         let found = store.latest(&name)?;
         // Nothing is built on damage. The next checkpoint comes in full, and replaces all others.
         let newest = found.checkpoint.filter(|_| found.passed_over.is_empty()).map(|manifest| Mark::of(&manifest));

@@ -140,6 +140,7 @@ impl Checkpointer {
             stale: Arc::new(AtomicBool::new(stale)),
             one: Arc::default(),
             next_epoch: AtomicU64::new(options.newest + 1),
+            compacting: options.copies.as_ref().map(|copies| copies.compacting.clone()).unwrap_or_default(),
             options,
             stored_as,
             staged: Notify::new(),
@@ -151,7 +152,6 @@ impl Checkpointer {
             open: Mutex::default(),
             whole_next: Mutex::new(false),
             releasing: AtomicBool::new(false),
-            compacting: Arc::default(),
             sweeping: Arc::default(),
         }
     }

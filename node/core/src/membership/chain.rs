@@ -18,7 +18,14 @@ pub fn adopted(about: &About) -> u64 {
 
 /// Compacts a long chain of checkpoints into one, in the background, unless that is already running.
 pub(crate) fn compact(store: &Checkpoints, jobs: &Arc<dyn Jobs>, device: &str, compacting: &Arc<AtomicBool>) {
-    if !store.is_due(device) || compacting.swap(true, SeqCst) {
+    if store.is_due(device) {
+        start_compaction(store, jobs, device, compacting);
+    }
+}
+
+/// Does the same for a chain of any length. `compacting` is set until the compaction has ended.
+pub(crate) fn start_compaction(store: &Checkpoints, jobs: &Arc<dyn Jobs>, device: &str, compacting: &Arc<AtomicBool>) {
+    if compacting.swap(true, SeqCst) {
         return;
     }
     let (store, device) = (store.clone(), device.to_string());

@@ -21,6 +21,7 @@ mod successors;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -31,8 +32,8 @@ use ringhold_cluster::fault::Fault;
 use ringhold_cluster::jobs::Jobs;
 use ringhold_cluster::peers::lane::LaneStream;
 use ringhold_cluster::peers::{PeerState, PeerStatus, Peers};
-use ringhold_cluster::state::{AboutDevice, Command, Device, DeviceNumber, Member, NodeNumber, Shard, State, id_text};
-use ringhold_storage::checkpoints::{self, replica_name};
+use ringhold_cluster::state::{AboutDevice, Command, DeviceNumber, Member, NodeNumber, Shard, State, id_text};
+use ringhold_storage::checkpoints;
 use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::log_limit::LogLimit;
 use ringhold_wire::network::{BoxFuture, Network};
@@ -42,11 +43,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 pub use clocks::{APART_MAX, ClockDiffers};
-pub use join::keep_devices;
 pub use join::{Error, LeftOut, StoppedMember, found, has_run, restore, stopped_member};
+pub use join::{keep_devices, record_store_damage};
 pub use protocol::{BackupRequest, BackupResponse, MigrationRequest, MigrationResponse, PinnedDevice, Stage};
 pub use protocol::{SnapshotStep, StepReached, TableRequest, TableResponse};
-pub use replicas::{NotReplicated, ReplicaStore, Replicator};
+pub use replicas::{Comparison, NotReplicated, ReplicaStore, Replicator};
 pub use table::NotMoved;
 pub(crate) use table::has;
 
@@ -84,6 +85,8 @@ pub struct Options {
     pub shards: u32,
     /// The copies of checkpoints of other nodes' devices. `None` if the node keeps none.
     pub held: Option<ReplicaStore>,
+    /// The data directory, where an operator can [accept a loss](ringhold_storage::accepted_loss). `None` if there is none.
+    pub data_dir: Option<PathBuf>,
 }
 
 /// A node's membership. Shared by its tasks, the router, and the connections of other nodes.
@@ -110,6 +113,10 @@ pub struct Cluster {
     closed: Signal,
     /// Set once the node runs no device and keeps no replica up to date.
     over: AtomicBool,
+    /// Set while the log records that the checkpoint store has lost data.
+    has_store_damage: AtomicBool,
+    /// The devices that have failed over to this node and have no good copy yet, with what each waits for.
+    pub(crate) waiting_devices: Mutex<BTreeMap<DeviceNumber, String>>,
     /// Limits the log lines about nodes that want to join and are not reached, by their ids.
     unreached: LogLimit<[u8; 16]>,
 }
@@ -196,6 +203,8 @@ impl Cluster {
             clock: Mutex::default(),
             closed: Default::default(),
             over: AtomicBool::new(false),
+            has_store_damage: AtomicBool::new(false),
+            waiting_devices: Mutex::default(),
             unreached: LogLimit::new(),
         })
     }
@@ -268,6 +277,9 @@ impl Cluster {
 
     /// Records that the state stored here belongs to the devices that the node has now.
     pub fn keep_devices(&self) -> Result<(), Error> {
+        if let Some(held) = &self.options.held {
+            held.tag(&self.state(), &self.named_devices());
+        }
         join::keep_devices(&self.options.log, &self.named_devices())
     }
 
@@ -338,15 +350,6 @@ impl Cluster {
             // The node does not use what is on its disk.
             None => Ok(in_sync),
         }
-    }
-
-    /// Returns whether there is a checkpoint here of a device that the node runs.
-    fn has_checkpoint(&self, number: DeviceNumber, device: &Device) -> bool {
-        let held = self.options.held.as_ref();
-        held.is_some_and(|held| match device.adopted {
-            true => held.has(&replica_name(number)),
-            false => held.has(&device.about.name),
-        })
     }
 
     /// Returns whether the devices of a member may ever have had anything. A node that joined and could not be reached since has yet to

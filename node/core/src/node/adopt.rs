@@ -4,19 +4,20 @@
 //! its lanes, and starts from its last checkpoint, as after the end of any host. What differs is that it has to be
 //! added to the devices that already run here.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ringhold_cluster::jobs::on;
-use ringhold_cluster::state::{self, DeviceNumber};
+use ringhold_cluster::state::{self, DeviceNumber, State};
 use ringhold_storage::checkpoints::replica_name;
 use tokio::time::timeout;
 
 use crate::config::{self, DeviceKind};
 use crate::device::{self, Device, Outlet};
-use crate::membership::Cluster;
 use crate::membership::shards::{ELSEWHERE, ShardSet};
+use crate::membership::{Cluster, Comparison};
 use crate::messaging::Router;
 use crate::node;
 use crate::node::factory::{self, DeviceFactory, NewDevice};
@@ -36,9 +37,10 @@ pub struct DeviceAdopter {
 impl DeviceAdopter {
     /// Runs for as long as the node does.
     pub async fn run(self) {
+        let mut comparisons = BTreeMap::new();
         loop {
             let seen = self.cluster.changes();
-            self.start_assigned().await;
+            self.start(&mut comparisons).await;
             // A device that cannot start now may be able to later.
             let _ = timeout(AGAIN_AFTER, self.cluster.changed(seen)).await;
         }
@@ -46,12 +48,26 @@ impl DeviceAdopter {
 
     /// Starts the assigned devices that do not run here yet.
     pub async fn start_assigned(&self) {
+        self.start(&mut BTreeMap::new()).await;
+    }
+
+    /// `comparisons` has the progress of devices that wait for a good copy.
+    async fn start(&self, comparisons: &mut BTreeMap<DeviceNumber, Comparison>) {
         let (state, own) = (self.cluster.state(), self.cluster.own_devices());
         let Some(router) = self.router.upgrade().filter(|router| !router.draining.load(SeqCst)) else { return };
         router.follow();
         let given = state.adopted_by(self.cluster.number()).into_keys().filter(|number| !own.contains(number));
+        let (mut waiting, mut all_run) = (BTreeMap::new(), true);
         for number in given {
             let device = &state.devices[&number];
+            if let Err(why) = self.find_copy(&state, number, comparisons).await {
+                if self.cluster.waiting_devices.lock().get(&number) != Some(&why) {
+                    tracing::warn!(device = device.about.name, "the node waits for {why}");
+                }
+                waiting.insert(number, why);
+                continue;
+            }
+            comparisons.remove(&number);
             let shards = state.shards_of(number).map(|shard| shard as usize).collect();
             let name = &device.about.name;
             match self.begin(number, device, &shards).await {
@@ -68,10 +84,30 @@ impl DeviceAdopter {
                         }
                     );
                 }
-                Err(e) => tracing::error!(device = name, "the device was assigned to this node, but cannot start: {e}"),
+                Err(e) => {
+                    all_run = false;
+                    tracing::error!(device = name, "the device was assigned to this node, but cannot start: {e}");
+                }
             }
         }
+        all_run &= waiting.is_empty();
+        *self.cluster.waiting_devices.lock() = waiting;
         router.ledger.fail_unresolved();
+        if all_run {
+            self.cluster.clear_store_damage().await;
+        }
+    }
+
+    /// Makes sure that this node's copy of a device has everything that was committed. Returns what to wait for if it cannot.
+    async fn find_copy(
+        &self,
+        state: &State,
+        number: DeviceNumber,
+        comparisons: &mut BTreeMap<DeviceNumber, Comparison>,
+    ) -> Result<(), String> {
+        let closed = self.cluster.close_copy(number, state.devices[&number].term).await;
+        closed.map_err(|why| format!("its copy of device {number} to be writable: {why}"))?;
+        Comparison::of(comparisons, state, number).repair(&self.cluster, state).await
     }
 
     /// Starts a device. Returns the epoch that it starts from.
@@ -86,7 +122,6 @@ impl DeviceAdopter {
         router.shards().take(shards, place, term);
         let mut copying = None;
         let begun = async {
-            self.cluster.close_copy(number, given.term).await?;
             // Its checkpoints may be large, and renewing the node's lease must not wait for them.
             let (maker, begins) = (self.maker.clone(), given.clone());
             let made = on(&*self.maker.jobs, move || make(&maker, number, &begins, place)).await?;

@@ -90,11 +90,10 @@ impl Storage {
         })?;
         let identity = identity(config, &folder.tls_path(), network)?;
         let letters = dead_letters::Store::open(&folder.dead_letters_path(), config.dead_letters.kept)?;
+        let control = folder.control_path();
+        let control = RaftLog::open(Arc::new(Reopening::open_from_disk(&control)?), &control)?;
         let checkpoints = match config.checkpoints.enabled {
-            true => {
-                let blocks = Arc::new(Reopening::open_from_disk(&folder.checkpoints_path())?);
-                Some(Checkpoints::open(blocks, checkpoints::Options { kept: config.checkpoints.kept as usize })?)
-            }
+            true => Some(open_checkpoints(config, &folder, &control)?),
             false => {
                 if folder.checkpoints_path().exists() {
                     tracing::warn!(
@@ -105,8 +104,6 @@ impl Storage {
                 None
             }
         };
-        let control = folder.control_path();
-        let control = RaftLog::open(Arc::new(Reopening::open_from_disk(&control)?), &control)?;
         Ok(Storage {
             checkpoints,
             jobs: Arc::new(Blocking),
@@ -117,6 +114,32 @@ impl Storage {
             folder: Some(folder),
         })
     }
+}
+
+/// Opens the checkpoint store. If it is too damaged for that and other nodes may have replicas, it is moved aside, and the node
+/// starts with an empty one that is repaired from them.
+fn open_checkpoints(config: &Config, folder: &DataFolder, log: &RaftLog) -> Result<Checkpoints, Error> {
+    let open = || {
+        let blocks = Arc::new(Reopening::open_from_disk(&folder.checkpoints_path())?);
+        Checkpoints::open(blocks, checkpoints::Options { kept: config.checkpoints.kept as usize })
+    };
+    let why = match open() {
+        Err(why @ (checkpoints::Error::Blocks(blocks::Error::Damaged { .. }) | checkpoints::Error::Foreign(_))) => why,
+        opened => return Ok(opened?),
+    };
+    let has_replicas = |member: cluster::StoppedMember| {
+        member.known.state.devices.values().any(|device| device.replicas.iter().any(|node| *node != member.number))
+    };
+    if !cluster::stopped_member(log)?.is_some_and(has_replicas) {
+        return Err(why.into());
+    }
+    cluster::record_store_damage(log, "the checkpoint store was too damaged to be opened")?;
+    let aside = folder.set_checkpoints_aside()?;
+    tracing::error!(
+        "cannot open the checkpoint store, so it was moved to {}, and replicas replace it: {why}",
+        aside.display()
+    );
+    Ok(open()?)
 }
 
 /// Loads the configured certificates, or those of the node's own authority.

@@ -128,8 +128,9 @@ impl DeviceFactory {
         store: &Checkpoints,
     ) -> Result<(checkpointer::Options, Retention), Error> {
         let found = store.latest(device)?;
-        if let Some(cost) = found.cost() {
-            tracing::error!(device, "{cost}");
+        // Damage that was found when the copies were compared has been dealt with. This is new, and the next attempt compares again.
+        if let Some(damage) = found.passed_over.first() {
+            return Err(Error::Checkpoints(damage.clone().into()));
         }
         let checkpoints = &self.config.checkpoints;
         let interval =

@@ -440,6 +440,7 @@ fn member(
         fresh: storage.checkpoints.as_ref().is_none_or(|store| store.devices().is_empty()),
         lease: config.node.lease,
         shards: SHARDS as u32,
+        data_dir: storage.folder.as_ref().map(|folder| folder.path().into()),
         held: storage.checkpoints.clone().map(|store| ReplicaStore::new(store, storage.jobs.clone())),
     })
 }

@@ -35,5 +35,9 @@ ringhold_cluster::failpoints! {
         SettlesAlone,
         /// The devices of a snapshot are cut without holding their output.
         CutsApart,
+        /// A device starts from its node's disk without comparing that with the replicas.
+        TrustsOwnDisk,
+        /// A checkpoint counts as committed on fewer disks than `min_copies`.
+        IgnoresMinCopies,
     }
 }

@@ -576,6 +576,10 @@ fn restore(device: &Arc<Device>, term: u64) {
     tokio::spawn(async move {
         if let Err(e) = device.restore(&checkpointer, term).await {
             tracing::error!(device = device.name, "the last checkpoint cannot be read: {e}");
+            // The node steps down after a while, if another has a good copy.
+            if let super::checkpointer::Error::Store(_) = e {
+                checkpointer.refused.lock().get_or_insert_with(Instant::now);
+            }
         }
     });
 }

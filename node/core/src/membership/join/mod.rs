@@ -1,27 +1,26 @@
 //! Founds a cluster, joins one, or rejoins the one that the node belongs to.
 
 mod ask;
+mod copies;
 mod left_out;
 mod record;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_cluster::control::{self, Control, failover};
+use ringhold_cluster::control::{self, Control};
 use ringhold_cluster::peers::{CallError, PeerRefused};
-use ringhold_cluster::state::{
-    self, Admission, Command, Device, DeviceNumber, Member, NodeNumber, Outcome, Refused, State, id_text,
-};
+use ringhold_cluster::state::{self, Admission, Command, DeviceNumber, Member, Outcome, Refused, State, id_text};
 use ringhold_storage::raft_log;
 use tokio::time::{Instant, sleep};
 
 use super::calls::PeerCalls;
-use super::protocol::{Message, NotJoined, Reply};
-use super::replicas::{ReplicaRequest, ReplicaResponse};
+use super::protocol::{Message, NotJoined};
 use super::{Cluster, MembershipRecord, Options};
 use crate::runtime::signal::WaitsFor;
+pub use copies::record_store_damage;
 pub use left_out::{LeftOut, has_run};
 pub(super) use record::devices_lost;
 pub use record::keep_devices;
@@ -95,6 +94,7 @@ fn each(attempts: &[(String, String)]) -> String {
 /// Implements [`Cluster::start`]. Returns the numbers of the node's devices, in their order.
 pub(super) async fn start(cluster: &Cluster, port: u16, waits_for: &WaitsFor) -> Result<Vec<DeviceNumber>, Error> {
     let options = &cluster.options;
+    cluster.load_store_damage()?;
     let (said, asked) = (Mutex::default(), Mutex::default());
     let joining = Joining { cluster, options, port, waits_for, said, asked };
     let belongs = match record(&options.log)? {
@@ -132,6 +132,7 @@ pub(super) async fn start(cluster: &Cluster, port: u16, waits_for: &WaitsFor) ->
             joining.begin(&belongs).await?;
         }
         let devices = joining.come_back(&belongs).await?;
+        joining.keep_former_copies(&cluster.state()).await;
         joining.give_up_lost_copies().await?;
         Ok::<_, Error>(devices)
     };
@@ -214,7 +215,7 @@ impl Joining<'_> {
             let mut waits = "for the cluster's log".to_owned();
             // A node that has just joined is in the cluster's log, and will learn so from it.
             if is_known || belongs.founder {
-                self.hand_on_what_is_lost().await?;
+                self.compare_copies().await?;
                 self.let_devices_go().await?;
                 self.admit(belongs).await?;
             } else if since.elapsed() > LOG_LIMIT {
@@ -225,93 +226,6 @@ impl Joining<'_> {
             }
             self.say(&waits);
             let _ = tokio::time::timeout(PAUSE, control.changed(seen)).await;
-        }
-    }
-
-    /// Hands over the devices that this node ran at its last start and has no checkpoint of any more, because its disk was
-    /// emptied or the data was moved away. Nodes with a complete copy take them over. This must happen before the node is
-    /// admitted again: from then on its devices start from what is stored here, and the copies no longer count.
-    async fn hand_on_what_is_lost(&self) -> Result<(), Error> {
-        loop {
-            let state = self.read().await?;
-            let Some((own, before)) = state.by_id(&self.options.id) else { return Ok(()) };
-            if before.incarnation == self.cluster.incarnation {
-                return Ok(());
-            }
-            let devices = match self.find_lost_checkpoints(&state, own).await {
-                Ok(devices) if devices.is_empty() => return Ok(()),
-                Ok(devices) => devices,
-                Err(why) => {
-                    self.say(&why);
-                    sleep(PAUSE).await;
-                    continue;
-                }
-            };
-            for (number, to) in &devices {
-                let (device, to) = (&state.devices[number].about.name, &state.nodes[to].name);
-                tracing::warn!(
-                    device,
-                    "this node has no checkpoint of a device that it ran, but node `{to}` has a complete copy: the device fails over to it"
-                );
-            }
-            // That run of the node has ended, because this one uses the same data folder.
-            let (run, times) = (before.incarnation, state.times_given_up(own));
-            match self
-                .propose(Command::Ended { node: own, run, times, devices }, "for other nodes to take over its devices")
-                .await
-            {
-                Ok(_) => return Ok(()),
-                // Another change to the node or its devices was agreed on first.
-                Err(Error::Refused(_)) => sleep(PAUSE).await,
-                Err(why) => return Err(why),
-            }
-        }
-    }
-
-    /// Returns, for each device of this node that has no checkpoint here but one on another node, that other node. Returns an
-    /// error with what to wait for if that is not known yet.
-    async fn find_lost_checkpoints(
-        &self,
-        state: &State,
-        own: NodeNumber,
-    ) -> Result<BTreeMap<DeviceNumber, NodeNumber>, String> {
-        let mut found = BTreeMap::new();
-        for (number, device) in
-            state.devices_of(own).filter(|(number, device)| !self.cluster.has_checkpoint(*number, device))
-        {
-            let mut others: BTreeSet<NodeNumber> = state.nodes.keys().copied().collect();
-            let mut silent = None;
-            while let Some(to) = failover::choose(state, own, &others, false).remove(&number) {
-                match self.has_copy(state, to, number, device.term).await {
-                    Ok(true) => {
-                        found.insert(number, to);
-                        break;
-                    }
-                    Ok(false) => {}
-                    Err(why) => silent = Some(why),
-                }
-                others.remove(&to);
-            }
-            // A device without shards has no actors that could be lost.
-            if let Some(why) =
-                silent.filter(|_| !found.contains_key(&number) && state.shards_of(number).next().is_some())
-            {
-                return Err(format!(
-                    "for a node with a complete copy of its device `{}`, which has no checkpoint here any more: {why}",
-                    device.about.name
-                ));
-            }
-        }
-        Ok(found)
-    }
-
-    /// Returns whether a node has a checkpoint of a device that this one ran in this term.
-    async fn has_copy(&self, state: &State, node: NodeNumber, device: DeviceNumber, term: u64) -> Result<bool, String> {
-        let newest = Message::Replica { device, term, asked: ReplicaRequest::Newest };
-        match self.cluster.call_member(state, node, &newest, ATTEMPT_LIMIT).await {
-            Ok(Reply::Replica(ReplicaResponse::Has(newest))) => Ok(newest.is_some()),
-            Ok(_) => Err(format!("unexpected response from node `{}`", state.nodes[&node].name)),
-            Err(why) => Err(why.to_string()),
         }
     }
 
@@ -328,34 +242,6 @@ impl Joining<'_> {
             }
             sleep(PAUSE).await;
         }
-    }
-
-    /// Tells the cluster which replicas this node has lost, although it counted as in sync with their devices: their disk was
-    /// emptied. This must happen before the node asks for its lease: from then on, those devices may fail over to it.
-    async fn give_up_lost_copies(&self) -> Result<(), Error> {
-        let own = self.cluster.number();
-        for number in self.cluster.copies_lost().await? {
-            loop {
-                let state = self.cluster.state();
-                let is_in = |device: &&Device| device.node != own && device.in_sync.contains(&own);
-                let Some(device) = state.devices.get(&number).filter(is_in) else { break };
-                let Device { term, changes, .. } = *device;
-                let command = Command::InSync { device: number, term, changes, node: own, in_sync: false };
-                match self.propose(command, "for the cluster to record which replicas it has lost").await {
-                    Ok(_) => {
-                        tracing::warn!(
-                            device = device.about.name,
-                            "the replica of the device's checkpoints is gone: it is copied again"
-                        );
-                        break;
-                    }
-                    // Another change to the device was agreed on first.
-                    Err(Error::Refused(_)) => sleep(PAUSE).await,
-                    Err(why) => return Err(why),
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Returns an error if the node was removed, or replaced by another process. Such a node is not sent the log, but members

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
+use std::time::Duration;
 
 use ringhold_cluster::state::{Device, NodeNumber, State};
 use ringhold_storage::checkpoints::Mark;
@@ -47,6 +48,8 @@ pub struct ReplicaState {
     pub awaited: Option<u64>,
     /// Why it does not have the newest checkpoint.
     pub why: String,
+    /// How long its next answer may take, unless commits wait for it needlessly.
+    pub patience: Duration,
 }
 
 impl ReplicaState {
@@ -60,6 +63,11 @@ impl ReplicaState {
     /// Records the newest checkpoint that the replica has.
     pub fn says(&mut self, has: Option<Mark>) {
         (self.has, self.had) = (has, has);
+    }
+
+    /// Records how long a request took, or waited without an answer. The next one may take twice as long, up to `max`.
+    pub fn took(&mut self, took: Duration, max: Duration) {
+        self.patience = (2 * took).max(self.patience * 3 / 4).min(max);
     }
 
     /// Returns whether the replica has lost data, if this is the newest checkpoint that it has.

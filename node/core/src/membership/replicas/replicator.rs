@@ -8,15 +8,15 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_cluster::failpoint;
 use ringhold_cluster::jobs::{Jobs, on};
-use ringhold_cluster::state::{Command, Device, DeviceNumber, NodeNumber};
+use ringhold_cluster::state::{COPIES_SINCE, Command, Device, DeviceNumber, NodeNumber, State};
 use ringhold_storage::checkpoints::{self, Checkpoints, Mark};
 use ringhold_wire::backoff::Backoff;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::super::Cluster;
 use super::super::protocol::{Message, Reply};
+use super::super::{Cluster, chain};
 use super::catch_up::CatchUp;
 use super::progress::{ReplicaProgress, ReplicaState};
 use super::{ReplicaRequest, ReplicaResponse};
@@ -24,6 +24,11 @@ use crate::runtime::failpoint::Failpoint;
 
 /// A replica that has not answered for this long is removed from the in-sync replicas.
 const SILENT_MAX: Duration = Duration::from_secs(2);
+/// A replica that commits do not wait for, or cannot do without, gets twice as long after each timeout, up to this. Otherwise a
+/// replica on an overloaded machine would never catch up.
+const PATIENCE_MAX: Duration = Duration::from_secs(32);
+/// How often a replica that is far behind checks whether the chain has been compacted for it.
+const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the cluster may take to agree on the in-sync replicas until it is asked again.
 const AGREE_LIMIT: Duration = Duration::from_secs(3);
 /// The pauses between attempts.
@@ -55,6 +60,8 @@ pub struct Replicator {
     ending: AtomicBool,
     /// Whether the device was retired.
     gone: AtomicBool,
+    /// Set while the device's chain is compacted.
+    pub compacting: Arc<AtomicBool>,
 }
 
 /// Why a checkpoint is not on every in-sync replica.
@@ -66,8 +73,8 @@ pub enum NotReplicated {
     /// The device was retired, so nothing of it has to be kept.
     #[error("the device was retired")]
     Gone,
-    /// The node is stopping, and no majority answers it.
-    #[error("it is only on this node's disk: {0}; and no majority of the nodes answers to agree to go on without it")]
+    /// The node is stopping, and no quorum answers it, or too few replicas are left.
+    #[error("it is only on this node's disk: {0}")]
     Alone(String),
 }
 
@@ -79,8 +86,9 @@ impl Replicator {
         store: Checkpoints,
         jobs: Arc<dyn Jobs>,
     ) -> Arc<Replicator> {
-        let (known, made, changed, ending, gone) = Default::default();
-        Arc::new(Replicator { cluster, device, name: name.into(), store, jobs, known, made, changed, ending, gone })
+        let (known, made, changed, ending, gone, compacting) = Default::default();
+        let name = name.into();
+        Arc::new(Replicator { cluster, device, name, store, jobs, known, made, changed, ending, gone, compacting })
     }
 
     /// Resolves once every in-sync replica has the device's newest checkpoint, which is already durable here. If that takes
@@ -110,12 +118,13 @@ impl Replicator {
             }
             // Without a majority the device cannot fail over either, so this node's disk is what counts.
             let has_majority = self.cluster.lease().is_some_and(|lease| lease.holds()) && control.leader().is_some();
-            alone = match has_majority {
+            alone = match has_majority && !self.has_too_few(&self.cluster.state()) {
                 true => None,
                 false => alone.or_else(|| Some(Instant::now())),
             };
             if self.ending.load(SeqCst) && alone.is_some_and(|since| since.elapsed() >= ALONE_LIMIT) {
-                return Err(NotReplicated::Alone(why));
+                let quorum = "; and no majority of the nodes answers to agree to go on without it";
+                return Err(NotReplicated::Alone(why + if has_majority { "" } else { quorum }));
             }
             if began.elapsed() >= SAY_AFTER && why != said {
                 said.clone_from(&why);
@@ -185,6 +194,38 @@ impl Replicator {
                 format!("node {node} (`{}`) does not have the newest checkpoint yet: {why}", name(node))
             })
             .next()
+            .or_else(|| {
+                let (has, needs) = (device.in_sync.len(), self.min_copies(&state));
+                // A new device has nothing that could be lost.
+                let is_short = has < needs && (newest.is_some() || known.adoptions > 0);
+                is_short.then(|| format!("it needs {needs} in-sync copies (min_copies), and has {has}"))
+            })
+    }
+
+    /// Returns how many in-sync copies a commit needs. Without `committed` types no reply depends on a disk, and checkpoints go on
+    /// with the copies that there are.
+    fn min_copies(&self, state: &State) -> usize {
+        let mut copies = if self.cluster.options.committed.is_empty() { 1 } else { state.min_copies() };
+        failpoint!(Failpoint::IgnoresMinCopies => copies = 1);
+        copies
+    }
+
+    /// Returns whether fewer in-sync nodes answer than a commit needs.
+    fn has_too_few(&self, state: &State) -> bool {
+        let Some(device) = state.devices.get(&self.device) else { return false };
+        let known = self.known.lock();
+        let answers = |node: &&NodeNumber| known.copies.get(node).is_none_or(|copy| copy.why.is_empty());
+        device.in_sync.iter().filter(answers).count() < self.min_copies(state)
+    }
+
+    /// Returns whether commits could continue without a replica. If not, it stays in sync while it is silent: it still has
+    /// everything, and the device may have to fail over to it.
+    fn can_spare(&self, state: &State, node: NodeNumber) -> bool {
+        let others = |device: &Device| device.in_sync.iter().filter(|other| **other != node).count();
+        state
+            .devices
+            .get(&self.device)
+            .is_some_and(|device| !device.in_sync.contains(&node) || others(device) >= self.min_copies(state))
     }
 
     /// Sends replicas what they lack, for as long as the node runs.
@@ -234,11 +275,22 @@ impl Replicator {
         // How often its node was given up; and whether that happened during this loop, without an answer since.
         let mut times = self.cluster.state().times_given_up(node);
         let mut is_gone = false;
+        // All devices of the former node have failed over, this one included. The first commit does not wait for an answer from it.
+        let state = self.cluster.state();
+        if state.devices_of(node).next().is_none() && self.is_in(node) && self.can_spare(&state, node) {
+            is_gone = self.leave(&state, node).await.is_err();
+        }
         loop {
             let made = self.made.notified();
             let seen = self.cluster.control().changes();
-            let run = self.cluster.state().nodes.get(&node).map(|member| member.incarnation);
+            let state = self.cluster.state();
+            let run = state.nodes.get(&node).map(|member| member.incarnation);
             self.update(node, |copy| copy.is_of(run));
+            // A replica withdraws from the in-sync set when it finds damage, so it is asked again before it is added.
+            let was_in_sync = state.devices.get(&self.device).is_some_and(|device| device.in_sync.contains(&node));
+            if !was_in_sync && !self.is_in(node) {
+                self.update(node, |copy| (copy.has, copy.adopted) = (None, None));
+            }
             let began = Instant::now();
             let brought = tokio::select! {
                 biased;
@@ -252,7 +304,9 @@ impl Replicator {
                 Ok(()) => {
                     is_gone = false;
                     (silent, failures) = (None, 0);
-                    if out_until.is_none_or(|until| Instant::now() >= until) {
+                    if was_in_sync {
+                        self.update(node, |copy| copy.awaited = None);
+                    } else if self.may_return(out_until) {
                         self.enter(node, times).await;
                     }
                     let state = self.cluster.state();
@@ -282,13 +336,14 @@ impl Replicator {
                     }
                     silent = answered.or(silent).or(Some(began));
                     let since = silent.unwrap_or(began);
-                    if (is_gone || since.elapsed() >= SILENT_MAX) && self.is_in(node) {
+                    let state = self.cluster.state();
+                    if (is_gone || since.elapsed() >= SILENT_MAX) && self.is_in(node) && self.can_spare(&state, node) {
                         tracing::warn!(
                             device = self.name,
                             node,
                             "a replica does not accept the device's checkpoints, and is to be removed from the in-sync replicas: {why}"
                         );
-                        match self.leave(node).await {
+                        match self.leave(&state, node).await {
                             Ok(()) => out_until = Some(Instant::now() + OUT_MIN),
                             Err(not) => self.update(node, |copy| {
                                 copy.why = format!("{why}; and the cluster has not agreed to go on without it: {not}");
@@ -304,6 +359,11 @@ impl Replicator {
                 }
             }
         }
+    }
+
+    /// Returns whether a replica that was removed may be in sync again: its time is over, or commits wait for it.
+    fn may_return(&self, out_until: Option<Instant>) -> bool {
+        out_until.is_none_or(|until| Instant::now() >= until) || self.has_too_few(&self.cluster.state())
     }
 
     /// Resolves once a node was given up more than `times` times, and returns how often.
@@ -327,8 +387,8 @@ impl Replicator {
         let mut answered = None;
         if has.is_none() {
             let lease = || Some(self.cluster.state().nodes.get(&node)?.lease_ms.into());
-            let patience = lease().filter(|_| may_be_gone).map_or(SILENT_MAX, Duration::from_millis);
-            has = match self.ask_within(node, ReplicaRequest::Newest, patience.min(SILENT_MAX)).await {
+            let limit = lease().filter(|_| may_be_gone).map_or(SILENT_MAX, Duration::from_millis);
+            has = match self.ask_within(node, ReplicaRequest::Newest, limit.min(SILENT_MAX)).await {
                 Ok(ReplicaResponse::Has(newest)) => newest.map(|(epoch, at_us)| Mark { epoch, at_us }),
                 Ok(_) => return Err(CopyError::There { why: "unexpected response".into(), answered }),
                 Err(why) => return Err(CopyError::There { why, answered }),
@@ -336,6 +396,9 @@ impl Replicator {
             let has_lost = self.known.lock().copies.get(&node).is_some_and(|copy| copy.has_lost(has));
             if has_lost {
                 self.put_out(node, "it has lost checkpoints", answered).await?;
+            }
+            if has != self.newest() {
+                self.compact_if_far_behind(has).await;
             }
         }
         loop {
@@ -347,15 +410,26 @@ impl Replicator {
                     return Ok(());
                 }
                 self.bring_checkpoints(node, &mut has, &mut answered).await?;
-            } else if self.bring_adoptions(node).await? {
+            } else if self.bring_adoptions(node, has).await? {
                 return Ok(());
             }
             let is_behind = !self.has_newest(node, has) || !self.has_adoptions(node);
-            let may_enter = out_until.is_none_or(|until| Instant::now() >= until);
+            let may_enter = self.may_return(out_until);
             if is_behind && rounds.ended(began.elapsed()) && may_enter {
                 let times = self.cluster.state().times_given_up(node);
                 self.update(node, |copy| copy.awaited = Some(times));
             }
+        }
+    }
+
+    /// Compacts the device's chain if a replica lacks so many checkpoints that sending them one by one would take longer.
+    async fn compact_if_far_behind(&self, has: Option<Mark>) {
+        if !self.store.is_far_behind(&self.name, has) {
+            return;
+        }
+        chain::start_compaction(&self.store, &self.jobs, &self.name, &self.compacting);
+        while self.compacting.load(SeqCst) {
+            sleep(COMPACTION_POLL_INTERVAL).await;
         }
     }
 
@@ -365,7 +439,7 @@ impl Replicator {
         if !self.is_in(node) {
             return Ok(());
         }
-        self.leave(node).await.map_err(|not| {
+        self.leave(&self.cluster.state(), node).await.map_err(|not| {
             let why = format!("{because}, and the cluster has not agreed that it is out of sync: {not}");
             CopyError::There { why, answered }
         })
@@ -405,6 +479,7 @@ impl Replicator {
                         let why = "it rejected a piece, and is asked again what it has".into();
                         return Err(CopyError::There { why, answered: *answered });
                     }
+                    Ok(_) => return Err(CopyError::There { why: "unexpected response".into(), answered: *answered }),
                     Err(why) => return Err(CopyError::There { why, answered: *answered }),
                 }
                 *answered = Some(Instant::now());
@@ -413,12 +488,15 @@ impl Replicator {
         Ok(())
     }
 
-    /// Sends a replica the adoptions that it lacks. Returns false if it sent any, because there may be something newer by then.
-    async fn bring_adoptions(&self, node: NodeNumber) -> Result<bool, CopyError> {
-        let (adoptions, (newest, bytes)) = {
+    /// Sends a replica that `has` the newest checkpoint the adoptions that it lacks, and confirms its copy. Returns false if there was
+    /// anything to do, because there may be something newer by then.
+    async fn bring_adoptions(&self, node: NodeNumber, has: Option<Mark>) -> Result<bool, CopyError> {
+        let (adoptions, (newest, bytes), is_confirmed) = {
             let known = self.known.lock();
             match known.copies.get(&node) {
-                Some(copy) if copy.adopted != Some(known.adoptions) => (known.adoptions, known.adopting.clone()),
+                Some(copy) if copy.adopted != Some(known.adoptions) => {
+                    (known.adoptions, known.adopting.clone(), copy.adopted.is_some())
+                }
                 _ => return Ok(true),
             }
         };
@@ -432,20 +510,25 @@ impl Replicator {
             found.retain(|(number, _)| *number < newest);
             found.push((newest, bytes.to_vec()));
         }
+        let failed = |why| CopyError::There { why, answered: None };
         for (number, bytes) in found {
             let (total, mut from) = (bytes.len() as u64, 0);
             let mut chunks = bytes.chunks(PIECE_BYTES);
             loop {
                 let bytes = chunks.next().unwrap_or_default().to_vec();
                 let next = from + bytes.len() as u64;
-                let failed = |why| CopyError::There { why, answered: None };
                 match self.ask(node, ReplicaRequest::Adoption { number, total, from, bytes }).await.map_err(failed)? {
                     ReplicaResponse::Whole => break,
                     ReplicaResponse::Some => from = next,
-                    ReplicaResponse::Has(_) => {
-                        return Err(failed("it rejected an adoption, and is asked again".into()));
-                    }
+                    _ => return Err(failed("it rejected an adoption, and is asked again".into())),
                 }
+            }
+        }
+        let compares = self.cluster.state().nodes.get(&node).is_some_and(|member| member.versions.1 >= COPIES_SINCE);
+        if compares && !is_confirmed {
+            let confirm = ReplicaRequest::Confirm(has.map(|mark| (mark.epoch, mark.at_us)));
+            if self.ask(node, confirm).await.map_err(failed)? != ReplicaResponse::Whole {
+                return Err(failed("its newest checkpoint has changed, and it is asked again".into()));
             }
         }
         self.update(node, |copy| copy.adopted = Some(adoptions));
@@ -492,7 +575,22 @@ impl Replicator {
             return Err(format!("node {} runs device {}", device.node, self.device));
         }
         let message = Message::Replica { device: self.device, term: device.term, asked };
-        match self.cluster.call_member(&state, node, &message, limit).await {
+        let (patience, is_awaited) = {
+            let known = self.known.lock();
+            let copy = known.copies.get(&node);
+            (
+                copy.map_or(Duration::ZERO, |copy| copy.patience),
+                copy.is_some_and(|copy| copy.is_needed(&state, device, node)),
+            )
+        };
+        let delays_commits = (is_awaited || device.in_sync.contains(&node)) && self.can_spare(&state, node);
+        let limit = if delays_commits { limit } else { limit.max(patience) };
+        let began = Instant::now();
+        let answer = self.cluster.call_member(&state, node, &message, limit).await;
+        if let Some(copy) = self.known.lock().copies.get_mut(&node) {
+            copy.took(began.elapsed(), PATIENCE_MAX);
+        }
+        match answer {
             Ok(Reply::Replica(copied)) => Ok(copied),
             Ok(_) => Err("unexpected response".into()),
             Err(why) => Err(why.to_string()),
@@ -534,8 +632,7 @@ impl Replicator {
     }
 
     /// Proposes to remove a replica from the in-sync replicas. That also invalidates a pending proposal to add it.
-    async fn leave(&self, node: NodeNumber) -> Result<(), String> {
-        let state = self.cluster.state();
+    async fn leave(&self, state: &State, node: NodeNumber) -> Result<(), String> {
         match state.devices.get(&self.device).filter(|device| device.node == self.cluster.number()) {
             Some(device) => self.propose(device, node, false).await,
             None => Ok(()),

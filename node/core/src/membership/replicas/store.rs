@@ -1,5 +1,7 @@
 //! Stores a node's copies of the checkpoints of other nodes' devices.
 
+mod recovery;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -9,9 +11,10 @@ use parking_lot::Mutex;
 use ringhold_cluster::control::Control;
 use ringhold_cluster::jobs::{Jobs, on};
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
-use ringhold_storage::checkpoints::{Checkpoints, Error, Piece, Replica, Taken, replica_name};
+use ringhold_storage::checkpoints::{Checkpoints, Error, Mark, Piece, Pinned, Replica, Taken, replica_name};
 use tokio::time::sleep;
 
+use super::position::Position;
 use super::{ReplicaRequest, ReplicaResponse};
 use crate::membership::chain;
 
@@ -25,6 +28,10 @@ pub struct ReplicaStore {
     store: Checkpoints,
     jobs: Arc<dyn Jobs>,
     copies: Mutex<BTreeMap<DeviceNumber, Arc<StoredCopy>>>,
+    /// Why any copy that is not confirmed may have lost data, if there is a reason.
+    damage: Mutex<Option<String>>,
+    /// Why no checkpoints are accepted, if there is a reason.
+    refusal: Mutex<Option<String>>,
 }
 
 /// The copy of one device's checkpoints.
@@ -37,6 +44,25 @@ struct StoredCopy {
     compacting: Arc<AtomicBool>,
     /// Whether there was a copy when the node started. Set at the first look, before anything is written.
     was_there: Mutex<Option<bool>>,
+    confirmed: Mutex<Confirmed>,
+    /// Whether the checkpoints that this node made when it ran the device have become the copy.
+    has_former: AtomicBool,
+}
+
+/// What a copy must contain to have everything that was committed. It is in memory, which a restored disk does not roll back.
+#[derive(Clone, Copy, Default)]
+struct Confirmed {
+    /// The newest checkpoint; `None` until the device's node has confirmed the copy.
+    checkpoint: Option<Option<Mark>>,
+    /// The number of the last adoption that has arrived.
+    adoption: u64,
+}
+
+impl Confirmed {
+    fn matches(&self, position: &Position) -> bool {
+        let has_adoption = position.adoptions.is_some_and(|(newest, _)| newest >= self.adoption);
+        self.checkpoint == Some(position.mark()) && has_adoption && position.damage.is_none()
+    }
 }
 
 impl StoredCopy {
@@ -44,7 +70,10 @@ impl StoredCopy {
         let mut was_there = self.was_there.lock();
         match *was_there {
             Some(known) => Ok(known),
-            None => Ok(*was_there.insert(store.copy_term(&replica_name(device))? > 0)),
+            None => Ok(*was_there.insert(match store.copy_term(&replica_name(device)) {
+                Err(Error::Term { .. }) => true,
+                term => term? > 0,
+            })),
         }
     }
 }
@@ -56,16 +85,29 @@ struct IncomingCheckpoint {
     replica: Option<Replica>,
     /// The number of an adoption, and the part of it that has arrived.
     adoption: (u64, Vec<u8>),
+    /// The rest of what the device's node fetches, and the number of the next item.
+    fetched: Option<(Pinned, u64)>,
 }
 
 impl ReplicaStore {
     pub fn new(store: Checkpoints, jobs: Arc<dyn Jobs>) -> ReplicaStore {
-        ReplicaStore { store, jobs, copies: Mutex::default() }
+        ReplicaStore { store, jobs, copies: Mutex::default(), damage: Mutex::default(), refusal: Mutex::default() }
     }
 
-    /// Returns whether there is a checkpoint here under this name.
-    pub fn has(&self, name: &str) -> bool {
-        self.store.newest(name).is_some()
+    /// Refuses checkpoints for all replicas with this reason, or accepts them again.
+    pub fn refuse(&self, why: Option<String>) {
+        *self.refusal.lock() = why;
+    }
+
+    /// Runs a job that reads or changes a replica while nothing arrives for it. The job receives the newest term that the replica
+    /// has heard of, or 0. The replica is read from the disk again afterwards.
+    pub async fn change<T: Send + 'static>(
+        &self,
+        device: DeviceNumber,
+        job: impl FnOnce(u64) -> T + Send + 'static,
+    ) -> T {
+        let mut arriving = self.copy(device).arriving.clone().lock_owned().await;
+        on(&*self.jobs, move || job(std::mem::take(&mut *arriving).replica.map_or(0, |replica| replica.term()))).await
     }
 
     /// Returns those of these devices that had no copy here when the node started, nor ever before.
@@ -109,10 +151,22 @@ impl ReplicaStore {
         }
         let copy = self.copy(device);
         copy.heard.fetch_add(1, SeqCst);
+        match asked {
+            ReplicaRequest::Position => {
+                return self
+                    .position(state, device)
+                    .await
+                    .map(ReplicaResponse::Position)
+                    .map_err(|why| why.to_string());
+            }
+            ReplicaRequest::Fetch { has, item } => return self.item(state, device, has, item).await,
+            _ => self.refusal.lock().clone().map_or(Ok(()), Err)?,
+        }
         let (mut arriving, store) = (copy.arriving.clone().lock_owned().await, self.store.clone());
         let known = copy.clone();
         let answered = on(&*self.jobs, move || {
-            let answered = known.was_there(&store, device).and_then(|_| arriving.take(&store, device, term, asked));
+            let take = |_| arriving.take(&store, device, term, asked, &known.confirmed);
+            let answered = known.was_there(&store, device).and_then(take);
             if let Err(why) = &answered
                 && !matches!(why, Error::OlderTerm { .. })
             {
@@ -132,14 +186,14 @@ impl ReplicaStore {
     /// was being written is complete.
     ///
     /// # Errors
-    /// The copy cannot be read, or the disk fails.
+    /// The copy has heard of a newer term, or the disk fails.
     pub async fn close(&self, device: DeviceNumber, term: u64) -> Result<(), Error> {
-        let (mut arriving, store) = (self.copy(device).arriving.clone().lock_owned().await, self.store.clone());
-        let closed = on(&*self.jobs, move || {
-            *arriving = IncomingCheckpoint::default();
-            Replica::open(&store, device)?.hear(term).map(drop)
-        });
-        closed.await
+        let (store, name) = (self.store.clone(), replica_name(device));
+        let close = move |_| match store.raise_term(&name, term)? {
+            heard if heard > term => Err(Error::OlderTerm { name, term, heard }),
+            _ => Ok(()),
+        };
+        self.change(device, close).await
     }
 
     fn copy(&self, device: DeviceNumber) -> Arc<StoredCopy> {
@@ -193,8 +247,10 @@ impl IncomingCheckpoint {
         device: DeviceNumber,
         term: u64,
         asked: ReplicaRequest,
+        confirmed: &Mutex<Confirmed>,
     ) -> Result<ReplicaResponse, Error> {
-        let IncomingCheckpoint { replica, adoption } = self;
+        let IncomingCheckpoint { replica, adoption, fetched } = self;
+        *fetched = None;
         let replica = match replica {
             Some(replica) => replica,
             None => replica.insert(Replica::open(store, device)?),
@@ -202,13 +258,25 @@ impl IncomingCheckpoint {
         let newest = replica.hear(term)?;
         let name = replica_name(device);
         match asked {
-            ReplicaRequest::Newest => Ok(newest.into()),
+            ReplicaRequest::Newest => {
+                // The device's node sends all of its adoptions again.
+                *adoption = Default::default();
+                Ok(newest.into())
+            }
+            ReplicaRequest::Confirm(mark) if ReplicaResponse::Has(mark) == newest.into() => {
+                *confirmed.lock() = Confirmed { checkpoint: Some(newest), adoption: adoption.0 };
+                Ok(ReplicaResponse::Whole)
+            }
+            ReplicaRequest::Confirm(_) | ReplicaRequest::Position | ReplicaRequest::Fetch { .. } => Ok(newest.into()),
             ReplicaRequest::Piece(bytes) => {
                 let piece = Piece::from_bytes(&bytes)?;
-                let epoch = piece.mark.epoch;
+                let (mark, epoch) = (piece.mark, piece.mark.epoch);
                 let taken = replica.take(term, piece)?;
                 match taken {
                     Taken::Whole => {
+                        if let Some(checkpoint) = confirmed.lock().checkpoint.as_mut().filter(|was| **was == newest) {
+                            *checkpoint = Some(mark);
+                        }
                         let manifest = store.chain(&name, epoch)?.remove(0);
                         store.forget_adoptions(&name, chain::adopted(&store.about(&manifest)?))?;
                     }
@@ -229,6 +297,7 @@ impl IncomingCheckpoint {
                     return Ok(ReplicaResponse::Some);
                 }
                 store.put_adoption(&name, number, &std::mem::take(&mut adoption.1))?;
+                confirmed.lock().adoption = number;
                 Ok(ReplicaResponse::Whole)
             }
         }
@@ -249,7 +318,7 @@ mod tests {
     #[test]
     fn an_adoption_is_kept_once_it_is_whole_and_until_a_checkpoint_has_it() {
         let (own, there, mut arriving) = (open(), open(), IncomingCheckpoint::default());
-        let mut take = |asked| arriving.take(&there, 5, 1, asked).unwrap();
+        let mut take = |asked| arriving.take(&there, 5, 1, asked, &Mutex::default()).unwrap();
         let bytes: Vec<u8> = (0..100_000u32).map(|i| i as u8).collect();
         let some = |number, from: usize, until: usize| ReplicaRequest::Adoption {
             number,
@@ -272,13 +341,13 @@ mod tests {
             let about = About { at_us: epoch, node: adopted.to_le_bytes().into(), ..About::default() };
             own.begin("cpu0", epoch, None).unwrap().commit(about).unwrap();
             let ReplicaResponse::Has(newest) = take(ReplicaRequest::Newest) else { panic!("it says what it has") };
-            let newest = newest.map(|(epoch, at_us)| ringhold_storage::checkpoints::Mark { epoch, at_us });
+            let newest = newest.map(|(epoch, at_us)| Mark { epoch, at_us });
             let piece = own.lacks("cpu0", newest).unwrap()[0].next(1 << 20).unwrap().unwrap();
             assert_eq!(take(ReplicaRequest::Piece(piece.to_bytes())), ReplicaResponse::Whole);
             let numbers: Vec<u64> = held().into_iter().map(|(number, _)| number).collect();
             assert_eq!(numbers, left);
         }
-        let refused = arriving.take(&there, 5, 0, ReplicaRequest::Newest).unwrap_err();
+        let refused = arriving.take(&there, 5, 0, ReplicaRequest::Newest, &Mutex::default()).unwrap_err();
         assert!(matches!(refused, Error::OlderTerm { term: 0, heard: 1, .. }));
     }
 }

@@ -1,0 +1,259 @@
+//! Before a device starts, its node compares its copy with those of the other in-sync nodes. `position.rs` has the rules.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringhold_cluster::failpoint;
+use ringhold_cluster::jobs::on;
+use ringhold_cluster::state::{COPIES_SINCE, DeviceNumber, NodeNumber, State};
+use ringhold_storage::accepted_loss;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use super::position::{self, Patience, Position};
+use super::{ReplicaRequest, ReplicaResponse};
+use crate::membership::Cluster;
+use crate::membership::calls::call;
+use crate::membership::protocol::{Message, Reply};
+use crate::runtime::failpoint::Failpoint;
+
+/// How long a node may take to check its copy, or to read a part of it. A node that is down is noticed sooner.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long nodes that are restarted together may be apart. A node that is silent for longer counts as down.
+const OVERDUE_AFTER: Duration = Duration::from_secs(2);
+
+/// The comparison of the copies of one device in one term. It keeps the answers between attempts.
+pub struct Comparison {
+    device: DeviceNumber,
+    term: u64,
+    began: Instant,
+    own: Option<Position>,
+    /// The positions of intact copies. Nodes with damaged ones are asked again.
+    answers: BTreeMap<NodeNumber, Position>,
+    /// Whether an operator has accepted a loss.
+    is_accepted: bool,
+    /// Whether this node's copy was chosen.
+    is_kept: bool,
+}
+
+impl Comparison {
+    /// Returns the comparison for a device in its present term, and begins one if there is none.
+    pub fn of<'a>(
+        all: &'a mut BTreeMap<DeviceNumber, Comparison>,
+        state: &State,
+        device: DeviceNumber,
+    ) -> &'a mut Self {
+        let term = state.devices[&device].term;
+        all.retain(|number, comparison| *number != device || comparison.term == term);
+        let new = || Comparison {
+            device,
+            term,
+            began: Instant::now(),
+            own: None,
+            answers: BTreeMap::new(),
+            is_accepted: false,
+            is_kept: false,
+        };
+        all.entry(device).or_insert_with(new)
+    }
+
+    /// Returns the node that has the copy to start from. If that is this node, its copy is ready to be used.
+    ///
+    /// # Errors
+    /// What the device has to wait for, as the object of "waits for". Try again later.
+    pub async fn best(&mut self, cluster: &Cluster, state: &State) -> Result<NodeNumber, String> {
+        let (own, device) = (cluster.number(), &state.devices[&self.device]);
+        if self.is_kept {
+            return Ok(own);
+        }
+        let others: Vec<NodeNumber> = device.in_sync.iter().copied().filter(|node| *node != own).collect();
+        self.answers.retain(|node, answer| others.contains(node) && answer.damage.is_none());
+        let mut asks = JoinSet::new();
+        // A node that has just started needs the answers in any case, and all nodes can read their disks at the same time.
+        let mut is_asked = !device.adopted;
+        if is_asked {
+            self.ask(cluster, state, &others, &mut asks);
+        }
+        let position = self.own_position(cluster, state).await?;
+        let mut silent = BTreeMap::new();
+        let best = loop {
+            let is_overdue = self.began.elapsed() >= OVERDUE_AFTER;
+            let patience = if !is_overdue {
+                Patience::Waiting
+            } else if state.shards_of(self.device).next().is_some() {
+                Patience::Overdue
+            } else {
+                // A device without shards has no actors that could be lost.
+                Patience::None
+            };
+            let mut best = position::choose((own, &position), &self.answers, others.len(), patience);
+            // Nodes of earlier releases neither confirm nor send copies, so a device that fails over cannot rely on that.
+            let looks_good = position.mark().is_some() && position.damage.is_none();
+            if device.adopted && looks_good && state.version() < Some(COPIES_SINCE) {
+                best = Some(own);
+            }
+            failpoint!(Failpoint::TrustsOwnDisk => best = Some(own));
+            if let Some(best) = best {
+                break best;
+            }
+            if !std::mem::replace(&mut is_asked, true) {
+                self.ask(cluster, state, &others, &mut asks);
+            }
+            tokio::select! {
+                biased;
+                answered = asks.join_next() => match answered.map(Result::ok) {
+                    Some(Some((node, Ok(answer)))) => drop(self.answers.insert(node, answer)),
+                    Some(Some((node, Err(why)))) => drop(silent.insert(node, why)),
+                    Some(None) => {}
+                    None => break self.without_good_copy(cluster, state, &position, &others, &silent).await?,
+                },
+                () = sleep_until(self.began + OVERDUE_AFTER), if !is_overdue => {}
+            }
+        };
+        if best == own {
+            self.keep(cluster, state, &position).await?;
+            self.is_kept = true;
+        } else {
+            let (name, best_name) = (&device.about.name, &state.nodes[&best].name);
+            let epoch = |position: &Position| position.mark().map_or(0, |mark| mark.epoch);
+            tracing::warn!(
+                device = name,
+                epoch_here = epoch(&position),
+                epoch_there = epoch(&self.answers[&best]),
+                damage = position.damage,
+                "this node's copy of the device is behind that of node `{best_name}`, and is not used"
+            );
+        }
+        if let Some(data_dir) = cluster.options.data_dir.clone() {
+            let number = self.device;
+            on(&*cluster.options.jobs, move || accepted_loss::clear(&data_dir, number)).await;
+        }
+        Ok(best)
+    }
+
+    /// Makes this node's copy of a device that has failed over to it the best one, by fetching what it lacks if necessary.
+    ///
+    /// # Errors
+    /// As for [`Comparison::best`].
+    pub async fn repair(&mut self, cluster: &Cluster, state: &State) -> Result<(), String> {
+        let best = self.best(cluster, state).await?;
+        let Some(held) = cluster.options.held.as_ref().filter(|_| best != cluster.number()) else { return Ok(()) };
+        // Whatever happens, both copies have to be read again.
+        self.own = None;
+        self.answers.remove(&best);
+        let (device, term, name) = (self.device, self.term, &state.nodes[&best].name);
+        let failed = |why: String| format!("the copy of device {device} to be fetched from node `{name}`: {why}");
+        let mut fetching = held.begin_fetch(device, term).await.map_err(|why| failed(why.to_string()))?;
+        let has = fetching.has();
+        for item in 0.. {
+            let asked = Message::Replica { device, term, asked: ReplicaRequest::Fetch { has, item } };
+            let bytes = match cluster.call_member(state, best, &asked, ANSWER_TIMEOUT).await {
+                Ok(Reply::Replica(ReplicaResponse::Item(Some(bytes)))) => bytes,
+                Ok(Reply::Replica(ReplicaResponse::Item(None))) => break,
+                Ok(_) => return Err(failed("unexpected response".into())),
+                Err(why) => return Err(failed(why.to_string())),
+            };
+            let taken = on(&*cluster.options.jobs, move || fetching.take(&bytes).map(|()| fetching));
+            fetching = taken.await.map_err(|why| failed(why.to_string()))?;
+        }
+        on(&*cluster.options.jobs, move || fetching.finish()).await.map_err(|why| failed(why.to_string()))?;
+        tracing::warn!(device, "this node's copy of the device was repaired from that of node `{name}`");
+        Ok(())
+    }
+
+    /// Asks the nodes whose positions are not known.
+    fn ask(
+        &self,
+        cluster: &Cluster,
+        state: &State,
+        nodes: &[NodeNumber],
+        asks: &mut JoinSet<(NodeNumber, Result<Position, String>)>,
+    ) {
+        for node in nodes.iter().copied().filter(|node| !self.answers.contains_key(node)) {
+            let Some(member) = state.nodes.get(&node) else { continue };
+            let asked =
+                if member.versions.1 >= COPIES_SINCE { ReplicaRequest::Position } else { ReplicaRequest::Newest };
+            let message = Message::Replica { device: self.device, term: self.term, asked };
+            let (peers, id) = (cluster.peers.clone(), member.id);
+            let address = cluster.control().address_of(node.into(), &member.address);
+            asks.spawn(async move {
+                let answer = match call(&peers, &address, Some(id), &message, ANSWER_TIMEOUT).await {
+                    Ok(Reply::Replica(ReplicaResponse::Position(position))) => Ok(position),
+                    Ok(Reply::Replica(ReplicaResponse::Has(newest))) => Ok(Position::at(newest)),
+                    Ok(_) => Err("unexpected response".into()),
+                    Err(why) => Err(why.to_string()),
+                };
+                (node, answer)
+            });
+        }
+    }
+
+    async fn own_position(&mut self, cluster: &Cluster, state: &State) -> Result<Position, String> {
+        if let Some(known) = &self.own {
+            return Ok(known.clone());
+        }
+        let position = match &cluster.options.held {
+            Some(held) => held.own_position(state, self.device).await,
+            None => Ok(Position::at(None)),
+        };
+        let position = position.map_err(|why| format!("its copy of device {} to be readable: {why}", self.device))?;
+        Ok(self.own.insert(position).clone())
+    }
+
+    /// Returns the best copy that is left if an operator has accepted the loss, or else explains the wait.
+    async fn without_good_copy(
+        &mut self,
+        cluster: &Cluster,
+        state: &State,
+        position: &Position,
+        others: &[NodeNumber],
+        silent: &BTreeMap<NodeNumber, String>,
+    ) -> Result<NodeNumber, String> {
+        let (own, number, name) = (cluster.number(), self.device, &state.devices[&self.device].about.name);
+        let mut reasons = vec![match (&position.damage, position.mark()) {
+            (Some(damage), Some(mark)) => {
+                format!("the copy here is intact only up to checkpoint {}: {damage}", mark.epoch)
+            }
+            (Some(damage), None) => format!("the copy here has no intact checkpoint: {damage}"),
+            (None, Some(_)) => "the copy here must be compared with another, because the node has restarted".into(),
+            (None, None) => "there is no checkpoint of it here".into(),
+        }];
+        let node = |number: &NodeNumber| state.nodes.get(number).map_or("?", |member| member.name.as_str());
+        reasons.extend(silent.iter().map(|(other, why)| format!("node `{}` does not answer ({why})", node(other))));
+        let damaged = self.answers.iter().filter_map(|(other, answer)| Some((node(other), answer.damage.as_ref()?)));
+        reasons.extend(damaged.map(|(other, damage)| format!("the copy on node `{other}` is damaged ({damage})")));
+        if others.is_empty() {
+            reasons.push("no other node has an in-sync copy".into());
+        }
+        let reasons = reasons.join("; ");
+        let data_dir = cluster.options.data_dir.clone();
+        let is_accepted = move || data_dir.is_some_and(|data_dir| accepted_loss::is_recorded(&data_dir, number));
+        self.is_accepted |= on(&*cluster.options.jobs, is_accepted).await;
+        if self.is_accepted
+            && let Some(best) = position::choose((own, position), &self.answers, others.len(), Patience::None)
+        {
+            tracing::error!(device = name, "an operator has accepted that committed data may be lost: {reasons}");
+            return Ok(best);
+        }
+        let remedy = if silent.is_empty() { "Restore a backup" } else { "Start the nodes that do not answer" };
+        Err(format!(
+            "a good copy of device {number} (`{name}`): {reasons}. {remedy}, or run `ringhold storage accept-loss {number}` on this \
+             node's machine to continue from the best copy that is left, which may lack committed data"
+        ))
+    }
+
+    /// Prepares this node's copy for the start of the device.
+    async fn keep(&self, cluster: &Cluster, state: &State, position: &Position) -> Result<(), String> {
+        let Some(held) = &cluster.options.held else { return Ok(()) };
+        if let Some(damage) = &position.damage {
+            let epoch = position.mark().map_or(0, |mark| mark.epoch);
+            tracing::warn!(
+                device = state.devices[&self.device].about.name,
+                epoch,
+                "the device starts from its newest intact checkpoint: {damage}"
+            );
+        }
+        let kept = held.start_from(state, self.device, position).await;
+        kept.map_err(|why| format!("the damaged checkpoints of device {} to be removed: {why}", self.device))
+    }
+}

@@ -1,0 +1,50 @@
+//! Receives what this node's copy of a device lacks, from a node that has a better one.
+
+use ringhold_cluster::state::DeviceNumber;
+use ringhold_storage::checkpoints::{Checkpoints, Error, Item, Mark, Replica, Taken, replica_name};
+
+/// A copy that is being repaired. Every call blocks on the disk.
+pub struct Fetching {
+    store: Checkpoints,
+    device: DeviceNumber,
+    term: u64,
+    replica: Replica,
+    has: Option<Mark>,
+    /// The adoptions that have arrived. They replace those of the copy once the checkpoints are complete.
+    adoptions: Vec<(u64, Vec<u8>)>,
+}
+
+impl Fetching {
+    pub fn begin(store: Checkpoints, device: DeviceNumber, term: u64) -> Result<Fetching, Error> {
+        let mut replica = Replica::open(&store, device)?;
+        let has = replica.hear(term)?;
+        Ok(Fetching { store, device, term, replica, has, adoptions: Vec::new() })
+    }
+
+    /// Returns the epoch and the time of the checkpoint that the copy had at the beginning, or `None` if it needs everything.
+    pub fn has(&self) -> Option<(u64, u64)> {
+        self.has.map(|mark| (mark.epoch, mark.at_us))
+    }
+
+    /// Stores the next [`Item`].
+    pub fn take(&mut self, item: &[u8]) -> Result<(), Error> {
+        match Item::from_bytes(item)? {
+            Item::Piece(piece) => {
+                if let Taken::Not { .. } = self.replica.take(self.term, piece)? {
+                    return Err(Error::Piece("do not follow what the copy has".into()));
+                }
+            }
+            Item::Adoption { number, bytes, .. } => match self.adoptions.last_mut() {
+                Some((last, begun)) if *last == number => begun.extend(bytes),
+                _ => self.adoptions.push((number, bytes)),
+            },
+        }
+        Ok(())
+    }
+
+    pub fn finish(self) -> Result<(), Error> {
+        let name = replica_name(self.device);
+        self.store.forget_adoptions(&name, u64::MAX)?;
+        self.adoptions.iter().try_for_each(|(number, bytes)| self.store.put_adoption(&name, *number, bytes))
+    }
+}

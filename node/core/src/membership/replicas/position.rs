@@ -1,0 +1,178 @@
+//! How far a node's copy of a device has got, and the choice of the copy that a device starts from. The choice is pure logic.
+//!
+//! Every in-sync node *had* everything that was committed. But a disk can lose data without a trace, for example when a virtual
+//! machine is restored from a snapshot. So a copy is not trusted merely because its node is in sync. A device may start once
+//!
+//! - one copy is *confirmed*: its node has been running since the device's node found the copy up to date, and it is unchanged; or
+//! - all in-sync nodes have answered, and one copy shows no damage; or
+//! - two copies show no damage, and the other nodes stay silent. One bad disk cannot have affected both.
+//!
+//! The newest copy wins. It may include a checkpoint that was never acknowledged, which is harmless.
+
+use std::collections::BTreeMap;
+
+use ringhold_cluster::state::NodeNumber;
+use ringhold_storage::checkpoints::{Checkpoints, Error, Mark};
+use serde::{Deserialize, Serialize};
+
+use crate::membership::chain::adopted;
+
+/// The state of one copy of a device's checkpoints.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// The epoch and the time of the newest checkpoint that is intact.
+    pub checkpoint: Option<(u64, u64)>,
+    /// The number of the newest adoption, and how many follow the checkpoint. `None` if one of those is damaged.
+    pub adoptions: Option<(u64, u32)>,
+    /// The evidence that the copy may have lost data.
+    pub damage: Option<String>,
+    pub is_confirmed: bool,
+}
+
+impl Position {
+    /// Returns the position of a copy that holds this checkpoint, and no adoption as far as is known.
+    pub fn at(checkpoint: Option<(u64, u64)>) -> Position {
+        Position { checkpoint, adoptions: Some((0, 0)), ..Position::default() }
+    }
+
+    /// Reads and checks every byte of the copy with this name.
+    ///
+    /// # Errors
+    /// If the disk fails. Damage is no error.
+    pub fn read(store: &Checkpoints, name: &str) -> Result<Position, Error> {
+        let found = store.latest(name)?;
+        let mut damage = found.passed_over.last().map(ToString::to_string);
+        let covered = found.checkpoint.as_ref().map(|manifest| store.about(manifest)).transpose()?;
+        let covered = covered.map_or(0, |about| adopted(&about));
+        let adoptions = match store.adoptions_after(name, covered) {
+            Ok(adoptions) => Some((adoptions.last().map_or(covered, |(number, _)| *number), adoptions.len() as u32)),
+            Err(Error::Damaged(found)) => {
+                damage.get_or_insert(found.what);
+                None
+            }
+            Err(error) => return Err(error),
+        };
+        let checkpoint = found.checkpoint.map(|manifest| (manifest.epoch, manifest.at_us));
+        Ok(Position { checkpoint, adoptions, damage, is_confirmed: false })
+    }
+
+    pub fn mark(&self) -> Option<Mark> {
+        self.checkpoint.map(|(epoch, at_us)| Mark { epoch, at_us })
+    }
+
+    /// Orders copies: the greatest is the newest. A copy with a damaged adoption comes last.
+    pub fn rank(&self) -> impl Ord + use<> {
+        self.adoptions.map(|adoptions| (self.checkpoint, adoptions))
+    }
+
+    fn is_intact(&self) -> bool {
+        self.damage.is_none()
+    }
+}
+
+/// How long the choice may wait for more answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Patience {
+    /// The nodes have only just been asked.
+    Waiting,
+    /// Nodes that have not answered by now count as down.
+    Overdue,
+    /// The best copy is to be used, even if it lacks committed data.
+    None,
+}
+
+/// Returns the node whose copy the device starts from, or `None` if that copy may be on a node that has not answered. `others` has
+/// the answers, out of `asked` other in-sync nodes.
+pub fn choose(
+    (own, position): (NodeNumber, &Position),
+    others: &BTreeMap<NodeNumber, Position>,
+    asked: usize,
+    patience: Patience,
+) -> Option<NodeNumber> {
+    let intact = || others.iter().filter(|(_, other)| other.is_intact());
+    let newest = |confirmed: bool| {
+        intact().filter(|(_, other)| other.is_confirmed || !confirmed).rev().max_by_key(|(_, other)| other.rank())
+    };
+    if position.is_confirmed {
+        return Some(own);
+    }
+    if let Some((node, confirmed)) = newest(true) {
+        // A higher epoch that was cut earlier belongs to a history that was abandoned.
+        let at_us = |position: &Position| position.checkpoint.map(|(_, at_us)| at_us);
+        let includes = position.rank() >= confirmed.rank() && at_us(position) >= at_us(confirmed);
+        return Some(if includes { own } else { *node });
+    }
+    let intact_count = intact().count() + usize::from(position.is_intact());
+    let is_known = match patience {
+        Patience::None => true,
+        _ if others.len() == asked => intact_count >= 1,
+        Patience::Overdue => intact_count >= 2,
+        Patience::Waiting => false,
+    };
+    let newer = newest(false).filter(|(_, other)| other.rank() > position.rank());
+    is_known.then(|| newer.map_or(own, |(node, _)| *node))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Patience::{Overdue, Waiting};
+    use super::*;
+
+    fn at(epoch: u64) -> Position {
+        Position::at(Some((epoch, epoch * 1_000)))
+    }
+
+    fn damaged(epoch: u64) -> Position {
+        Position { damage: Some("a bit".into()), ..at(epoch) }
+    }
+
+    fn confirmed(epoch: u64) -> Position {
+        Position { is_confirmed: true, ..at(epoch) }
+    }
+
+    /// This is node 1. The other nodes are 2 and so on, and `None` has not answered.
+    fn chosen(own: Position, others: &[Option<Position>], patience: Patience) -> Option<NodeNumber> {
+        let answers = (2..).zip(others).filter_map(|(node, answer)| Some((node, answer.clone()?))).collect();
+        choose((1, &own), &answers, others.len(), patience)
+    }
+
+    #[test]
+    fn the_newest_copy_wins_and_the_nodes_own_among_equals() {
+        assert_eq!(chosen(at(14), &[Some(at(30)), Some(at(29))], Waiting), Some(2));
+        assert_eq!(chosen(at(30), &[Some(at(30)), Some(at(14))], Waiting), Some(1));
+        assert_eq!(chosen(Position::at(None), &[Some(at(1))], Waiting), Some(2));
+        assert_eq!(chosen(damaged(30), &[Some(at(30))], Waiting), Some(1), "the damage is beyond the last commit");
+        let with_adoption = Position { adoptions: Some((4, 1)), ..at(30) };
+        assert_eq!(chosen(at(30), &[Some(with_adoption)], Waiting), Some(2));
+        assert_eq!(chosen(Position { adoptions: None, ..damaged(30) }, &[Some(at(30))], Waiting), Some(2));
+    }
+
+    #[test]
+    fn a_copy_that_cannot_be_compared_is_not_used() {
+        assert_eq!(chosen(at(30), &[None], Overdue), None, "it may have been rolled back");
+        assert_eq!(chosen(damaged(14), &[Some(at(30)), None], Overdue), None);
+        assert_eq!(chosen(damaged(14), &[], Overdue), None);
+        assert_eq!(chosen(damaged(14), &[Some(damaged(20))], Overdue), None);
+        assert_eq!(chosen(at(30), &[], Waiting), Some(1), "there is no other");
+    }
+
+    #[test]
+    fn two_intact_copies_suffice_once_the_third_node_counts_as_down() {
+        assert_eq!(chosen(at(14), &[Some(at(30)), None], Waiting), None);
+        assert_eq!(chosen(at(14), &[Some(at(30)), None], Overdue), Some(2));
+    }
+
+    #[test]
+    fn one_confirmed_copy_suffices() {
+        assert_eq!(chosen(confirmed(30), &[None, None], Waiting), Some(1));
+        assert_eq!(chosen(at(14), &[None, Some(confirmed(30))], Waiting), Some(3));
+        assert_eq!(chosen(at(31), &[Some(confirmed(30)), None], Waiting), Some(1));
+        assert_eq!(chosen(Position::at(Some((35, 1))), &[Some(confirmed(30))], Waiting), Some(2));
+    }
+
+    #[test]
+    fn an_operator_can_accept_the_best_copy_that_is_left() {
+        assert_eq!(chosen(damaged(14), &[None], Patience::None), Some(1));
+        assert_eq!(chosen(damaged(14), &[Some(at(20)), None], Patience::None), Some(2));
+    }
+}
