@@ -60,7 +60,7 @@ def test_three_nodes_can_lose_one_when_start_returns():
         status = json.loads(command("--json", "--deadline", "60s", *where, "cluster", "status").stdout)
     assert sorted(node["role"] for node in status["nodes"]) == ["leader", "voter", "voter"]
     assert {node["address"] for node in status["nodes"]} == {node.address for node in cluster.nodes}
-    assert all(device["shards"] > 1000 and len(device["in_sync"]) == 2 for device in status["devices"])
+    assert all(device["shards"] > 1000 and len(device["in_sync"]) == 3 for device in status["devices"])
 
 
 def test_a_data_folder_keeps_the_actors_also_when_nodes_are_added(tmp_path):

@@ -536,6 +536,18 @@ pub(super) enum StorageCommand {
         #[arg(long)]
         yes: bool,
     },
+
+    /// Let a device that waits for a good copy continue from the best copy that is left, which may lack committed data
+    ///
+    /// Run it on the machine of the node that waits. The node may be running. The decision is used once, and expires after ten minutes.
+    AcceptLoss {
+        /// The device's number, as the node's log or `ringhold health` names it
+        device: u16,
+
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
 }
 
 #[derive(Subcommand)]

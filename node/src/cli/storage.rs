@@ -11,6 +11,7 @@ use ringhold_kernels::checkpoint::Record;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::json::{self, TypeNames};
 use ringhold_kernels::registry::Registry;
+use ringhold_storage::accepted_loss;
 use ringhold_storage::blocks::Sled;
 use ringhold_storage::checkpoints::{self, About, Checkpoints, Found, Looked, Manifest};
 use ringhold_storage::export;
@@ -51,6 +52,7 @@ pub fn run(command: &StorageCommand, globals: &Globals, registry: &Registry, out
         }
         StorageCommand::Compact { device } => compact(&Store::open(globals)?, device.as_deref(), output),
         StorageCommand::Export { file, device } => export(globals, file, device.as_deref(), output),
+        StorageCommand::AcceptLoss { device, yes } => accept_loss(globals, *device, *yes, output),
         StorageCommand::Import { file, yes } => {
             location::read(globals, file, Layout::File, |copy| import(globals, file, &copy, *yes, output))
         }
@@ -65,15 +67,7 @@ struct Store {
 
 impl Store {
     fn open(globals: &Globals) -> Result<Store, Failure> {
-        let config = config::values(globals)?;
-        let path = &config.node.data_dir;
-        // Opening the folder reports any other problem.
-        if std::fs::metadata(path.join("VERSION")).is_err_and(|e| e.kind() == ErrorKind::NotFound) {
-            return Err(Failure::usage(format!(
-                "{} is not a data folder: name the node's with --data-dir",
-                path.display()
-            )));
-        }
+        let config = of_existing_folder(globals)?;
         Store::open_or_make(&config, || unreachable!("the folder is there, and has its id"))
     }
 
@@ -111,6 +105,20 @@ impl Store {
     }
 }
 
+/// Returns the configuration, if its data folder exists.
+fn of_existing_folder(globals: &Globals) -> Result<Config, Failure> {
+    let config = config::values(globals)?;
+    let path = &config.node.data_dir;
+    // Opening the folder reports any other problem.
+    if std::fs::metadata(path.join("VERSION")).is_err_and(|e| e.kind() == ErrorKind::NotFound) {
+        return Err(Failure::usage(format!(
+            "{} is not a data folder: name the node's with --data-dir",
+            path.display()
+        )));
+    }
+    Ok(config)
+}
+
 /// Reads what a folder's node knows of its cluster, or says why that cannot be read; `None` if it belongs to none.
 fn member(folder: &DataFolder) -> Result<Option<StoppedMember>, String> {
     let control = folder.control_path();
@@ -139,6 +147,31 @@ fn failed(error: impl ToString) -> Failure {
 fn progress(total: u64, what: &'static str) -> impl FnMut(u64) {
     let mut progress = Progress::new(total, Unit { text: bytes, what }, QUIET);
     move |done| progress.at(done)
+}
+
+/// Records that a device may start from a copy that lacks committed data. The store is not opened: the node that waits has it open.
+fn accept_loss(globals: &Globals, device: u16, yes: bool, output: Output) -> Result<u8, Failure> {
+    let data_dir = of_existing_folder(globals)?.node.data_dir;
+    if !yes {
+        let what = format!(
+            "If device {device} waits for a good copy on this node, it will continue from the best copy that is left. Acknowledged \
+             changes may be lost, and better copies on nodes that return later are overwritten."
+        );
+        output.confirm(&what, "Accept the loss?")?;
+    }
+    let what = json!({"AcceptLoss": {"device": device}});
+    let change = Change::begin(Some(Arc::new(Audit::open(&data_dir))), RealNetwork.wall_us(), &By::Here, what);
+    let recorded = accepted_loss::record(&data_dir, device);
+    change.end(recorded.as_ref().map(drop).map_err(ToString::to_string));
+    recorded.map_err(|why| failed(format!("cannot record the decision in {}: {why}", data_dir.display())))?;
+    let valid_s = accepted_loss::VALID_FOR.as_secs();
+    output.result(json!({"device": device, "valid_s": valid_s}), || {
+        format!(
+            "device {device} may continue with a loss, once, within the next {} minutes. The node's log reports when it does\n",
+            valid_s / 60
+        )
+    });
+    Ok(exit::OK)
 }
 
 fn list(store: &Store, output: Output) -> Result<u8, Failure> {

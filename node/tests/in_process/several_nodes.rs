@@ -462,9 +462,14 @@ async fn a_replica_comes_in_though_checkpoints_are_made_faster_than_it_takes_the
     drop((a, b));
 }
 
-/// Three nodes that vote. The second has a copy of the first one's device, one of whose actors has had ten messages.
+/// Three nodes that vote, with the replication settings of an earlier release. The second has the only replica of the first one's
+/// device, one of whose actors has had ten messages.
 async fn three_with_a_copy(authority: &Authority, places: &[Setup; 3]) -> [Node; 3] {
     let a = places[0].start_member(None).await;
+    for (name, value) in [("replication_factor", "2"), ("min_copies", "1")] {
+        let set = Command::Set { name: name.into(), value: value.into() };
+        a.cluster().unwrap().control().propose(set, PATIENCE).await.unwrap().unwrap();
+    }
     let b = places[1].start_member(Some(&a)).await;
     let c = places[2].start_member(Some(&a)).await;
     until(&c, "b has a copy, and all vote", |control| {

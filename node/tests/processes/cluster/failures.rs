@@ -6,7 +6,13 @@ use super::*;
 fn what_is_committed_is_on_another_node_which_is_waited_for_until_the_cluster_has_put_it_out() {
     let place = Place::new();
     let a = place.start("a", &[]);
-    let (b, c) = (place.join("b", &a), place.join("c", &a));
+    a.keep_two_copies();
+    let b = place.join("b", &a);
+    a.until("b is the replica", |status| in_sync(status) == [1, 2]);
+    let c = place.join("c", &a);
+    // A draining node votes, but cannot take the place of the replica.
+    a.until("three voters", three_voters);
+    a.json(&["node", "drain", "c"]);
     let status = a.until("a replica in sync", |status| in_sync(status) == [1, 2] && three_voters(status));
     assert_eq!(status["devices"][0]["replicas"], serde_json::json!([2]));
     let devices = a.json(&["cluster", "devices"]);
@@ -66,7 +72,7 @@ fn actors_of_a_node_that_is_killed_go_on_at_another_with_all_that_was_committed(
     let (b, c) = (place.join("b", &a), place.join("c", &a));
     c.until("three voters", three_voters);
     // The first has all shards; another has a copy of everything.
-    c.until("a copy is in sync", |status| status["devices"][0]["in_sync"].as_array().unwrap().len() == 2);
+    c.until("a copy is in sync", |status| status["devices"][0]["in_sync"].as_array().unwrap().len() == 3);
     let client = runtime.block_on(client(&[&b, &c]));
     runtime.block_on(add_to_all(&client, 1));
     runtime.block_on(add_to_all(&client, 2));
@@ -98,7 +104,7 @@ fn actors_of_a_node_that_is_killed_go_on_at_another_with_all_that_was_committed(
     // What stood in for its device has nothing any more once shards are spread anew, and goes.
     let is_copied = |status: &Value| {
         let devices = status["devices"].as_array().unwrap();
-        devices.iter().all(|device| device["in_sync"].as_array().unwrap().len() == 2)
+        devices.iter().all(|device| device["in_sync"].as_array().unwrap().len() == 3)
     };
     b.until("all copies are in sync", is_copied);
     let moved = b.json(&["cluster", "rebalance", "--yes"]);
@@ -132,7 +138,7 @@ fn a_whole_cluster_stops_at_once_and_has_everything_when_it_starts_again() {
     a.json(&["cluster", "rebalance", "--yes"]);
     let copied = |status: &Value| {
         let devices = status["devices"].as_array().unwrap();
-        devices.iter().all(|device| device["in_sync"].as_array().unwrap().len() == 2)
+        devices.iter().all(|device| device["in_sync"].as_array().unwrap().len() == 3)
     };
     c.until("all copies are in sync", copied);
     let client = runtime.block_on(client(&[&a, &b, &c]));
@@ -182,14 +188,12 @@ fn a_node_whose_own_checkpoints_are_gone_waits_for_one_that_has_them_which_goes_
     let add = ["actor", "ask", "counter", "7", r#"{"Add": {"amount": 5}}"#];
     a.json(&add);
     // It votes alone, so nobody could go on without it.
-    let (address, log) = (a.address.clone(), a.log.clone());
     a.kill();
     b.kill();
     std::fs::rename(place.folder("a").join("checkpoints"), place.folder("damaged")).unwrap();
-    let process = place.command("a", &[]).stdout(Stdio::null()).stderr(std::fs::File::create(&log).unwrap()).spawn();
-    let a = Node { process: process.unwrap(), address, folder: place.folder("a"), log };
+    let a = place.start_waiting("a");
     a.until_ready("what it waits for is said", |code, stdout| {
-        code == 1 && stdout.contains("a complete copy of its device `cpu0`, which has no checkpoint here")
+        code == 1 && stdout.contains("a good copy of device 0 (`cpu0`): there is no checkpoint of it here")
     });
     let b = place.start("b", &[]);
     let patient = [&add[..], &["--deadline", "20s"]].concat();

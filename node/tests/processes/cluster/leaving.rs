@@ -33,7 +33,7 @@ fn a_live_node_is_removed_while_another_is_dead_and_the_rest_go_on() {
     a.until("three voters", three_voters);
     ask(&a, "7");
     a.until("each device has a copy", |status| {
-        status["devices"].as_array().unwrap().iter().all(|device| device["in_sync"].as_array().unwrap().len() == 2)
+        status["devices"].as_array().unwrap().iter().all(|device| device["in_sync"].as_array().unwrap().len() == 3)
     });
     b.kill();
     a.until("it runs nothing", |status| status["nodes"][1]["devices"] == 0);

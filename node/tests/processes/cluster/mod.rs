@@ -3,6 +3,7 @@
 mod access;
 mod addresses;
 mod balance;
+mod disks;
 mod failures;
 mod leaving;
 mod members;
@@ -111,6 +112,15 @@ impl Place {
         file
     }
 
+    /// Starts a node again that may have to wait before it listens.
+    fn start_waiting(&self, name: &str) -> Node {
+        let address = std::fs::read_to_string(self.folder(&format!("{name}.address"))).unwrap();
+        let log = self.folder(&format!("{name}.log"));
+        let mut command = self.command(name, &[]);
+        let process = command.stdout(Stdio::null()).stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap();
+        Node { process, address, folder: self.folder(name), log }
+    }
+
     /// Starts a node that must not come up, and returns what it says.
     fn refused(&self, name: &str, more: &[&str]) -> String {
         let output = self.command(name, more).output().unwrap();
@@ -179,6 +189,11 @@ impl Node {
             }
             assert!(since.elapsed() < PATIENCE, "not yet {what}: {stdout}{stderr}\n{}", self.log());
         }
+    }
+
+    /// Sets the replication settings that a cluster of an earlier release has: one replica, which commits can do without.
+    fn keep_two_copies(&self) {
+        self.json(&["cluster", "settings", "replication_factor=2", "min_copies=1", "--yes"]);
     }
 
     /// Waits until it has ended by itself; how.

@@ -104,6 +104,7 @@ fn what_no_node_that_is_left_has_is_named_and_the_rest_goes_on() {
     let place = Place::new();
     let a = place.start("a", &[]);
     a.json(&["cluster", "settings", "voters_max=3"]);
+    a.keep_two_copies();
     let others = ["b", "c", "d"].map(|name| place.join(name, &a));
     a.until("three voters", |status| three_voters(status) && roles(status, "learner") == 1);
     a.json(&["cluster", "rebalance", "--yes"]);

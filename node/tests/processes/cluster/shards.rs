@@ -195,7 +195,7 @@ fn shards_that_have_moved_are_in_the_copies_of_their_new_device() {
     let (b, _c) = (place.join("b", &a), place.join("c", &a));
     a.until("replicas in sync", |status| {
         let devices = status["devices"].as_array().unwrap();
-        three_voters(status) && devices[..2].iter().all(|device| device["in_sync"] == serde_json::json!([1, 2]))
+        three_voters(status) && devices[..2].iter().all(|device| device["in_sync"] == serde_json::json!([1, 2, 3]))
     });
     let add = |expected: u64| {
         for key in 0..6 {

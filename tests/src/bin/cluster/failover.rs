@@ -156,7 +156,7 @@ async fn prepare(cluster: &Cluster, actors: u64, end: End) -> Result<Prepared, F
     client.close().await?;
     // Once a replica is in sync, the device commits nothing that the replica does not have.
     let state = cluster.until("each device has a copy", |status| {
-        status.devices.iter().all(|device| device.shards == 0 || device.in_sync.len() == 2)
+        status.devices.iter().all(|device| device.shards == 0 || device.in_sync.len() == 3)
     });
     let leads = state.await?.leader.ok_or("no node leads")?;
     let victim = cluster
