@@ -8,7 +8,9 @@
 //! - A trouble that lasts for minutes is taken for permanent: the cluster makes the best of what is left.
 //! - Of a plan only what is worth its cost is done, one move after the other. Counts that differ by rounding stay as they are.
 //! - A move that fails is tried again later and later, and does not keep the others.
+//! - A node that keeps failing gets shards later and later ([`backoff`]).
 
+mod flapping;
 mod share;
 mod trouble;
 mod worth;
@@ -24,6 +26,8 @@ pub use ringhold_wire::wire::admin::{Balancing, FailedMove, NodeShare};
 use crate::failpoint;
 use crate::placement::{Move, Plan, View};
 use crate::state::{DeviceNumber, NodeNumber, Rebalance, State, ranges};
+use flapping::Flapping;
+pub use flapping::backoff;
 pub use share::shares;
 pub use trouble::{Seen, Trouble};
 use worth::Worth;
@@ -72,6 +76,9 @@ pub struct Balancer {
     next: Duration,
     failed: BTreeMap<(DeviceNumber, DeviceNumber), Failed>,
     moved: u64,
+    flapping: Flapping,
+    /// A flapping node to which the last plan would have moved shards.
+    held_back: Option<NodeNumber>,
 }
 
 #[derive(Debug)]
@@ -82,10 +89,17 @@ struct Failed {
 }
 
 impl Balancer {
+    /// Takes the place of [`Balancer::look`] while this node does not lead. Forgets everything but the failovers of nodes.
+    pub fn follow(&mut self, now: Duration, state: &State) {
+        self.flapping.observe(now, state);
+        *self = Balancer { flapping: std::mem::take(&mut self.flapping), ..Balancer::default() };
+    }
+
     /// Returns what to do now. It is not called while a move is under way.
     pub fn look(&mut self, now: Duration, seen: &Seen<'_>) -> Next {
+        self.flapping.observe(now, seen.state);
         if seen.state.rebalance() == Rebalance::Manual {
-            *self = Balancer { moved: self.moved, ..Balancer::default() };
+            *self = Balancer { moved: self.moved, flapping: std::mem::take(&mut self.flapping), ..Balancer::default() };
             return Next::Nothing;
         }
         let calm = CALM + lease(seen.state);
@@ -119,7 +133,17 @@ impl Balancer {
         self.failed.retain(|(from, to), _| state.devices.contains_key(from) && state.devices.contains_key(to));
         let waits = |each: &Move| self.failed.get(&(each.from, each.to)).is_some_and(|failed| now < failed.again);
         let worth = self.worth.moves(now, state, &plan);
-        let pieces = worth.into_iter().filter(|each| !waits(each)).flat_map(|each| pieces(state, view, each));
+        let flaps = |each: &Move| {
+            let (from, to) = (state.devices.get(&each.from)?.node, state.devices.get(&each.to)?.node);
+            // An operator waits for a draining node to become empty.
+            let is_urgent = state.nodes.get(&from).is_some_and(|member| member.draining);
+            (from != to && !is_urgent && self.flapping.holds_back(now, to).is_some()).then_some(to)
+        };
+        self.held_back = worth.iter().find_map(flaps);
+        let pieces = worth
+            .into_iter()
+            .filter(|each| !waits(each) && flaps(each).is_none())
+            .flat_map(|each| pieces(state, view, each));
         self.planned = pieces.collect();
         failpoint!(Failpoint::NeverRests => self.planned = worth::restless(state));
         if !self.planned.is_empty() {
@@ -160,11 +184,19 @@ impl Balancer {
             times: failed.times,
             again_ms: failed.again.saturating_sub(now).as_millis() as u64,
         });
+        let held_back = || {
+            let node = self.held_back?;
+            let (failovers, left) = self.flapping.holds_back(now, node)?;
+            let left_s = left.as_secs_f64().ceil();
+            Some(format!(
+                "node {node} is flapping ({failovers} recent failovers), and gets shards if it stays up for {left_s} s more"
+            ))
+        };
         Balancing {
             auto,
             moving: self.moving.clone(),
             planned: self.planned.iter().cloned().collect(),
-            waits: self.watch.waits(now, CALM + lease(state)).filter(|_| auto),
+            waits: self.watch.waits(now, CALM + lease(state)).or_else(held_back).filter(|_| auto),
             failed: failed.collect(),
             moved: self.moved,
         }

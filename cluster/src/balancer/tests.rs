@@ -362,3 +362,35 @@ fn a_balancer_that_never_rests_is_noticed() {
     plant(Some(Failpoint::NeverRests));
     World::new(3, "cpu").pass(60);
 }
+
+#[test]
+fn a_node_that_keeps_failing_gets_its_shards_back_later_and_later_and_that_is_shown() {
+    let mut world = World::new(3, "cpu");
+    world.pass(60);
+    // Returns after how many seconds the node has shards again, and why it had none just before.
+    let flap = |world: &mut World| {
+        world.kill(3);
+        world.pass(2);
+        world.start(3, "cpu");
+        // Another node becomes the leader, and has followed the same failovers.
+        world.balancer.follow(world.now, &world.state);
+        let (back, mut why) = (world.now, None);
+        while world.counts()[2] == 0 {
+            why = world.balancer.report(world.now, &world.state).waits.or(why);
+            world.step();
+            assert!(world.now < back + Duration::from_secs(3_600));
+        }
+        let waited_s = (world.now - back).as_secs();
+        world.pass(60);
+        (waited_s, why.unwrap_or_default())
+    };
+    assert!(flap(&mut world).0 < 15, "one failure is no flapping");
+    for (failovers, backoff_s) in [(2, 20), (3, 40), (4, 80), (5, 160)] {
+        let (waited_s, why) = flap(&mut world);
+        assert!((backoff_s..backoff_s + 15).contains(&waited_s), "{waited_s} s after {failovers} failovers");
+        assert!(why.starts_with(&format!("node 3 is flapping ({failovers} recent failovers)")), "{why}");
+    }
+    world.pass(3_600);
+    assert!(flap(&mut world).0 < 15, "an hour without a failover clears the record");
+    assert_eq!(backoff(u64::MAX), Duration::from_secs(1_800));
+}

@@ -337,13 +337,16 @@ impl World {
         let state = || self.newest().ok_or("no node runs");
         let before = state()?;
         let since = Instant::now();
+        // A node that has failed again and again gets its shards later.
+        let failovers = before.nodes.keys().map(|node| before.times_given_up(*node)).max().unwrap_or(0);
+        let budget = EVEN_BUDGET + balancer::backoff(failovers);
         loop {
             let shares = balancer::shares(&*state()?);
             if shares.iter().all(|share| share.shards.abs_diff(share.share) <= 1 + share.share / 50) {
                 break;
             }
-            if since.elapsed() > EVEN_BUDGET {
-                return Err(format!("after {} s the shards are not even: {shares:?}", EVEN_BUDGET.as_secs()));
+            if since.elapsed() > budget {
+                return Err(format!("after {} s the shards are not even: {shares:?}", budget.as_secs()));
             }
             sleep(LOOK).await;
         }

@@ -26,18 +26,17 @@ impl Admin {
     /// Asks the balancer again and again, and does what it says, while this node leads. Never returns.
     pub async fn balance(self: Arc<Admin>) {
         let (cluster, began) = (self.router.cluster.clone(), Instant::now());
-        let mut balancer: Option<Balancer> = None;
+        let mut balancer = Balancer::default();
         loop {
             sleep(LOOK_EVERY).await;
             let (state, leads) = (cluster.state(), cluster.leads());
             let silent = leads.then(|| silent(&cluster, &state));
             cluster.spread.lock().update(began.elapsed(), &state, cluster.number(), silent.as_ref());
             let Some(silent) = silent else {
-                balancer = None;
+                balancer.follow(began.elapsed(), &state);
                 cluster.spread.lock().balancing = None;
                 continue;
             };
-            let balancer = balancer.get_or_insert_default();
             let seen = Seen {
                 state: &state,
                 silent,
@@ -49,7 +48,7 @@ impl Admin {
             let show = |balancer: &Balancer| {
                 cluster.spread.lock().balancing = Some(balancer.report(began.elapsed(), &cluster.state()));
             };
-            show(balancer);
+            show(&balancer);
             match next {
                 Next::Nothing => {}
                 // Without a majority there is no plan.
@@ -57,7 +56,7 @@ impl Admin {
                     if let Ok(Survey { state, view, silent }) = self.survey(&cluster).await {
                         let (plan, mute) = (placement::plan(&state, &view), silent.into_keys().collect::<Vec<_>>());
                         balancer.consider(began.elapsed(), &state, &view, &mute, plan);
-                        show(balancer);
+                        show(&balancer);
                     }
                 }
                 Next::Move(each) => {
@@ -67,7 +66,7 @@ impl Admin {
                         tracing::warn!("shards were not moved, which is tried again: {why}");
                     }
                     balancer.ended(began.elapsed(), &cluster.state(), moved);
-                    show(balancer);
+                    show(&balancer);
                 }
             }
         }
