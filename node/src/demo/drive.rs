@@ -1,14 +1,15 @@
 //! Drives flights through nodes as any client would: streams them, waits, and reads every state back.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::message::Reason;
+use ringhold_kernels::actor::Actor;
+use ringhold_kernels::id::Key;
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::{self, DeviceKind, DeviceStatus, Request, Response};
+use ringhold_wire::wire::{DeviceKind, DeviceStatus, Request, Response};
 use tokio::task::{JoinError, JoinSet};
 
 use super::chaos::{self, Chaos, Recovery};
@@ -17,8 +18,9 @@ use super::feed;
 use super::flights::Flight;
 use super::report::thousands;
 use super::states::States;
-use crate::client::{self, Client};
+use crate::client::{self, Client, Snapshot, TableError};
 use crate::progress::{Progress, Unit};
+use crate::shipped::flights::{aircraft, airport, carrier};
 
 /// The result of a run over one node or several.
 pub struct Driven {
@@ -53,16 +55,27 @@ pub struct Met {
 
 /// A node that is driven, and the client that monitors it.
 pub struct Watched {
-    pub client: Client,
-    options: client::Options,
+    client: Client,
     gone: AtomicBool,
 }
 
 impl Watched {
     /// Connects to the node at the address in `options`.
     pub async fn connect(options: client::Options) -> Result<Watched, client::Error> {
-        let client = Client::connect(options.clone()).await?;
-        Ok(Watched { client, options, gone: AtomicBool::new(false) })
+        let client = Client::connect(options).await?;
+        Ok(Watched { client, gone: AtomicBool::new(false) })
+    }
+
+    /// Sends a request, and repeats it after an error until `limit` has passed: on an overloaded machine a node may be declared
+    /// dead at any time, and is back a moment later.
+    pub async fn request(&self, request: Request, limit: Duration) -> Result<Response, client::Error> {
+        let began = Instant::now();
+        loop {
+            match self.client.request(request.clone(), limit).await {
+                Err(_) if began.elapsed() < limit => tokio::time::sleep(RETRY_PAUSE).await,
+                answer => return answer,
+            }
+        }
     }
 
     /// Marks the node as killed: it gets no more requests.
@@ -88,29 +101,26 @@ pub enum Error {
     Unsettled { queued: u64, waited: Duration },
     #[error("unexpected response from a node to {asked}")]
     Strange { asked: &'static str },
-    #[error("the state of {0:?} is not of the layout that this build has")]
-    Layout(ActorId),
+    #[error("cannot read the states back: {0}")]
+    Table(#[from] TableError),
 }
 
 /// How long the actors may take to finish after the last flight was sent.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
-/// The limit for each request about states and devices.
+/// The limit for each request about devices.
 const REQUEST_LIMIT: Duration = Duration::from_secs(30);
-/// The number of clients per node that read states. The answer of a committed type waits for a checkpoint, so the more
-/// requests run at a time, the fewer checkpoints they wait for.
-const READERS: usize = 4;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The number of flights between two updates of the progress.
 const PROGRESS_STEP: u64 = 512;
 
-/// Streams all flights, at most `rate` a second, while injecting the faults of `harm`. Returns the states of those
-/// `actors` that exist after the last message was handled.
+/// Streams all flights, at most `rate` a second, while injecting the faults of `harm`. Returns the states of the
+/// actors after the last message was handled.
 pub async fn drive(
     client: &Client,
     nodes: &[Arc<Watched>],
     flights: &[Flight],
     rate: Option<u32>,
     harm: Harm,
-    actors: &[ActorId],
 ) -> Result<Driven, Error> {
     let before = devices(nodes).await?;
     let started = Instant::now();
@@ -120,7 +130,7 @@ pub async fn drive(
     let after = devices(nodes).await?;
     let counted = !nodes.iter().any(|node| node.is_gone());
     Ok(Driven {
-        found: read_back(nodes, actors).await?,
+        found: read_back(client).await?,
         streaming,
         handled: counted.then(|| handled(&after).saturating_sub(handled(&before))),
         actors: after.iter().map(|device| device.actors).sum(),
@@ -217,7 +227,7 @@ async fn settle(client: &Client, nodes: &[Arc<Watched>]) -> Result<(), Error> {
         let request = Request::Settle { timeout_ms: left.as_millis() as u64 };
         let mut queued = 0;
         for node in nodes.iter().filter(|node| !node.is_gone()) {
-            match node.client.request(request.clone(), left + REQUEST_LIMIT).await? {
+            match node.request(request.clone(), left + REQUEST_LIMIT).await? {
                 Response::Settled(settled) if settled.settled => {}
                 Response::Settled(settled) => queued += settled.queued.max(1),
                 _ => return Err(Error::Strange { asked: "a request to settle" }),
@@ -235,49 +245,40 @@ async fn settle(client: &Client, nodes: &[Arc<Watched>]) -> Result<(), Error> {
     }
 }
 
-/// Returns the states of these actors, without those that do not exist. The requests are spread over all nodes,
-/// whichever node owns the actor.
-async fn read_back(nodes: &[Arc<Watched>], actors: &[ActorId]) -> Result<States, Error> {
-    let mut clients = Vec::new();
-    for node in nodes.iter().filter(|node| !node.is_gone()) {
-        for _ in 0..READERS {
-            clients.push(Client::connect(node.options.clone()).await?);
-        }
-    }
-    let mut found = States::default();
-    let mut waiting = actors.iter().zip(clients.iter().cycle());
-    let mut under_way = JoinSet::new();
+/// Returns the states of all actors, from one snapshot of the cluster. Takes another if a node fails meanwhile.
+async fn read_back(client: &Client) -> Result<States, TableError> {
+    let began = Instant::now();
     loop {
-        while under_way.len() < clients.len() * wire::REQUESTS_MAX as usize
-            && let Some((id, client)) = waiting.next()
-        {
-            under_way.spawn(inspect(client.clone(), *id));
-        }
-        let Some(inspected) = under_way.join_next().await else { return Ok(found) };
-        let (id, state) = inspected.expect("the task neither panics nor is aborted while it is awaited")?;
-        if let Some(state) = state
-            && !found.insert(id, &state)
-        {
-            return Err(Error::Layout(id));
+        let read = async {
+            let snapshot = client.snapshot().await?;
+            let states = States {
+                aircraft: states_of::<aircraft::Actor>(&snapshot).await?,
+                airports: states_of::<airport::Actor>(&snapshot).await?,
+                carriers: states_of::<carrier::Actor>(&snapshot).await?,
+            };
+            snapshot.close().await;
+            Ok(states)
+        };
+        match read.await {
+            Err(_) if began.elapsed() < SETTLE_LIMIT => tokio::time::sleep(RETRY_PAUSE).await,
+            read => return read,
         }
     }
 }
 
-async fn inspect(client: Client, id: ActorId) -> Result<(ActorId, Option<Vec<u8>>), Error> {
-    let request = Request::Inspect { type_id: id.type_id, key: id.key.into() };
-    match client.request(request, REQUEST_LIMIT).await {
-        Ok(Response::Inspected(actor)) => Ok((id, Some(actor.state))),
-        Ok(_) => Err(Error::Strange { asked: "a request for a state" }),
-        Err(client::Error::Failed(failed)) if failed.reason() == Some(Reason::NoActor) => Ok((id, None)),
-        Err(error) => Err(error.into()),
+async fn states_of<A: Actor>(snapshot: &Snapshot) -> Result<BTreeMap<Key, A::State>, TableError> {
+    let (mut rows, mut states) = (snapshot.table::<A>().rows()?, BTreeMap::new());
+    while let Some(row) = rows.next().await? {
+        states.insert(row.key, *row.state);
     }
+    Ok(states)
 }
 
 /// Returns the devices of all nodes that were not killed.
 async fn devices(nodes: &[Arc<Watched>]) -> Result<Vec<DeviceStatus>, Error> {
     let mut all = Vec::new();
     for node in nodes.iter().filter(|node| !node.is_gone()) {
-        match node.client.request(Request::Devices, REQUEST_LIMIT).await? {
+        match node.request(Request::Devices, REQUEST_LIMIT).await? {
             Response::Devices(devices) => all.extend(devices),
             _ => return Err(Error::Strange { asked: "a request for its devices" }),
         }

@@ -25,7 +25,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::drive::Watched;
-use crate::client::{self, Client};
+use crate::client;
 use crate::config::{self, Config, DeviceKind};
 use crate::shipped::counter;
 use crate::shipped::flights::{aircraft, airport, carrier};
@@ -111,7 +111,7 @@ impl Nodes {
         let [first, others @ ..] = NAMES;
         self.spawn(first, None)?;
         let address = self.listens(0).await?;
-        let founder = self.watch(first, &address).await?.client;
+        let founder = self.watch(first, &address).await?;
         // The demo shares the shards out at once, and nothing else is to move while it measures.
         let manual = admin::Request::Set { name: "rebalance".into(), value: "manual".into() };
         ask(first, &founder, manual).await?;
@@ -247,14 +247,14 @@ impl Nodes {
 impl Node {
     /// Returns the cluster's status as this node knows it.
     pub async fn status(&self) -> Result<admin::Status, Error> {
-        status(self.name, &self.watched.client).await
+        status(self.name, &self.watched).await
     }
 
     /// Returns the shards of a node's devices.
     pub async fn shards_of(&self, node: NodeNumber) -> Result<Vec<u32>, Error> {
         let devices = self.status().await?.devices;
         let is_its = |number| devices.iter().any(|device| device.node == node && Some(device.number) == number);
-        match ask(self.name, &self.watched.client, admin::Request::Shards).await? {
+        match ask(self.name, &self.watched, admin::Request::Shards).await? {
             admin::Response::Shards(owned) => Ok(owned
                 .into_iter()
                 .filter(|owned| is_its(owned.device))
@@ -321,7 +321,7 @@ fn config(name: &str, data_dir: PathBuf, device: DeviceKind) -> Config {
 }
 
 /// Waits until all nodes vote, have shards, and have their devices' checkpoints replicated.
-async fn ready(name: &'static str, founder: &Client) -> Result<admin::Status, Error> {
+async fn ready(name: &'static str, founder: &Watched) -> Result<admin::Status, Error> {
     let deadline = Instant::now() + READY_LIMIT;
     loop {
         let status = status(name, founder).await?;
@@ -330,7 +330,12 @@ async fn ready(name: &'static str, founder: &Client) -> Result<admin::Status, Er
             return Err(Error::NotReady { missing: missing.to_string() });
         }
         match missing {
-            Missing::Shards => share(name, founder).await?,
+            // A move is cancelled if a node is slow to answer, and the next plan contains it again.
+            Missing::Shards => match share(name, founder).await {
+                Err(why) if Instant::now() + LOOK_EVERY >= deadline => return Err(why),
+                Err(_) => sleep(LOOK_EVERY).await,
+                Ok(()) => {}
+            },
             Missing::Voters(_) | Missing::Copy(_) => sleep(LOOK_EVERY).await,
         }
     }
@@ -370,7 +375,7 @@ fn missing(status: &admin::Status) -> Option<Missing> {
 }
 
 /// Moves shards as `ringhold cluster rebalance` does.
-async fn share(name: &'static str, founder: &Client) -> Result<(), Error> {
+async fn share(name: &'static str, founder: &Watched) -> Result<(), Error> {
     let admin::Response::Plans(plans) = ask(name, founder, admin::Request::Plan).await? else {
         return Err(Error::Strange { name });
     };
@@ -380,16 +385,16 @@ async fn share(name: &'static str, founder: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-async fn status(name: &'static str, client: &Client) -> Result<admin::Status, Error> {
+async fn status(name: &'static str, node: &Watched) -> Result<admin::Status, Error> {
     let request = admin::Request::Status { within_ms: REQUEST_LIMIT.as_millis() as u64 / 2 };
-    match ask(name, client, request).await? {
+    match ask(name, node, request).await? {
         admin::Response::Status(status) => Ok(*status),
         _ => Err(Error::Strange { name }),
     }
 }
 
-async fn ask(name: &'static str, client: &Client, request: admin::Request) -> Result<admin::Response, Error> {
-    match client.request(Request::Cluster(request), REQUEST_LIMIT).await {
+async fn ask(name: &'static str, node: &Watched, request: admin::Request) -> Result<admin::Response, Error> {
+    match node.request(Request::Cluster(request), REQUEST_LIMIT).await {
         Ok(Response::Cluster(answer)) => Ok(answer),
         Ok(_) => Err(Error::Strange { name }),
         Err(why) => Err(Error::Client { name, why: Box::new(why) }),

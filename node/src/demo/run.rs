@@ -170,13 +170,13 @@ pub fn run(options: &Options, registry: Registry) -> Result<Report, Error> {
     }
     let driven = runtime.block_on(async {
         match count {
-            1 => with_node(&flights, options, &reference, registry).await,
-            _ => with_nodes(&flights, options, &reference).await,
+            1 => with_node(&flights, options, registry).await,
+            _ => with_nodes(&flights, options).await,
         }
     })?;
 
     let mut check = reference.states.check(&driven.found);
-    check.strays(driven.actors.saturating_sub(reference.states.len() as u64));
+    check.strays(driven.actors.saturating_sub(driven.found.len() as u64));
     let run = Run {
         flights: &flights,
         found: &driven.found,
@@ -216,12 +216,7 @@ impl Interrupt {
 }
 
 /// Starts a node in its own folder, drives the flights through it, and stops it.
-async fn with_node(
-    flights: &[Flight],
-    options: &Options,
-    reference: &Reference,
-    registry: Registry,
-) -> Result<Driven, Error> {
+async fn with_node(flights: &[Flight], options: &Options, registry: Registry) -> Result<Driven, Error> {
     let mut interrupt = Interrupt::new()?;
     let folder = folder()?;
     let mut config = Config::default();
@@ -249,7 +244,7 @@ async fn with_node(
             let admin = client::Options { admin: true, ..client::Options::new(&address, identity.clone()) };
             let client = connect([address], identity).await?;
             let watched = [Arc::new(Watched::connect(admin).await.map_err(Error::Connect)?)];
-            let driven = drive(&client, &watched, flights, options.rate, harm, &reference.states.ids()).await?;
+            let driven = drive(&client, &watched, flights, options.rate, harm).await?;
             client.close().await.map_err(drive::Error::Client)?;
             Ok(driven)
         })
@@ -259,7 +254,7 @@ async fn with_node(
 }
 
 /// Starts a cluster of processes, drives the flights through it while one of them is killed, and stops it.
-async fn with_nodes(flights: &[Flight], options: &Options, reference: &Reference) -> Result<Driven, Error> {
+async fn with_nodes(flights: &[Flight], options: &Options) -> Result<Driven, Error> {
     let mut interrupt = Interrupt::new()?;
     let folder = folder()?;
     let mut nodes = Nodes::new(folder.path());
@@ -272,10 +267,10 @@ async fn with_nodes(flights: &[Flight], options: &Options, reference: &Reference
             let watched: Vec<_> = nodes.all().iter().map(|node| node.watched.clone()).collect();
             let kill = Kill::new(&nodes, nodes.identity()?, flights.len() as u64).await?;
             let client = connect(addresses, nodes.identity()?).await?;
-            let (harm, actors) = (Harm::Kill(Some(kill)), reference.states.ids());
+            let harm = Harm::Kill(Some(kill));
             let driven = tokio::select! {
                 biased;
-                driven = drive(&client, &watched, flights, options.rate, harm, &actors) => driven?,
+                driven = drive(&client, &watched, flights, options.rate, harm) => driven?,
                 ended = nodes.ended() => return Err(ended.into()),
             };
             Ok(driven)

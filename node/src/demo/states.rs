@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use ringhold_kernels::actor::Actor;
-use ringhold_kernels::id::{ActorId, Key};
+use ringhold_kernels::id::Key;
 use ringhold_kernels::json::{self, TypeNames};
 use ringhold_kernels::plain::Plain;
 use ringhold_kernels::schema::{Field, Type};
@@ -57,35 +57,12 @@ impl States {
         self.aircraft.len() + self.airports.len() + self.carriers.len()
     }
 
-    /// Returns the ids of all actors.
-    pub fn ids(&self) -> Vec<ActorId> {
-        let aircraft = self.aircraft.keys().map(|key| ActorId::new(aircraft::Actor::TYPE, *key));
-        let airports = self.airports.keys().map(|key| ActorId::new(airport::Actor::TYPE, *key));
-        let carriers = self.carriers.keys().map(|key| ActorId::new(carrier::Actor::TYPE, *key));
-        aircraft.chain(airports).chain(carriers).collect()
-    }
-
     /// Returns the number of messages that led to these states.
     pub fn messages(&self) -> u64 {
         fn sum<S: Tally>(states: &BTreeMap<Key, S>) -> u64 {
             states.values().map(|state| state.tally().0).sum()
         }
         sum(&self.aircraft) + sum(&self.airports) + sum(&self.carriers)
-    }
-
-    /// Adds the state of one actor. Returns false if the bytes are not a state of its type, or the type is not one of
-    /// the demo's.
-    pub fn insert(&mut self, id: ActorId, state: &[u8]) -> bool {
-        fn put<S: Plain>(states: &mut BTreeMap<Key, S>, key: Key, bytes: &[u8]) -> bool {
-            let state = S::from_bytes(bytes).filter(|_| bytes.len() == S::SIZE);
-            state.map(|state| states.insert(key, state)).is_some()
-        }
-        match id.type_id {
-            aircraft::Actor::TYPE => put(&mut self.aircraft, id.key, state),
-            airport::Actor::TYPE => put(&mut self.airports, id.key, state),
-            carrier::Actor::TYPE => put(&mut self.carriers, id.key, state),
-            _ => false,
-        }
     }
 
     /// Compares these expected states with those found.

@@ -64,11 +64,16 @@ impl Mill {
     }
 
     fn states(&self) -> States {
-        let mut states = States::default();
-        for (id, state) in &self.states {
-            assert!(states.insert(*id, state), "{id:?}");
+        States {
+            aircraft: self.states_of::<aircraft::Actor>(),
+            airports: self.states_of::<airport::Actor>(),
+            carriers: self.states_of::<carrier::Actor>(),
         }
-        states
+    }
+
+    fn states_of<A: Actor>(&self) -> std::collections::BTreeMap<Key, A::State> {
+        let of_type = self.states.iter().filter(|(id, _)| id.type_id == A::TYPE);
+        of_type.map(|(id, state)| (id.key, A::State::from_bytes(state).unwrap())).collect()
     }
 }
 
