@@ -158,7 +158,8 @@ impl Control {
         Ok(match rpc {
             Rpc::Append(request) => {
                 let mut hearing = self.0.lease_manager.hears();
-                let response = raft.append_entries(request).await.map_err(|e| e.to_string())?;
+                self.0.consensus.leading().announce(&request.vote);
+                let response = self.0.confirmed.append(&self.0.consensus, &self.0.timing, request).await?;
                 match response {
                     AppendEntriesResponse::HigherVote(_) => hearing.refuses(),
                     _ => self.0.consensus.leading().heard(),

@@ -1,5 +1,6 @@
 //! Which node leads, as far as this node can tell.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,8 +11,13 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::changes::Changes;
-use super::types::Types;
+use super::lateness::Lateness;
+use super::log_watch::{LOG_HUNG_AFTER, LogWatch};
+use super::types::{Types, Vote};
 use super::{Timing, tasks};
+
+/// After a vote, an election needs about this many more syncs on different nodes until the new leader is heard from.
+const SYNCS_PER_ELECTION: u32 = 4;
 
 /// Tracks the leader by its heartbeats.
 pub(super) struct Leading {
@@ -20,11 +26,94 @@ pub(super) struct Leading {
     heard: Mutex<Option<Instant>>,
     /// When there was one last as far as this node knows, or when the node started; `None` while there is one.
     missed: Mutex<Option<Instant>>,
+    /// The term and the number of the newest leader whose message has arrived. Raft may not have processed it yet.
+    announced: Mutex<Option<(u64, u64)>>,
+    /// For each member, the last heartbeat of [`super::heartbeats`] that it has acknowledged: its vote, and when it was sent.
+    acknowledged: Mutex<BTreeMap<u64, (Vote, Instant)>>,
+    log: Arc<LogWatch>,
+    lateness: Mutex<Lateness>,
 }
 
 impl Leading {
     pub fn new(timing: Timing) -> Leading {
-        Leading { timing, heard: Mutex::new(None), missed: Mutex::new(Some(Instant::now())) }
+        let (heard, announced, acknowledged, log, lateness) = Default::default();
+        Leading { timing, heard, missed: Mutex::new(Some(Instant::now())), announced, acknowledged, log, lateness }
+    }
+
+    pub fn log(&self) -> &Arc<LogWatch> {
+        &self.log
+    }
+
+    /// Records how late a timer fired.
+    pub fn record_lateness(&self, late: Duration) {
+        self.lateness.lock().record(late);
+    }
+
+    /// Returns how much longer than usual to wait for other nodes, because this machine is overloaded.
+    pub fn patience(&self) -> Duration {
+        self.lateness.lock().patience()
+    }
+
+    /// Returns whether this node may start an election. openraft's timeouts are fixed, so where votes or heartbeats take longer
+    /// than those, each election would interrupt the one before.
+    pub fn may_campaign(&self) -> bool {
+        let patience = self.patience();
+        let is_led = self.heard.lock().is_some_and(|heard| heard.elapsed() < self.timing.election_max + patience);
+        let is_electing = self.log.last_vote_write().is_some_and(|(written, took)| {
+            written.elapsed() < (took * SYNCS_PER_ELECTION).min(LOG_HUNG_AFTER) + patience
+        });
+        !is_led && !is_electing
+    }
+
+    /// Records that a message of a leader has arrived.
+    pub fn announce(&self, vote: &Vote) {
+        let mut announced = self.announced.lock();
+        *announced = announced.max(Some((vote.leader_id.term, vote.leader_id.voted_for)));
+    }
+
+    /// Returns the node to ask for a lease: the newest leader that this node knows of, however long ago it was heard from. Asking
+    /// the wrong node does no harm, but a node that does not ask is declared dead.
+    pub fn grantor(&self, metrics: &RaftMetrics<Types>) -> Option<u64> {
+        let announced = *self.announced.lock();
+        let known = metrics.current_leader.map(|leader| (metrics.current_term, leader));
+        let takes_part = metrics.running_state.is_ok() && !self.log.is_hung();
+        announced.max(known).filter(|_| takes_part).map(|(_, leader)| leader)
+    }
+
+    /// Records that a member has acknowledged a heartbeat that was sent beside Raft.
+    pub fn acknowledged(&self, vote: Vote, member: u64, sent: Instant) {
+        let mut acknowledged = self.acknowledged.lock();
+        let last = acknowledged.entry(member).or_insert((vote, sent));
+        if sent > last.1 {
+            *last = (vote, sent);
+        }
+    }
+
+    /// Returns how long ago this node, if it leads, sent the last message that each member has acknowledged.
+    pub fn heard_from_members(&self, metrics: &RaftMetrics<Types>) -> BTreeMap<u64, Duration> {
+        let Some(heartbeats) = &metrics.heartbeat else { return BTreeMap::new() };
+        let acknowledged = self.acknowledged.lock();
+        let ages = heartbeats.iter().filter_map(|(member, at)| {
+            let beside = acknowledged.get(member).filter(|(vote, _)| vote.leader_id.term == metrics.current_term);
+            let ages = [at.as_ref().map(|at| at.elapsed()), beside.map(|(_, sent)| sent.elapsed())];
+            Some((*member, ages.into_iter().flatten().min()?))
+        });
+        ages.chain([(metrics.id, Duration::ZERO)]).collect()
+    }
+
+    /// Returns how long ago this node, if it leads, sent the last message that a quorum has acknowledged.
+    pub fn quorum_age(&self, metrics: &RaftMetrics<Types>) -> Option<Duration> {
+        // The metrics are stale while Raft writes. A node that has begun to vote for another is not part of any quorum.
+        self.log.vote().filter(|vote| vote.leader_id.term == metrics.current_term)?;
+        let heard = self.heard_from_members(metrics);
+        let age_of = |voters: &BTreeSet<u64>| {
+            let mut ages: Vec<Duration> = voters.iter().filter_map(|voter| heard.get(voter).copied()).collect();
+            ages.sort_unstable();
+            ages.get(voters.len() / 2).copied()
+        };
+        // While the voters change, it takes a quorum of the old ones and a quorum of the new ones.
+        let configs = metrics.membership_config.membership().get_joint_config();
+        configs.iter().map(age_of).collect::<Option<Vec<_>>>()?.into_iter().max()
     }
 
     /// Records a sign of life of the leader.
@@ -53,7 +142,7 @@ impl Leading {
         let leader = metrics.current_leader.filter(|_| metrics.running_state.is_ok())?;
         let counts = match leader == metrics.id {
             true => {
-                let acked = metrics.last_quorum_acked.map(|acked| acked.elapsed());
+                let acked = self.quorum_age(metrics);
                 // The only voter has no other nodes to acknowledge it.
                 let by_itself = metrics.membership_config.membership().voter_ids().eq([leader]);
                 by_itself || acked.is_some_and(|acked| acked <= self.timing.election_max)

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use openraft::ServerState;
 use openraft::metrics::RaftMetrics;
-use openraft::{Instant as _, ServerState};
 use parking_lot::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::failpoint::Failpoint;
+use super::leading::Leading;
 use super::lease::{Event, Grantor, Holder, Verdict, Voter};
 use super::network::{Answer, Links, Renewal, Request, Start};
 use super::own_lease::{Dismissed, Lease};
@@ -116,7 +117,7 @@ impl LeaseManager {
                 return Dismissed::Replaced;
             }
             was_known |= is_known == Some(true);
-            let leader = self.consensus.leader();
+            let leader = self.consensus.metrics(|metrics| self.consensus.leading().grantor(metrics));
             // A newly elected leader is asked at once.
             let alone = self.is_alone();
             if !alone && (is_due || leader != asked) && asks.len() < ASKS_MAX {
@@ -172,7 +173,7 @@ impl LeaseManager {
         let Start { run, given_up } = start;
         let mut halves = self.halves.lock();
         let now_us = self.now_us();
-        let age = self.consensus.metrics(|metrics| halves.age(metrics));
+        let age = self.consensus.metrics(|metrics| halves.age(metrics, self.consensus.leading()));
         let Some(age) = age else { return Renewal::NotNow };
         // The current state: it contains what was decided about the node before, or nothing is granted.
         let state = self.consensus.state();
@@ -268,7 +269,7 @@ impl LeaseManager {
         if self.halves.lock().serving == Some(term) {
             return;
         }
-        let within = self.timing.election_min;
+        let within = self.timing.election_max;
         let deadline = Instant::now() + within;
         let read = self.consensus.read_index_here(within).await;
         // A node that has restarted continues in its term: entries in its log from before may still be committed.
@@ -290,6 +291,13 @@ impl LeaseManager {
         let Some(term) = halves.serving.filter(|_| !self.ending.load(SeqCst)) else {
             return Vec::new();
         };
+        // Nothing can be agreed on while this node's disk stalls, and other nodes may be silent because they share the disk. The
+        // gap in the checks gives them time to ask afterwards.
+        let leading = self.consensus.leading();
+        if leading.log().pending_for().is_some_and(|pending| pending > self.timing.lease) {
+            return Vec::new();
+        }
+        halves.grantor.set_patience(leading.patience().as_micros() as u64);
         // The leader cannot give itself up: without a majority it decides nothing, and with one it has its lease.
         let nodes = state.nodes.iter().map(|(node, member)| (u64::from(*node), member.incarnation));
         let nodes = nodes.filter(|(node, _)| *node != self.consensus.number());
@@ -474,7 +482,7 @@ impl Halves {
 
     /// Returns how long ago this node sent the last message by which a majority has acknowledged that it leads; `None` if it may
     /// not grant leases.
-    fn age(&self, metrics: &RaftMetrics<Types>) -> Option<Duration> {
+    fn age(&self, metrics: &RaftMetrics<Types>, leading: &Leading) -> Option<Duration> {
         let leads = metrics.state == ServerState::Leader && metrics.running_state.is_ok();
         if !leads || self.serving != Some(metrics.current_term) {
             return None;
@@ -483,7 +491,7 @@ impl Halves {
         failpoint!(Failpoint::GrantsWithoutMajority => is_alone = true);
         match is_alone {
             true => Some(Duration::ZERO),
-            false => metrics.last_quorum_acked.map(|acked| acked.elapsed()),
+            false => leading.quorum_age(metrics),
         }
     }
 }

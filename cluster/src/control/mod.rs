@@ -15,10 +15,14 @@
 //! | `running.rs` | `Consensus`: the running Raft instance, what it knows, and its restart after a full disk |
 //! | `reverted.rs` | `Verification`: checks that a node's log has not been rolled back, before the node takes part |
 //! | `leading.rs` | which node leads, as far as this node can tell |
+//! | `heartbeats.rs`, `log_watch.rs` | heartbeats while Raft waits for the disk; what Raft is writing |
+//! | `lateness.rs` | how much longer an overloaded node waits for others: pure |
 //! | `lease/` | which node may run which devices, and until when: pure; `LeaseManager` (`lease_manager.rs`) carries it out |
 //! | `lease_tasks.rs`, `own_lease.rs` | the tasks that keep leases; what a node sees of its own |
 //! | `ending.rs` | how a node announces an orderly shutdown |
 //! | `tasks.rs` | the runtime of openraft's tasks |
+//!
+//! All its tasks run on [`Network::control_runtime`], and must never block.
 //!
 //! # Node identity
 //!
@@ -34,10 +38,13 @@ mod ending;
 mod error;
 pub mod failover;
 pub mod failpoint;
+mod heartbeats;
+mod lateness;
 mod leading;
 pub mod lease;
 mod lease_manager;
 mod lease_tasks;
+mod log_watch;
 mod machine;
 mod members;
 mod network;
@@ -63,15 +70,17 @@ use openraft::metrics::RaftMetrics;
 use openraft::{Config, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use ringhold_storage::raft_log::RaftLog;
-use ringhold_wire::network::{BoxFuture, Network};
+use ringhold_wire::network::{BoxFuture, Network, on_control_runtime};
 use tokio::time::timeout;
 
 use crate::jobs::Jobs;
 use crate::state::{self, State};
 use changes::Changes;
 pub use error::Error;
+use heartbeats::Confirmed;
 use leading::Leading;
 use lease_manager::LeaseManager;
+pub use log_watch::LOG_HUNG_AFTER;
 pub use network::Start;
 use network::{Arriving, Links};
 pub use own_lease::{Dismissed, Lease};
@@ -226,6 +235,7 @@ struct Inner {
     places: Mutex<Vec<String>>,
     dialect: Dialect,
     arriving: Arriving,
+    confirmed: Confirmed,
     timing: Timing,
     lease_manager: LeaseManager,
     /// Nodes that are being removed: this node, if it leads, gives them no vote.
@@ -247,13 +257,14 @@ impl Control {
     /// Starts as a build would that reads this range of versions of the agreed state, both ends included. For tests of cluster
     /// upgrades.
     pub fn start_reading(options: Options, versions: (u16, u16)) -> BoxFuture<'static, Result<Control, Error>> {
-        Box::pin(async move {
+        let network = options.network.clone();
+        let start = Box::pin(async move {
             let Options { number, log, disk, calls, network, timing } = options;
             let config = timing.config()?;
             let identity = identity(&log, &disk, number, &*network).await?;
             let dialect = Dialect::new(versions);
-            let links = Links::new(calls, dialect.clone(), timing, number, identity);
             let leading = Arc::new(Leading::new(timing));
+            let links = Links::new(calls, dialect.clone(), timing, leading.clone(), number, identity);
             let (lease, started_us) = (Lease::new(network.clone()), network.steady_us());
             let maker = Maker {
                 number,
@@ -278,12 +289,14 @@ impl Control {
                 places: Mutex::default(),
                 dialect,
                 arriving: Arriving::default(),
+                confirmed: Confirmed::default(),
                 timing,
                 leaving: Mutex::default(),
             }));
             let (Inner { consensus, verification, .. }, weak) = (&*control.0, || Arc::downgrade(&control.0));
             consensus.add(tokio::spawn(running::maintain(weak())));
             consensus.add(tokio::spawn(search::search(weak())));
+            consensus.add(tokio::spawn(heartbeats::stand_in(consensus.clone(), control.0.links.clone(), timing)));
             if control.members().addresses.keys().all(|member| *member == number) {
                 if verification.starts_alone(promises) {
                     consensus.add(tokio::spawn(reverted::verify_alone(weak(), promises)));
@@ -293,7 +306,8 @@ impl Control {
                 consensus.add(tokio::spawn(reverted::verify(weak(), promises)));
             }
             Ok(control)
-        })
+        });
+        Box::pin(async move { on_control_runtime(&*network, start).await })
     }
 
     /// Returns this node's number.
@@ -363,6 +377,11 @@ impl Control {
     /// down.
     pub fn interrupted(&self) -> Option<String> {
         self.0.consensus.interrupted()
+    }
+
+    /// Returns for how long a write of the log has been waiting for the disk, if one is.
+    pub fn log_write_pending_for(&self) -> Option<Duration> {
+        self.0.consensus.leading().log().pending_for()
     }
 
     /// Waits until the control plane has stopped for a permanent reason, and returns the reason: the node has to shut down.

@@ -20,7 +20,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::leading::Leading;
 use super::reverted::Promises;
+use super::tasks::REQUEST_TIMEOUT;
 use super::types::{Applied, Dialect, Peer, Raft, SnapshotMeta, Types, Vote};
 use super::whereabouts::Whereabouts;
 use super::{Calls, Timing};
@@ -166,6 +168,7 @@ struct Inner {
     calls: Arc<dyn Calls>,
     dialect: Dialect,
     timing: Timing,
+    leading: Arc<Leading>,
     /// Nodes that could not be reached, or refused to answer, when last asked, and the reason.
     silent: Mutex<BTreeMap<u64, String>>,
     whereabouts: Mutex<Whereabouts>,
@@ -179,11 +182,18 @@ struct Inner {
 }
 
 impl Links {
-    pub fn new(calls: Arc<dyn Calls>, dialect: Dialect, timing: Timing, number: u64, log: [u8; 16]) -> Links {
+    pub fn new(
+        calls: Arc<dyn Calls>,
+        dialect: Dialect,
+        timing: Timing,
+        leading: Arc<Leading>,
+        number: u64,
+        log: [u8; 16],
+    ) -> Links {
         let own = Mutex::new(Sender { number, log, address: String::new() });
         let (silent, whereabouts, room) = (Mutex::default(), Mutex::default(), Mutex::default());
         let (raft, handed_over) = (Mutex::default(), AtomicU64::new(0));
-        Links(Arc::new(Inner { calls, dialect, timing, silent, whereabouts, own, raft, room, handed_over }))
+        Links(Arc::new(Inner { calls, dialect, timing, leading, silent, whereabouts, own, raft, room, handed_over }))
     }
 
     /// Sets the address at which others reach this node.
@@ -394,9 +404,10 @@ impl RaftNetworkV2<Types> for Link {
         mut request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        // A follower may have to wait for its disk.
+        // A later acknowledgement of a heartbeat is of no use. For entries, a follower has to wait for its disk.
         let timing = self.links.0.timing;
-        let within = if request.entries.is_empty() { option.hard_ttl() } else { timing.append.max(option.hard_ttl()) };
+        let within =
+            if request.entries.is_empty() { timing.election_max } else { timing.append.max(option.hard_ttl()) };
         let (fitting, bytes) = self.links.fitting(&request, self.links.room(self.number))?;
         let cut = fitting < request.entries.len();
         request.entries.truncate(fitting);
@@ -411,12 +422,12 @@ impl RaftNetworkV2<Types> for Link {
     async fn vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         if request.leadership_transfer {
             self.links.0.handed_over.store(request.vote.leader_id.term, SeqCst);
         }
-        match self.ask(Rpc::Vote(request), option.hard_ttl()).await? {
+        match self.ask(Rpc::Vote(request), REQUEST_TIMEOUT).await? {
             Answer::Vote(response) => Ok(response),
             _ => Err(unexpected()),
         }
@@ -425,9 +436,13 @@ impl RaftNetworkV2<Types> for Link {
     async fn pre_vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.ask(Rpc::PreVote(request), option.hard_ttl()).await? {
+        // Every election after a timeout begins here.
+        if !self.links.0.leading.may_campaign() {
+            return Err(unreachable("this node still waits for the leader, or for the last election".into()).into());
+        }
+        match self.ask(Rpc::PreVote(request), self.links.0.timing.election_max).await? {
             Answer::Vote(response) => Ok(response),
             _ => Err(unexpected()),
         }

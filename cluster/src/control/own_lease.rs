@@ -64,13 +64,13 @@ impl fmt::Debug for Lease {
     }
 }
 
-/// Why a node has to shut down: it has lost its lease for good.
+/// Why this start of a node has lost its lease for good.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Dismissed {
     /// It was given up while it was silent: its devices may run elsewhere.
     #[error(
         "the node was silent for longer than its lease, and its cluster has given it up: other nodes have taken over its \
-         devices. It shuts down at once; after a restart it is a member as before, with devices that have no actors yet"
+         devices. It drops them, and rejoins with devices that have no actors yet"
     )]
     GivenUp,
     /// It is no longer a member of the cluster.

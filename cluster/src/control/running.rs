@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use openraft::Config;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{Fatal, LinearizableReadError, RaftError};
 use openraft::metrics::RaftMetrics;
 use openraft::raft::ReadPolicy;
-use openraft::{Config, Instant as _};
 use parking_lot::Mutex;
 use ringhold_storage::raft_log::{self, RaftLog};
 use ringhold_wire::log_limit::LogLimit;
@@ -63,7 +63,7 @@ impl Maker {
     /// before [`Consensus::stand_for_election`].
     pub async fn begin(&self, after: Option<&Machine>) -> io::Result<(Running, Promises)> {
         let Maker { number, log, disk, dialect, changes, links, leading, .. } = self;
-        let store = Store::open(log.clone(), disk.clone(), dialect.clone(), *number).await?;
+        let store = Store::open(log.clone(), disk.clone(), dialect.clone(), *number, leading.log().clone()).await?;
         let machine = match after {
             Some(machine) => machine.again(),
             None => Machine::new(log.clone(), disk.clone(), dialect.clone(), changes.clone()),
@@ -191,15 +191,7 @@ impl Consensus {
 
     /// Returns how long ago each member was heard from: see [`Control::heard`].
     pub fn heard(&self) -> BTreeMap<u64, Duration> {
-        self.metrics(|metrics| {
-            let heard = metrics.heartbeat.iter().flatten();
-            let mut heard: BTreeMap<_, _> =
-                heard.filter_map(|(number, at)| Some((*number, at.as_ref()?.elapsed()))).collect();
-            if metrics.heartbeat.is_some() {
-                heard.insert(self.number(), Duration::ZERO);
-            }
-            heard
-        })
+        self.metrics(|metrics| self.maker.leading.heard_from_members(metrics))
     }
 
     pub fn peer(&self, number: u64) -> Option<Peer> {

@@ -10,8 +10,10 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use ringhold_storage::raft_log::RaftLog;
+use tokio::time::Instant;
 
 use super::disk;
+use super::log_watch::LogWatch;
 use super::reverted::Promises;
 use super::types::{Dialect, Entry, LogId, Types, Vote};
 use crate::jobs::Jobs;
@@ -32,6 +34,7 @@ pub(super) struct Store {
     disk: Arc<dyn Jobs>,
     dialect: Dialect,
     known: Arc<Mutex<StoredLog>>,
+    watch: Arc<LogWatch>,
 }
 
 /// What is known without reading from the disk.
@@ -68,7 +71,13 @@ impl Store {
     ///
     /// A node that led when it stopped does not lead any more, although openraft would let it continue in its old term: it may
     /// have forgotten how far entries were committed, and would serve stale reads.
-    pub async fn open(log: Arc<RaftLog>, disk: Arc<dyn Jobs>, dialect: Dialect, number: u64) -> io::Result<Store> {
+    pub async fn open(
+        log: Arc<RaftLog>,
+        disk: Arc<dyn Jobs>,
+        dialect: Dialect,
+        number: u64,
+        watch: Arc<LogWatch>,
+    ) -> io::Result<Store> {
         let opened = log.clone();
         let (vote, committed, purged, last) = disk::on(&disk, move || {
             let range = opened.range();
@@ -96,7 +105,8 @@ impl Store {
         }
         let last = last.filter(|_| range.end > next).map(|entry| dialect.decode::<Entry>(&entry)).transpose()?;
         known.last = last.map(|entry| entry.log_id()).or(known.purged);
-        let mut store = Store { log, disk, dialect, known: Arc::new(Mutex::new(known)) };
+        watch.set_vote(known.vote);
+        let mut store = Store { log, disk, dialect, known: Arc::new(Mutex::new(known)), watch };
         // The record may have become durable before the committed entries had arrived here.
         let committed = committed.as_deref().map(|committed| store.dialect.decode::<LogId>(committed)).transpose()?;
         if let Some(committed) = committed {
@@ -120,6 +130,15 @@ impl Store {
     ) -> io::Result<T> {
         let log = self.log.clone();
         disk::on(&self.disk, move || job(&log)).await
+    }
+
+    /// Runs a write, for which all of openraft waits.
+    async fn write(
+        &self,
+        job: impl FnOnce(&RaftLog) -> Result<(), ringhold_storage::raft_log::Error> + Send + 'static,
+    ) -> io::Result<()> {
+        let _write = self.watch.begin_write();
+        self.on_disk(job).await
     }
 }
 
@@ -184,7 +203,10 @@ impl RaftLogStorage<Types> for Store {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let bytes = self.dialect.encode(vote)?;
-        self.on_disk(move |log| log.set_record(VOTE, &bytes)).await?;
+        self.watch.set_vote(Some(*vote));
+        let began = Instant::now();
+        self.write(move |log| log.set_record(VOTE, &bytes)).await?;
+        self.watch.vote_written(began.elapsed());
         self.known.lock().vote = Some(*vote);
         Ok(())
     }
@@ -193,7 +215,7 @@ impl RaftLogStorage<Types> for Store {
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let Some(committed) = committed else { return Ok(()) };
         let bytes = self.dialect.encode(&committed)?;
-        self.on_disk(move |log| log.note_record(COMMITTED, &bytes)).await?;
+        self.write(move |log| log.note_record(COMMITTED, &bytes)).await?;
         self.known.lock().committed = Some(committed);
         Ok(())
     }
@@ -211,7 +233,7 @@ impl RaftLogStorage<Types> for Store {
         let encoded = entries.iter().map(|entry| self.dialect.encode(entry)).collect::<io::Result<Vec<_>>>()?;
         if let Some(first) = entries.first().map(|entry| entry.log_id().index()) {
             let sizes: Vec<usize> = encoded.iter().map(Vec::len).collect();
-            self.on_disk(move |log| log.append(first, &encoded)).await?;
+            self.write(move |log| log.append(first, &encoded)).await?;
             let mut known = self.known.lock();
             entries.into_iter().zip(sizes).for_each(|(entry, bytes)| known.keep(entry, bytes));
         }
@@ -227,12 +249,12 @@ impl RaftLogStorage<Types> for Store {
             known.forget(gone);
             known.last = last.max(known.purged);
         }
-        self.on_disk(move |log| log.truncate(from)).await
+        self.write(move |log| log.truncate(from)).await
     }
 
     async fn purge(&mut self, up_to: LogId) -> io::Result<()> {
         let bytes = self.dialect.encode(&up_to)?;
-        self.on_disk(move |log| {
+        self.write(move |log| {
             // The order matters: see `Store::open`.
             log.set_record(PURGED, &bytes)?;
             log.purge(up_to.index())

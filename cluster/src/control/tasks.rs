@@ -1,7 +1,7 @@
-//! The runtime for openraft's tasks: tokio's, with two additions.
+//! The runtime for openraft's tasks: tokio's, with three changes.
 //!
 //! Its randomness (election timeouts) comes from a seed, so that simulations are reproducible. And all its tasks can be aborted
-//! at once, wherever they wait, to simulate the death of a node.
+//! at once, wherever they wait, to simulate the death of a node. Finally, its timeouts for requests are longer.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -14,6 +14,11 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 type Seeded = DeterministicRng<TokioRuntime>;
+
+/// The shortest timeout of openraft's requests. openraft abandons a heartbeat after one heartbeat interval and a vote after the
+/// shortest election timeout, so with slower answers no leader would be elected or acknowledged. `network.rs` sets the timeouts
+/// that apply.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 tokio::task_local! {
     static LIFE: Life;
@@ -82,7 +87,7 @@ impl AsyncRuntime for Tasks {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        Seeded::timeout(duration, future)
+        Seeded::timeout(duration.max(REQUEST_TIMEOUT), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {

@@ -6,7 +6,8 @@
 //!
 //! After the handshake, each request has a stream of its own, so that none waits behind another. Small requests are sent before
 //! large ones, and the control stream before both. Only the side that made a connection sends requests on it: two nodes that send
-//! requests to each other have two connections.
+//! requests to each other have two connections. Raft and leases use further connections, which carry nothing else
+//! ([`Peers::call_control`]).
 //!
 //! Messages from one node's actors to another's go through a stream that stays open, in batches: see [`lane`]. It is separate
 //! from requests, so neither waits for the other.
@@ -28,7 +29,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use quinn::{Connection, RecvStream, SendStream, WriteError};
 use ringhold_wire::counters::Counters;
 use ringhold_wire::network::{BoxFuture, Network};
@@ -44,7 +45,7 @@ pub use serve::refuse;
 use crate::enrol::Enrolment;
 use crate::fault::{Fault, Served};
 use lane::LaneStream;
-use pool::{Link, Pool};
+use pool::{Link, Pool, Traffic};
 use present::Present;
 
 /// The priority of a lane's stream: that of large requests. See [`quinn::SendStream::set_priority`].
@@ -145,7 +146,14 @@ struct Inner {
     identity: Identity,
     service: Weak<dyn PeerService>,
     present: Arc<Present>,
-    pool: Mutex<Pool>,
+    /// By [`Traffic`].
+    pools: [Mutex<Pool>; 2],
+}
+
+impl Inner {
+    fn pool(&self, traffic: Traffic) -> MutexGuard<'_, Pool> {
+        self.pools[traffic as usize].lock()
+    }
 }
 
 impl fmt::Debug for Peers {
@@ -158,8 +166,8 @@ impl Peers {
     /// Creates the connection pool of a node. The identity must be a node's. Once the service is dropped, no node is admitted and
     /// no request is sent any more.
     pub fn new(network: Arc<dyn Network>, identity: Identity, service: Weak<dyn PeerService>) -> Peers {
-        let (present, pool) = (Arc::default(), Mutex::default());
-        Peers(Arc::new(Inner { network, identity, service, present, pool }))
+        let (present, pools) = Default::default();
+        Peers(Arc::new(Inner { network, identity, service, present, pools }))
     }
 
     /// Sends a request to the node at this address, `host:port`, and returns its answer, all within `within`. With `expect`, the
@@ -174,13 +182,35 @@ impl Peers {
         request: Vec<u8>,
         within: Duration,
     ) -> BoxFuture<'a, Result<Vec<u8>, CallError>> {
+        self.call_with(Traffic::Data, address, expect, request, within)
+    }
+
+    /// Like [`Peers::call`], for the control plane: the request waits behind no message and no checkpoint. The other node answers
+    /// it on its [control runtime](Network::control_runtime), so answering must never block.
+    pub fn call_control<'a>(
+        &'a self,
+        address: &'a str,
+        request: Vec<u8>,
+        within: Duration,
+    ) -> BoxFuture<'a, Result<Vec<u8>, CallError>> {
+        self.call_with(Traffic::Control, address, None, request, within)
+    }
+
+    fn call_with<'a>(
+        &'a self,
+        traffic: Traffic,
+        address: &'a str,
+        expect: Option<[u8; 16]>,
+        request: Vec<u8>,
+        within: Duration,
+    ) -> BoxFuture<'a, Result<Vec<u8>, CallError>> {
         Box::pin(async move {
             if request.len() > PEER_REQUEST_BYTES_MAX {
                 return Err(CallError::TooLarge { bytes: request.len() });
             }
             let deadline = Instant::now() + within;
             let late = |_| CallError::TimedOut { address: address.into(), within };
-            let link = timeout_at(deadline, self.link(address, expect)).await.map_err(late)??;
+            let link = timeout_at(deadline, self.link(traffic, address, expect)).await.map_err(late)??;
             link.silent_for();
             let was_late = |passed| {
                 link.was_late();
@@ -215,7 +245,7 @@ impl Peers {
         Box::pin(async move {
             let late = |_| CallError::TimedOut { address: address.into(), within };
             let opening = async {
-                let link = self.link(address, Some(expect)).await?;
+                let link = self.link(Traffic::Data, address, Some(expect)).await?;
                 let (mut send, recv) = open_stream(&link, address).await?;
                 let preamble = Preamble { version: link.version, kind: StreamKind::PeerLane }.to_bytes();
                 // Small requests are sent first.
@@ -234,8 +264,8 @@ impl Peers {
     }
 
     /// Returns the connection to an address.
-    async fn link(&self, address: &str, expect: Option<[u8; 16]>) -> Result<Arc<Link>, CallError> {
-        let link = pool::link(&self.0, address).await?;
+    async fn link(&self, traffic: Traffic, address: &str, expect: Option<[u8; 16]>) -> Result<Arc<Link>, CallError> {
+        let link = pool::link(&self.0, traffic, address).await?;
         if let Some(expected) = expect.filter(|id| *id != link.peer.node.id) {
             let found = Box::new(link.peer.node.clone());
             let refused = PeerRefused::AnotherNode { expected, found };
@@ -246,7 +276,7 @@ impl Peers {
 
     /// Returns the incarnation of the node that this one is connected with at an address.
     pub fn run_at(&self, address: &str) -> Option<u64> {
-        self.0.pool.lock().run_at(address)
+        self.0.pool(Traffic::Data).run_at(address)
     }
 
     /// Forgets an address: closes its connection, and drops what is known of it.
@@ -276,7 +306,7 @@ impl Peers {
 
     /// Returns the status of each address that was called.
     pub fn status(&self) -> Vec<PeerStatus> {
-        self.0.pool.lock().status()
+        pool::status(&self.0)
     }
 
     /// Serves the connection of another node until it ends. The preamble of its first stream has been read already.

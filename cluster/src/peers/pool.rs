@@ -1,4 +1,5 @@
-//! The connections that a node has made to others: one for each address, made on demand, and made again after a loss.
+//! The connections that a node has made to others: one for each address and kind of [`Traffic`], made on demand, and made again
+//! after a loss.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,6 +16,7 @@ use ringhold_wire::transport::{self, EXPIRED_THERE, Lost};
 use ringhold_wire::wire::{
     self, Close, ControlError, PEER_HELLO_BYTES_MAX, PeerState, PeerStatus, Preamble, StreamKind, VERSION, VERSION_MIN,
 };
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -32,6 +34,15 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// The pauses between attempts to reach a node.
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(50), longest: Duration::from_secs(1) };
+
+/// What a connection carries. The two kinds share no socket on the calling side, no congestion window and no stream limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Traffic {
+    /// Raft and leases. On both nodes the connection runs on [`Network::control_runtime`].
+    Control,
+    /// Everything else.
+    Data,
+}
 
 /// A connection that the other node has accepted.
 pub(super) struct Link {
@@ -149,7 +160,7 @@ impl Pool {
         }
     }
 
-    pub(super) fn status(&self) -> Vec<PeerStatus> {
+    fn status(&self) -> Vec<PeerStatus> {
         self.slots.values().map(|slot| slot.status()).collect()
     }
 
@@ -203,23 +214,32 @@ impl Slot {
 }
 
 pub(super) fn forget(inner: &Inner, address: &str) {
-    let slot = inner.pool.lock().slots.remove(address);
-    if let Some(slot) = slot {
+    for slot in inner.pools.iter().filter_map(|pool| pool.lock().slots.remove(address)) {
         let why = "its address was forgotten during the request".into();
         slot.end(CallError::Unreachable { address: address.into(), why });
     }
 }
 
 pub(super) fn stop(inner: &Inner) {
-    let mut pool = inner.pool.lock();
-    pool.stopped = true;
-    std::mem::take(&mut pool.slots).into_values().for_each(|slot| slot.end(CallError::Stopped));
-    pool.close(Close::Stopping, b"the node is stopping");
+    for pool in &inner.pools {
+        let mut pool = pool.lock();
+        pool.stopped = true;
+        std::mem::take(&mut pool.slots).into_values().for_each(|slot| slot.end(CallError::Stopped));
+        pool.close(Close::Stopping, b"the node is stopping");
+    }
+}
+
+/// Returns one status for each address: of an open connection if there is one, else of one that is being made.
+pub(super) fn status(inner: &Inner) -> Vec<PeerStatus> {
+    let mut all: Vec<PeerStatus> = inner.pools.iter().flat_map(|pool| pool.lock().status()).collect();
+    all.sort_by_key(|peer| (peer.address.clone(), peer.state != PeerState::Connected, peer.state == PeerState::Idle));
+    all.dedup_by(|later, first| later.address == first.address);
+    all
 }
 
 /// Returns the connection to an address. All callers wait for the same attempt, which continues even if they give up.
-pub(super) async fn link(inner: &Arc<Inner>, address: &str) -> Result<Arc<Link>, CallError> {
-    let slot = inner.pool.lock().slot(address)?;
+pub(super) async fn link(inner: &Arc<Inner>, traffic: Traffic, address: &str) -> Result<Arc<Link>, CallError> {
+    let slot = inner.pool(traffic).slot(address)?;
     loop {
         let changed = slot.changed.notified();
         tokio::pin!(changed);
@@ -235,7 +255,8 @@ pub(super) async fn link(inner: &Arc<Inner>, address: &str) -> Result<Arc<Link>,
                 State::Connecting => {}
                 State::Idle | State::Connected(_) | State::Waiting { .. } => {
                     known.change(State::Connecting);
-                    tokio::spawn(attempt(inner.clone(), slot.clone()));
+                    let runtime = (traffic == Traffic::Control).then(|| inner.network.control_runtime()).flatten();
+                    runtime.unwrap_or_else(Handle::current).spawn(attempt(inner.clone(), traffic, slot.clone()));
                 }
             }
         }
@@ -244,8 +265,8 @@ pub(super) async fn link(inner: &Arc<Inner>, address: &str) -> Result<Arc<Link>,
 }
 
 /// Makes a connection and keeps it, or records why that failed.
-async fn attempt(inner: Arc<Inner>, slot: Arc<Slot>) {
-    let made = match timeout(CONNECT_DEADLINE, connect(&inner, &slot.address)).await {
+async fn attempt(inner: Arc<Inner>, traffic: Traffic, slot: Arc<Slot>) {
+    let made = match timeout(CONNECT_DEADLINE, connect(&inner, traffic, &slot.address)).await {
         Ok(made) => made,
         Err(_) => {
             let why = format!("nothing answered within {} s", CONNECT_DEADLINE.as_secs());
@@ -262,7 +283,7 @@ async fn attempt(inner: Arc<Inner>, slot: Arc<Slot>) {
         Ok(NewLink { link, control, presence }) => {
             if let Some(left_out) = slot.lines.admit(()) {
                 let node = &link.peer.node.name;
-                tracing::info!(address = slot.address, node, left_out, "connected with another node");
+                tracing::info!(address = slot.address, node, ?traffic, left_out, "connected with another node");
             }
             let link = Arc::new(link);
             known.failures = 0;
@@ -307,13 +328,13 @@ async fn keep(slot: Arc<Slot>, link: Arc<Link>, (send, recv): (SendStream, RecvS
 }
 
 /// Tries all addresses that a name resolves to at once, and returns the first connection that succeeds.
-async fn connect(inner: &Arc<Inner>, address: &str) -> Result<NewLink, CallError> {
+async fn connect(inner: &Arc<Inner>, traffic: Traffic, address: &str) -> Result<NewLink, CallError> {
     let unreachable = |why: String| CallError::Unreachable { address: address.into(), why };
     let sockets = inner.network.resolve(address).await;
     let sockets = sockets.map_err(|e| unreachable(format!("the address cannot be resolved ({e}). Check it")))?;
     let mut attempts = JoinSet::new();
     for to in sockets {
-        attempts.spawn(connect_to(inner.clone(), address.to_owned(), to));
+        attempts.spawn(connect_to(inner.clone(), traffic, address.to_owned(), to));
     }
     let mut failed = unreachable("the name resolves to no address".into());
     while let Some(ended) = attempts.join_next().await {
@@ -328,11 +349,20 @@ async fn connect(inner: &Arc<Inner>, address: &str) -> Result<NewLink, CallError
     Err(failed)
 }
 
-async fn connect_to(inner: Arc<Inner>, address: String, to: SocketAddr) -> Result<NewLink, CallError> {
+async fn connect_to(
+    inner: Arc<Inner>,
+    traffic: Traffic,
+    address: String,
+    to: SocketAddr,
+) -> Result<NewLink, CallError> {
     let unreachable = |why: String| CallError::Unreachable { address: address.clone(), why };
     let service = inner.service.upgrade().ok_or(CallError::Stopped)?;
-    let config = transport::client_config(&inner.network, &inner.identity).map_err(|e| unreachable(e.to_string()))?;
-    let endpoint = inner.pool.lock().endpoint(&inner.network, to).map_err(|e| unreachable(e.to_string()))?;
+    let mut config =
+        transport::client_config(&inner.network, &inner.identity).map_err(|e| unreachable(e.to_string()))?;
+    if traffic == Traffic::Control {
+        transport::mark_as_control(&mut config, &inner.network);
+    }
+    let endpoint = inner.pool(traffic).endpoint(&inner.network, to).map_err(|e| unreachable(e.to_string()))?;
     let connecting = endpoint.connect_with(config, to, NODE_NAME).map_err(|e| unreachable(e.to_string()))?;
     let lost = |lost: Lost| match lost {
         Lost::PeerCertificate(why) if tls::is_about_validity(&why) => {

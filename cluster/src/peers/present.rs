@@ -61,7 +61,8 @@ impl Present {
                 let same = |entry: &&Entry| entry.node.id == node.id && entry.node.incarnation != node.incarnation;
                 match inner.entries.iter().find(same) {
                     Some(other) => other.clone(),
-                    None if inner.entries.len() >= 2 * PEERS_MAX => {
+                    // Each node has a data and a control connection, in each direction.
+                    None if inner.entries.len() >= 4 * PEERS_MAX => {
                         return Err(PeerRefused::TooMany { peers_max: PEERS_MAX as u32 });
                     }
                     None => return Ok(self.enter(&mut inner, node, connection)),
@@ -72,8 +73,13 @@ impl Present {
                 let (there, here) = (Box::new(node.clone()), Box::new(other.node));
                 return Err(PeerRefused::SameIdentity { there, here });
             }
-            other.connection.close(Close::TooMany.code(), b"the node has come back on another connection");
-            self.0.lock().entries.retain(|entry| entry.number != other.number);
+            // That start of the node is gone, so its other connections need no proof of their own.
+            let is_gone =
+                |entry: &mut Entry| entry.node.id == node.id && entry.node.incarnation == other.node.incarnation;
+            let gone: Vec<Entry> = self.0.lock().entries.extract_if(.., is_gone).collect();
+            for entry in gone {
+                entry.connection.close(Close::TooMany.code(), b"the node has come back on another connection");
+            }
         }
     }
 

@@ -2,5 +2,6 @@
 
 mod agree;
 mod members;
+mod slow;
 mod upgrade;
 mod world;

@@ -45,6 +45,9 @@ struct Inner {
     brought: usize,
     /// What a line takes in a second.
     bytes_per_s: u64,
+    /// How much longer each message takes, and how long a job takes on each slow disk.
+    delay: Duration,
+    slow_disks: BTreeMap<u64, Duration>,
 }
 
 impl World {
@@ -59,6 +62,8 @@ impl World {
             builds: BTreeMap::new(),
             brought: 0,
             bytes_per_s: u64::MAX,
+            delay: Duration::ZERO,
+            slow_disks: BTreeMap::new(),
         })))
     }
 
@@ -79,7 +84,8 @@ impl World {
         let versions = self.build_of(number);
         let calls = Arc::new(From { world: self.clone(), address: address.into() });
         let network = Arc::new(Random(self.clone()));
-        let options = Options { number, log: Arc::new(log), disk: Arc::new(Quick), calls, network, timing };
+        let disk = Arc::new(Disk { world: self.clone(), number });
+        let options = Options { number, log: Arc::new(log), disk, calls, network, timing };
         let control = Control::start_reading(options, versions).await?;
         control.advertise(address);
         self.0.lock().unwrap().there.insert(address.into(), control.clone());
@@ -151,12 +157,22 @@ impl World {
         self.0.lock().unwrap().bytes_per_s = bytes_per_s;
     }
 
+    /// Delays every message by this much.
+    pub fn delay(&self, delay: Duration) {
+        self.0.lock().unwrap().delay = delay;
+    }
+
+    /// Makes every job on a node's disk take this long.
+    pub fn slow_disk(&self, number: u64, job_time: Duration) {
+        self.0.lock().unwrap().slow_disks.insert(number, job_time);
+    }
+
     /// Takes as long as a message of so many bytes does. One that does not get there takes for ever.
     async fn travel(&self, from: &str, to: &str, bytes: usize) {
         let (delay, cut) = {
             let mut inner = self.0.lock().unwrap();
             let delay = 500 + inner.random.next_u64() % 2_000 + bytes as u64 * 1_000_000 / inner.bytes_per_s;
-            (Duration::from_micros(delay), inner.cut.contains(&(from.into(), to.into())))
+            (Duration::from_micros(delay) + inner.delay, inner.cut.contains(&(from.into(), to.into())))
         };
         if cut {
             std::future::pending::<()>().await;
@@ -202,13 +218,17 @@ impl Calls for From {
     }
 }
 
-/// A disk that takes half a millisecond.
-struct Quick;
+/// The disk of a node. A job takes half a millisecond, unless the disk is slow.
+struct Disk {
+    world: World,
+    number: u64,
+}
 
-impl Jobs for Quick {
+impl Jobs for Disk {
     fn run(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
+        let slow = self.world.0.lock().unwrap().slow_disks.get(&self.number).copied();
         Box::pin(async move {
-            sleep(Duration::from_micros(500)).await;
+            sleep(slow.unwrap_or(Duration::from_micros(500))).await;
             job();
         })
     }

@@ -9,7 +9,7 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quinn::crypto::{HandshakeTokenKey, HmacKey};
@@ -17,6 +17,8 @@ use quinn::{AsyncUdpSocket, ConnectionIdGenerator, Runtime};
 use ringhold_kernels::clock::{Clock, MonotonicClock};
 use rustls::crypto::CryptoProvider;
 use rustls::time_provider::TimeProvider;
+use tokio::runtime::Handle;
+use tokio::task::{AbortHandle, JoinHandle};
 
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -29,6 +31,12 @@ pub trait Network: fmt::Debug + Send + Sync + 'static {
 
     /// Returns the runtime that drives quinn's tasks and timers.
     fn runtime(&self) -> Arc<dyn Runtime>;
+
+    /// Returns the runtime that is reserved for a node's control plane, so that heartbeats and lease renewals wait behind no other
+    /// work. With `None`, as in the simulator, the control plane shares the caller's runtime.
+    fn control_runtime(&self) -> Option<Handle> {
+        None
+    }
 
     /// Resolves `host:port` to its addresses.
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
@@ -95,6 +103,16 @@ impl Network for RealNetwork {
         Arc::new(quinn::TokioRuntime)
     }
 
+    fn control_runtime(&self) -> Option<Handle> {
+        static RUNTIME: OnceLock<Option<Handle>> = OnceLock::new();
+        let start = || {
+            let warn =
+                |why: &io::Error| tracing::warn!("cannot start the control thread: {why}. Load may now delay leases");
+            start_control_thread().inspect_err(warn).ok()
+        };
+        RUNTIME.get_or_init(start).clone()
+    }
+
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move { Ok(tokio::net::lookup_host(address).await?.collect()) })
     }
@@ -117,6 +135,47 @@ impl Network for RealNetwork {
 
     fn time_provider(&self) -> Arc<dyn TimeProvider> {
         Arc::new(rustls::time_provider::DefaultTimeProvider)
+    }
+}
+
+/// How far the control thread lowers its nice value, if the process may do that.
+const CONTROL_NICE: i32 = -10;
+
+/// Starts the thread of [`Network::control_runtime`]. It lives as long as the process.
+fn start_control_thread() -> io::Result<Handle> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let handle = runtime.handle().clone();
+    std::thread::Builder::new().name("control".into()).spawn(move || {
+        // On Linux the nice value belongs to the thread.
+        if let Err(why) = rustix::process::nice(CONTROL_NICE) {
+            tracing::debug!("the control thread runs at normal priority: {why}");
+        }
+        runtime.block_on(std::future::pending::<()>());
+    })?;
+    Ok(handle)
+}
+
+/// Runs a future on [`Network::control_runtime`], and with it all tasks that it spawns. Dropping the result cancels the future.
+pub async fn on_control_runtime<T: Send + 'static>(network: &dyn Network, future: BoxFuture<'static, T>) -> T {
+    struct AbortOnDrop(AbortHandle);
+    impl Drop for AbortOnDrop {
+        fn drop(&mut self) {
+            self.0.abort();
+        }
+    }
+    let Some(runtime) = network.control_runtime() else { return future.await };
+    let task = runtime.spawn(future);
+    let _abort = AbortOnDrop(task.abort_handle());
+    joined(task).await
+}
+
+/// Returns the output of a task, or continues its panic. Never resolves if the task was cancelled: a runtime that shuts down
+/// cancels its tasks one by one, and the waiting task is about to be dropped too.
+pub async fn joined<T>(task: JoinHandle<T>) -> T {
+    match task.await {
+        Ok(output) => output,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        Err(_) => std::future::pending().await,
     }
 }
 

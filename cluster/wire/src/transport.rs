@@ -183,6 +183,26 @@ pub fn client_config(network: &Arc<dyn Network>, identity: &Identity) -> Result<
     Ok(config)
 }
 
+/// The start of the first connection id of a control connection. The accepting node chooses a connection's thread before the
+/// handshake, when nothing else is known of the connection. Earlier releases ignore the mark.
+const CONTROL_MARK: [u8; 8] = *b"RHLDctrl";
+
+/// Marks the connections of this configuration as carrying only the control plane's requests.
+pub fn mark_as_control(config: &mut quinn::ClientConfig, network: &Arc<dyn Network>) {
+    let network = network.clone();
+    config.initial_dst_cid_provider(Arc::new(move || {
+        let mut id = [0; 20];
+        network.random(&mut id);
+        id[..CONTROL_MARK.len()].copy_from_slice(&CONTROL_MARK);
+        ConnectionId::new(&id)
+    }));
+}
+
+/// Returns whether a connection was [marked](mark_as_control). The mark is not authenticated.
+pub fn is_control(incoming: &quinn::Incoming) -> bool {
+    incoming.orig_dst_cid().starts_with(&CONTROL_MARK)
+}
+
 /// Raises the windows of a connection between nodes to [`PEER_WINDOW_BYTES`].
 pub fn widen(connection: &Connection) {
     connection.set_receive_window(VarInt::from_u32(PEER_WINDOW_BYTES));

@@ -6,10 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_cluster::control::Dismissed;
 use ringhold_kernels::registry::Registry;
+use ringhold_wire::network::joined;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
 use super::exit::{self, Failure};
@@ -21,7 +24,7 @@ use crate::config::{Config, DeviceKind, Log, Overrides};
 use crate::device::cuda::Place;
 use crate::device::host;
 use crate::device::machine::Machine;
-use crate::node::{Environment, Error, Node, preflight, reporter};
+use crate::node::{Environment, Error, Node, OpenStores, preflight, reporter};
 use crate::runtime::logs;
 use crate::telemetry::health::report::Reporter;
 use crate::telemetry::health::systemd::ServiceManager;
@@ -82,7 +85,7 @@ pub fn start(
         if let Ok(reporter) = &reporter {
             reporter.reports().waits_for.set("it waits for the drivers of its GPUs");
             let (config, file) = (config.clone(), file.map(Path::to_path_buf));
-            let checking = tokio::task::spawn_blocking(move || preflight::check_gpus(&config, file));
+            let checking = spawn_blocking(move || preflight::check_gpus(&config, file));
             tokio::select! {
                 checked = checking => checked.map_err(|error| failed(&error))?.map_err(|error| Failure { code: exit::FAILED, ..Failure::from(error) })?,
                 name = signals.next() => {
@@ -126,6 +129,9 @@ fn drain_timeout(configured: Duration, killed_after: &str) -> Result<Duration, F
 /// How long threads in a system call may hold up the end of the process.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(1);
 
+/// How long a disk may hold up the end of the process. Everything that was committed is durable before that.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// How long a node may be unable to do its work until others take over its devices.
 const UNFIT_AFTER: Duration = Duration::from_secs(5);
 /// The longest that it may be so after it has stepped down several times in a row.
@@ -148,6 +154,8 @@ enum Ended {
     Stopped,
     /// It could not do its work, and others have taken over its devices.
     SteppedDown,
+    /// Its cluster has declared it dead, and others have taken over its devices.
+    DeclaredDead,
 }
 
 async fn serve(
@@ -156,7 +164,15 @@ async fn serve(
     mut service: Option<ServiceManager>,
     output: Output,
 ) -> Result<u8, Failure> {
-    let Some(mut node) = run.start(reporter).await.map_err(|error| failed(&error))? else { return Ok(exit::OK) };
+    let started = match run.start(reporter).await {
+        // The lease of the previous process has run out just now.
+        Err(Error::Dismissed(why @ Dismissed::GivenUp)) => {
+            tracing::warn!("{why}");
+            run.start_again(&mut service, None, Duration::ZERO).await?
+        }
+        started => started.map_err(|error| failed(&error))?,
+    };
+    let Some(mut node) = started else { return Ok(exit::OK) };
     let address = node.address();
     if output.json {
         let health = node.health_address().map(|address| address.to_string());
@@ -171,13 +187,20 @@ async fn serve(
     run.config.health.listen = node.health_address();
     let mut patience = UNFIT_AFTER;
     loop {
-        let began = Instant::now();
-        match run.until_end(node, service.as_ref(), patience).await? {
-            Ended::Stopped => return Ok(exit::OK),
-            Ended::SteppedDown if began.elapsed() >= FORGOTTEN_AFTER => patience = UNFIT_AFTER,
-            Ended::SteppedDown => patience = UNFIT_AFTER_MAX.min(patience * 4),
-        }
-        match run.start_again(&mut service).await? {
+        let (began, stores) = (Instant::now(), node.open_stores());
+        let pause = match run.until_end(node, service.as_ref(), patience).await {
+            Ok(Ended::DeclaredDead) => Duration::ZERO,
+            Ok(Ended::SteppedDown) => {
+                let is_forgotten = began.elapsed() >= FORGOTTEN_AFTER;
+                patience = if is_forgotten { UNFIT_AFTER } else { UNFIT_AFTER_MAX.min(patience * 4) };
+                START_AGAIN
+            }
+            ended @ (Ok(Ended::Stopped) | Err(_)) => {
+                let _ = timeout(CLOSE_TIMEOUT, spawn_blocking(|| stores.close())).await;
+                return ended.map(|_| exit::OK);
+            }
+        };
+        match run.start_again(&mut service, Some(stores), pause).await? {
             Some(again) => node = again,
             None => return Ok(exit::OK),
         }
@@ -213,9 +236,14 @@ impl Run {
         Ok(Some(node))
     }
 
-    /// Starts the node once more after it has stepped down, as soon as that succeeds. Returns `None` if it is asked to stop
-    /// meanwhile.
-    async fn start_again(&mut self, service: &mut Option<ServiceManager>) -> Result<Option<Node>, Failure> {
+    /// Starts the node once more after it has lost its devices, as soon as that succeeds. First closes its `stores`, and waits
+    /// for `pause`. Returns `None` if it is asked to stop meanwhile.
+    async fn start_again(
+        &mut self,
+        service: &mut Option<ServiceManager>,
+        mut stores: Option<OpenStores>,
+        mut pause: Duration,
+    ) -> Result<Option<Node>, Failure> {
         let mut why = String::from("its disk and its certificate allow it");
         loop {
             let reporter = reporter(&self.config).map(|mut reporter| {
@@ -227,8 +255,15 @@ impl Run {
                     .set(format!("other nodes have taken over its devices, and it waits until {why}"));
                 reporter
             });
+            let closing = stores.take().map(|stores| spawn_blocking(|| stores.close()));
+            let ready = async {
+                sleep(std::mem::replace(&mut pause, START_AGAIN)).await;
+                if let Some(closing) = closing {
+                    joined(closing).await;
+                }
+            };
             tokio::select! {
-                () = sleep(START_AGAIN) => {}
+                () = ready => {}
                 name = self.signals.next() => {
                     info!("{name} before the node was up again: nothing to finish");
                     return Ok(None);
@@ -265,7 +300,13 @@ impl Run {
                 let what = "the node ends at once, and continues from its last checkpoints when it is restarted";
                 return Err(failed(&format!("{why}: {what}")));
             }
-            why = node.dismissed() => return Err(failed(&why)),
+            why = node.dismissed() => {
+                if why != Dismissed::GivenUp {
+                    return Err(failed(&why));
+                }
+                tracing::warn!("{why}");
+                return Ok(Ended::DeclaredDead);
+            }
             why = node.unfit(patience) => {
                 tracing::error!("{why}. Other nodes take over the devices, and this one starts again as soon as it can");
                 let mut ending = node.step_down(&why);

@@ -1,6 +1,7 @@
 //! Nodes in the process of the test, with actor types that the tests define and a real client.
 
 mod backup;
+mod busy;
 mod edits;
 mod embedded;
 mod many;

@@ -16,6 +16,8 @@ pub struct Grantor {
     /// The longest lease, and how much longer a silent node is given.
     lease_us: u64,
     spare_us: u64,
+    /// How much longer still, because the leader's machine is overloaded.
+    patience_us: u64,
     leads: Option<Leads>,
 }
 
@@ -81,7 +83,12 @@ impl Grantor {
     /// Creates the state of a node that does not lead. `lease_us`: the longest lease. `spare_us`: how much longer a silent node
     /// is given after its lease must have expired, so that a node that is only slow comes back to everything as it was.
     pub fn new(lease_us: u64, spare_us: u64) -> Grantor {
-        Grantor { lease_us, spare_us, leads: None }
+        Grantor { lease_us, spare_us, patience_us: 0, leads: None }
+    }
+
+    /// Gives silent nodes this much more time from now on.
+    pub fn set_patience(&mut self, patience_us: u64) {
+        self.patience_us = patience_us;
     }
 
     /// Records that this node leads in this term, and has applied everything that earlier leaders left. `waited_us`: how much
@@ -186,7 +193,7 @@ impl Grantor {
             let patience_us =
                 if note.asked_us == 0 && shows_life(node) { self.lease_us / 2 + self.spare_us } else { 0 };
             let until_us = (note.until_us + self.spare_us).max(leads.before_until_us + patience_us);
-            let is_silent = is_attentive && now_us > until_us.max(note.asked_us + lately);
+            let is_silent = is_attentive && now_us > until_us.max(note.asked_us + lately) + self.patience_us;
             if !note.failing && (is_silent || note.parting == Parting::Ended) {
                 note.failing = true;
                 given_up.push(node);

@@ -169,7 +169,8 @@ impl Cluster {
             Message::Present => Ok(Reply::Present),
             Message::Serves => {
                 let inlet = self.inlet.get().and_then(Weak::upgrade).filter(|_| !self.is_closed());
-                Ok(Reply::Serves(inlet.is_some_and(|inlet| inlet.serves())))
+                let serves = inlet.is_some_and(|inlet| inlet.serves());
+                Ok(Reply::Serves(serves && self.options.disk.run().await.is_ok()))
             }
             // The number of a removed node is never used again.
             Message::WasRemoved(number) => {

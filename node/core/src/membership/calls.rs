@@ -45,7 +45,7 @@ impl Calls for PeerCalls {
     ) -> BoxFuture<'a, Result<Vec<u8>, String>> {
         Box::pin(async move {
             let request = protocol::encode(&Message::Raft(request))?;
-            let reply = self.0.call(address, None, request, within).await.map_err(|e| e.to_string())?;
+            let reply = self.0.call_control(address, request, within).await.map_err(|e| e.to_string())?;
             match protocol::decode(&reply)? {
                 Reply::Raft(reply) => Ok(reply),
                 _ => Err("unexpected response".into()),

@@ -8,6 +8,7 @@ mod answers;
 mod calls;
 pub mod chain;
 pub(crate) mod clocks;
+mod disk_probe;
 pub mod fence;
 pub(crate) mod issue;
 mod join;
@@ -43,6 +44,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 pub use clocks::{APART_MAX, ClockDiffers};
+pub use disk_probe::DiskProbe;
 pub use join::{Error, LeftOut, StoppedMember, found, has_run, restore, stopped_member};
 pub use join::{keep_devices, record_store_damage};
 pub use protocol::{BackupRequest, BackupResponse, MigrationRequest, MigrationResponse, PinnedDevice, Stage};
@@ -68,6 +70,7 @@ pub struct Options {
     pub log: Arc<RaftLog>,
     /// Runs the jobs that wait for the log's disk.
     pub jobs: Arc<dyn Jobs>,
+    pub disk: DiskProbe,
     /// The layout hashes of the node's actor types, by name.
     pub types: BTreeMap<String, u64>,
     /// The actor types of grade `committed`.

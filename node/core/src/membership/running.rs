@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
 use ringhold_cluster::control::{Dismissed, Start};
 use ringhold_cluster::peers::{CallError, PeerRefused};
 use ringhold_cluster::state::{NodeNumber, State};
+use ringhold_wire::network::on_control_runtime;
 use tokio::time::{sleep, timeout};
 
 use super::Cluster;
@@ -27,25 +28,70 @@ const LEFT_OUT_LIMIT: Duration = Duration::from_secs(1);
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(500);
 /// How long connections with a certificate last after it was revoked.
 const REVOKED_GRACE: Duration = Duration::from_millis(100);
+/// How often the control runtime checks that the node's other tasks still run, and after how many missed checks they count as
+/// hung. Checks are counted instead of time, so that a pause of the whole process is not taken for a hang.
+const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
+const WATCHDOG_MISSES_MAX: u32 = 10;
 
 impl Cluster {
     /// Runs the node's cluster tasks, for as long as the node runs.
     pub async fn run(self: Arc<Cluster>) {
+        let misses = Arc::new(AtomicU32::new(0));
+        let control_plane = Box::pin(self.clone().run_control_plane(misses.clone()));
+        let feed_watchdog = async {
+            loop {
+                misses.store(0, SeqCst);
+                sleep(WATCHDOG_INTERVAL).await;
+            }
+        };
+        let why = tokio::select! {
+            biased;
+            why = on_control_runtime(&*self.options.network, control_plane) => why,
+            why = self.left_out() => why,
+            successor = self.fenced() => Dismissed::Fenced(successor.explain()),
+            () = feed_watchdog => return,
+            () = self.forget_copies() => return,
+            () = self.forget_addresses() => return,
+            () = self.end_removed() => return,
+            () = self.notify_old_nodes() => return,
+        };
+        // Only the first reason is kept.
+        let _ = self.dismissed.0.set(why);
+        self.dismissed.1.notify_waiters();
+    }
+
+    /// Renews the node's lease, and does the leader's work while the node leads. Resolves once the node must stop.
+    async fn run_control_plane(self: Arc<Cluster>, misses: Arc<AtomicU32>) -> Dismissed {
         let control = self.control();
         tokio::select! {
             biased;
-            why = self.part_ends() => {
-                // Only the first reason is kept.
-                let _ = self.dismissed.0.set(why);
-                self.dismissed.1.notify_waiters();
-                std::future::pending().await
+            why = control.stopped() => Dismissed::Stopped(why),
+            why = self.keep_lease_unless_hung(&misses) => why,
+            () = control.keep_leases() => unreachable!("it never returns"),
+            () = control.keep_members() => unreachable!("it never returns"),
+        }
+    }
+
+    /// Renews the node's lease, except while its other tasks hang: then other nodes have to take over its devices.
+    async fn keep_lease_unless_hung(&self, misses: &AtomicU32) -> Dismissed {
+        loop {
+            let hangs = async {
+                while misses.fetch_add(1, SeqCst) < WATCHDOG_MISSES_MAX {
+                    sleep(WATCHDOG_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                why = self.control().keep_lease(self.this_start()) => return why,
+                () = hangs => {}
             }
-            () = control.keep_leases() => {}
-            () = control.keep_members() => {}
-            () = self.forget_copies() => {}
-            () = self.forget_addresses() => {}
-            () = self.end_removed() => {}
-            () = self.notify_old_nodes() => {}
+            let hung_s = (WATCHDOG_INTERVAL * WATCHDOG_MISSES_MAX).as_secs();
+            tracing::error!("the node's tasks have not run for {hung_s} s: it stops renewing its lease until they do");
+            while misses.load(SeqCst) > 0 {
+                // A leader never declares itself dead.
+                let _ = timeout(HAND_OVER_LIMIT, self.hand_over()).await;
+                sleep(WATCHDOG_INTERVAL).await;
+            }
         }
     }
 
@@ -69,17 +115,6 @@ impl Cluster {
             let state = self.state();
             sleep(LEFT_OUT_EVERY).await;
             self.peers.end_removed(|node| state.was_removed(node));
-        }
-    }
-
-    /// Renews the node's lease. Resolves once the node must stop.
-    async fn part_ends(&self) -> Dismissed {
-        tokio::select! {
-            biased;
-            why = self.control().stopped() => Dismissed::Stopped(why),
-            why = self.control().keep_lease(self.this_start()) => why,
-            why = self.left_out() => why,
-            successor = self.fenced() => Dismissed::Fenced(successor.explain()),
         }
     }
 

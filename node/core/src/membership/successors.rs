@@ -11,15 +11,14 @@ use super::Cluster;
 use super::calls::call;
 use super::protocol::{Message, Reply};
 
-/// How long another node may take to say whether it serves clients.
-const ASK_LIMIT: Duration = Duration::from_secs(1);
 /// The first version of the agreed state whose release answers [`Message::Serves`].
 const ANSWERS_SINCE: u16 = 3;
 
 impl Cluster {
     /// Returns whether every device of this node that has shards could start on another node, which has a complete copy of it and
-    /// serves clients itself. That is so only if there is such a device.
-    pub(crate) async fn has_successors(&self) -> bool {
+    /// serves clients itself. That is so only if there is such a device. Only nodes that answer `within` this time count, and a
+    /// node writes to its disk before it answers.
+    pub(crate) async fn has_successors(&self, within: Duration) -> bool {
         let (state, own) = (self.state(), self.number());
         let has_shards = |device| state.shards_of(device).next().is_some();
         let run: Vec<_> = state.devices_of(own).filter(|(number, _)| has_shards(*number)).collect();
@@ -30,7 +29,7 @@ impl Cluster {
             let Some(member) = state.nodes.get(&number).filter(answers).cloned() else { continue };
             let (peers, address) = (self.peers.clone(), self.control().address_of(number.into(), &member.address));
             asked.spawn(async move {
-                let answer = call(&peers, &address, Some(member.id), &Message::Serves, ASK_LIMIT).await;
+                let answer = call(&peers, &address, Some(member.id), &Message::Serves, within).await;
                 matches!(answer, Ok(Reply::Serves(true))).then_some(number)
             });
         }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use ringhold_cluster::jobs::{Blocking, Jobs};
 use ringhold_storage::blocks::{self, Reopening};
@@ -41,6 +42,33 @@ pub struct Storage {
     pub control: Arc<RaftLog>,
     /// Holds the data folder's lock for as long as the node runs.
     pub folder: Option<DataFolder>,
+}
+
+/// Keeps the stores of a node open beyond its end. Closing a store waits for the disk, which may hang; without this, that would
+/// block whichever task happens to drop the store last.
+pub struct OpenStores {
+    control: Arc<RaftLog>,
+    dead_letters: Arc<dyn DeadLetters>,
+    _checkpoints: Option<Checkpoints>,
+}
+
+impl OpenStores {
+    /// How long the tasks of a node that was dropped may take to end.
+    const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+    pub(super) fn of(storage: &Storage) -> OpenStores {
+        let (control, dead_letters) = (storage.control.clone(), storage.dead_letters.clone());
+        OpenStores { control, dead_letters, _checkpoints: storage.checkpoints.clone() }
+    }
+
+    /// Closes the stores once the node's tasks have released them. Blocks for as long as the disk takes.
+    pub fn close(self) {
+        let began = Instant::now();
+        let is_shared = || Arc::strong_count(&self.control) > 1 || Arc::strong_count(&self.dead_letters) > 1;
+        while is_shared() && began.elapsed() < Self::RELEASE_TIMEOUT {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
 }
 
 impl Environment {

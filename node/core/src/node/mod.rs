@@ -47,6 +47,8 @@ use crate::runtime::critical::CriticalTasks;
 use crate::server::Server;
 use crate::telemetry::health::report::Reporter;
 
+#[doc(hidden)]
+pub use environment::OpenStores;
 pub use environment::{Environment, Storage, found};
 #[doc(hidden)]
 pub use start::reporter;
@@ -180,6 +182,12 @@ impl Node {
 
     pub fn id(&self) -> &str {
         &self.storage.node_id
+    }
+
+    /// Returns a handle with which the caller chooses the thread that closes the node's stores.
+    #[doc(hidden)]
+    pub fn open_stores(&self) -> OpenStores {
+        OpenStores::of(&self.storage)
     }
 
     pub fn router(&self) -> &Arc<Router> {

@@ -432,6 +432,10 @@ fn member(
         network: network.clone(),
         log: storage.control.clone(),
         jobs: storage.jobs.clone(),
+        disk: membership::DiskProbe::new(
+            storage.folder.as_ref().map(|folder| folder.path().into()),
+            storage.jobs.clone(),
+        ),
         types: registry.types().iter().flat_map(layouts).collect(),
         committed: config.actors.committed.iter().cloned().collect(),
         devices: devices.collect(),

@@ -1,17 +1,26 @@
-//! A node that cannot do its work, although others could do it: its disk takes no checkpoints, so that nothing can be committed, or
-//! its certificate has expired, so that clients cannot reach it. It gives its devices to the nodes that have complete copies, as if
-//! it was stopped, and is to be started again.
+//! A node that cannot do its work, although others could do it: its disk is full, hung or very slow, so that nothing can be
+//! committed, or its certificate has expired, so that clients cannot reach it. It gives its devices to the nodes that have complete
+//! replicas, as if it was stopped, and is to be started again.
 
 use std::time::Duration;
 
+use parking_lot::Mutex;
+use ringhold_cluster::failpoint;
 use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::{Drained, Node};
+use crate::runtime::failpoint::Failpoint;
 
 /// How often the node checks whether it can do its work.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How long a node whose disk is full drains: what clients still wait for cannot be committed here.
+/// How long another node may take to report that it could take over.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(3);
+/// A disk that takes longer to sync a few bytes is slow.
+const SLOW_SYNC: Duration = Duration::from_secs(1);
+/// How many times faster than a slow disk a successor's disk must be. Where all disks are slow, a failover only adds load.
+const SUCCESSOR_SPEEDUP: u32 = 4;
+/// How long a node whose disk is at fault drains: what clients still wait for cannot be committed here.
 const DRAIN_LIMIT: Duration = Duration::from_millis(500);
 
 /// Why a node cannot do its work.
@@ -24,6 +33,17 @@ pub enum Unfit {
     Interrupted { why: String, since: Duration },
     #[error("{0}")]
     Certificate(String),
+    #[error("the disk has been hung or very slow for {} s, and the disks of other nodes are not", since.as_secs())]
+    SlowDisk { since: Duration },
+}
+
+/// A series of probes, none of which the disk has answered in time so far.
+#[derive(Clone, Copy)]
+struct Slow {
+    since: Instant,
+    /// When the probe in progress began, and how long the one before took.
+    probe_began: Instant,
+    last_took: Duration,
 }
 
 impl Node {
@@ -31,6 +51,65 @@ impl Node {
     /// devices with shards, and serve clients. Call [`Node::step_down`] then, and start another. A node that is alone, or has the
     /// only copy of something, goes on as well as it can.
     pub async fn unfit(&self, patience: Duration) -> Unfit {
+        let slow = Mutex::new(None);
+        tokio::select! {
+            biased;
+            why = self.failing(patience) => why,
+            why = self.slower_than_successors(&slow, patience) => why,
+            () = self.probe_disk(&slow) => unreachable!("it never returns"),
+        }
+    }
+
+    /// Probes the disk while writes make no progress. A checkpoint also takes long if it is large or waits for replicas, so its
+    /// duration alone says nothing about the disk.
+    async fn probe_disk(&self, slow: &Mutex<Option<Slow>>) {
+        let mut before = Vec::new();
+        loop {
+            sleep(LOOK_EVERY).await;
+            let busy = self.router.routes.present().filter(|device| device.checkpointing.is_busy());
+            let busy: Vec<_> = busy.map(|device| (device.number, device.gateway.lock().journal.epoch())).collect();
+            let log_waits = self.cluster.control().log_write_pending_for().is_some_and(|pending| pending >= SLOW_SYNC);
+            let mut waits = log_waits || busy.iter().any(|checkpoint| before.contains(checkpoint));
+            failpoint!(Failpoint::IgnoresHungDisk => waits = false);
+            before = busy;
+            if !waits || self.cluster.state().nodes.len() == 1 {
+                continue;
+            }
+            let (since, mut last_took) = (Instant::now(), Duration::ZERO);
+            loop {
+                let probe_began = Instant::now();
+                *slow.lock() = Some(Slow { since, probe_began, last_took });
+                // A disk that fails also fails checkpoints, which is noticed there.
+                let _ = self.cluster.options.disk.run().await;
+                last_took = probe_began.elapsed();
+                if last_took < SLOW_SYNC {
+                    break;
+                }
+            }
+            *slow.lock() = None;
+        }
+    }
+
+    /// Resolves once the disk has been slow for this long, and successors have much faster disks.
+    async fn slower_than_successors(&self, slow: &Mutex<Option<Slow>>, patience: Duration) -> Unfit {
+        loop {
+            sleep(LOOK_EVERY).await;
+            let found = *slow.lock();
+            let Some(found) = found.filter(|found| found.since.elapsed() >= patience) else { continue };
+            let sync_time = found.last_took.max(found.probe_began.elapsed());
+            if !self.cluster.has_successors((sync_time / SUCCESSOR_SPEEDUP).min(SUCCESSOR_TIMEOUT)).await {
+                continue;
+            }
+            // The successors may have answered because a stall of all disks has just ended. Then the next probe here is fast too.
+            sleep(SLOW_SYNC * 2).await;
+            if slow.lock().is_some_and(|now| now.since == found.since) {
+                return Unfit::SlowDisk { since: found.since.elapsed() };
+            }
+        }
+    }
+
+    /// Resolves once writes have failed for this long or the certificate has expired, and there are successors.
+    async fn failing(&self, patience: Duration) -> Unfit {
         let mut interrupted = None;
         loop {
             sleep(LOOK_EVERY).await;
@@ -39,7 +118,7 @@ impl Node {
                 None => (Instant::now(), why),
             });
             if let Some(why) = self.trouble(&interrupted, patience)
-                && self.cluster.has_successors().await
+                && self.cluster.has_successors(SUCCESSOR_TIMEOUT).await
             {
                 return why;
             }
@@ -63,7 +142,7 @@ impl Node {
 
     /// Ends the node, so that others take over its devices at once.
     pub fn step_down(mut self, why: &Unfit) -> BoxFuture<'static, Drained> {
-        if let Unfit::Disk { .. } | Unfit::Interrupted { .. } = why {
+        if let Unfit::Disk { .. } | Unfit::SlowDisk { .. } | Unfit::Interrupted { .. } = why {
             self.drain_timeout = DRAIN_LIMIT;
         }
         self.drain()

@@ -39,5 +39,7 @@ ringhold_cluster::failpoints! {
         TrustsOwnDisk,
         /// A checkpoint counts as committed on fewer disks than `min_copies`.
         IgnoresMinCopies,
+        /// A node whose disk hangs never steps down.
+        IgnoresHungDisk,
     }
 }

@@ -12,7 +12,7 @@ use ringhold_cluster::peers::{self, PeerRefused};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::tls::{self, Principal};
-use ringhold_wire::transport::Lost;
+use ringhold_wire::transport::{self, Lost};
 use ringhold_wire::wire::{self, Close, Greeting, Hello, Refused, Resumed, StreamKind, Welcome};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -46,7 +46,7 @@ impl Drop for UnderWay {
 }
 
 pub(super) async fn connection(incoming: Incoming, under_way: UnderWay, shared: Arc<Shared>) {
-    let from = incoming.remote_address();
+    let (from, is_control) = (incoming.remote_address(), transport::is_control(&incoming));
     let connected = match incoming.accept() {
         Ok(connecting) => timeout(wire::HANDSHAKE_DEADLINE, connecting).await,
         Err(e) => Ok(Err(e)),
@@ -56,7 +56,7 @@ pub(super) async fn connection(incoming: Incoming, under_way: UnderWay, shared: 
         Err(_) => bump(&shared.counters.handshakes_lost),
         Ok(Err(e)) => refused_handshake(&Lost::of(&e), from, &shared),
         Ok(Ok(connection)) => {
-            greet(connection, &shared).await;
+            greet(connection, is_control, &shared).await;
         }
     }
 }
@@ -113,11 +113,15 @@ impl Greeted {
 }
 
 /// Serves a connection until it ends.
-async fn greet(connection: Connection, shared: &Arc<Shared>) {
+async fn greet(connection: Connection, is_control: bool, shared: &Arc<Shared>) {
     let counters = &shared.counters;
     let greeting = async {
         let (send, mut recv) = connection.accept_bi().await.map_err(|_| None)?;
         match preamble(&mut recv, counters).await?.kind {
+            StreamKind::Control | StreamKind::Enrol if is_control => {
+                bump(&counters.bad_preambles);
+                Err(Some(Fault::new(Close::Preamble, "only nodes may open a control connection")))
+            }
             StreamKind::Control => Ok(First::Client(Greeted::receive(send, recv, counters).await?)),
             StreamKind::Peer => Ok(First::Peer(send, recv)),
             StreamKind::Enrol => Ok(First::Newcomer(send, recv)),

@@ -24,10 +24,11 @@ use ringhold_cluster::control::Lease;
 use ringhold_cluster::peers::Peers;
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
-use ringhold_wire::network::Network;
+use ringhold_wire::network::{Network, on_control_runtime};
 use ringhold_wire::tls::Identity;
 use ringhold_wire::transport;
 use ringhold_wire::wire::{self, Close};
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -147,7 +148,13 @@ impl Server {
     /// waits for.
     pub fn listen(options: Options, sessions: Arc<Sessions>) -> Result<Server, transport::Error> {
         let counters = sessions.counters().clone();
-        let endpoint = transport::server_endpoint(&options.network, options.listen, &options.identity, &counters)?;
+        let endpoint = {
+            // Heartbeats arrive on this socket too, so the control runtime reads it. That only passes each datagram to its
+            // connection, which decrypts it on the runtime that it was accepted on.
+            let control = options.network.control_runtime();
+            let _entered = control.as_ref().map(Handle::enter);
+            transport::server_endpoint(&options.network, options.listen, &options.identity, &counters)?
+        };
         let address =
             endpoint.local_addr().map_err(|source| transport::Error::Bind { address: options.listen, source })?;
         let shared = Arc::new(Shared {
@@ -173,8 +180,9 @@ impl Server {
         let (accepting, identity) = ((endpoint.clone(), shared.clone()), options.identity);
         tokio::spawn(async move {
             let (endpoint, shared) = &accepting;
-            let accepted = async {
-                while let Err(why) = caught(accept(endpoint.clone(), shared.clone())).await {
+            let (port, state, data_runtime) = (endpoint.clone(), shared.clone(), Handle::current());
+            let accepted = async move {
+                while let Err(why) = caught(accept(port.clone(), state.clone(), &data_runtime)).await {
                     tracing::error!(
                         "accepting a client panicked ({why}); others are accepted. This is a bug of Ringhold"
                     );
@@ -183,7 +191,7 @@ impl Server {
             // Both end with the endpoint. It is dropped then, which frees its port.
             tokio::select! {
                 biased;
-                () = accepted => {}
+                () = on_control_runtime(&*shared.network, Box::pin(accepted)) => {}
                 () = certificates::follow(endpoint, &shared.network, &identity) => {}
             }
         });
@@ -303,7 +311,8 @@ impl Shared {
     }
 }
 
-async fn accept(endpoint: Endpoint, shared: Arc<Shared>) {
+/// Accepts connections. Control connections stay on the caller's runtime, and all others go to `data_runtime`.
+async fn accept(endpoint: Endpoint, shared: Arc<Shared>, data_runtime: &Handle) {
     while let Some(incoming) = endpoint.accept().await {
         bump(&shared.counters.handshakes);
         let under_way = shared.handshakes.load(Relaxed);
@@ -313,7 +322,7 @@ async fn accept(endpoint: Endpoint, shared: Arc<Shared>) {
             let _ = incoming.retry();
             continue;
         }
-        let peers_max = if shared.peers.is_some() { wire::PEERS_MAX } else { 0 };
+        let peers_max = if shared.peers.is_some() { 2 * wire::PEERS_MAX } else { 0 };
         let connections_max = shared.sessions_max + peers_max + 2 * wire::HANDSHAKES_MAX;
         // Whether a client or a node connects is known only later, and other nodes are admitted until the end.
         if shared.draining.is_set() && shared.peers.is_none()
@@ -324,6 +333,7 @@ async fn accept(endpoint: Endpoint, shared: Arc<Shared>) {
             incoming.refuse();
             continue;
         }
-        tokio::spawn(connection(incoming, UnderWay::begin(&shared), shared.clone()));
+        let runtime = if transport::is_control(&incoming) { &Handle::current() } else { data_runtime };
+        runtime.spawn(connection(incoming, UnderWay::begin(&shared), shared.clone()));
     }
 }

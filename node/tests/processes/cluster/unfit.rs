@@ -60,6 +60,114 @@ fn copies_take_over_from_a_full_disk_and_its_node_is_back_once_there_is_room() {
     drop((a, b, c, disk));
 }
 
+/// A library that holds each sync of a process while the file `$SYNCS_HANG` exists.
+const HANG_SYNCS: &str = r#"
+#define _GNU_SOURCE
+#include <stdlib.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+static int held(long call, int file) { while (!access(getenv("SYNCS_HANG"), F_OK)) usleep(20000); return syscall(call, file); }
+int fsync(int file) { return held(SYS_fsync, file); }
+int fdatasync(int file) { return held(SYS_fdatasync, file); }
+"#;
+
+/// Starts the nodes `a`, which leads and has all shards, `b` and `c`. The disk of each hangs while `NAME.hangs` exists.
+fn with_disks_that_can_hang(place: &Place) -> [Node; 3] {
+    let (source, library) = (place.folder("hang.c"), place.folder("hang.so"));
+    fs::write(&source, HANG_SYNCS).unwrap();
+    assert!(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source).status().unwrap().success());
+    let start = |name: &str, more: &[&str]| {
+        let mut command = place.command(name, more);
+        command.env("LD_PRELOAD", &library).env("SYNCS_HANG", place.folder(&format!("{name}.hangs")));
+        Node::spawn(&mut command, place.folder(&format!("{name}.log")), place.folder(name)).unwrap()
+    };
+    let a = start("a", &[]);
+    a.json(&["cluster", "settings", "rebalance=manual"]);
+    let [b, c] =
+        ["b", "c"].map(|name| start(name, &["--join", &a.address, "--token", place.token(name, &a).to_str().unwrap()]));
+    b.until("all replicas are in sync", |status| three_voters(status) && all_in_sync(status));
+    [a, b, c]
+}
+
+fn all_in_sync(status: &Value) -> bool {
+    let count = |device: &Value, nodes: &str| device[nodes].as_array().unwrap().len();
+    let mut devices = status["devices"].as_array().unwrap().iter();
+    devices.all(|device| count(device, "in_sync") > count(device, "replicas").max(1))
+}
+
+#[test]
+fn replicas_take_over_from_a_hung_disk_and_its_node_is_back_once_it_answers() {
+    let runtime = Runtime::new().unwrap();
+    let place = Place::new();
+    let [a, b, c] = with_disks_that_can_hang(&place);
+    let client = runtime.block_on(client(&[&b, &c]));
+    runtime.block_on(add_to_all(&client, 1));
+
+    fs::write(place.folder("a.hangs"), "").unwrap();
+    runtime.block_on(add_to_all(&client, 2));
+    let status = b.until("another node has the shards", |status| has_all(status) > 1);
+    assert!(a.log().contains("the disk has been hung or very slow"), "{status:#}\n{}", a.log());
+
+    fs::remove_file(place.folder("a.hangs")).unwrap();
+    b.until("the node is back", is_back);
+    a.until_ready("serves again", |code, _| code == 0);
+    runtime.block_on(add_to_all(&client, 3));
+    runtime.block_on(client.close()).unwrap();
+}
+
+#[test]
+fn no_node_steps_down_while_all_disks_stall() {
+    let runtime = Runtime::new().unwrap();
+    let place = Place::new();
+    let [a, b, c] = with_disks_that_can_hang(&place);
+    let client = runtime.block_on(client(&[&b, &c]));
+    runtime.block_on(add_to_all(&client, 1));
+
+    let files = ["a.hangs", "b.hangs", "c.hangs"].map(|name| place.folder(name));
+    files.iter().for_each(|file| fs::write(file, "").unwrap());
+    let asking = client.clone();
+    let asked = runtime.spawn(async move { add_to_all(&asking, 2).await });
+    // Longer than a node with the only hung disk takes to step down.
+    std::thread::sleep(Duration::from_secs(12));
+    assert!(!asked.is_finished(), "the disks do not stall");
+    files.iter().for_each(|file| fs::remove_file(file).unwrap());
+    runtime.block_on(asked).unwrap();
+    assert_eq!(has_all(&b.until("a quorum agrees", all_in_sync)), 1, "{}", a.log());
+    assert!(!a.log().contains("Other nodes take over the devices"), "{}", a.log());
+    runtime.block_on(client.close()).unwrap();
+}
+
+#[test]
+fn a_node_that_was_declared_dead_rejoins_in_the_same_process() {
+    let runtime = Runtime::new().unwrap();
+    let place = Place::new();
+    let mut a = place.start("a", &[]);
+    let (b, c) = (place.join("b", &a), place.join("c", &a));
+    b.until("all replicas are in sync", |status| three_voters(status) && all_in_sync(status));
+    let client = runtime.block_on(client(&[&a, &b, &c]));
+    runtime.block_on(add_to_all(&client, 1));
+
+    a.signal(Signal::STOP);
+    runtime.block_on(add_to_all(&client, 2));
+    a.signal(Signal::CONT);
+    let own_device = |status: &Value| {
+        let device = status["devices"].as_array().unwrap().iter().find(|device| device["node"] == 1);
+        device.map(|device| device["number"].to_string())
+    };
+    let status =
+        b.until("it has a new device", |status| is_back(status) && own_device(status).is_some() && all_in_sync(status));
+    a.until_ready("serves again", |code, _| code == 0);
+    assert_eq!(
+        b.json(&["cluster", "migrate", "0-4095", "--to", &own_device(&status).unwrap()])["migrated"]["shards"],
+        4_096
+    );
+    runtime.block_on(add_to_all(&client, 3));
+    runtime.block_on(client.close()).unwrap();
+    assert!(a.process.try_wait().unwrap().is_none());
+    let log = a.stop();
+    assert!(log.contains("has given it up") && !log.contains("panicked"), "{log}");
+}
+
 #[test]
 fn a_node_renews_its_certificate_and_steps_down_where_it_cannot() {
     let runtime = Runtime::new().unwrap();

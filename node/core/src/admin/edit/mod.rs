@@ -21,7 +21,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::jobs::{Jobs, try_on};
+use ringhold_cluster::jobs::{Jobs, on};
 use ringhold_cluster::state::ranges;
 use ringhold_kernels::former::advice;
 use ringhold_kernels::outbox::SHARDS;
@@ -161,7 +161,7 @@ impl Edits {
     /// If a row cannot be imported.
     async fn shards_of(&self, work: &Work) -> Result<ShardSet, String> {
         let Work::Import(rows) = work.clone() else { return Ok((0..SHARDS).collect()) };
-        try_on(&*self.jobs, move || rows.check()).await.unwrap_or_else(|| Err(STOPPING.into()))
+        on(&*self.jobs, move || rows.check()).await
     }
 }
 

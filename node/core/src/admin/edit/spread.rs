@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringhold_cluster::jobs::try_on;
+use ringhold_cluster::jobs::on;
 use ringhold_cluster::state::{NodeNumber, State};
 use ringhold_wire::wire::{
     EditFailure, EditOutcome, EditRequest, EditResponse, EditScope, EditStep, Request, Response,
@@ -79,8 +79,7 @@ impl Edits {
         let request = EditRequest { scope: EditScope::Node { shards: shard_ranges(&shards) }, ..request };
         let asked = async {
             if let (Work::Import(rows), EditStep::Import { batch, .. }) = (work, &request.step) {
-                let bytes = try_on(&*self.jobs, move || rows.bytes_of(&shards)).await;
-                let bytes = bytes.ok_or_else(|| EditFailure::NotNow(STOPPING.into()))?;
+                let bytes = on(&*self.jobs, move || rows.bytes_of(&shards)).await;
                 for (number, piece) in (0..).zip(bytes.chunks(Origin::Node.piece_bytes())) {
                     let step =
                         EditStep::Stage { batch: *batch, batch_bytes: bytes.len() as u64, number, bytes: piece.into() };
