@@ -35,6 +35,9 @@ tests:
       - {series: 'ringhold_certificate_expiry_timestamp_seconds{instance="b"}', values: "1210020x30"}
       - {series: 'ringhold_trace_spans_dropped_total{instance="b"}', values: "0+10x30"}
       - {series: 'ringhold_dead_letters_total{instance="b"}', values: "0 0 5x30"}
+      - {series: 'ringhold_scrub_unrepaired{instance="b"}', values: "0 0 1x30"}
+      - {series: 'ringhold_scrub_damage_total{instance="b"}', values: "0 0 1x30"}
+      - {series: 'ringhold_scrub_age_seconds{instance="b"}', values: "172620+60x30"}
     promql_expr_test:
       # The minute in which each alert begins to fire.
       - expr: min by (alertname) (min_over_time(timestamp(ALERTS{alertstate="firing"})[30m:1m])) / 60
@@ -55,6 +58,9 @@ tests:
           - {labels: '{alertname="RingholdDeviceMemoryFragmented"}', value: 10}
           - {labels: '{alertname="RingholdLoadShedding"}', value: 5}
           - {labels: '{alertname="RingholdCheckpointFailing"}', value: 1}
+          - {labels: '{alertname="RingholdDataDamaged"}', value: 7}
+          - {labels: '{alertname="RingholdDiskDamagesData"}', value: 2}
+          - {labels: '{alertname="RingholdScrubOverdue"}', value: 4}
           - {labels: '{alertname="RingholdClockError"}', value: 5}
           - {labels: '{alertname="RingholdClockPauses"}', value: 3}
           - {labels: '{alertname="RingholdClockAhead"}', value: 5}
@@ -106,6 +112,10 @@ tests:
       # Spans are dropped for five minutes.
       - {series: 'ringhold_trace_spans_dropped_total{instance="b"}', values: "0+10x5 50x85"}
       - {series: 'ringhold_dead_letters_total{instance="b"}', values: "5x90"}
+      # Damage that was found long ago is repaired within four minutes.
+      - {series: 'ringhold_scrub_unrepaired{instance="b"}', values: "1x3 0x87"}
+      - {series: 'ringhold_scrub_damage_total{instance="b"}', values: "1x90"}
+      - {series: 'ringhold_scrub_age_seconds{instance="b"}', values: "167400+60x90"}
     promql_expr_test:
       - expr: count by (alertname) (count_over_time(ALERTS{alertstate="firing"}[90m]))
         eval_time: 90m

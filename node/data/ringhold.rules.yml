@@ -186,6 +186,32 @@ groups:
           description: "Answers of `committed` actors wait. The disk may be full; `ringhold status` says why."
           runbook: docs/recovery.md
 
+      - alert: RingholdDataDamaged
+        expr: ringhold_scrub_unrepaired > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has damaged data that is not repaired"
+          description: "A restart of the node may lose this copy. `ringhold health cluster` says why the repair waits."
+          runbook: docs/scrubbing.md#when-damage-is-reported
+
+      - alert: RingholdDiskDamagesData
+        expr: increase(ringhold_scrub_damage_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Scrubbing has found damaged data on {{ $labels.instance }}"
+          description: "The node repairs the data, but its disk may be failing."
+          runbook: docs/scrubbing.md#when-damage-is-reported
+
+      # Raise the limit if `checkpoints.scrub_interval` is longer than a day.
+      - alert: RingholdScrubOverdue
+        expr: ringhold_scrub_age_seconds > 172800
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not completed a scrub for {{ $value | humanizeDuration }}"
+          description: "Damage would go unnoticed. Either scrubs fail, which the node logs, or their rate is too low for the data."
+          runbook: docs/scrubbing.md
+
       - alert: RingholdClockError
         expr: ringhold_clock_error_seconds > 0.0001
         for: 5m

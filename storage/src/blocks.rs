@@ -49,6 +49,19 @@ pub trait Blocks: Send + Sync {
     fn reopened(&self) -> u64 {
         0
     }
+
+    /// Returns the store itself if it has files that can be [checked and rewritten](crate::scrub::Files).
+    fn on_disk(&self) -> Option<&Reopening> {
+        None
+    }
+}
+
+/// The result of checking one part of a store's files.
+#[derive(Clone, Debug, Default)]
+pub struct Checked {
+    /// How much was read from the disk.
+    pub bytes: u64,
+    pub damage: Option<String>,
 }
 
 /// What can go wrong. After any of these errors, the store must be reopened before the next write. [`Reopening`] does that.

@@ -5,6 +5,7 @@
 //! [`checkpoints::Checkpoints`] keeps what devices recover from, over the narrow trait [`blocks::Blocks`]: sled, or memory.
 //! [`export`] writes checkpoints to a file and reads them back, and [`backup`] does so for a running cluster.
 //! [`raft_log::RaftLog`] keeps what nodes agree on, over the same trait.
+//! [`scrub`] finds and repairs damage in both while they are in use.
 //! [`kernels::Kernels`] caches compiled GPU code.
 //!
 //! This layer knows messages but not their senders: no networks, no devices, no clocks. Time and randomness are arguments.
@@ -20,4 +21,5 @@ pub mod kernels;
 mod opening;
 pub mod owner;
 pub mod raft_log;
+pub mod scrub;
 pub mod shortage;

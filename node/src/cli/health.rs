@@ -14,13 +14,15 @@ use crate::telemetry::health::report::Reports;
 pub fn run(globals: &Globals, of: HealthOf, output: Output) -> Result<u8, Failure> {
     if of == HealthOf::Cluster {
         return connect::run(globals, async |node: &Connection| {
-            let Verdict { ok, reasons } = balance::health(node).await?;
-            output.result(json!({"cluster": ok, "reasons": reasons}), || {
+            let (verdict, disks) = balance::health(node).await?;
+            let ok = verdict.ok && disks.reasons.is_empty();
+            let reasons = [verdict.reasons, disks.reasons].concat();
+            let value = json!({"cluster": ok, "reasons": reasons, "warnings": disks.warnings, "scrubs": disks.scrubs});
+            output.result(value, || {
                 let first = if ok { "the cluster is well" } else { "the cluster is not well" };
-                std::iter::once(first)
-                    .chain(reasons.iter().map(String::as_str))
-                    .map(|line| format!("{line}\n"))
-                    .collect()
+                let warnings = disks.warnings.iter().map(|warning| format!("warning: {warning}"));
+                let lines = std::iter::once(first.to_owned()).chain(reasons.clone()).chain(warnings);
+                lines.chain(disks.lines.clone()).map(|line| format!("{line}\n")).collect()
             });
             Ok(if ok { exit::OK } else { exit::FAILED })
         });

@@ -10,6 +10,7 @@ mod node_lanes;
 mod recent;
 mod recovery;
 mod ring;
+mod scrub;
 mod setup;
 mod several_nodes;
 mod shedding;

@@ -292,6 +292,7 @@ impl Plan {
                 committed_interval: interval,
                 retained_bytes: r.pick(&[8 << 10, 64 << 10, 1 << 20]),
                 kept: r.between(1, 3) as u32,
+                ..config::Checkpoints::default()
             },
             dead_letters: config::DeadLetters { kept: 1 << 20 },
             supervision: config::Supervision {

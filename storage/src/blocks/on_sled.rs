@@ -16,6 +16,9 @@
 //! - Opening fails while an earlier handle is still closing, so it is retried. It can also panic on a damaged file, and that
 //!   panic becomes an error.
 
+mod check;
+mod segment;
+
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
@@ -29,6 +32,7 @@ use std::thread::Builder;
 use super::{Blocks, Error, VALUE_BYTES_MAX, hold};
 use crate::opening::{is_locked, open_patiently};
 use crate::shortage::Shortage;
+use check::Baseline;
 
 /// The store in a folder.
 ///
@@ -51,6 +55,7 @@ pub struct Sled {
     /// The approximate number of bytes written since the log was last fsynced.
     unsynced: AtomicUsize,
     lost_syncs: u64,
+    baseline: Baseline,
 }
 
 /// sled's file, for fsync.
@@ -147,6 +152,7 @@ impl Sled {
         let witnessed = read_sync_count(&synced).map_err(io_at("read", &synced_path))?;
         // sled makes files and renames them when it opens, and at no other time.
         sync_tree(path).map_err(io_at("sync", path))?;
+        let baseline = Baseline::read(&folder, &log.file, segment_bytes).map_err(io_at("read", &folder))?;
         let (fsync, wanted) = sync_channel::<()>(0);
         let synced_log = log.clone();
         let syncs_beside = move || wanted.iter().for_each(|()| _ = synced_log.fsync());
@@ -162,7 +168,13 @@ impl Sled {
             segment_bytes,
             unsynced: AtomicUsize::new(0),
             lost_syncs: witnessed.saturating_sub(count),
+            baseline,
         })
+    }
+
+    /// Continues the numbers of the syncs of a store that this one replaces.
+    pub(super) fn continue_count_of(&self, replaced: &Sled) {
+        *hold(&self.count) = *hold(&replaced.count);
     }
 
     /// Returns whether the next start would find the file that this store writes to.

@@ -1,13 +1,16 @@
 //! Reopens the store after a failure of the disk.
 
+mod rewrite;
+
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Mutex, PoisonError, RwLock};
 
 use super::on_sled::{Sled, damaged, io_at, tree_bytes};
-use super::{Blocks, Error};
+use super::{Blocks, Checked, Error, hold};
 use crate::opening::wait_until_closed;
 
 /// A [`Sled`] that is reopened after a disk failure, by the first call that can do so. It recovers by itself once there is room.
@@ -16,6 +19,8 @@ pub struct Reopening {
     /// `None` after a failure. Write-locked during the reopening, when no thread may have a handle.
     sled: RwLock<Option<Sled>>,
     reopened: AtomicU64,
+    /// During a rewrite, the keys that have changed and are yet to be copied.
+    changed: Mutex<Option<BTreeSet<Vec<u8>>>>,
 }
 
 impl Reopening {
@@ -31,7 +36,24 @@ impl Reopening {
     /// Opens the store like [`Sled::open`].
     pub fn open(path: &Path) -> Result<Reopening, Error> {
         let sled = RwLock::new(Some(Sled::open(path)?));
-        Ok(Reopening { path: path.into(), sled, reopened: AtomicU64::new(0) })
+        rewrite::remove_leftovers(path)?;
+        Ok(Reopening { path: path.into(), sled, reopened: AtomicU64::new(0), changed: Mutex::default() })
+    }
+
+    /// See [`Files::check`](crate::scrub::Files::check).
+    pub(crate) fn check(&self, part: u64) -> Result<Option<Checked>, Error> {
+        self.with(|sled| sled.check(part))
+    }
+
+    fn write(&self, key: &[u8], write: impl FnOnce(&Sled) -> Result<(), Error>) -> Result<(), Error> {
+        self.with(|sled| {
+            let written = write(sled);
+            // After the write, so that a rewrite either copies the new value or learns of the change.
+            if let Some(changed) = &mut *hold(&self.changed) {
+                changed.insert(key.to_vec());
+            }
+            written
+        })
     }
 
     fn with<T>(&self, what: impl FnOnce(&Sled) -> Result<T, Error>) -> Result<T, Error> {
@@ -74,11 +96,11 @@ impl Blocks for Reopening {
     }
 
     fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        self.with(|sled| sled.put(key, value))
+        self.write(key, |sled| sled.put(key, value))
     }
 
     fn remove(&self, key: &[u8]) -> Result<(), Error> {
-        self.with(|sled| sled.remove(key))
+        self.write(key, |sled| sled.remove(key))
     }
 
     fn first_from(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
@@ -99,6 +121,10 @@ impl Blocks for Reopening {
 
     fn reopened(&self) -> u64 {
         self.reopened.load(Ordering::SeqCst)
+    }
+
+    fn on_disk(&self) -> Option<&Reopening> {
+        Some(self)
     }
 }
 

@@ -25,6 +25,7 @@ mod read;
 mod replica;
 mod scan;
 mod schemas;
+pub(crate) mod scrub;
 mod tag;
 mod verify;
 

@@ -64,7 +64,7 @@ impl Checkpoints {
 
 impl Store {
     /// Returns the numbers of all adoptions in order, including incomplete ones.
-    fn adoptions(&self, device: &str) -> Result<Vec<u64>, Error> {
+    pub(super) fn adoptions(&self, device: &str) -> Result<Vec<u64>, Error> {
         let mut numbers = Vec::new();
         for key in keys(&*self.blocks, &prefix(device)) {
             let key = key?;
@@ -78,7 +78,7 @@ impl Store {
     }
 
     /// Reads an adoption. Returns `None` if it was never completed.
-    fn adoption(&self, device: &str, number: u64) -> Result<Option<Vec<u8>>, Error> {
+    pub(super) fn adoption(&self, device: &str, number: u64) -> Result<Option<Vec<u8>>, Error> {
         let damage = |what: String| Damage {
             device: device.into(),
             epoch: 0,

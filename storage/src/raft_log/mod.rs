@@ -127,6 +127,11 @@ impl Error {
 }
 
 impl RaftLog {
+    /// Returns the files in which the log is stored.
+    pub fn files(&self) -> crate::scrub::Files {
+        crate::scrub::Files { blocks: self.blocks.clone(), checkpoints: None }
+    }
+
     /// Opens the log, and creates it if it does not exist. `place` is its location, for error messages.
     pub fn open(blocks: Arc<dyn Blocks>, place: &Path) -> Result<RaftLog, Error> {
         let log = RaftLog {

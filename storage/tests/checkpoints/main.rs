@@ -10,3 +10,4 @@ mod flow;
 mod model;
 mod moves;
 mod replicas;
+mod scrub;

@@ -1,6 +1,6 @@
 //! Requests that operators send to any node of a cluster, and the answers: see [`crate::wire::Request::Cluster`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
@@ -65,6 +65,10 @@ pub enum Request {
     RemoveTenant { name: String },
     /// What the node's own devices have of the tenant with this number, for a removal that another node runs.
     TenantCount { number: u8 },
+    /// The state of the disks of all nodes. Only for nodes whose [`Status::settings`] have `min_copies`.
+    Disks,
+    /// The results of the node's own scrubbing. For the same nodes as `Disks`.
+    Scrub,
 }
 
 /// The answer to a [`Request`].
@@ -104,6 +108,36 @@ pub enum Response {
     },
     Balancing(Box<Balance>),
     TenantCount(TenantCount),
+    Disks(Disks),
+    /// `None` if the node makes no checkpoints.
+    Scrub(Option<Scrub>),
+}
+
+/// The state of a cluster's disks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Disks {
+    /// Of the nodes that scrub and have answered.
+    pub scrubs: BTreeMap<NodeNumber, Scrub>,
+    /// The ways in which replies of `committed` types depend on one disk.
+    pub warnings: Vec<String>,
+    /// The devices whose commits wait for `min_copies`, in words.
+    pub waiting: Vec<String>,
+}
+
+/// What a node's scrubbing has done since the node started.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scrub {
+    /// The number of completed scrubs.
+    pub completed: u64,
+    /// The time since the last of them, or since the node started.
+    pub age_ms: u64,
+    /// The bytes that were verified.
+    pub bytes: u64,
+    /// How often damage was found, and how often it was repaired.
+    pub found: u64,
+    pub repaired: u64,
+    /// Descriptions of the damage that is not repaired yet.
+    pub unrepaired: Vec<String>,
 }
 
 /// How the shards of a cluster are spread, and what its leader does about it.

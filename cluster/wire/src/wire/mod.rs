@@ -31,7 +31,7 @@
 //! | tables of actors, and their changes | `table.rs` |
 //! | importing and deleting actors | `edit.rs` |
 //! | recent figures, slow asks and traces | `recent.rs` |
-//! | the role that each request needs | `rules.rs` |
+//! | who may make which request | `rules.rs`, `authorize.rs` |
 //! | values on a stream | `control.rs` |
 //!
 //! # Versions
@@ -49,6 +49,7 @@
 //! The replicated state of the cluster outlives connections, and has versions of its own: see `ringhold_cluster::state::VERSION`.
 
 pub mod admin;
+mod authorize;
 mod close;
 mod control;
 mod edit;
@@ -63,6 +64,7 @@ mod rules;
 mod status;
 pub mod table;
 
+pub use authorize::*;
 pub use close::*;
 pub use control::*;
 pub use edit::*;

@@ -103,6 +103,7 @@ impl Request {
     pub const fn since(&self) -> u16 {
         match self {
             Request::OfActor { .. } | Request::BusyOfTenants(_) | Request::Cluster(admin::Request::Balancing) => 8,
+            Request::Cluster(admin::Request::Disks | admin::Request::Scrub) => 8,
             Request::Tenancy | Request::Table(_) | Request::Edit(_) | Request::Recent(_) => 8,
             Request::Cluster(admin::Request::RemoveTenant { .. } | admin::Request::TenantCount { .. }) => 8,
             Request::DeadLettersOf { .. }

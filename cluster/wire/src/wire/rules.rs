@@ -1,15 +1,13 @@
-//! The role that each request needs. This is the only such table; `docs/certificates.md` shows the same one.
+//! The role that each request needs, and the actors that a tenant reaches with it. This is the only such table;
+//! `docs/certificates.md` shows the same one.
 //!
-//! The node that a client is connected to enforces it. Requests that this node then sends to other nodes for the client are not
-//! checked again.
+//! The node that a client is connected to enforces it (`authorize.rs`). Requests that this node then sends to other nodes for the
+//! client are not checked again.
 
 use std::fmt;
 
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::tenant::Tenant;
-
-use super::{EditRequest, EditScope, EditStep, Request, admin, recent, table};
-use crate::tls::{DEFAULT_TENANT, Permission, Principal};
+use super::{ActorRequest, EditRequest, EditScope, EditStep, LetterRequest, Request, admin, recent, table};
+use crate::tls::{Permission, Principal};
 
 /// What a request does, and the role that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,24 +17,48 @@ pub struct Rule {
     pub needs: Permission,
     /// Whether its outcome is written to the audit log.
     pub is_audited: bool,
+    pub reach: Reach,
+}
+
+/// Which tenants may make a request, and which actors they reach with it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// Only the default tenant.
+    DefaultTenant,
+    /// Every tenant: the request neither changes nor names actors.
+    NoActors,
+    /// Every tenant, for its own actors and those that all tenants share.
+    OwnAndShared,
+    /// Every tenant, for its own actors. Shared actors belong to the default tenant.
+    Own,
+    /// No client: only nodes send it to each other.
+    Nodes,
 }
 
 impl Rule {
+    const fn new(what: &'static str, needs: Permission, is_audited: bool) -> Rule {
+        Rule { what, needs, is_audited, reach: Reach::DefaultTenant }
+    }
+
+    const fn reaching(self, reach: Reach) -> Rule {
+        Rule { reach, ..self }
+    }
+
     const fn observe(what: &'static str) -> Rule {
-        Rule { what, needs: Permission::Observe, is_audited: false }
+        Rule::new(what, Permission::Observe, false)
     }
 
     const fn edit(what: &'static str, is_audited: bool) -> Rule {
-        Rule { what, needs: Permission::Use, is_audited }
+        Rule::new(what, Permission::Use, is_audited).reaching(Reach::Own)
     }
 
     const fn operate(what: &'static str) -> Rule {
-        Rule { what, needs: Permission::Operate, is_audited: true }
+        Rule::new(what, Permission::Operate, true)
     }
 
     /// Creates a rule for the follow-up requests of an operation, of which only the first request is audited.
     const fn part_of(what: &'static str) -> Rule {
-        Rule { what, needs: Permission::Operate, is_audited: false }
+        Rule::new(what, Permission::Operate, false)
     }
 
     /// Checks whether the holder of a certificate may do it.
@@ -81,11 +103,10 @@ impl fmt::Display for Denied {
 }
 
 /// The rule for messages to actors.
-pub const MESSAGES: Rule = Rule { what: "send messages to actors", needs: Permission::Use, is_audited: false };
+pub const MESSAGES: Rule = Rule::new("send messages to actors", Permission::Use, false).reaching(Reach::OwnAndShared);
 
 /// The rule for naming another tenant in a request about many actors, beside the request's own.
-pub const OTHER_TENANTS: Rule =
-    Rule { what: "read or change the tables of another tenant", needs: Permission::Operate, is_audited: false };
+pub const OTHER_TENANTS: Rule = Rule::new("read or change the tables of another tenant", Permission::Operate, false);
 
 /// Declares a table of rules, and which request has which. There is no catch-all arm, so that each new request needs a rule here.
 macro_rules! rules {
@@ -94,6 +115,10 @@ macro_rules! rules {
         pub const $all: &[Rule] = &[$($rule,)*];
 
         impl $request {
+            /// The patterns of the table, as text.
+            #[cfg(test)]
+            const PATTERNS: &str = stringify!($($pattern)* $($($through)*)?);
+
             /// Returns the rule for this request.
             pub fn rule(&self) -> Rule {
                 match self {
@@ -109,24 +134,34 @@ rules! {
     /// The rules for requests to a node.
     RULES, Request {
         Request::Status => Rule::observe("read a node's status"),
-        Request::Health => Rule::observe("read a node's health"),
+        Request::Health => Rule::observe("read a node's health").reaching(Reach::NoActors),
         Request::Devices => Rule::observe("list a node's devices"),
-        Request::Owners => Rule::observe("list which node owns which shard"),
-        Request::ActorTypes => Rule::observe("list actor types"),
-        Request::Inspect { .. } => Rule::observe("read an actor's state"),
-        Request::Table(_) => Rule::observe("read tables of actors, and their changes"),
+        Request::Owners => Rule::observe("list which node owns which shard").reaching(Reach::NoActors),
+        Request::ActorTypes => Rule::observe("list actor types").reaching(Reach::NoActors),
+        Request::Inspect { .. } => Rule::observe("read an actor's state").reaching(Reach::OwnAndShared),
+        Request::Table(
+            table::Request::Snapshot { .. }
+            | table::Request::Keep { .. }
+            | table::Request::Close { .. }
+            | table::Request::KeepHistories
+            | table::Request::Devices
+            | table::Request::Read { .. }
+            | table::Request::More { .. }
+        ) => Rule::observe("read tables of actors, and their changes").reaching(Reach::OwnAndShared),
+        Request::Edit(EditRequest { scope: EditScope::Node { .. }, .. }) => Rule::edit("ask for one node's part of an import or a deletion", false).reaching(Reach::Nodes),
         Request::Edit(EditRequest { step: EditStep::Check | EditStep::Stage { .. }, .. }) => Rule::edit("send rows to import", false),
         Request::Edit(EditRequest { step: EditStep::Import { .. }, .. }) => Rule::edit("import actors", true),
         Request::Edit(EditRequest { step: EditStep::Delete { .. }, .. }) => Rule::edit("delete actors by filter", true),
         Request::Busy(_) => Rule::observe("list the busiest actors"),
         Request::Latencies => Rule::observe("read how long messages take on a node"),
         Request::Recent(recent::Request { query: recent::Query::History, .. }) => Rule::observe("read the figures of the last hour"),
-        Request::Recent(_) => Rule::observe("read slow asks and recent traces"),
-        Request::Settle { .. } => Rule::observe("wait until no actor has anything left to do"),
+        Request::Recent(recent::Request { query: recent::Query::SlowAsks | recent::Query::Traces | recent::Query::Trace(_), .. })
+            => Rule::observe("read slow asks and recent traces").reaching(Reach::Own),
+        Request::Settle { .. } => Rule::observe("wait until no actor has anything left to do").reaching(Reach::NoActors),
         Request::DeadLetters { .. } => Rule::observe("read dead letters"),
         Request::RetryDeadLetters { .. } => Rule::operate("send dead letters again"),
         Request::DropDeadLetters { .. } => Rule::operate("drop dead letters"),
-        Request::StopActor { .. } => Rule::operate("stop an actor or delete it"),
+        Request::StopActor { .. } => Rule::operate("stop an actor or delete it").reaching(Reach::Own),
         Request::LeaveBackend { .. } => Rule::operate("switch a device to its fallback"),
         Request::Retry { .. } => Rule::operate("make a device retry its GPU"),
         Request::Drain { .. } => Rule::operate("stop a node"),
@@ -135,8 +170,9 @@ rules! {
     }
     through {
         Request::Cluster(request) => request.rule(),
-        Request::DeadLettersOf { request, .. } => Request::from(request.clone()).rule(),
-        Request::OfActor { actor, request } => actor.by_id(*request).rule(),
+        Request::DeadLettersOf { request: request @ (LetterRequest::List { .. } | LetterRequest::Retry { .. } | LetterRequest::Drop { .. }), .. }
+            => Request::from(request.clone()).rule(),
+        Request::OfActor { actor, request: request @ (ActorRequest::Inspect | ActorRequest::StopActor { .. }) } => actor.by_id(*request).rule(),
         Request::Tenancy => Request::ActorTypes.rule(),
         Request::BusyOfTenants(busy) => Request::Busy(*busy).rule(),
     }
@@ -152,6 +188,8 @@ rules! {
         admin::Request::Plan => Rule::observe("read the plan for moving shards"),
         admin::Request::Loads => Rule::observe("read the load of devices"),
         admin::Request::Balancing => Rule::observe("read how shards are spread"),
+        admin::Request::Disks => Rule::observe("read the state of the cluster's disks"),
+        admin::Request::Scrub => Rule::observe("read the results of a node's scrubbing"),
         admin::Request::Set { .. } => Rule::operate("change a setting"),
         admin::Request::Migrate { .. } => Rule::operate("move shards"),
         admin::Request::Drain { .. } => Rule::operate("drain a node"),
@@ -172,54 +210,51 @@ rules! {
     }
 }
 
-impl Request {
-    /// Returns the request as a client of this tenant means it. `id` returns the id inside the cluster of a type's actors of that
-    /// tenant.
-    ///
-    /// # Errors
-    /// Other tenants than the default one may ask for little beside their own actors.
-    pub fn for_tenant(self, tenant: Tenant, name: &str, id: impl Fn(TypeId) -> TypeId) -> Result<Request, String> {
-        match self {
-            Request::Inspect { type_id, key } => Ok(Request::Inspect { type_id: id(type_id), key }),
-            Request::StopActor { type_id, key, frees } => Ok(Request::StopActor { type_id: id(type_id), key, frees }),
-            Request::Health | Request::Owners | Request::ActorTypes | Request::Settle { .. } => Ok(self),
-            Request::Tenancy => Ok(self),
-            Request::Table(mut request) => {
-                match &mut request {
-                    table::Request::Snapshot { tenant: of, .. } => *of = tenant.0,
-                    table::Request::Read { query, tenant: of, .. } => {
-                        (query.type_id, *of) = (id(query.type_id), tenant.0)
-                    }
-                    _ => {}
-                }
-                Ok(Request::Table(request))
-            }
-            Request::Edit(EditRequest { scope: EditScope::Node { .. }, .. }) => {
-                Err("only nodes ask for one node's part of an import or a deletion".into())
-            }
-            Request::Edit(edit) => Ok(Request::Edit(EditRequest { type_id: id(edit.type_id), ..edit })),
-            Request::Recent(request) if request.query != recent::Query::History => {
-                Ok(Request::Recent(recent::Request { tenant: tenant.0, ..request }))
-            }
-            other if tenant == Tenant::DEFAULT => Ok(other),
-            other => Err(format!(
-                "only clients of the tenant `{DEFAULT_TENANT}` may {}, and the certificate that was shown is of `{name}`",
-                other.rule().what
-            )),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use serde::de::DeserializeOwned;
+    use serde::de::value::{Error, StrDeserializer};
+
     use super::*;
     use crate::tls::Grant;
+
+    /// Returns the variants of an enum that no pattern names.
+    fn missing<T: DeserializeOwned + fmt::Debug>(path: &str, patterns: &str) -> Vec<String> {
+        // The error lists the variants: "unknown variant `?`, expected one of `A`, `B`".
+        let error = T::deserialize(StrDeserializer::<Error>::new("?")).unwrap_err().to_string();
+        let variants: Vec<String> = error.split('`').skip(3).step_by(2).map(|name| format!("{path}::{name}")).collect();
+        assert!(variants.len() > 1, "{error}");
+        let named: Vec<&str> = patterns.split(|c: char| !c.is_alphanumeric() && c != ':').collect();
+        variants.into_iter().filter(|variant| !named.contains(&variant.as_str())).collect()
+    }
+
+    /// The compiler refuses a request without a rule. This test also refuses a wildcard that would hide one.
+    #[test]
+    fn the_table_names_every_request() {
+        let missing = [
+            missing::<Request>("Request", Request::PATTERNS),
+            missing::<table::Request>("table::Request", Request::PATTERNS),
+            missing::<EditStep>("EditStep", Request::PATTERNS),
+            missing::<recent::Query>("recent::Query", Request::PATTERNS),
+            missing::<LetterRequest>("LetterRequest", Request::PATTERNS),
+            missing::<ActorRequest>("ActorRequest", Request::PATTERNS),
+            missing::<admin::Request>("admin::Request", admin::Request::PATTERNS),
+        ];
+        assert_eq!(missing.concat(), Vec::<String>::new(), "these requests have no rule of their own");
+    }
 
     #[test]
     fn the_documentation_shows_the_same_table() {
         let row = |rule: &Rule| {
             let audited = if rule.is_audited { "yes" } else { "" };
-            format!("| {} | `{}` | {audited} |\n", rule.what, rule.needs).replace("|  |", "| |")
+            let reach = match rule.reach {
+                Reach::DefaultTenant => "",
+                Reach::NoActors => "yes",
+                Reach::OwnAndShared => "own and shared actors",
+                Reach::Own => "own actors",
+                Reach::Nodes => "no client at all",
+            };
+            format!("| {} | `{}` | {audited} | {reach} |\n", rule.what, rule.needs).replace("  ", " ")
         };
         let table: String = [&[MESSAGES, OTHER_TENANTS], RULES, CLUSTER_RULES].concat().iter().map(row).collect();
         let documented = include_str!("../../../../docs/certificates.md");

@@ -81,6 +81,8 @@ impl ClusterAdmin<'_> {
             | Request::RemoveTenant { .. }
             | Request::TenantCount { .. }
             | Request::Plan
+            | Request::Disks
+            | Request::Scrub
             | Request::Loads
             | Request::Balancing
             | Request::Migrate { .. }

@@ -6,6 +6,7 @@
 //! | the state of actors, the busiest of them, and stopping them | `actors.rs` |
 //! | messages that were not handled | `letters.rs` |
 //! | members, certificates, settings | `cluster.rs` |
+//! | damage, repairs and missing copies | `disks.rs` |
 //! | where shards belong, and moving them | `placing.rs` |
 //! | waiting until all is done | `settle.rs` |
 //! | moving them without being asked | `balancing.rs` |
@@ -22,6 +23,7 @@ pub mod audit;
 pub(crate) mod backup;
 mod balancing;
 mod cluster;
+mod disks;
 pub(crate) mod edit;
 mod letters;
 mod placing;

@@ -32,6 +32,8 @@ impl Admin {
         match request {
             admin::Request::Statuses => Ok(self.statuses(cluster).await),
             admin::Request::Latencies => Ok(self.all_latencies(cluster).await),
+            admin::Request::Disks => Ok(admin::Response::Disks(self.disks().await)),
+            admin::Request::Scrub => Ok(admin::Response::Scrub(self.router.scrubs.read())),
             admin::Request::Tenants => Ok(self.tenants(cluster).await),
             admin::Request::RemoveTenant { name } => self.remove_tenant(&name).await,
             admin::Request::TenantCount { number } => self.tenant_count(number).await,

@@ -85,6 +85,8 @@ impl Default for Checkpoints {
             committed_interval: Duration::from_millis(10),
             retained_bytes: 256 << 20,
             kept: 2,
+            scrub_interval: Duration::from_secs(6 * 3_600),
+            scrub_bytes_per_second: 8 << 20,
         }
     }
 }

@@ -319,6 +319,18 @@ impl Config {
             Range::new(1, 1_000),
             "How many checkpoints of each device stay on disk, to go back to.",
         );
+        v.field(
+            "scrub_interval",
+            &mut checkpoints.scrub_interval,
+            Span::new(100, 30 * 86_400_000),
+            "The pause between two scrubs, which verify the stored data and repair damage: see docs/scrubbing.md.",
+        );
+        v.field(
+            "scrub_bytes_per_second",
+            &mut checkpoints.scrub_bytes_per_second,
+            Range::new(64 << 10, 1 << 40),
+            "How fast a scrub reads from the disk at most.",
+        );
 
         v.section("limits", "What clients may use of the node.");
         v.field("sessions", &mut self.limits.sessions, Range::new(1, 1_024), "Clients connected at a time.");

@@ -182,6 +182,9 @@ pub struct Checkpoints {
     pub committed_interval: Duration,
     pub retained_bytes: u64,
     pub kept: u32,
+    /// From the end of one scrub to the start of the next.
+    pub scrub_interval: Duration,
+    pub scrub_bytes_per_second: u64,
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -101,6 +101,8 @@ fn every_field_is_printed_documented_and_read_back() {
             committed_interval: Duration::from_millis(5),
             retained_bytes: 2 << 20,
             kept: 3,
+            scrub_interval: Duration::from_secs(90),
+            scrub_bytes_per_second: 1 << 20,
         },
         limits: Limits { sessions: 1, memory_bytes: Some(1 << 30) },
         health: Health { listen: Some("[::1]:80".parse().unwrap()) },

@@ -26,6 +26,7 @@ pub(crate) mod quiesce;
 mod rate;
 mod restore;
 mod retained;
+pub(crate) mod scrub;
 pub(crate) mod snapshot;
 pub(crate) mod stamps;
 mod status;

@@ -7,7 +7,7 @@ use ringhold_kernels::id::TypeId;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::tls::DEFAULT_TENANT;
-use ringhold_wire::wire::{Tenancy, TypeLayout};
+use ringhold_wire::wire::{Tenancy, Tenants, TypeLayout};
 
 use super::former::FormerTypes;
 use crate::membership::Cluster;
@@ -82,5 +82,19 @@ impl Catalog {
     /// Returns of which actor types a client with these layouts knows a former version that is still understood.
     pub fn former_types(&self, client: &[TypeLayout]) -> FormerTypes {
         FormerTypes::of(client.iter().map(|t| (t.name.as_str(), t.layout_hash)), &self.registry)
+    }
+}
+
+impl Tenants for Catalog {
+    fn tenant(&self, name: &str) -> Result<Tenant, String> {
+        Catalog::tenant(self, name)
+    }
+
+    fn id_for(&self, tenant: Tenant, sent: TypeId) -> TypeId {
+        self.ids_for(tenant)(sent)
+    }
+
+    fn owner(&self, id: TypeId) -> Option<(&str, Tenant)> {
+        Some((&self.registry.get(id)?.schema.name, self.registry.tenant_of(id)?))
     }
 }

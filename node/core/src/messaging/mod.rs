@@ -37,6 +37,7 @@ use tokio::time::Instant;
 
 use crate::device::faults::FaultReport;
 use crate::device::gateway::{Outcome, Undelivered};
+use crate::device::scrub::ScrubReport;
 use crate::device::table::DeviceTable;
 use crate::device::{Device, Outlet};
 use crate::membership::Cluster;
@@ -69,6 +70,7 @@ pub struct Router {
     pub(crate) letters: DeadLetterSink,
     /// Devices that this node has taken over from others.
     pub(crate) takeovers: AtomicU64,
+    pub(crate) scrubs: Arc<ScrubReport>,
     pub(crate) network: Arc<dyn Network>,
     /// Refuses load while the node is short of memory or capacity.
     pub(crate) shedder: Arc<LoadShedder>,
@@ -122,6 +124,7 @@ impl Router {
             moving: Default::default(),
             sessions,
             takeovers: AtomicU64::new(0),
+            scrubs: Arc::default(),
             network,
             shedder: Arc::default(),
             room: Notify::new(),

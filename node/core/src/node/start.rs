@@ -22,6 +22,7 @@ use crate::admin::audit::{Audit, By, Change};
 use crate::admin::backup::Backups;
 use crate::config::{self, Config};
 use crate::device::host::{Planned, workers};
+use crate::device::scrub::Scrubber;
 use crate::device::{Outlet, emptied};
 use crate::membership::shards::Shards;
 use crate::membership::{self, Cluster, Inlet, LeftOut, ReplicaStore, Requests};
@@ -300,6 +301,21 @@ impl Node {
             tasks.spawn("starts the devices that the cluster assigns to the node", adopter.run());
             for made in made {
                 maker.run(made, &outlet, &tasks);
+            }
+            if let Some(store) = storage.checkpoints.clone() {
+                let routes = router.routes.clone();
+                let scrubber = Scrubber {
+                    interval: config.checkpoints.scrub_interval,
+                    bytes_per_second: config.checkpoints.scrub_bytes_per_second,
+                    store,
+                    raft_log: storage.control.files(),
+                    jobs: storage.jobs.clone(),
+                    cluster: cluster.clone(),
+                    devices: Box::new(move || routes.present().cloned().collect()),
+                    outlet: outlet.clone(),
+                    report: router.scrubs.clone(),
+                };
+                tasks.spawn("scrubs the stored data", scrubber.run());
             }
             let node = Node {
                 server,

@@ -7,9 +7,8 @@ use quinn::{RecvStream, SendStream};
 use ringhold_cluster::fault::{Served, control_fault};
 use ringhold_kernels::id::Key;
 use ringhold_kernels::message::Reason;
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::bump;
-use ringhold_wire::tls::{DEFAULT_TENANT, Token, hex, serial_of_pem};
+use ringhold_wire::tls::{Token, hex, serial_of_pem};
 use ringhold_wire::wire::admin;
 use ringhold_wire::wire::{self, ControlError, Request, Response};
 use serde_json::{Value, json};
@@ -47,20 +46,18 @@ pub(super) async fn request(
     bump(&counters.requests);
     let _open = session.open_request(&shared.progress);
     let rule = request.rule();
-    if let Err(denied) = rule.allows(session.principal()) {
-        // At `debug`: a client may ask any number of times.
-        tracing::debug!(address = %session.address(), "refused: {denied}");
-        answer(&mut send, &Response::Failed(wire::Failed::text(denied.to_string()))).await;
-        return Ok(());
-    }
-    let (request, actor) = match resolve_tenant(request, session, &shared.services().catalog) {
-        Ok(resolved) => resolved,
-        Err(why) => {
-            tracing::debug!(address = %session.address(), "refused: {why}");
-            answer(&mut send, &Response::Failed(wire::Failed::text(why))).await;
+    let catalog = &*shared.services().catalog;
+    let typed = if let Request::OfActor { actor, .. } = &request { Some(actor.typed.clone()) } else { None };
+    let request = match request.authorize(session.principal(), session.tenant(), catalog) {
+        Ok(request) => request,
+        Err(refusal) => {
+            // At `debug`: a client may ask any number of times.
+            tracing::debug!(address = %session.address(), "refused: {refusal}");
+            answer(&mut send, &Response::Failed(refusal)).await;
             return Ok(());
         }
     };
+    let actor = names(&request, typed, catalog);
     let by = By::Client { principal: session.principal(), name: session.client_name(), from: session.address() };
     let change = rule.is_audited.then(|| {
         let what = match &request {
@@ -125,58 +122,6 @@ fn turns<'a>(request: &Request, session: &Session, shared: &'a Shared) -> &'a Se
         Request::Table(_) | Request::Edit(_) => &shared.waiting_tables[usize::from(session.tenant().0)],
         _ => &shared.waiting_requests,
     }
-}
-
-/// Returns a request as its client means it, and the names of the actor that it would change.
-///
-/// # Errors
-/// The client may not ask that.
-fn resolve_tenant(request: Request, session: &Session, catalog: &Catalog) -> Result<(Request, Option<Value>), String> {
-    let own = &session.principal().grant.tenant;
-    let (request, typed, named) = match request {
-        Request::OfActor { actor, request } => (actor.by_id(request), Some(actor.typed), actor.tenant),
-        Request::Table(wire::table::Request::Read { ref query, .. }) => {
-            let named = table_tenant(query.tenant.clone(), session)?;
-            (request, None, named)
-        }
-        Request::Edit(edit) => {
-            let named = table_tenant(edit.tenant.clone(), session)?;
-            (Request::Edit(edit), None, named)
-        }
-        request => (request, None, None),
-    };
-    let tenant = match named.filter(|named| named != own) {
-        None => session.tenant(),
-        Some(_) if session.tenant() != Tenant::DEFAULT => {
-            return Err(format!("only clients of the tenant `{DEFAULT_TENANT}` may name actors of another tenant"));
-        }
-        Some(named) => match catalog.tenant(&named)? {
-            // Every certificate's tenant counts as the default one there, but a name that was typed is a mistake.
-            Tenant::DEFAULT if named != DEFAULT_TENANT => {
-                return Err(format!("there is no tenant `{named}`: the clients of this cluster share all actors"));
-            }
-            tenant => tenant,
-        },
-    };
-    let request = request.for_tenant(tenant, own, catalog.ids_for(tenant))?;
-    if let (Request::Edit(edit), true) = (&request, tenant != Tenant::DEFAULT)
-        && let Some((name, _)) = catalog.names_of(edit.type_id).filter(|(_, of)| of == DEFAULT_TENANT)
-    {
-        return Err(format!(
-            "all tenants share the actors of `{name}` (actors.shared), so they are imported and deleted only as those of the tenant \
-             `{DEFAULT_TENANT}`"
-        ));
-    }
-    let actor = names(&request, typed, catalog);
-    Ok((request, actor))
-}
-
-/// Returns the tenant that a request about many actors names, if the client's role allows that.
-fn table_tenant(named: Option<String>, session: &Session) -> Result<Option<String>, String> {
-    if named.as_ref().is_some_and(|named| *named != session.principal().grant.tenant) {
-        wire::OTHER_TENANTS.allows(session.principal()).map_err(|denied| denied.to_string())?;
-    }
-    Ok(named)
 }
 
 /// Returns what people call the actor, or the actors, that a request is to change.

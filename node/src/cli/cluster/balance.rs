@@ -9,6 +9,7 @@ use super::super::Globals;
 use super::super::connect::{self, Connection};
 use super::super::exit::Failure;
 use super::super::output::{Output, counted, number, span};
+use super::disks::{self, DiskHealth};
 use super::{away, show, status_json, status_text};
 
 /// Shows the cluster's status.
@@ -22,11 +23,11 @@ pub(super) fn status(globals: &Globals, output: Output) -> Result<u8, Failure> {
     })
 }
 
-/// Returns whether all actors can be reached and no node has far more than its share, or what is wrong.
-pub async fn health(node: &Connection) -> Result<Verdict, Failure> {
+/// Returns whether all actors can be reached and no node has far more than its share, and the state of the disks.
+pub async fn health(node: &Connection) -> Result<(Verdict, DiskHealth), Failure> {
     let status = super::status(node).await?;
-    let balance = balance(node, &status).await;
-    Ok(judge(&status, balance.as_ref()))
+    let (balance, disks) = tokio::join!(balance(node, &status), disks::health(node, &status));
+    Ok((judge(&status, balance.as_ref()), disks))
 }
 
 /// Asks how the shards are spread. `None`: the node is of an earlier release, or its leader does not answer.

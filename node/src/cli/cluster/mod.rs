@@ -1,6 +1,7 @@
 //! `cluster`, and the commands of `node` that change the cluster.
 
 pub mod balance;
+pub mod disks;
 mod members;
 mod shards;
 pub mod tenant;

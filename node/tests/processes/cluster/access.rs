@@ -141,6 +141,29 @@ fn tenants_have_actors_of_their_own_and_no_more_than_they_may() {
 }
 
 #[test]
+fn a_tenant_uses_a_shared_actor_but_cannot_stop_or_delete_it() {
+    let place = Place::new();
+    let config = place.config("a", "");
+    let text = std::fs::read_to_string(&config).unwrap().replace("[actors]\n", "[actors]\nshared = [\"counter\"]\n");
+    std::fs::write(config, text).unwrap();
+    let a = place.start("a", &[]);
+    let shop = Tenant { node: &a, tls: place.folder("shop").to_str().unwrap().into() };
+    a.json(&["cluster", "tenant", "shop", "--yes"]);
+    a.json(&["cluster", "certificate", "--role", "operate", "--tenant", "shop", "--out", &shop.tls]);
+    assert_eq!(shop.add(7, 42), Ok(42));
+    for verb in ["stop", "delete"] {
+        let change = ["actor", verb, "counter", "7", "--yes"];
+        for (code, _, stderr) in [shop.run(&change), a.run(&[&change[..], &["--tenant", "shop"]].concat())] {
+            assert!(code != 0 && stderr.contains("all tenants share"), "{verb}: {stderr}");
+        }
+    }
+    let (_, stdout, stderr) = shop.run(&["actor", "inspect", "counter", "7"]);
+    assert!(stdout.contains("42"), "{stdout}{stderr}");
+    a.json(&["actor", "delete", "counter", "7", "--yes"]);
+    assert_eq!(shop.add(7, 1), Ok(1), "the default tenant may delete it");
+}
+
+#[test]
 fn a_tenant_without_actors_is_removed_with_its_clients_and_dead_letters() {
     let place = Place::new();
     let a = place.start("a", &[]);

@@ -1,6 +1,7 @@
 //! Decides whether a node is live and ready, and how its devices are, and reports it over HTTP and to clients.
 
 pub mod copies;
+pub mod disks;
 pub mod http;
 pub mod node;
 pub mod report;
@@ -43,6 +44,10 @@ pub struct Facts {
     pub certificate_expired: Option<String>,
     /// How the machine's clock differs from those of the other nodes, if it does.
     pub clock_differs: Option<String>,
+    /// The damage that scrubbing has found and not repaired yet.
+    pub damage: Vec<String>,
+    /// The ways in which replies of `committed` types depend on one disk.
+    pub one_disk: Vec<String>,
 }
 
 /// Tasks that have not run for this long count as hung.
@@ -109,7 +114,10 @@ fn judge(facts: &Facts) -> Health {
     let letters = facts.letters_failed.iter().map(|why| format!("degraded: dead letters wait in memory: {why}"));
     let spread = facts.spread.iter().map(|why| format!("degraded: {why}"));
     let clock = facts.clock_differs.iter().map(|why| format!("degraded: {why}"));
-    let reasons = against.into_iter().chain(degraded).chain(letters).chain(spread).chain(clock).collect();
+    let damage = facts.damage.iter().map(|what| format!("degraded: stored data is damaged: {what}"));
+    let one_disk = facts.one_disk.iter().map(|why| format!("warning: {why}"));
+    let reasons = against.into_iter().chain(degraded).chain(letters).chain(spread).chain(clock);
+    let reasons = reasons.chain(damage).chain(one_disk).collect();
     Health { live, ready: Verdict { ok, reasons }, devices }
 }
 
@@ -242,6 +250,8 @@ mod tests {
             spread: vec![],
             certificate_expired: None,
             clock_differs: None,
+            damage: vec![],
+            one_disk: vec![],
         }
     }
 
@@ -296,6 +306,13 @@ mod tests {
         assert_eq!(serving, Verdict { ok: true, reasons: vec![] });
         let serving = report(Facts { draining: true, ..lacks }).serving;
         assert_eq!(serving, Verdict { ok: false, reasons: vec!["the node is draining".into()] });
+    }
+
+    #[test]
+    fn a_node_is_ready_though_data_is_damaged_or_replies_depend_on_one_disk() {
+        let health = judge(&Facts { damage: vec!["a bit".into()], one_disk: vec!["one disk".into()], ..well() });
+        let reasons = vec!["degraded: stored data is damaged: a bit".into(), "warning: one disk".into()];
+        assert_eq!(health.ready, Verdict { ok: true, reasons });
     }
 
     #[test]

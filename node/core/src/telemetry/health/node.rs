@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use super::copies::missing;
 use super::report::Report;
-use super::{Facts, Pulse};
+use super::{Facts, Pulse, disks};
 use crate::messaging::Router;
 
 /// Reports the node's health, and whether it serves clients.
@@ -12,6 +12,12 @@ pub fn report(router: &Router, pulse: &Pulse) -> Report {
     let devices: Vec<_> = router.routes.present().map(|device| device.status()).collect();
     let makes_checkpoints = devices.iter().any(|device| device.checkpoints.is_some());
     let cluster = &router.cluster;
+    let (state, own) = (cluster.state(), cluster.number());
+    let (mut copies_missing, mut one_disk) = Default::default();
+    if makes_checkpoints {
+        copies_missing = [missing(&state, own), disks::waiting(&state, Some(own))].concat();
+        one_disk = disks::warnings(&state, Some(own));
+    }
     super::report(Facts {
         draining: router.draining.load(SeqCst),
         no_lease: cluster.lease().is_some_and(|lease| !lease.holds()),
@@ -21,11 +27,9 @@ pub fn report(router: &Router, pulse: &Pulse) -> Report {
         devices,
         shedding: router.shedder.describe(),
         letters_failed: router.letters.store().failed(),
-        copies_missing: if makes_checkpoints {
-            missing(&cluster.state(), cluster.number())
-        } else {
-            Default::default()
-        },
+        copies_missing,
+        one_disk,
+        damage: router.scrubs.read().map(|scrub| scrub.unrepaired).unwrap_or_default(),
         interrupted: cluster.interrupted(),
         spread: cluster.spread.lock().reasons(cluster.number()),
         certificate_expired: cluster.certificate_expired(),

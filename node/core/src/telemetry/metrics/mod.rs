@@ -5,6 +5,7 @@
 //! `accepted.rs` chooses, and [`otlp`](super::otlp) for OpenTelemetry.
 
 pub mod accepted;
+mod disks;
 pub mod native;
 pub mod prometheus;
 #[cfg(test)]
@@ -19,6 +20,7 @@ use prometheus_client::registry::Unit;
 use ringhold_cluster::placement::Move;
 use ringhold_kernels::histogram::Counts;
 use ringhold_kernels::message::Reason;
+use ringhold_wire::wire::admin::Scrub;
 use ringhold_wire::wire::{ActorType, DeviceState, DeviceStatus, ShedLevel, Status, WorkerState};
 
 use super::health::copies;
@@ -40,6 +42,8 @@ pub struct Snapshot {
     pub types: Vec<TypeSnapshot>,
     pub health: Report,
     pub cluster: ClusterFigures,
+    /// `None` if the node makes no checkpoints.
+    pub scrub: Option<Scrub>,
     pub times: TimeCounts,
     pub traces: TraceFigures,
     /// When the node's certificate expires, in seconds since the Unix epoch.
@@ -149,6 +153,7 @@ pub fn read(router: &Router, status: Status, health: Report) -> Snapshot {
         types: types.collect(),
         times: router.sessions.observed().read(),
         cluster: figures,
+        scrub: router.scrubs.read(),
         traces: TraceFigures {
             spans: router.tracer().spans(),
             dropped: router.tracer().dropped(),
@@ -439,7 +444,7 @@ const TYPE: &[Metric<TypeSnapshot>] = &[
 pub fn families(snapshot: &Snapshot) -> Vec<Family> {
     let Snapshot { status, devices, types, times, .. } = snapshot;
     let mut all = Vec::new();
-    for metric in NODE {
+    for metric in NODE.iter().chain(disks::SCRUB) {
         all.push(metric.family([(Labels::new(), (metric.read)(snapshot))]));
     }
     for metric in DEVICE {

@@ -55,6 +55,7 @@ pub fn full(devices: usize, types: usize) -> Snapshot {
             rebalance: Some(RebalanceFigures { planned: 7, ..RebalanceFigures::default() }),
             ..ClusterFigures::default()
         },
+        scrub: Some(Scrub::default()),
         times: TimeCounts::default(),
         traces: TraceFigures::default(),
         certificate_expires_s: Some(4_000_000_000),

@@ -1,0 +1,80 @@
+//! Values that are lost under running nodes come back from a device's memory, or from the node that runs the device.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringhold::client::Client;
+use ringhold::node::Node;
+use ringhold::shipped::counter;
+use ringhold_storage::blocks::{Blocks, InMemory};
+use ringhold_storage::checkpoints::{Checkpoints, Options};
+use ringhold_wire::tls::Role;
+use ringhold_wire::wire::{Request, Response, admin};
+
+use crate::setup::{Setup, authority, options, types};
+use crate::testkit::{PATIENCE, eventually};
+
+fn keys(disk: &dyn Blocks) -> Vec<Vec<u8>> {
+    let after = |key: &Vec<u8>| disk.first_from(&[key.as_slice(), &[0]].concat()).unwrap();
+    std::iter::successors(disk.first_from(&[]).unwrap(), after).collect()
+}
+
+/// Removes the chunks of all checkpoints.
+fn lose_chunks(disk: &dyn Blocks) {
+    keys(disk).iter().filter(|key| key[0] == b'c').for_each(|key| disk.remove(key).unwrap());
+}
+
+/// Returns whether a node that started from this disk now would find intact checkpoints with this name, and no damaged ones.
+fn is_intact(disk: &dyn Blocks, name: &str) -> bool {
+    let copy = Arc::new(InMemory::default());
+    for key in keys(disk) {
+        disk.get(&key).unwrap().into_iter().for_each(|value| copy.put(&key, &value).unwrap());
+    }
+    let all = Checkpoints::open(copy, Options::default()).unwrap().verify(&mut |_| ()).unwrap();
+    all.iter().any(|found| found.device == name)
+        && all.iter().all(|found| found.device != name || found.damage.is_none())
+}
+
+async fn until_repaired(client: &Client, node: &Node) {
+    let number = node.cluster().unwrap().number();
+    let scrub = async || match client.request(Request::Cluster(admin::Request::Disks), PATIENCE).await.unwrap() {
+        Response::Cluster(admin::Response::Disks(mut disks)) => disks.scrubs.remove(&number).unwrap_or_default(),
+        other => panic!("{other:?}"),
+    };
+    eventually("the repair", scrub, |scrub| scrub.repaired > 0 && scrub.unrepaired.is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_chunks_of_an_idle_device_and_of_its_replica_are_restored() {
+    let authority = authority();
+    let setups = [1, 2].map(|id| {
+        let mut setup = Setup::new(id, &authority, types!(counter::Actor));
+        setup.config.actors.committed = vec!["counter".into()];
+        setup.config.checkpoints.scrub_interval = Duration::from_millis(100);
+        setup
+    });
+    let [own, copy] = [0, 1].map(|index| setups[index].checkpoints.clone().unwrap());
+    let owner = setups[0].start_member(None).await;
+    let replica = setups[1].start_member(Some(&owner)).await;
+    let in_sync = async || owner.cluster().unwrap().state().devices[&0].in_sync.len();
+    eventually("a replica in sync", in_sync, |nodes| *nodes == 2).await;
+    let client = Client::connect(options(&owner, &authority, Role::Node).with::<counter::Actor>()).await.unwrap();
+    let add = async || client.ask(7u64, counter::Message::Add { amount: 1 }).await.unwrap();
+    for _ in 0..5 {
+        add().await;
+    }
+
+    let changes = || owner.cluster().unwrap().state().devices[&0].changes;
+    let before = changes();
+    lose_chunks(&*copy);
+    until_repaired(&client, &replica).await;
+    eventually("the replica is intact", async || is_intact(&*copy, "replica/0"), |is_intact| *is_intact).await;
+    eventually("the replica left and came back", async || changes(), |changes| *changes >= before + 2).await;
+    eventually("the replica is in sync again", in_sync, |nodes| *nodes == 2).await;
+
+    lose_chunks(&*own);
+    until_repaired(&client, &owner).await;
+    eventually("the checkpoints are intact", async || is_intact(&*own, "cpu0"), |is_intact| *is_intact).await;
+    let counter::Reply::Count { count } = add().await;
+    assert_eq!(count, 6);
+}
