@@ -32,7 +32,7 @@ fn copies_take_over_from_a_full_disk_and_its_node_is_back_once_there_is_room() {
     let (b, c) = (place.join("b", &a), place.join("c", &a));
     a.json(&["cluster", "settings", "rebalance=manual"]);
     b.until("three voters", three_voters);
-    b.until("a copy is in sync", |status| in_sync(status).len() == 2);
+    b.until("all replicas are in sync", all_in_sync);
     let client = runtime.block_on(client(&[&b, &c]));
     runtime.block_on(add_to_all(&client, 1));
 
@@ -50,10 +50,7 @@ fn copies_take_over_from_a_full_disk_and_its_node_is_back_once_there_is_room() {
     runtime.block_on(add_to_all(&client, 4));
     let device = a.json(&["cluster", "status"])["devices"].as_array().unwrap().iter().find(|d| d["node"] == 1).cloned();
     let to = device.unwrap()["number"].to_string();
-    b.until("all copies are in sync", |status| {
-        let devices = status["devices"].as_array().unwrap();
-        devices.iter().all(|device| device["in_sync"].as_array().unwrap().len() == 2)
-    });
+    b.until("all replicas are in sync", all_in_sync);
     assert_eq!(b.json(&["cluster", "migrate", "0-1023", "--to", &to])["migrated"]["shards"], 1_024);
     runtime.block_on(add_to_all(&client, 5));
     runtime.block_on(client.close()).unwrap();
@@ -90,9 +87,8 @@ fn with_disks_that_can_hang(place: &Place) -> [Node; 3] {
 }
 
 fn all_in_sync(status: &Value) -> bool {
-    let count = |device: &Value, nodes: &str| device[nodes].as_array().unwrap().len();
     let mut devices = status["devices"].as_array().unwrap().iter();
-    devices.all(|device| count(device, "in_sync") > count(device, "replicas").max(1))
+    devices.all(|device| device["in_sync"].as_array().unwrap().len() == 3)
 }
 
 #[test]
@@ -174,7 +170,7 @@ fn a_node_renews_its_certificate_and_steps_down_where_it_cannot() {
     let place = Place::new();
     let a = place.start("a", &[]);
     let (b, c) = (place.join("b", &a), place.join("c", &a));
-    b.until("a copy is in sync", |status| three_voters(status) && in_sync(status).len() == 2);
+    b.until("all replicas are in sync", |status| three_voters(status) && all_in_sync(status));
     let client = runtime.block_on(client(&[&b, &c]));
     runtime.block_on(add_to_all(&client, 1));
     let renew = |valid: &str, from: &Node| {
