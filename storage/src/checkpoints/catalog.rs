@@ -27,6 +27,32 @@ struct Device {
     epochs: BTreeMap<u64, Stored>,
     /// There may be checkpoints to remove.
     unpruned: bool,
+    /// The checkpoints that are still to be removed, oldest first. Any change but a new increment empties it.
+    unwanted: Vec<u64>,
+    /// The size of the newest checkpoint's chain, if it is known. Each commit needs it, and must not walk the chain for it.
+    size: Option<ChainSize>,
+}
+
+/// The size of a chain.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct ChainSize {
+    pub(super) full_bytes: u64,
+    /// The number of incremental checkpoints, their bytes, and the bytes of the newest of them.
+    pub(super) increments: usize,
+    pub(super) increments_bytes: u64,
+    pub(super) newest_bytes: u64,
+}
+
+impl ChainSize {
+    /// Returns the size of the chain that ends in this checkpoint, whose base ends the present one.
+    fn with(self, manifest: &Manifest) -> ChainSize {
+        let bytes = manifest.bytes();
+        if manifest.base.is_none() {
+            return ChainSize { full_bytes: bytes, ..ChainSize::default() };
+        }
+        let (increments, increments_bytes) = (self.increments + 1, self.increments_bytes + bytes);
+        ChainSize { increments, increments_bytes, newest_bytes: bytes, ..self }
+    }
 }
 
 /// A checkpoint whose manifest is on the disk.
@@ -124,8 +150,29 @@ impl Catalog {
         }
     }
 
-    /// Returns a device's checkpoints that should not be kept, newest first, so that each precedes its base.
-    pub(super) fn unwanted(&self, device: &str, kept: usize) -> Vec<u64> {
+    /// Returns the size of the chain of a device's newest checkpoint; `None` if there is none, or it is damaged.
+    pub(super) fn chain_size(&mut self, device: &str) -> Option<ChainSize> {
+        if let Some(size) = self.devices.get(device)?.size {
+            return Some(size);
+        }
+        let chain = self.chain(device, self.newest(device)?).ok()?;
+        let size = chain.iter().rev().fold(ChainSize::default(), |size, manifest| size.with(manifest));
+        Some(*self.devices.get_mut(device)?.size.insert(size))
+    }
+
+    /// Returns the next checkpoint of a device to remove, if there is one. Each comes before its base.
+    pub(super) fn next_unwanted(&mut self, device: &str, kept: usize) -> Option<u64> {
+        if self.devices.get(device)?.unpruned {
+            let mut unwanted = self.unwanted(device, kept);
+            unwanted.reverse();
+            let found = self.devices.get_mut(device)?;
+            (found.unpruned, found.unwanted) = (false, unwanted);
+        }
+        self.devices.get(device)?.unwanted.last().copied()
+    }
+
+    /// Returns a device's checkpoints that should not be kept, newest first.
+    fn unwanted(&self, device: &str, kept: usize) -> Vec<u64> {
         let Some(found) = self.devices.get(device) else { return Vec::new() };
         let mut wanted = BTreeSet::new();
         let (mut points, mut unwanted) = (0, Vec::new());
@@ -133,8 +180,11 @@ impl Catalog {
             if wanted.contains(epoch) {
                 continue;
             }
+            if points >= kept.max(1) {
+                unwanted.push(*epoch);
+                continue;
+            }
             match self.chain(device, *epoch) {
-                _ if points >= kept.max(1) => unwanted.push(*epoch),
                 Ok(chain) if chain.iter().all(|manifest| !wanted.contains(&manifest.epoch)) => {
                     wanted.extend(chain.iter().map(|manifest| manifest.epoch));
                     points += 1;
@@ -177,9 +227,15 @@ impl Catalog {
         }
         let device = self.devices.entry(manifest.device.clone()).or_default();
         let newest = device.epochs.keys().next_back().copied();
-        // A checkpoint on top of the newest one leaves nothing to prune.
-        device.unpruned |= manifest.base.is_none() || manifest.base != newest;
-        device.epochs.retain(|epoch, _| !over.contains_key(epoch));
+        if manifest.base.is_some() && manifest.base == newest {
+            // A checkpoint on top of the newest one leaves nothing to prune.
+            device.size = device.size.map(|size| size.with(manifest));
+        } else {
+            device.changed();
+        }
+        for epoch in over.keys() {
+            device.epochs.remove(epoch);
+        }
         let old = device.epochs.insert(manifest.epoch, Stored { manifest: Some(manifest.clone()), damage: None });
         self.clear_pending(manifest);
         over.extend(old.map(|entry| (manifest.epoch, entry.manifest)));
@@ -192,22 +248,17 @@ impl Catalog {
         if let Some(entry) = device.epochs.get_mut(&damage.epoch) {
             entry.damage = Some(damage.what.clone());
             device.spread_damage();
+            device.changed();
         }
-    }
-
-    /// Returns whether the device may have [unwanted](Self::unwanted) checkpoints.
-    pub(super) fn needs_pruning(&self, device: &str) -> bool {
-        self.devices.get(device).is_some_and(|device| device.unpruned)
-    }
-
-    pub(super) fn set_needs_pruning(&mut self, device: &str, needs: bool) {
-        self.devices.get_mut(device).expect("it is there").unpruned = needs;
     }
 
     /// Forgets a checkpoint whose manifest was removed from the disk. Its chunks become garbage.
     pub(super) fn remove(&mut self, device: &str, epoch: u64) {
-        let removed = self.devices.get_mut(device).and_then(|device| device.epochs.remove(&epoch));
-        if let Some(manifest) = removed.and_then(|entry| entry.manifest) {
+        let Some(device) = self.devices.get_mut(device) else { return };
+        if device.unwanted.pop_if(|next| *next == epoch).is_none() {
+            device.changed();
+        }
+        if let Some(manifest) = device.epochs.remove(&epoch).and_then(|entry| entry.manifest) {
             self.discard(manifest);
         }
     }
@@ -242,6 +293,12 @@ impl Catalog {
 }
 
 impl Device {
+    /// Forgets what was derived from the checkpoints.
+    fn changed(&mut self) {
+        (self.unpruned, self.size) = (true, None);
+        self.unwanted.clear();
+    }
+
     /// Marks checkpoints that depend on damaged or missing ones as damaged too.
     fn spread_damage(&mut self) {
         let mut damaged: HashMap<u64, String> = HashMap::new();

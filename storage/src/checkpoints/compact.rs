@@ -31,24 +31,16 @@ pub struct Compacted {
 impl Checkpoints {
     /// Returns whether the chain of a device's newest checkpoint is long enough to be worth compacting.
     pub fn is_due(&self, device: &str) -> bool {
-        let chain = {
-            let catalog = hold(&self.0.catalog);
-            let Some(newest) = catalog.newest(device) else { return false };
-            catalog.chain(device, newest)
-        };
-        let Ok(chain) = chain else { return false };
-        let (full, increments) = chain.split_last().expect("a chain holds its own checkpoint");
-        let bytes: u64 = increments.iter().map(|manifest| manifest.bytes() + CHECKPOINT_BYTES).sum();
-        bytes > full.bytes().max(INCREMENTS_BYTES_MIN) || chain.len() >= CHAIN_MAX
+        let Some(chain) = hold(&self.0.catalog).chain_size(device) else { return false };
+        let bytes = chain.increments_bytes + chain.increments as u64 * CHECKPOINT_BYTES;
+        bytes > chain.full_bytes.max(INCREMENTS_BYTES_MIN) || chain.increments + 1 >= CHAIN_MAX
     }
 
     /// Returns whether the newest checkpoint changes so many actors that a full one would have cost about as much. If the next
     /// one is full, there is nothing to compact.
     pub fn changes_most(&self, device: &str) -> bool {
-        let catalog = hold(&self.0.catalog);
-        let chain = catalog.newest(device).and_then(|newest| catalog.chain(device, newest).ok());
-        let Some([newest, .., full]) = chain.as_deref() else { return false };
-        newest.bytes() >= (full.bytes() / 2).max(INCREMENTS_BYTES_MIN)
+        let chain = hold(&self.0.catalog).chain_size(device);
+        chain.is_some_and(|chain| chain.newest_bytes >= (chain.full_bytes / 2).max(INCREMENTS_BYTES_MIN))
     }
 
     /// Replaces the chain of a device's newest checkpoint with one full checkpoint, and removes what is no longer kept. Commits
@@ -92,6 +84,7 @@ impl Checkpoints {
 
 impl Store {
     pub(super) fn sweep_after(&self, committed: &Manifest) {
+        self.prune(&committed.device);
         // An error that prevents the removal will also stop the next commit.
         let _ = self.sweep(SWEPT_MIN + 2 * committed.chunks());
     }
@@ -118,23 +111,18 @@ impl Store {
         Ok(())
     }
 
-    /// Removes up to [`PRUNED_MAX`] of a device's unwanted manifests, and returns whether there are more.
+    /// Removes up to [`PRUNED_MAX`] of a device's unwanted manifests, and returns whether there may be more.
     pub(super) fn prune(&self, device: &str) -> bool {
-        let _manifests = hold(&self.manifests);
-        let mut catalog = hold(&self.catalog);
-        if !catalog.needs_pruning(device) {
-            return false;
-        }
-        let unwanted = catalog.unwanted(device, self.options.kept);
-        let more = unwanted.len() > PRUNED_MAX;
-        for epoch in unwanted.into_iter().take(PRUNED_MAX) {
+        for _ in 0..PRUNED_MAX {
+            // The locks are taken for one manifest at a time, because commits need them.
+            let _manifests = hold(&self.manifests);
+            let Some(epoch) = hold(&self.catalog).next_unwanted(device, self.options.kept) else { return false };
             // A manifest that cannot be removed stays, with its chunks. The next commit meets the same error.
             if self.blocks.remove(&layout::manifest_key(device, epoch)).is_err() {
                 return false;
             }
-            catalog.remove(device, epoch);
+            hold(&self.catalog).remove(device, epoch);
         }
-        catalog.set_needs_pruning(device, more);
-        more
+        true
     }
 }

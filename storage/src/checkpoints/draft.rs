@@ -199,7 +199,6 @@ impl Written {
             self.draft.parts.clear();
         }
         published?;
-        store.prune(&manifest.device);
         Ok(manifest)
     }
 }

@@ -80,6 +80,43 @@ fn a_long_chain_is_due_and_shrinks_to_what_it_stands_for() {
 }
 
 #[test]
+fn a_commit_removes_only_a_small_part_of_an_old_chain() {
+    let (_, store) = store();
+    let mut device = Device::default();
+    commit(&store, &mut device, None);
+    for base in 1..300 {
+        commit(&store, &mut device, Some(base));
+    }
+    commit(&store, &mut device, None);
+    commit(&store, &mut device, None);
+    assert_eq!(store.manifests().len(), 302 - 64, "two restore points are kept, and the long chain is not one of them");
+    for _ in 0..4 {
+        let base = device.epoch;
+        commit(&store, &mut device, Some(base));
+    }
+    let epochs: Vec<u64> = store.manifests().iter().map(|manifest| manifest.epoch).collect();
+    assert_eq!(epochs, Vec::from_iter(301..=306));
+}
+
+#[test]
+fn a_replica_that_lacks_many_checkpoints_is_far_behind_until_they_are_compacted() {
+    let (_, store) = store();
+    let mut device = Device::default();
+    commit(&store, &mut device, None);
+    let first = store.newest("cpu0");
+    for base in 1..40 {
+        commit(&store, &mut device, Some(base));
+    }
+    let recent = store.newest("cpu0");
+    commit(&store, &mut device, Some(40));
+    assert!(store.is_far_behind("cpu0", None) && store.is_far_behind("cpu0", first));
+    assert!(!store.is_far_behind("cpu0", recent));
+    store.compact("cpu0", &mut |_| ()).unwrap();
+    assert!(!store.is_far_behind("cpu0", first));
+    assert_eq!(store.lacks("cpu0", first).unwrap().len(), 1);
+}
+
+#[test]
 fn a_full_checkpoint_is_next_where_most_actors_have_changed() {
     let (_, store) = store();
     let commit = |epoch, base, actors| {
