@@ -97,6 +97,25 @@ async fn until(client: &Client, what: &str, holds: impl Fn(&CheckpointStatus) ->
     eventually(what, async || checkpoints(client).await, holds).await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_replies_of_an_idle_client_are_not_in_the_checkpoints_of_others() {
+    const ASKS: u64 = 2_000;
+    let authority = authority();
+    let mut setup = setup(&authority, 1);
+    setup.config.actors.committed = vec!["counter".into()];
+    let node = setup.start().await;
+    let (idle, other) = (client(&node, &authority).await, client(&node, &authority).await);
+    idle.ask_all(0..ASKS, counter::Message::Add { amount: 1 }, PATIENCE, |_, _| ()).await.unwrap();
+    let commit = async || {
+        other.ask(Key(0), counter::Message::Add { amount: 1 }).await.unwrap();
+        checkpoints(&other).await.bytes
+    };
+    eventually("a checkpoint with less than a byte for each reply", commit, |bytes| *bytes < ASKS).await;
+    let counter::Reply::Count { count } = idle.ask(Key(1), counter::Message::Read).await.unwrap();
+    assert_eq!(count, 1, "the idle client continues on its connection");
+    node.drain().await;
+}
+
 /// What has come of a cut when the disk fails is no part of the next checkpoint, and what has not is not lost with it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn checkpoints_go_on_after_the_disk_was_full_in_the_middle_of_one() {

@@ -8,12 +8,12 @@ use std::time::Duration;
 use quinn::{Connection, RecvStream, SendStream};
 use ringhold_kernels::message::{self, Header, Kind, Reason};
 use ringhold_wire::frame::{
-    FLAG_HURRY, FLAG_MOVED, FLAG_STOPPING, FLAG_TRACES, FrameBuffer, FrameError, FrameReader, LaneError, Spare,
-    readable_by,
+    FLAG_HURRY, FLAG_MOVED, FLAG_STOPPING, FLAG_TRACES, FRAME_HEADER_BYTES, FrameBuffer, FrameError, FrameHeader,
+    FrameReader, LaneError, Spare, client_messages, readable_by,
 };
 use ringhold_wire::transport::Lost;
 use ringhold_wire::wire::Close;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout, timeout_at};
 
 use super::owners::{ask_owners, ask_while_silent, learn};
 use super::{Link, Session, closing, when};
@@ -137,6 +137,28 @@ enum Next {
     Finish,
 }
 
+/// How often a client that sends nothing tells the node which answers have arrived. Until then the node writes them into every
+/// checkpoint.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The numbers of messages that a writer has reached on its connection.
+#[derive(Default)]
+struct Reached {
+    last: u64,
+    last_ask: u64,
+    /// The node knows that the answers up to this message have arrived.
+    released: u64,
+}
+
+impl Reached {
+    /// Returns a frame without messages that releases the answers which have arrived since the last frame, if there are any.
+    fn release(&mut self, shared: &Shared) -> Option<[u8; FRAME_HEADER_BYTES]> {
+        let settled = shared.asks.lock().settled();
+        let is_new = settled > std::mem::replace(&mut self.released, settled);
+        is_new.then(|| FrameHeader { mark: self.last, release: settled, ..FrameHeader::default() }.to_bytes())
+    }
+}
+
 async fn write(
     shared: &Shared,
     link: &Link,
@@ -148,6 +170,13 @@ async fn write(
     let spare = Spare::default();
     let mut buffer = FrameBuffer::default();
     let again = link.retained.lock().again();
+    let mut reached = Reached::default();
+    if let Some((message, _)) = again.last().and_then(|frames| client_messages(frames).last()) {
+        (reached.last, reached.last_ask) = (message.number, message.number);
+    }
+    // One timer for all waits: setting one for each would cost every ask a system call.
+    let mut release_due = interval_at(Instant::now() + RELEASE_INTERVAL, RELEASE_INTERVAL);
+    release_due.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for frames in again {
         if stopping.load(SeqCst) {
             break;
@@ -156,12 +185,20 @@ async fn write(
     }
     while !stopping.load(SeqCst) {
         gather(shared, link).await;
-        match next(shared, link, generation, &mut buffer, &spare) {
+        match next(shared, link, generation, &mut buffer, &spare, &mut reached) {
             Next::Write(frames) => {
                 shared.wake_for_room();
                 send.write_chunk(readable_by(version, frames)).await?;
             }
-            Next::Wait => link.writer.notified().await,
+            Next::Wait => tokio::select! {
+                biased;
+                () = link.writer.notified() => {}
+                _ = release_due.tick(), if reached.released < reached.last_ask => {
+                    if let Some(frame) = reached.release(shared) {
+                        send.write_all(&frame).await?;
+                    }
+                }
+            },
             Next::Finish => break,
         }
     }
@@ -191,7 +228,14 @@ async fn gather(shared: &Shared, link: &Link) {
 
 /// Takes what waits to be written, and retains it. All of this happens under the outbox's lock: when shards have moved,
 /// both the retained and the waiting messages are redistributed, and no message may be between the two.
-fn next(shared: &Shared, link: &Link, generation: u64, buffer: &mut FrameBuffer, spare: &Spare) -> Next {
+fn next(
+    shared: &Shared,
+    link: &Link,
+    generation: u64,
+    buffer: &mut FrameBuffer,
+    spare: &Spare,
+    reached: &mut Reached,
+) -> Next {
     let bytes_max = shared.options.retained_bytes;
     let mut outbox = shared.outbox.lock();
     let unsent = &mut outbox.links[link.index].unsent;
@@ -216,6 +260,7 @@ fn next(shared: &Shared, link: &Link, generation: u64, buffer: &mut FrameBuffer,
     }
     std::mem::swap(&mut unsent.frames, buffer);
     let (first, end, tells) = (unsent.first, unsent.last(), std::mem::take(&mut unsent.tells));
+    *reached = Reached { last: end, last_ask: unsent.last_ask, released: settled };
     let decides = std::mem::take(&mut unsent.decides);
     let hurry = kept + buffer.len() >= bytes_max / 2;
     let flags = if hurry { FLAG_HURRY } else { 0 } | if decides { FLAG_TRACES } else { 0 };
