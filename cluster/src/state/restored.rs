@@ -6,6 +6,10 @@ use ringhold_wire::wire;
 
 use super::{Cluster, Command, DeviceNumber, NodeNumber, Outcome, Refused, State, VERSION, VERSION_MIN};
 
+/// The version that an encoded state names. Later versions have only added facts, which version 3 has a place for, so its clients can
+/// still back up a newer cluster.
+const ENCODED_AS: u16 = 3;
+
 /// Why bytes cannot be read as a state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
@@ -26,7 +30,7 @@ impl State {
     pub fn to_bytes(&self) -> Result<Vec<u8>, wire::ControlError> {
         let mut bytes = wire::encode(self)?;
         // Replaces the length, which is not needed.
-        bytes.splice(..4, VERSION.to_le_bytes());
+        bytes.splice(..4, ENCODED_AS.to_le_bytes());
         Ok(bytes)
     }
 
@@ -193,7 +197,7 @@ mod tests {
     fn a_state_of_another_version_is_not_read() {
         let mut bytes = State::default().to_bytes().unwrap();
         assert_eq!(State::from_bytes(&bytes), Ok(State::default()));
-        bytes[0] += 1;
+        bytes[0] = VERSION as u8 + 1;
         assert_eq!(State::from_bytes(&bytes), Err(Unreadable::OtherVersion(VERSION + 1)));
         assert!(matches!(State::from_bytes(&[1, 0, 9]), Err(Unreadable::Bad(_))));
         assert!(matches!(State::from_bytes(&[1]), Err(Unreadable::Bad(_))));

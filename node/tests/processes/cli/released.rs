@@ -186,5 +186,9 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_its_clients_go_o
         ran.json()["Count"]["count"].as_u64().unwrap()
     };
     assert!(sent > KEYS);
+    // A backup is refused for a moment after shards have moved.
+    testkit::until("the last release's client makes a backup", || {
+        (old(&all, &["cluster", "backup", "backup"]).code == 0).then_some(())
+    });
     assert_eq!((0..KEYS).map(count).sum::<u64>(), sent);
 }
