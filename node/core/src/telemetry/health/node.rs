@@ -13,9 +13,13 @@ pub fn report(router: &Router, pulse: &Pulse) -> Report {
     let makes_checkpoints = devices.iter().any(|device| device.checkpoints.is_some());
     let cluster = &router.cluster;
     let (state, own) = (cluster.state(), cluster.number());
-    let (mut copies_missing, mut one_disk) = Default::default();
+    // Devices that have failed over to this node, and have no good copy to start from.
+    let mut copies_missing: Vec<String> =
+        cluster.waiting_devices.lock().values().map(|why| format!("it waits for {why}")).collect();
+    let mut one_disk = Vec::new();
     if makes_checkpoints {
-        copies_missing = [missing(&state, own), disks::waiting(&state, Some(own))].concat();
+        copies_missing.extend(missing(&state, own));
+        copies_missing.extend(disks::waiting(&state, Some(own)));
         one_disk = disks::warnings(&state, Some(own));
     }
     super::report(Facts {
