@@ -1,7 +1,9 @@
 //! A simulated disk for checkpoints and logs that loses data in power failures, and the jobs that wait for it.
 //!
 //! Until a sync, each write is lost or kept independently, and the value of a new key may be torn. The disk can fail at any write
-//! in the middle of a checkpoint, and it can be full for a while.
+//! in the middle of a checkpoint, and it can be full for a while, hang, or lose what was synced ([`Fault`]).
+
+mod damage;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,6 +19,7 @@ use ringhold_wire::network::BoxFuture;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+pub use self::damage::{Fault, Image};
 use crate::random::{Random, Stream};
 use crate::trace::Trace;
 
@@ -57,8 +60,12 @@ struct DiskState {
     /// How often the disk was powered on. Handles from earlier times are dead.
     life: u64,
     powered: bool,
-    /// It runs no jobs.
+    /// It runs no jobs, because its machine is paused.
     held: bool,
+    /// It runs no jobs, while the rest of its machine works.
+    hung: bool,
+    /// The syncs that each folder has lost to a truncation, until the folder is synced again.
+    lost_syncs: BTreeMap<Vec<u8>, u64>,
     /// The power fails after this many more writes.
     fails_after: Option<u64>,
     off: Box<dyn Fn() + Send>,
@@ -92,6 +99,8 @@ impl SimDisk {
             life: 0,
             powered: false,
             held: false,
+            hung: false,
+            lost_syncs: BTreeMap::new(),
             fails_after: None,
             off,
             epochs: BTreeMap::new(),
@@ -123,10 +132,21 @@ impl SimDisk {
         self.goes_on.notify_waiters();
     }
 
+    /// Makes the disk hang, or ends that. A hang outlasts power failures.
+    pub fn hang(&self, hung: bool) {
+        self.inner.lock().hung = hung;
+        self.goes_on.notify_waiters();
+    }
+
+    fn runs_jobs(&self) -> bool {
+        let inner = self.inner.lock();
+        !inner.held && !inner.hung
+    }
+
     async fn goes_on(&self) {
         loop {
             let goes_on = self.goes_on.notified();
-            if !self.inner.lock().held {
+            if self.runs_jobs() {
                 return;
             }
             goes_on.await;
@@ -222,6 +242,7 @@ impl DiskState {
     /// Makes the writes to keys with this prefix durable.
     fn sync(&mut self, folder: &[u8]) {
         self.figures.syncs += 1;
+        self.lost_syncs.remove(folder);
         if self.plan.goes_back && self.figures.syncs.is_multiple_of(20) {
             self.before = self.synced.clone();
         }
@@ -315,14 +336,20 @@ impl Handle {
 
 /// A folder of a disk, which is synced separately.
 pub struct Folder {
-    pub disk: Handle,
-    /// No other folder's name begins with this one.
-    pub name: &'static str,
+    disk: Handle,
+    prefix: &'static str,
+    lost_syncs: u64,
 }
 
 impl Folder {
+    /// Opens the folder whose keys begin with `prefix`. No other folder's keys may.
+    pub fn open(disk: Handle, prefix: &'static str) -> Folder {
+        let lost_syncs = disk.disk.inner.lock().lost_syncs.get(prefix.as_bytes()).copied().unwrap_or(0);
+        Folder { disk, prefix, lost_syncs }
+    }
+
     fn key(&self, key: &[u8]) -> Vec<u8> {
-        [self.name.as_bytes(), b"/", key].concat()
+        [self.prefix.as_bytes(), key].concat()
     }
 }
 
@@ -350,6 +377,10 @@ impl Blocks for Folder {
 
     fn bytes_on_disk(&self) -> u64 {
         self.disk.bytes_on_disk()
+    }
+
+    fn lost_syncs(&self) -> u64 {
+        self.lost_syncs
     }
 }
 

@@ -88,7 +88,7 @@ impl Scenario {
             }
             Scenario::Nodes => {
                 let report = nodes::run(seed, nodes::Options { print, plant: None, bias });
-                let figures = report.figures.named().to_vec();
+                let figures = report.figures.named().into_iter().chain(report.figures.disks.named()).collect();
                 report.with(figures)
             }
         }

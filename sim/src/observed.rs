@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_kernels::actor::{Actor, Context, Handled, MessageOf};
-use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::plain::Plain;
 use ringhold_kernels::schema::{Schema, Type};
@@ -183,9 +182,7 @@ fn note<M: Plain, S: Plain>(
     state: &S,
     slip: Option<PlantedFault>,
 ) {
-    // A minute earlier, because messages from a clock that was hours ahead get earlier stamps on purpose.
-    let early = if slip == Some(PlantedFault::Stamp) { Hlc::at_us(60_000_000).0 } else { 0 };
-    let stamp = ctx.now().saturating_sub(early);
+    let stamp = if slip == Some(PlantedFault::Stamp) { 1 } else { ctx.now() };
     let run = Run {
         at: trace.elapsed(),
         place,

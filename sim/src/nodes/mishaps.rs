@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::plan::Mishap;
 use super::site::{Order, Site};
-use super::{ADMIN_PATIENCE, World};
+use super::{ADMIN_PATIENCE, World, disks, late};
 use crate::network::Machine;
 use crate::random::{Random, Stream};
 use crate::recovery::clients::connect;
@@ -31,7 +31,7 @@ const AGAIN: Duration = Duration::from_millis(100);
 
 impl World {
     /// Picks a node. Some numbers pick the leader.
-    fn pick(&self, number: u64) -> &Arc<Site> {
+    pub(super) fn pick(&self, number: u64) -> &Arc<Site> {
         let leads = |site: &&Arc<Site>| {
             let control = site.node().map(|node| node.cluster.control().clone());
             control.is_some_and(|control| control.leader() == Some(control.number()))
@@ -133,6 +133,10 @@ pub async fn inject(world: Arc<World>, mishap: Mishap) {
             sleep(span).await;
             set(false);
         }
+        Mishap::Damage(damage) => disks::damage(&world, damage).await,
+        Mishap::Hang { node, span, restart } => disks::hang(&world, node, span, restart).await,
+        Mishap::HangUntilServed { node } => disks::hang_until_served(&world, node).await,
+        Mishap::MissedFailover { key } => late::miss_failover(&world, key).await,
         Mishap::Join => join(&world).await,
         Mishap::Leave { node } => leave(&world, world.pick(node)).await,
     }
@@ -254,6 +258,17 @@ async fn leave(world: &World, site: &Site) {
         sleep(AGAIN).await;
     }
     world.figures.lock().left += 1;
+    let _ = client.close().await;
+}
+
+/// Removes a node that has stopped for good, as an operator does. That is refused until its devices have failed over.
+pub async fn remove(world: &World, site: &Site) {
+    let client = connect(world.client_options(true)).await;
+    while let Some(node) = world.number_of(&site.name()).await
+        && !world.ask(&client, admin::Request::Remove { node }).await
+    {
+        sleep(AGAIN).await;
+    }
     let _ = client.close().await;
 }
 

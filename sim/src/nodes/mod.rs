@@ -1,5 +1,9 @@
 //! The fourth scenario: whole nodes of a cluster, which take over each other's devices while some die or lose contact.
 
+mod audit;
+pub mod disks;
+mod figures;
+mod late;
 mod mishaps;
 pub mod plan;
 mod rally;
@@ -27,7 +31,8 @@ use ringhold_wire::wire::{IDLE_TIMEOUT, Request, Response};
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::plan::{Bias, Plan};
+pub use self::figures::{DiskFigures, Figures};
+use self::plan::{Bias, Mishap, Plan};
 use self::site::{Order, Running, Site};
 use self::tables::Tables;
 use crate::network::{Machine, Net};
@@ -69,78 +74,6 @@ pub enum Plant {
 
 /// Which handler run gets the wrong stamp, if that fault is planted.
 const STAMPED_WRONG: u64 = 60;
-
-/// What happened in a run. It shows whether the run was worthwhile.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
-    pub answers: u64,
-    pub reconnects: u64,
-    pub power_failures: u64,
-    pub stops: u64,
-    pub cuts: u64,
-    /// How often a node was paused, and how often all nodes lost power at once.
-    pub pauses: u64,
-    pub full_stops: u64,
-    /// How often a node's network was slowed, and how often half of the nodes could not reach the others.
-    pub slowed: u64,
-    pub splits: u64,
-    /// Nodes that joined later, and nodes that were removed.
-    pub joined: u64,
-    pub left: u64,
-    /// Nodes that were given up while they were alive.
-    pub given_up: u64,
-    /// Devices that failed over to another node.
-    pub failovers: u64,
-    pub device_restarts: u64,
-    /// How often shards moved between devices, how many of these moves were between nodes, and how many were cancelled.
-    pub migrations: u64,
-    pub migrations_between: u64,
-    pub migrations_called_off: u64,
-    pub writes_lost: u64,
-    pub datagrams: u64,
-    /// Tables that were compared with the model, how many of these were partial, and snapshots or reads that failed.
-    pub tables: u64,
-    pub tables_partial: u64,
-    pub tables_failed: u64,
-    /// Rows that feeds reported.
-    pub changes: u64,
-    /// Imports and deletions that were acknowledged.
-    pub edits: u64,
-    /// The longest wait for all answers, among the clients that started after a node had died for good.
-    pub failover_ms: u64,
-}
-
-impl Figures {
-    pub fn named(&self) -> [(&'static str, u64); 25] {
-        [
-            ("answers", self.answers),
-            ("reconnects", self.reconnects),
-            ("power_failures", self.power_failures),
-            ("stops", self.stops),
-            ("cuts", self.cuts),
-            ("pauses", self.pauses),
-            ("full_stops", self.full_stops),
-            ("slowed", self.slowed),
-            ("splits", self.splits),
-            ("joined", self.joined),
-            ("left", self.left),
-            ("given_up", self.given_up),
-            ("failovers", self.failovers),
-            ("device_restarts", self.device_restarts),
-            ("migrations", self.migrations),
-            ("between_nodes", self.migrations_between),
-            ("called_off", self.migrations_called_off),
-            ("writes_lost", self.writes_lost),
-            ("datagrams", self.datagrams),
-            ("tables", self.tables),
-            ("tables_partial", self.tables_partial),
-            ("tables_failed", self.tables_failed),
-            ("changes", self.changes),
-            ("edits", self.edits),
-            ("failover_ms", self.failover_ms),
-        ]
-    }
-}
 
 /// In simulated time: everything is handled within this.
 const SETTLE_BUDGET: Duration = Duration::from_secs(60);
@@ -195,6 +128,7 @@ async fn simulate(seed: u64, options: Options) -> Report<Figures> {
         sites: Vec::new(),
         machines: Mutex::default(),
         logs: Mutex::default(),
+        finished: Mutex::default(),
         moments: Arc::default(),
         violations: Mutex::default(),
         figures: Mutex::default(),
@@ -229,6 +163,8 @@ pub struct World {
     logs: Mutex<Vec<Log>>,
     /// When they did so.
     moments: Arc<Mutex<Moments>>,
+    /// Clients that have all their answers. They stay connected, to resend what a node loses.
+    finished: Mutex<Vec<Client>>,
     violations: Mutex<Vec<String>>,
     figures: Mutex<Figures>,
     /// Nothing goes wrong any more.
@@ -277,13 +213,24 @@ impl World {
                 self.violation(format!("after {} s of peace {why}", WELL_BUDGET.as_secs()));
                 break;
             }
+            // Neither may overlap with damage that is not repaired yet, or it could take the last good copy.
+            let takes_copies = match mishap {
+                Mishap::Damage(_) => true,
+                Mishap::Leave { .. } => self.plan.mishaps.iter().any(|(_, other)| matches!(other, Mishap::Damage(_))),
+                _ => false,
+            };
+            if takes_copies && let Err(why) = self.intact_within(WELL_BUDGET).await {
+                self.violation(format!("{} s after the last mishap began {why}", WELL_BUDGET.as_secs()));
+                break;
+            }
             self.trace.event(format_args!("{mishap:?}"));
             // A client that starts during the mishap.
             self.begin(self.plan.newcomer.clone(), &mut working);
             let happens = mishaps::inject(self.clone(), mishap);
-            match self.plan.one_by_one {
-                true => happens.await,
-                false => drop(happening.spawn(happens)),
+            if self.plan.one_by_one || takes_copies {
+                happens.await;
+            } else {
+                happening.spawn(happens);
             }
         }
         while happening.join_next().await.is_some() {}
@@ -295,7 +242,7 @@ impl World {
             devices.disarm();
         }
         self.trace.event(format_args!("all is well from here on"));
-        if let Err(why) = self.well_within(WELL_BUDGET).await {
+        if let Err(why) = self.intact_within(WELL_BUDGET).await {
             self.violation(format!("{} s after the last mishap {why}", WELL_BUDGET.as_secs()));
         }
         if self.plan.balances
@@ -311,20 +258,18 @@ impl World {
         if let Some(rallying) = rallying {
             rallying.await.expect("a panic is noted where it happens");
         }
-        let mut clients = Vec::new();
-        while let Some(client) = working.join_next().await {
-            clients.push(client.expect("a client's panic is noted where it happens"));
-        }
+        self.finish(&mut working).await;
         if let Some(node) = self.plan.failover {
             // Shards may just have moved to a device whose replicas are not in sync yet.
             if let Err(why) = self.well_within(WELL_BUDGET).await {
                 self.violation(format!("{} s after the last move {why}", WELL_BUDGET.as_secs()));
             }
-            clients.extend(self.lose_one(node).await);
+            self.lose_one(node).await;
         }
         if let Some(tables) = &mut tables {
             tables.stop().await;
         }
+        let clients = std::mem::take(&mut *self.finished.lock());
         let evidence = self.end(clients).await;
         if let Some(tables) = tables {
             tables.end(&evidence).await;
@@ -446,8 +391,8 @@ impl World {
         self.trace.event(format_args!("that came to {:?}", moved.map_err(|e| e.to_string())));
     }
 
-    /// Starts another client with this plan.
-    fn begin(&self, plan: doing::Client, working: &mut JoinSet<Client>) {
+    /// Starts another client with this plan. Returns its machine and its log.
+    fn begin(&self, plan: doing::Client, working: &mut JoinSet<Client>) -> (Arc<Machine>, Log) {
         let mut logs = self.logs.lock();
         let source = logs.len() as u32;
         let log = Log::default();
@@ -455,9 +400,17 @@ impl World {
         let random = Random::new(self.seed, Stream::Client, u64::from(source));
         let looks = self.plan.looks.then(|| Random::new(self.seed, Stream::ObservedTime, u64::from(source)));
         let (moments, trace) = (self.moments.clone(), self.trace.clone());
-        let driver = Driver { source, plan, random, log, moments, looks, hands: self.plan.hands, trace };
+        let driver = Driver { source, plan, random, log: log.clone(), moments, looks, hands: self.plan.hands, trace };
         drop(logs);
         working.spawn(driver.run(self.client_options(false)));
+        (self.machines.lock().last().expect("the client has just been given a machine").clone(), log)
+    }
+
+    /// Waits until these clients have all their answers.
+    async fn finish(&self, working: &mut JoinSet<Client>) {
+        while let Some(client) = working.join_next().await {
+            self.finished.lock().push(client.expect("a client's panic is noted where it happens"));
+        }
     }
 
     fn client_options(&self, admin: bool) -> ClientOptions {
@@ -547,12 +500,12 @@ impl World {
         Ok(())
     }
 
-    /// Kills a node for good, and checks that a new client is served soon. Returns that client.
-    async fn lose_one(&self, number: u64) -> Option<Client> {
+    /// Kills a node for good, and checks that a new client is served soon.
+    async fn lose_one(&self, number: u64) {
         let members = self.members();
         // With two nodes, only one votes.
         if members.len() < 3 {
-            return None;
+            return;
         }
         let site = members[number as usize % members.len()];
         self.trace.event(format_args!("node {} dies for good", site.number));
@@ -562,23 +515,20 @@ impl World {
         let died = Instant::now();
         let mut working = JoinSet::new();
         self.begin(self.plan.newcomer.clone(), &mut working);
-        let loss = if self.plan.weather.loss_per_mille > 0 { LOSS_BUDGET } else { Duration::ZERO };
-        let budget = self.plan.config.node.lease * 4 + FAILOVER_BUDGET + loss;
-        let client = match timeout(budget, working.join_next()).await {
-            Ok(client) => client,
-            Err(_) => {
-                self.violation(format!(
-                    "node {} died, and {} ms later not all is served",
-                    site.number,
-                    budget.as_millis()
-                ));
-                working.join_next().await
-            }
-        };
+        let budget = self.failover_budget();
+        if timeout(budget, self.finish(&mut working)).await.is_err() {
+            self.violation(format!("node {} died, and {} ms later not all is served", site.number, budget.as_millis()));
+            self.finish(&mut working).await;
+        }
         let took = died.elapsed().as_millis() as u64;
         let mut figures = self.figures.lock();
         figures.failover_ms = took.max(figures.failover_ms);
-        client.map(|client| client.expect("a client's panic is noted where it happens"))
+    }
+
+    /// Returns how long a new client may wait for all its answers after a node has failed.
+    fn failover_budget(&self) -> Duration {
+        let loss = if self.plan.weather.loss_per_mille > 0 { LOSS_BUDGET } else { Duration::ZERO };
+        self.plan.config.node.lease * 4 + FAILOVER_BUDGET + loss
     }
 
     /// Checks the final state, and returns all that was observed.
@@ -636,6 +586,7 @@ impl World {
             matches!(said, ClientOutcome::Error(Reason::Overloaded | Reason::Stopping)).then_some(operation.what)
         };
         refused.extend(operations.iter().flatten().filter_map(told));
+        let stops = figures.stops + figures.disks.step_downs;
         let evidence = Evidence {
             committed: self.plan.committed(),
             devices: None,
@@ -644,9 +595,15 @@ impl World {
             runs: observed::so_far().into_iter().filter(|run| !rally::has(run)).collect(),
             refused,
             states,
-            stops: figures.stops > 0,
-            failures: figures.power_failures + figures.stops + figures.given_up + figures.failovers + figures.left,
+            stops: stops > 0,
+            failures: figures.power_failures
+                + stops
+                + figures.given_up
+                + figures.failovers
+                + figures.left
+                + figures.disks.replaced,
             crashed: devices.iter().flat_map(|devices| devices.crashed()).any(|crashed| crashed),
+            clock_jumps: Vec::new(),
         };
         check::check(&evidence).into_iter().for_each(|violation| self.violation(violation));
         evidence

@@ -9,11 +9,13 @@ use ringhold_kernels::id::TypeId;
 use ringhold_node::config;
 use ringhold_node::config::Config;
 
+use super::disks::{BRIEFLY, Damage, Moment, PAST_LEASE};
 use super::tables;
 use crate::devices;
+use crate::disk::Fault;
 use crate::network::Weather;
 use crate::random::{Random, Stream};
-use crate::recovery::plan::{Client, Moves, postpone_hangs};
+use crate::recovery::plan::{Client, Moves, SHARED, postpone_hangs};
 use crate::scenario::plan::{PORT, mishaps};
 
 /// Everything that is decided before a run begins.
@@ -90,10 +92,22 @@ pub enum Mishap {
     Join,
     /// A node is drained, and then removed.
     Leave { node: u64 },
+    /// Its disk loses durable data.
+    Damage(Damage),
+    /// Its disk hangs for a while. With `restart`, the node is restarted on the hung disk.
+    Hang { node: u64, span: Duration, restart: bool },
+    /// Its disk hangs until the other nodes have served a new client. It takes three nodes, and no other mishap meanwhile.
+    HangUntilServed { node: u64 },
+    /// The node that runs the actors with this key dies, and a client learns of it late: see `late.rs`.
+    MissedFailover { key: u64 },
 }
 
 /// The number that selects the second node in a [`Mishap`].
 const SECOND: u64 = 5;
+/// The numbers that select the first three nodes.
+const EACH_OF_THREE: [u64; 3] = [1, SECOND, 9];
+/// How many disks are damaged in a run with [`Bias::Disks`].
+pub const DAMAGES_PER_SEED: u64 = 3;
 
 /// A situation that a run makes likely. With all kinds of trouble at once, the effects of a single kind would rarely show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -112,6 +126,18 @@ pub enum Bias {
     Settles,
     /// A client takes one table after the other, while clients send, shards move, and nodes die, stop, are slow or are cut off.
     Tables,
+    /// A client misses a failover, and the move of the dead node's shards to another device of the node that took them over.
+    Late,
+    /// In addition to the seed's own mishaps, three disks are damaged and one hangs. Consecutive seeds cover all kinds of damage.
+    Disks,
+    /// One node after the other returns with rolled-back checkpoints before its lease expires.
+    Rollbacks,
+    /// One of two nodes dies while clients send, and then the other's checkpoints are rolled back.
+    Degraded,
+    /// The whole disk of the leader is rolled back while shards move, and all nodes restart together.
+    Snapshots,
+    /// The disk of one node after the other hangs until a new client has been served.
+    Hangs,
 }
 
 impl Bias {
@@ -136,9 +162,7 @@ impl Bias {
         plan.clients.iter_mut().for_each(|client| *client = streaming(client));
         plan.newcomer.operations = 60;
         if self == Bias::Moves {
-            (plan.nodes, plan.devices) = (3, 1);
-            plan.clocks.resize(3, (0, 0));
-            plan.config.devices.0.truncate(1);
+            plan.resize(3);
             plan.moves = Some(Moves { pause_max: ms(r.pick(&[5, 30])), shards_per_mille: 300 });
             plan.moves_within_nodes = true;
             // Moves are quick, and clients learn of them late.
@@ -147,9 +171,7 @@ impl Bias {
             (plan.config.checkpoints.interval, plan.config.checkpoints.committed_interval) = (ms(10), ms(10));
         }
         if self == Bias::Singles {
-            (plan.nodes, plan.devices) = (3, 1);
-            plan.clocks.resize(3, (0, 0));
-            plan.config.devices.0.truncate(1);
+            plan.resize(3);
             plan.move_one_by_one();
             plan.job_max = Duration::ZERO;
             (plan.config.checkpoints.interval, plan.config.checkpoints.committed_interval) = (ms(10), ms(10));
@@ -173,8 +195,22 @@ impl Bias {
             }
             plan.clients.iter_mut().for_each(|client| client.operations = 30);
         }
+        match self {
+            Bias::Late | Bias::Rollbacks | Bias::Snapshots | Bias::Hangs => plan.resize(3),
+            Bias::Degraded => plan.resize(2),
+            _ => {}
+        }
+        if self == Bias::Rollbacks {
+            plan.config.node.lease = ms(2_000);
+        }
+        if self == Bias::Snapshots {
+            // Moves keep the Raft log growing.
+            plan.moves = Some(Moves { pause_max: ms(50), shards_per_mille: 50 });
+        }
         plan.balances = self == Bias::Balance;
-        let mut mishap = |_| {
+        let rollback =
+            |node, age, moment| Mishap::Damage(Damage { node, fault: Fault::RollBack, whole_disk: false, age, moment });
+        let mut mishap = |turn: usize| {
             let (node, span) = (r.word(), ms(1_500));
             let mishap = match self {
                 Bias::Deaths | Bias::Moves => Mishap::Crash { node, write: None, down: span },
@@ -189,10 +225,21 @@ impl Bias {
                 },
                 Bias::Singles => Mishap::Slow { node, by: ms(5), span },
                 Bias::Cuts => Mishap::CutOff { node, deaf: true, mute: true, clients: false, span },
+                Bias::Late => Mishap::MissedFailover { key: node % SHARED },
+                Bias::Rollbacks => rollback(EACH_OF_THREE[turn], span, Moment::Down(BRIEFLY)),
+                // The first node is the only voter, so it can go on without the second.
+                Bias::Degraded => rollback(EACH_OF_THREE[0], PAST_LEASE, Moment::Degraded),
+                Bias::Snapshots => {
+                    let moment = Moment::Blackout { two: false };
+                    Mishap::Damage(Damage { node: 0, fault: Fault::RollBack, whole_disk: true, age: span, moment })
+                }
+                Bias::Hangs => Mishap::HangUntilServed { node: EACH_OF_THREE[turn] },
+                Bias::Disks => unreachable!("this bias keeps the seed's own plan"),
             };
             (ms(r.between(50, 300)), mishap)
         };
-        plan.mishaps = (0..3).map(&mut mishap).collect();
+        let count = if matches!(self, Bias::Late | Bias::Degraded | Bias::Snapshots) { 1 } else { 3 };
+        plan.mishaps = (0..count).map(&mut mishap).collect();
         if self == Bias::Tables {
             // The leader's calls reach one node late, while clients reach it at once. So devices are cut at different times.
             let flap = Mishap::Flap { node: 0, other: SECOND, times: 60, span: ms(15) };
@@ -203,6 +250,9 @@ impl Bias {
 
 impl Plan {
     pub fn new(seed: u64, bias: Option<Bias>) -> Plan {
+        if bias == Some(Bias::Disks) {
+            return Plan::new(seed, None).with_disk_faults(seed);
+        }
         let mut plan = Plan::of(seed);
         match bias {
             Some(bias) => bias.apply(&mut plan, &mut Random::new(seed, Stream::Plan, 4)),
@@ -217,6 +267,40 @@ impl Plan {
             plan.tables = Some(tables::Plan { pause_max, edits: r.per_mille(600) });
         }
         plan
+    }
+
+    /// Sets the number of nodes, and gives each one device.
+    fn resize(&mut self, nodes: u8) {
+        (self.nodes, self.devices) = (nodes, 1);
+        self.clocks.resize(nodes.into(), (0, 0));
+        self.config.devices.0.truncate(1);
+    }
+
+    /// Adds mishaps in which a disk is damaged, and one in which a disk hangs.
+    fn with_disk_faults(mut self, seed: u64) -> Plan {
+        let r = &mut Random::new(seed, Stream::Plan, 9);
+        let ms = Duration::from_millis;
+        let mut more = Vec::new();
+        for turn in 0..DAMAGES_PER_SEED {
+            let damage = Damage::numbered(seed % Damage::count() * DAMAGES_PER_SEED + turn, r);
+            // Otherwise the Raft log would be spared.
+            self.one_by_one |= damage.whole_disk;
+            more.push(Mishap::Damage(damage));
+        }
+        more.push(if self.one_by_one && self.nodes >= 3 && r.per_mille(500) {
+            Mishap::HangUntilServed { node: r.word() }
+        } else {
+            Mishap::Hang { node: r.word(), span: ms(r.pick(&[200, 2_500, 12_000])), restart: r.per_mille(300) }
+        });
+        for mishap in more {
+            let at = r.below(self.mishaps.len() as u64 + 1) as usize;
+            self.mishaps.insert(at, (ms(r.between(0, 500)), mishap));
+        }
+        // Commits must go on between the image of a disk and its damage.
+        self.newcomer = Client { operations: 20, pause_per_mille: 500, pause_max: ms(40), ..self.newcomer };
+        self.config.actors.committed = vec!["journal".to_owned()];
+        self.config.checkpoints.scrub_interval = ms(r.pick(&[1_000, 5_000]));
+        self
     }
 
     /// Moves a shard with actors repeatedly. Clients send bursts of messages, and pause for longer than a move takes, so each
@@ -358,9 +442,9 @@ impl Plan {
         self.config.actors.committed.iter().map(|name| TypeId::of(name)).collect()
     }
 
-    /// Returns a node's configuration. Nodes are numbered from 1.
-    pub fn config_of(&self, number: u8) -> Config {
-        let others = (1..=self.nodes).filter(|other| *other != number && number != 1);
+    /// Returns a node's configuration. Nodes are numbered from 1. The node that `founds` the cluster joins no others.
+    pub fn config_of(&self, number: u8, founds: bool) -> Config {
+        let others = (1..=self.nodes).filter(|other| *other != number && !founds);
         Config {
             node: config::Node {
                 name: Some(name(number)),

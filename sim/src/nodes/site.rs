@@ -1,5 +1,6 @@
 //! A node's machine: what survives a power failure, and the node that is repeatedly started on it.
 
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -20,7 +21,7 @@ use ringhold_wire::tls::{Identity, Role};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::{World, plan, rally, tables, upgrade};
+use super::{World, mishaps, plan, rally, tables, upgrade};
 use crate::devices::SimDevices;
 use crate::disk::{self, Folder, Handle, SimDisk};
 use crate::network::Machine;
@@ -30,7 +31,7 @@ use crate::recovery::clients::registry;
 pub struct Site {
     pub number: u8,
     pub machine: Arc<Machine>,
-    identity: Identity,
+    identity: Mutex<Identity>,
     pub disk: SimDisk,
     pub letters: Arc<InMemory>,
     state: Mutex<State>,
@@ -42,6 +43,8 @@ pub struct Site {
     /// It is not a member of the cluster: not yet, or no longer.
     pub absent: AtomicBool,
     called: Notify,
+    /// Its Raft log was damaged, so its node may refuse to take part.
+    pub log_damaged: AtomicBool,
 }
 
 #[derive(Default)]
@@ -50,6 +53,10 @@ struct State {
     order: Option<Order>,
     /// The devices of each start.
     devices: Vec<Arc<SimDevices>>,
+    /// Its node has stopped because of its Raft log.
+    needs_replacement: bool,
+    /// How often its node was replaced by a new one.
+    replacements: u8,
 }
 
 /// What others see of a node that runs.
@@ -71,6 +78,11 @@ pub enum Order {
     },
 }
 
+/// The prefixes of the keys in the two folders of a disk.
+pub const CHECKPOINTS: &str = "checkpoints/";
+pub const CONTROL: &str = "control/";
+/// How long a node tolerates a disk that takes no checkpoints before it steps down.
+pub const STEP_DOWN_AFTER: Duration = Duration::from_secs(5);
 /// How soon a process supervisor restarts a node.
 const RESTART: Duration = Duration::from_millis(200);
 /// In simulated time: a node that reaches the others is up within this after its start.
@@ -93,7 +105,7 @@ impl Site {
         let seed = world.seed ^ u64::from(number) << 32;
         Arc::new(Site {
             number,
-            identity: world.authority.identity(Role::Node, &*machine).expect("an identity can be made"),
+            identity: Mutex::new(world.authority.identity(Role::Node, &*machine).expect("an identity can be made")),
             machine,
             disk: SimDisk::new(seed, plan, world.trace.clone(), off),
             letters: Arc::new(InMemory::new(world.plan.config.dead_letters.kept)),
@@ -103,6 +115,7 @@ impl Site {
             lost: AtomicBool::new(false),
             absent: AtomicBool::new(number > world.plan.nodes),
             called: Notify::new(),
+            log_damaged: AtomicBool::new(false),
         })
     }
 
@@ -132,6 +145,12 @@ impl Site {
     pub fn pause(&self, world: &World, paused: bool) {
         world.net.hold(&self.machine, paused);
         self.disk.hold(paused);
+    }
+
+    /// Makes the disk hang, or ends that.
+    pub fn hang(&self, world: &World, hung: bool) {
+        world.trace.event(format_args!("the disk of node {} {}", self.number, if hung { "hangs" } else { "responds" }));
+        self.disk.hang(hung);
     }
 
     /// Returns the devices of each start of the node.
@@ -169,11 +188,37 @@ impl Site {
             if let Some(node) = node {
                 node.cluster.control().end();
             }
+            if std::mem::take(&mut self.state.lock().needs_replacement) {
+                self.replace(&world).await;
+            }
             match down {
                 Some(down) => sleep(down).await,
                 None => return self.lost.store(true, Relaxed),
             }
         }
+    }
+
+    /// Follows the advice of a node whose Raft log is damaged: removes it, so that it joins as a new node with an empty disk.
+    async fn replace(&self, world: &World) {
+        mishaps::remove(world, self).await;
+        world.trace.event(format_args!("node {} was removed, and gets an empty disk", self.number));
+        world.figures.lock().disks.replaced += 1;
+        self.disk.erase();
+        self.log_damaged.store(false, Relaxed);
+        self.state.lock().replacements += 1;
+        *self.identity.lock() = world.authority.identity(Role::Node, &*self.machine).expect("an identity can be made");
+    }
+
+    /// Handles a node whose control plane cannot go on. That is a violation unless its Raft log was damaged.
+    fn takes_no_part(&self, world: &World, why: &dyn Display) -> Option<Duration> {
+        let what = format!("node {} takes no part any more: {why}", self.number);
+        if self.log_damaged.load(Relaxed) {
+            world.trace.event(format_args!("{what}"));
+            self.state.lock().needs_replacement = true;
+        } else {
+            world.violation(what);
+        }
+        Some(RESTART * 10)
     }
 
     /// Runs the node once, and returns how long it stays down afterwards.
@@ -184,6 +229,10 @@ impl Site {
             Err(_) if !handle.has_power() => return std::future::pending().await,
             Err(node::Error::Dismissed(why)) => return self.dismissed(world, why),
             Err(node::Error::Cluster(cluster::Error::Removed { .. })) => return self.leaves(world),
+            Err(
+                why @ (node::Error::Control(_)
+                | node::Error::Cluster(cluster::Error::Log(_) | cluster::Error::Control(_))),
+            ) => return self.takes_no_part(world, &why),
             Err(e) => {
                 world.violation(format!("node {} did not start: {e}", self.number));
                 return Some(RESTART * 10);
@@ -203,6 +252,12 @@ impl Site {
                 world.violation(format!("node {} has failed: {why}", self.number));
                 return Some(RESTART);
             }
+            why = node.unfit(STEP_DOWN_AFTER) => {
+                world.trace.event(format_args!("node {} steps down: {why}", self.number));
+                world.figures.lock().disks.step_downs += 1;
+                node.step_down(&why).await;
+                return Some(RESTART);
+            }
             order = self.ordered() => order,
         };
         world.trace.event(format_args!("node {}: {order:?}", self.number));
@@ -220,10 +275,8 @@ impl Site {
     fn dismissed(&self, world: &World, why: Dismissed) -> Option<Duration> {
         match why {
             Dismissed::Removed => return self.leaves(world),
-            // Its disk keeps what it has synced.
-            Dismissed::Stopped(why) | Dismissed::Fenced(why) => {
-                world.violation(format!("node {} takes no part any more: {why}", self.number))
-            }
+            Dismissed::Stopped(why) => return self.takes_no_part(world, &why),
+            Dismissed::Fenced(why) => world.violation(format!("node {} was fenced: {why}", self.number)),
             Dismissed::GivenUp | Dismissed::Replaced => {}
         }
         world.trace.event(format_args!("node {} was given up, and ends", self.number));
@@ -249,11 +302,12 @@ impl Site {
     async fn start(&self, world: &World, handle: &Handle) -> Result<Node, node::Error> {
         self.machine.begin_process();
         let network: Arc<dyn Network> = self.machine.clone();
-        let config = world.plan.config_of(self.number);
+        let replacements = self.state.lock().replacements;
+        let config = world.plan.config_of(self.number, self.number == 1 && replacements == 0);
         let options = checkpoints::Options { kept: config.checkpoints.kept as usize };
-        let folder = |name| Arc::new(Folder { disk: handle.clone(), name });
-        let checkpoints = Checkpoints::open(folder("checkpoints"), options)?;
-        let control = RaftLog::open(folder("control"), Path::new("the simulated disk"))?;
+        let folder = |prefix| Arc::new(Folder::open(handle.clone(), prefix));
+        let checkpoints = Checkpoints::open(folder(CHECKPOINTS), options)?;
+        let control = RaftLog::open(folder(CONTROL), Path::new("the simulated disk"))?;
         let number = self.state.lock().devices.len() as u64;
         let plans = world.plan.devices_of(world.seed, self.number, number);
         let seed = world.seed ^ u64::from(self.number) << 40 ^ number << 48;
@@ -264,8 +318,8 @@ impl Site {
         }
         self.state.lock().devices.push(devices.clone());
         let storage = Storage {
-            node_id: format!("00000000-0000-4000-8000-0000000000{:02}", self.number),
-            identity: self.identity.clone(),
+            node_id: format!("00000000-0000-4000-8000-00000000{replacements:02}{:02}", self.number),
+            identity: self.identity.lock().clone(),
             dead_letters: self.letters.clone(),
             checkpoints: Some(checkpoints),
             jobs: Arc::new(handle.clone()),

@@ -1,6 +1,7 @@
 //! Checks the guarantees of a run against the clients' answers and the actors' final logs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use ringhold::ActorId;
 use ringhold_kernels::actor::Actor;
@@ -40,6 +41,8 @@ pub struct Evidence {
     /// Nodes were stopped gracefully while clients kept working. Such a node refuses what it cannot admit in time.
     pub stops: bool,
     pub crashed: bool,
+    /// When a node's wall clock jumped, and by how many microseconds.
+    pub clock_jumps: Vec<(Duration, i64)>,
 }
 
 /// An actor's log.
@@ -381,7 +384,7 @@ impl Judge<'_> {
     }
 
     /// Checks that whatever follows from a handler run has a later stamp, wherever it runs: the messages that it sent, and its
-    /// actor's next run. Stamps only reset to the correct time after a clock has been far ahead for a while.
+    /// actor's next run. The only exception is a clock that was set back: see [`clock_explains`].
     fn stamps(&mut self) {
         let mut wrong = Vec::new();
         // The earliest run of each word, and the earliest that left an actor with each hash. Some runs were repeated after a
@@ -392,8 +395,8 @@ impl Judge<'_> {
             let (place, what) = (place_of(run.id), word_of(&run.message));
             let Some(log) = Log::read(run.id, &run.state).filter(|_| !run.fault) else { continue };
             let mut follows = |cause: Option<&u64>, from: &str| {
-                let begins_again = |cause| Hlc(cause).us() > Hlc(run.stamp).us() + APART_MAX.as_micros() as u64;
-                if cause.is_none_or(|cause| run.stamp <= *cause && !begins_again(*cause)) {
+                let explained = |cause| clock_explains(&self.evidence.clock_jumps, run.at, Hlc(cause), Hlc(run.stamp));
+                if cause.is_none_or(|cause| run.stamp <= *cause && !explained(*cause)) {
                     let what = what.map_or("a look".into(), word);
                     let (name, stamp, cause) = (name(place), run.stamp, cause.copied().unwrap_or_default());
                     wrong.push(format!("{what} has stamp {stamp:x} at {name}, and follows from {from} of {cause:x}"));
@@ -416,6 +419,15 @@ impl Judge<'_> {
     }
 }
 
+/// Returns whether a handler that ran at the time `at` may have a stamp before that of its cause. A node replaces stamps that are
+/// more than [`APART_MAX`] ahead of its clock, so the clock must have been set back before, and at least as far as the stamp.
+fn clock_explains(jumps: &[(Duration, i64)], at: Duration, cause: Hlc, stamp: Hlc) -> bool {
+    let set_back = jumps.iter().filter(|(when, by_us)| *when <= at && *by_us < 0);
+    let set_back_us: u64 = set_back.map(|(_, by_us)| by_us.unsigned_abs()).sum();
+    let earlier_us = cause.us().saturating_sub(stamp.us());
+    earlier_us > APART_MAX.as_micros() as u64 && earlier_us <= set_back_us
+}
+
 pub(crate) fn word(what: u32) -> String {
     let (source, seq) = (what >> 24, what >> 1 & 0x7f_ffff);
     format!("operation {seq} of client {source}{}", if what & 1 == 1 { ", what follows," } else { "" })
@@ -424,4 +436,26 @@ pub(crate) fn word(what: u32) -> String {
 fn name((type_id, key): ActorAddress) -> String {
     let of = if type_id == journal::Actor::TYPE.0 { "journal" } else { "sketch" };
     format!("{of} {key}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stamp_may_precede_its_cause_only_after_a_clock_was_set_back_that_far() {
+        const HOUR_US: i64 = 3_600_000_000;
+        let explains = |jumps: &[(u64, i64)], earlier_us: i64| {
+            let jumps: Vec<_> = jumps.iter().map(|(s, by_us)| (Duration::from_secs(*s), *by_us)).collect();
+            let (cause, stamp) = (Hlc::at_us(10 * HOUR_US as u64), Hlc::at_us((10 * HOUR_US - earlier_us) as u64));
+            clock_explains(&jumps, Duration::from_secs(5), cause, stamp)
+        };
+        assert!(explains(&[(1, -2 * HOUR_US)], HOUR_US));
+        assert!(explains(&[(1, 2 * HOUR_US), (2, -2 * HOUR_US)], 2 * HOUR_US));
+        assert!(!explains(&[], HOUR_US), "no clock was set");
+        assert!(!explains(&[(1, 2 * HOUR_US)], HOUR_US), "the clock was set forward");
+        assert!(!explains(&[(6, -2 * HOUR_US)], HOUR_US), "the clock was set back later");
+        assert!(!explains(&[(1, -2 * HOUR_US)], 3 * HOUR_US), "the clock was not set back that far");
+        assert!(!explains(&[(1, -2 * HOUR_US)], 1_000_000), "a node follows stamps that are a second ahead");
+    }
 }

@@ -483,6 +483,7 @@ impl World {
             failures,
             crashed,
             stops: false,
+            clock_jumps: self.plan.clock_jumps.clone(),
         };
         self.violations.extend(check::check(&evidence));
     }

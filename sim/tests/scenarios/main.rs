@@ -3,6 +3,7 @@
 //! To run the tests that take minutes: `cargo test --workspace --test scenarios -- --ignored`
 
 mod cluster;
+mod disks;
 mod node;
 mod nodes;
 mod peers;

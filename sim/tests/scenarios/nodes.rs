@@ -100,7 +100,7 @@ fn seeds_that_once_failed_pass() {
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn a_stamp_before_that_of_its_cause_is_noticed() {
     let says = |seed| run(seed, Options { plant: Some(Plant::Stamp), ..Options::default() }).violations;
-    let noticed = (0..6).any(|seed| says(seed).iter().any(|violation| violation.contains(", and follows from ")));
+    let noticed = (0..6).any(|seed| says(seed).iter().any(|violation| violation.contains("has stamp 1 ")));
     assert!(noticed);
 }
 
@@ -125,4 +125,23 @@ fn planted_mistakes_are_noticed() {
         println!("{plant:?} was noticed by seed {noticed:?}");
         assert!(noticed.is_some(), "{plant:?} was not noticed");
     }
+}
+
+/// Asserts that the first seeds pass with this bias, and that each of them fails with the planted fault, for an expected reason.
+/// The bias must construct the situation in which the fault matters.
+pub fn assert_every_seed_notices(failpoint: Failpoint, bias: Bias, expected: &[&str]) {
+    for seed in 0..2 {
+        let of = |plant| run(seed, Options { plant, bias: Some(bias), ..Options::default() }).violations;
+        let right = of(None);
+        assert!(right.is_empty(), "seed {seed}: {right:#?}");
+        let wrong = of(Some(Plant::Node(failpoint)));
+        let noticed = wrong.iter().any(|violation| expected.iter().any(|text| violation.contains(text)));
+        assert!(noticed, "seed {seed} did not notice {failpoint:?}: {wrong:#?}");
+    }
+}
+
+#[test]
+#[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
+fn a_device_that_drops_the_messages_of_a_late_client_is_noticed() {
+    assert_every_seed_notices(Failpoint::BeginsCaughtUp, Bias::Late, &["was sent, and is not there"]);
 }

@@ -29,6 +29,8 @@ ringhold_cluster::failpoints! {
         CommitsAlone,
         /// A device that starts on another node knows nothing of clients.
         BeginsUnmarked,
+        /// A device that starts on another node counts as having received what its clients send to that node's other devices.
+        BeginsCaughtUp,
         /// Shards that came from other nodes share a client's mark where it was the same.
         SharesMarks,
         /// A node says that all is done once it is idle itself.

@@ -410,6 +410,7 @@ impl ClientLanes {
     /// order.
     pub fn begin_here(&mut self, shards: &ShardSet) {
         failpoint!(Failpoint::BeginsUnmarked => self.lanes.values_mut().for_each(|lane| lane.mark = Mark::default()));
+        failpoint!(Failpoint::BeginsCaughtUp => return);
         for lane in self.lanes.values_mut().filter(|lane| lane.connection > 0) {
             let after = lane.connection;
             for (shards, taken, _) in lane.marks_of(shards) {
