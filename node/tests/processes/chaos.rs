@@ -72,16 +72,16 @@ fn number_of(variable: &str) -> Option<u64> {
 }
 
 /// Random numbers from a seed: splitmix64.
-struct Random(u64);
+pub struct Random(pub u64);
 
 impl Random {
-    fn seeded() -> Random {
+    pub fn seeded() -> Random {
         let seed = number_of("RINGHOLD_CHAOS_SEED").unwrap_or(1);
         println!("RINGHOLD_CHAOS_SEED={seed}");
         Random(seed)
     }
 
-    fn below(&mut self, limit: u64) -> u64 {
+    pub fn below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut x = self.0;
         x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,6 +1,9 @@
 //! A cluster of real nodes on machines of their own, as far as the network can tell: what becomes of their wires, and of them, while
 //! a client is served.
 
+mod bank;
+mod history;
+mod linearizable;
 mod net;
 mod stream;
 
@@ -9,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use ringhold_kernels::trial::skipped;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 
 use crate::testkit::{self, PATIENCE, until};
@@ -85,8 +88,14 @@ impl Cluster {
     }
 
     fn start_node(&mut self, node: usize, more: &[&str]) {
+        let listening = testkit::listening(self.spawn_node(node, more));
+        assert!(listening.is_ok(), "node {node} did not start: {listening:?}{}", self.logs());
+    }
+
+    /// Starts a node without waiting for it: it needs a quorum to finish its start.
+    fn spawn_node(&mut self, node: usize, more: &[&str]) -> &mut Child {
         let log = std::fs::File::options().create(true).append(true).open(self.file(node, "log")).unwrap();
-        let mut process = self
+        let process = self
             .command(node)
             .args(["node", "start", "--json", "--listen", &self.lan.address(node).to_string(), "--config"])
             .arg(self.file(node, "toml"))
@@ -97,9 +106,7 @@ impl Cluster {
             .stderr(log)
             .spawn()
             .unwrap();
-        let listening = testkit::listening(&mut process);
-        self.nodes[node] = Some(process);
-        assert!(listening.is_ok(), "node {node} did not start: {listening:?}{}", self.logs());
+        self.nodes[node].insert(process)
     }
 
     /// Asks a node, on its own machine.
@@ -119,22 +126,32 @@ impl Cluster {
         value
     }
 
-    /// Waits until all nodes are there, every device is in two places, and each node has its part of the shards. A node that was given
-    /// up ends by itself, and is started again, as by whatever looks after a machine's processes.
+    /// Runs a command that only reads, on whichever node answers first.
+    fn status(&self, args: &[&str]) -> Value {
+        until("a node to answer", || (0..NODES).map(|node| self.run(node, args)).find(|(well, ..)| *well)).1
+    }
+
     #[track_caller]
     fn is_well_again(&mut self) {
+        self.wait_for_replicas(2);
+    }
+
+    /// Waits until all nodes are up, every device has at least this many in-sync replicas, and each node has its share of the shards.
+    /// Restarts the nodes that have exited, as a service manager does.
+    #[track_caller]
+    fn wait_for_replicas(&mut self, replicas: usize) {
         let (since, mut said) = (Instant::now(), String::new());
         loop {
             for node in 0..NODES {
                 if self.nodes[node].as_mut().is_some_and(|process| process.try_wait().unwrap().is_some()) {
-                    self.start_node(node, &[]);
+                    self.spawn_node(node, &[]);
                 }
             }
             // One that was given up may be about to end.
             let (well, status, _) = self.run(0, &["cluster", "status", "--deadline", "1s"]);
             let rows = |what: &str| status[what].as_array().cloned().unwrap_or_default();
             let role = |role: &str| rows("nodes").iter().filter(|node| node["role"] == role).count();
-            let copied = |device: &Value| device["in_sync"].as_array().is_some_and(|nodes| nodes.len() > 1);
+            let copied = |device: &Value| device["in_sync"].as_array().is_some_and(|nodes| nodes.len() >= replicas);
             let heard = |node: &Value| node["heard_ms"].as_u64().is_some_and(|ms| ms < 1_000);
             if well
                 && role("voter") == NODES - 1
@@ -173,6 +190,14 @@ impl Cluster {
         }
     }
 
+    /// Stops a node, and waits until none of its threads runs.
+    fn freeze(&self, node: usize) {
+        self.signal(node, &[], Signal::STOP);
+        let pid = Pid::from_child(self.nodes[node].as_ref().expect("it runs"));
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(pid), options).unwrap();
+    }
+
     /// The processes of a node's devices.
     fn hosts(&self, node: usize) -> Vec<Pid> {
         let status = self.json(node, &["status"]);
@@ -193,15 +218,21 @@ impl Cluster {
     }
 }
 
-#[test]
-fn nothing_is_lost_or_done_twice_whatever_becomes_of_the_network_and_the_nodes() {
-    let lan = match Lan::new(NODES + 1) {
-        Ok(lan) => lan,
+/// Creates a machine for each node and one for clients, or reports the test as skipped.
+fn lan() -> Option<Lan> {
+    match Lan::new(NODES + 1) {
+        Ok(lan) => Some(lan),
         Err(why) if net::is_lacking(&why) => {
-            return skipped(format!("no network of namespaces can be had here ({why})"));
+            skipped(format!("no network of namespaces can be had here ({why})"));
+            None
         }
         Err(why) => panic!("{why}"),
-    };
+    }
+}
+
+#[test]
+fn nothing_is_lost_or_done_twice_whatever_becomes_of_the_network_and_the_nodes() {
+    let Some(lan) = lan() else { return };
     let mut cluster = Cluster::start(lan);
     let addresses = (0..NODES).map(|node| cluster.lan.address(node).to_string()).collect();
     let mut stream = Stream::start(cluster.machine(NODES), addresses, cluster.file(0, "data").join("tls"));
