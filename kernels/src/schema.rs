@@ -1,6 +1,8 @@
 //! Describes actor types as data, for printing and checking values and for refusing invalid ones.
 
-use serde::{Deserialize, Serialize};
+use std::cell::Cell;
+
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::id::{TypeId, fnv1a};
 
@@ -36,7 +38,7 @@ pub enum Type {
     F32,
     F64,
     ActorId,
-    Array(Box<Type>, u32),
+    Array(#[serde(deserialize_with = "nested")] Box<Type>, u32),
     Struct(Struct),
     Enum(Enum),
 }
@@ -54,6 +56,7 @@ pub struct Field {
     pub name: String,
     /// From the start of the struct or enum that holds it.
     pub offset: u32,
+    #[serde(deserialize_with = "nested")]
     pub ty: Type,
 }
 
@@ -70,6 +73,23 @@ pub struct Enum {
 pub struct Variant {
     pub name: String,
     pub fields: Vec<Field>,
+}
+
+/// How deeply the types in a decoded schema may be nested.
+const DEPTH_MAX: u32 = 128;
+
+/// Decodes a type within another type. Decoding is recursive and bincode has no depth limit, so a few kilobytes of invalid input
+/// could otherwise overflow the stack.
+fn nested<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<T, D::Error> {
+    thread_local!(static DEPTH: Cell<u32> = const { Cell::new(0) });
+    let depth = DEPTH.get();
+    if depth == DEPTH_MAX {
+        return Err(serde::de::Error::custom(format_args!("a type is nested more than {DEPTH_MAX} levels deep")));
+    }
+    DEPTH.set(depth + 1);
+    let decoded = T::deserialize(from);
+    DEPTH.set(depth);
+    decoded
 }
 
 impl Schema {

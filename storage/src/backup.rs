@@ -33,6 +33,7 @@ const HEAD_BYTES: usize = 20;
 const FRAME_BYTES: usize = 8;
 /// Larger than any item, and than a cluster's agreed state.
 const CONTENT_BYTES_MAX: usize = 64 << 20;
+const READ_STEP_BYTES: usize = 1 << 20;
 
 /// What can go wrong with a file.
 #[derive(Debug, thiserror::Error)]
@@ -129,8 +130,13 @@ pub fn read(from: &mut impl Read, of: u32, each: &mut dyn FnMut(&[u8]) -> Result
         if bytes > CONTENT_BYTES_MAX {
             return Err(damaged(&format!("frame {number} is too long")));
         }
-        content.resize(bytes, 0);
-        summed.read(&mut content)?;
+        content.clear();
+        // The length is not verified yet, so the buffer grows only as bytes arrive.
+        while content.len() < bytes {
+            let start = content.len();
+            content.resize(bytes.min(start + READ_STEP_BYTES), 0);
+            summed.read(&mut content[start..])?;
+        }
         if checksum(number, length, &content).to_le_bytes() != crc {
             return Err(damaged(&format!("frame {number} has another checksum")));
         }

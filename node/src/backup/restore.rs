@@ -96,7 +96,7 @@ fn verify_device(
 }
 
 pub(super) fn bytes_of(contents: &Contents) -> u64 {
-    contents.devices.iter().map(|device| device.bytes).sum()
+    contents.devices.iter().fold(0, |sum, device| sum.saturating_add(device.bytes))
 }
 
 pub(super) fn open(path: &Path) -> Result<BufReader<File>, Error> {

@@ -23,6 +23,8 @@ const MANIFEST_BYTES: usize = 36;
 const PART_BYTES: usize = 16;
 const _: () = assert!(CRC_BYTES + MANIFEST_BYTES + PARTS_MAX * PART_BYTES <= VALUE_BYTES_MAX);
 pub const DEVICE_NAME_BYTES_MAX: usize = 255;
+/// Sets of chunks are numbered from 1, so no store reaches this number.
+pub(super) const SET_MAX: u64 = u64::MAX / 2;
 
 /// A part of a checkpoint: its records are kept in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -174,7 +176,13 @@ impl Manifest {
             let base = (base != u64::MAX).then_some(base);
             from.0.is_empty().then_some(Manifest { device: device.into(), epoch, base, at_us, ring_pairs, set, parts })
         };
-        read().ok_or_else(short)
+        let manifest = read().ok_or_else(short)?;
+        // The removal of a checkpoint visits every chunk that its manifest lists.
+        let is_chunked = |part: &PartInfo| u64::from(part.chunks) == part.bytes.div_ceil(CHUNK_BYTES as u64);
+        if manifest.set > SET_MAX || !manifest.parts.iter().all(is_chunked) {
+            return Err("its manifest lists chunks that cannot exist".into());
+        }
+        Ok(manifest)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 
 use super::catalog::Catalog;
-use super::layout::{self, FORMAT_KEY, chunk_key, manifest_of, set_of, unseal};
+use super::layout::{self, FORMAT_KEY, SET_MAX, chunk_key, manifest_of, set_of, unseal};
 use super::{Checkpoints, Error, FORMAT, Manifest, Options, Store, keys};
 use crate::blocks::Blocks;
 
@@ -25,7 +25,7 @@ impl Checkpoints {
         let damaged = found.iter().any(|(_, _, read)| read.is_err());
         let mut last = sets.iter().max().copied().unwrap_or(0);
         let mut from = chunk_key(0, 0, 0);
-        while let Some(set) = blocks.first_from(&from)?.as_deref().and_then(set_of) {
+        while let Some(set) = blocks.first_from(&from)?.as_deref().and_then(set_of).filter(|set| *set <= SET_MAX) {
             last = last.max(set);
             if !sets.contains(&set) && !damaged {
                 for key in keys(&*blocks, &chunk_key(set, 0, 0)[..9]) {

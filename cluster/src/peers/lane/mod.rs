@@ -342,7 +342,7 @@ impl Inbound {
         let number = header.mark;
         match self.taken {
             Some(taken) if number <= taken => return Ok(Taken::Before),
-            Some(taken) if number > taken.max(header.release) + 1 => {
+            Some(taken) if number - 1 > taken.max(header.release) => {
                 return Err(Wrong::Gap { taken: taken.max(header.release), got: number });
             }
             _ => self.taken = Some(number),

@@ -288,6 +288,10 @@ pub fn unpack(
     plain: &mut Vec<u8>,
 ) -> Result<Checked, FrameError> {
     plain.clear();
+    // No client sends 2^63 messages, and the numbers in such a frame could overflow.
+    if header.mark >> 63 != 0 {
+        return Err(FrameError::Reserved);
+    }
     let mut checked = Checked { last: header.mark, ..Checked::default() };
     if header.flags & FLAG_PACKED == 0 {
         return unpack_plain(header, body, session, payload_bytes_max, type_for, plain);

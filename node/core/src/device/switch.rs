@@ -171,8 +171,8 @@ impl Carried {
         self.each(|record, own| {
             match *record {
                 Record::Timer { due_us, header, payload } => {
-                    let (due_us, header) = (now_us + due_us.saturating_sub(cut_us), corrected(header, now_us));
-                    checkpoint::push_timer(&mut bytes, due_us, &header, payload);
+                    let due_us = now_us.saturating_add(due_us.saturating_sub(cut_us));
+                    checkpoint::push_timer(&mut bytes, due_us, &corrected(header, now_us), payload);
                 }
                 Record::Node { kind: ADOPTION, body } => {
                     let mut head = body.to_vec();
