@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -342,8 +343,27 @@ async fn a_full_disk_makes_committed_answers_wait_until_there_is_room() {
     node.stop();
 }
 
-/// However the files are damaged, the node begins with a state that once was, or says why it does not begin. Where it is not
-/// the last state, the log says so.
+/// Starts a node on `place/data`. If it waits for a good copy of its device, accepts the loss as an operator would. Returns the
+/// result of the start, and whether a loss was accepted.
+fn start_accepting_loss(place: &Path) -> (Result<Node, String>, bool) {
+    let data = place.join("data");
+    std::thread::scope(|scope| {
+        let starting = scope.spawn(|| Node::try_start(place, &data, CONFIG));
+        let waits = testkit::until("the node to start, exit or wait", || {
+            let waits = fs::read_to_string(place.join("log")).is_ok_and(|log| log.contains("a good copy of device"));
+            (waits || starting.is_finished()).then_some(waits)
+        });
+        if waits {
+            let (code, _, stderr) =
+                run(ringhold().args(["storage", "accept-loss", "0", "--yes", "--data-dir"]).arg(&data));
+            assert_eq!(code, 0, "{stderr}");
+        }
+        (starting.join().unwrap(), waits)
+    })
+}
+
+/// However its store is damaged, a single node starts with the last state, exits with the reason, or waits. Only after an operator
+/// has accepted the loss does it start with an earlier state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_disk_is_told_of_and_never_believed() {
     const DEPOSITS: u32 = 40;
@@ -379,10 +399,12 @@ async fn a_damaged_disk_is_told_of_and_never_believed() {
         let copied = Command::new("cp").arg("-a").arg(folder.path().join("data")).arg(place.path()).status().unwrap();
         assert!(copied.success());
         fs::write(place.path().join("data/checkpoints/sled/db"), bytes).unwrap();
-        let node = match Node::try_start(place.path(), &place.path().join("data"), CONFIG) {
+        let (started, is_loss_accepted) = start_accepting_loss(place.path());
+        let node = match started {
             Ok(node) => node,
             Err(log) => {
                 refused += 1;
+                assert!(!is_loss_accepted, "round {round}: the node exits although the loss was accepted: {log}");
                 assert!(log.contains("damaged") || log.contains("lost"), "round {round}: {log}");
                 continue;
             }
@@ -399,9 +421,11 @@ async fn a_damaged_disk_is_told_of_and_never_believed() {
             );
             last &= operations == DEPOSITS;
         }
-        let log = node.log();
-        let told = log.contains("damaged") || log.contains("has lost");
-        assert!(last || told, "round {round}: an older state, and nobody says so: {log}");
+        assert!(
+            last || is_loss_accepted,
+            "round {round}: an older state without an operator's decision: {}",
+            node.log()
+        );
         if last {
             unharmed += 1
         } else {
