@@ -16,7 +16,8 @@ pub mod backup;
 pub mod cli;
 #[cfg(feature = "demo")]
 pub mod demo;
-mod export;
+#[doc(hidden)]
+pub mod export;
 mod progress;
 mod s3;
 pub mod testing;

@@ -4,6 +4,7 @@ mod backup;
 mod busy;
 mod edits;
 mod embedded;
+mod fuzz;
 mod many;
 mod migration;
 mod node_lanes;

@@ -7,6 +7,9 @@ mod damage;
 mod disk;
 mod exported;
 mod flow;
+mod fuzz;
+#[path = "../fuzzer/mod.rs"]
+mod fuzzer;
 mod model;
 mod moves;
 mod replicas;

@@ -12,7 +12,8 @@ mod disk_probe;
 pub mod fence;
 pub(crate) mod issue;
 mod join;
-pub(crate) mod protocol;
+#[doc(hidden)]
+pub mod protocol;
 mod renewal;
 mod replicas;
 mod running;

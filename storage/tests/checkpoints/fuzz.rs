@@ -1,0 +1,193 @@
+//! Fuzzes the readers of stored checkpoints, replica pieces, the files of backups, and storage exports.
+
+use std::sync::Arc;
+
+use ringhold_kernels::id::TypeId;
+use ringhold_storage::blocks::{Blocks, InMemory, VALUE_BYTES_MAX};
+use ringhold_storage::checkpoints::{Checkpoints, Error, Options, Piece, Replica, Taken, replica_name};
+use ringhold_storage::{backup, export};
+use uuid::Uuid;
+
+use crate::fuzzer::{self, Mutator};
+use crate::model::{Device, NAME, Random, about, read};
+
+const DEVICE: &str = "cpu0";
+const NUMBER: u16 = 7;
+const NEWEST: u64 = 5;
+/// The name that a piece's checksum covers.
+const PIECE: &[u8] = b"piece";
+
+fn empty() -> Checkpoints {
+    Checkpoints::open(Arc::new(InMemory::default()), Options::default()).unwrap()
+}
+
+/// Creates a store with two chains, an adoption and the term of a replica.
+fn filled() -> (Arc<InMemory>, Checkpoints) {
+    let disk = Arc::new(InMemory::default());
+    let store = Checkpoints::open(disk.clone(), Options::default()).unwrap();
+    let (random, mut device) = (&mut Random::new(2), Device::default());
+    for base in [None, Some(1), None, Some(3), Some(4)] {
+        device.step(random, 6, 60);
+        let mut draft = store.begin(DEVICE, device.epoch, base).unwrap();
+        device.write(&mut draft, base.is_none(), random).unwrap();
+        draft.commit(about(device.epoch)).unwrap();
+    }
+    store.put_adoption(DEVICE, 1, &device.content.others[0].1).unwrap();
+    Replica::open(&store, NUMBER).unwrap().hear(3).unwrap();
+    (disk, store)
+}
+
+/// Writes the checksum of a name and the rest of a value into the value's first four bytes.
+fn seal(name: &[u8], value: &mut [u8]) {
+    if let Some((crc, rest)) = value.split_first_chunk_mut() {
+        *crc = backup::crc32(&[name, rest].concat()).to_le_bytes();
+    }
+}
+
+/// Reads a device in every way. Returns an error if any reader finds damage.
+fn read_all(store: &Checkpoints, device: &str) -> Result<(), Error> {
+    let found = store.latest(device)?;
+    let mut pinned = store.pin(device)?;
+    while pinned.next(300)?.is_some() {}
+    store.is_due(device);
+    store.changes_most(device);
+    if let Some(manifest) = found.checkpoint {
+        store
+            .visit(device, manifest.epoch, |_, _, _| Ok::<_, Error>(()))
+            .expect("a checkpoint that passed the check is readable");
+        let mut scan = store.chain_of(device, manifest.epoch)?.scan(TypeId::of(NAME));
+        while scan.step(|_| ())? {}
+    }
+    store.compact(device, &mut |_| ())?;
+    found.passed_over.into_iter().next().map_or(Ok(()), |damage| Err(damage.into()))
+}
+
+#[test]
+fn a_damaged_store_is_refused_or_read_and_can_be_written_again() {
+    let (disk, _) = filled();
+    let keys =
+        std::iter::successors(disk.first_from(&[]).unwrap(), |key| disk.first_from(&[key, &[0][..]].concat()).unwrap());
+    let entries: Vec<(Vec<u8>, Vec<u8>)> = keys.map(|key| (key.clone(), disk.get(&key).unwrap().unwrap())).collect();
+    // The checksum of a chunk also covers the key of its manifest.
+    let prefix_of = |(key, value): &(Vec<u8>, Vec<u8>)| {
+        let mut prefixes = entries.iter().map(|(key, _)| key.as_slice()).chain([&[][..]]);
+        let covers =
+            |prefix: &&[u8]| backup::crc32(&[prefix, &key[..], &value[4..]].concat()).to_le_bytes() == value[..4];
+        prefixes.find(covers).expect("every value is sealed").to_vec()
+    };
+    let prefixes: Vec<Vec<u8>> = entries.iter().map(prefix_of).collect();
+    let mut device = Device::default();
+    device.step(&mut Random::new(1), 6, 60);
+
+    fuzzer::run(4_000, |mutator| {
+        let mut entries = entries.clone();
+        let at = mutator.below(entries.len());
+        let (key, value) = &mut entries[at];
+        let part = if mutator.below(8) == 0 { &mut *key } else { &mut *value };
+        mutator.bytes(part);
+        value.truncate(VALUE_BYTES_MAX);
+        seal(&[&prefixes[at][..], key].concat(), value);
+        let disk = Arc::new(InMemory::default());
+        entries.iter().for_each(|(key, value)| disk.put(key, value).unwrap());
+
+        let Ok(store) = Checkpoints::open(disk, Options::default()) else { return false };
+        let is_whole = store.verify(&mut |_| ()).is_ok_and(|all| all.iter().all(|looked| looked.damage.is_none()));
+        let is_readable = read_all(&store, DEVICE).and(Replica::open(&store, NUMBER)).is_ok();
+        let mut draft = store.begin_instead(DEVICE, 1).unwrap();
+        device.write(&mut draft, true, &mut Random::new(1)).unwrap();
+        draft.commit(about(1)).unwrap();
+        store.compact(DEVICE, &mut |_| ()).unwrap();
+        assert!(read(&store, DEVICE, 1).unwrap() == device.content, "the damage has reached a new checkpoint");
+        is_whole && is_readable
+    });
+}
+
+#[test]
+fn a_replica_stores_only_whole_checkpoints_whatever_its_pieces_contain() {
+    let mut pieces = Vec::new();
+    for mut sending in filled().1.lacks(DEVICE, None).unwrap() {
+        while let Some(piece) = sending.next(200).unwrap() {
+            pieces.push(piece.to_bytes());
+        }
+    }
+    fuzzer::run(4_000, |mutator| {
+        let mut pieces = pieces.clone();
+        mutator.items(&mut pieces, |piece| seal(PIECE, piece));
+        let store = empty();
+        let mut replica = Replica::open(&store, NUMBER).unwrap();
+        let taken: Vec<_> = pieces.iter().map(|bytes| replica.take(1, Piece::from_bytes(bytes)?)).collect();
+        read_all(&store, &replica_name(NUMBER)).unwrap();
+        taken.iter().all(|taken| matches!(taken, Ok(Taken::Some | Taken::Whole)))
+    });
+}
+
+#[test]
+fn a_backup_file_restores_only_whole_checkpoints() {
+    let (mut pinned, mut items) = (filled().1.pin(DEVICE).unwrap(), Vec::new());
+    while let Some(item) = pinned.next(200).unwrap() {
+        items.push(item.to_bytes());
+    }
+    fuzzer::run(4_000, |mutator| {
+        let mut items = items.clone();
+        let changes_framing = mutator.below(4) == 0;
+        if !changes_framing {
+            mutator.items(&mut items, |item| {
+                if let [0, piece @ ..] = &mut item[..] {
+                    seal(PIECE, piece);
+                }
+            });
+        }
+        let mut writer = backup::Writer::begin(Vec::new(), NUMBER.into()).unwrap();
+        items.iter().for_each(|item| writer.put(item).unwrap());
+        let (mut file, _) = writer.end().unwrap();
+        if changes_framing {
+            mutator.bytes(&mut file);
+        }
+        let (store, looked) = (empty(), backup::look(&mut &file[..], NUMBER, &mut |_| ()));
+        let restored = backup::restore(&store, NUMBER, 1, &mut &file[..], &mut |_| ());
+        read_all(&store, &replica_name(NUMBER)).unwrap();
+        looked.is_ok() && restored.is_ok()
+    });
+}
+
+#[test]
+fn a_storage_export_imports_only_whole_checkpoints() {
+    let mut file = Vec::new();
+    export::write(&filled().1, Uuid::nil(), &[(DEVICE.into(), NEWEST)], true, &mut file, &mut |_| ()).unwrap();
+    // The head without its checksum, then each frame as its kind and its content.
+    let (mut items, mut rest) = (vec![file[..36].to_vec()], &file[40..]);
+    while let Some((head, after)) = rest.split_first_chunk::<12>() {
+        let (content, after) = after.split_at(u32::from_le_bytes(head[8..].try_into().unwrap()) as usize);
+        items.push([&head[4..8], content].concat());
+        rest = after;
+    }
+    assert_eq!(export_file(&items), file);
+    fuzzer::run(4_000, |mutator| {
+        let file = mutated_export(mutator, items.clone());
+        let (store, looked) = (empty(), export::look(&mut &file[..], &mut |_| ()));
+        let imported = export::import(&store, &mut &file[..], &mut |_| ());
+        store.devices().iter().for_each(|device| read_all(&store, device).unwrap());
+        looked.is_ok() && imported.is_ok()
+    });
+}
+
+fn mutated_export(mutator: &mut Mutator, mut items: Vec<Vec<u8>>) -> Vec<u8> {
+    if mutator.below(4) == 0 {
+        let mut file = export_file(&items);
+        mutator.bytes(&mut file);
+        return file;
+    }
+    mutator.items(&mut items, |item| item.resize(item.len().max(4), 0));
+    export_file(&items)
+}
+
+fn export_file(items: &[Vec<u8>]) -> Vec<u8> {
+    let mut file = [&items[0][..], &backup::crc32(&items[0]).to_le_bytes()].concat();
+    for (number, item) in (0u64..).zip(&items[1..]) {
+        let (kind, content) = item.split_at(4);
+        let mut frame = [&[0; 4], kind, &(content.len() as u32).to_le_bytes(), content].concat();
+        seal(&number.to_le_bytes(), &mut frame);
+        file.extend(frame);
+    }
+    file
+}
