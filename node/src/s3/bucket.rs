@@ -70,7 +70,7 @@ pub enum Cause {
 
 impl Cause {
     fn of(response: &Response<Bytes>) -> Cause {
-        let body = String::from_utf8_lossy(response.body());
+        let body = String::from_utf8_lossy(response.body()).replace("&#39;", "'").replace("&#34;", "\"");
         let element = |name: &str| {
             let (_, rest) = body.split_once(&format!("<{name}>"))?;
             Some(
@@ -82,7 +82,8 @@ impl Cause {
         let region = header(response, "x-amz-bucket-region").or_else(|| element("Region"));
         match (status.as_u16(), code.as_str(), region) {
             (_, "NoSuchBucket", _) => detail.push_str(". Create the bucket first"),
-            (301, _, Some(region)) | (_, "AuthorizationQueryParametersError", Some(region)) => {
+            (301, _, Some(region))
+            | (_, "AuthorizationQueryParametersError" | "AuthorizationHeaderMalformed", Some(region)) => {
                 detail.push_str(&format!(". The bucket is in the region {region}: check AWS_REGION"));
             }
             (403, ..) => detail.push_str(". Check the credentials, their permissions, and this machine's clock"),
