@@ -148,3 +148,22 @@ tests:
       - expr: count_over_time(ALERTS{alertstate="firing"}[90m])
         eval_time: 90m
         exp_samples: []
+
+  - name: a backup is overdue if there has never been one, or none for an interval and a half
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_backup_last_success_timestamp_seconds{job="stopped", instance="a"}', values: "60x150"}
+      - {series: 'ringhold_backup_interval_seconds{job="stopped", instance="a"}', values: "3600x150"}
+      # In a test, time begins at 0: a short interval stands in for the years since the Unix epoch.
+      - {series: 'ringhold_backup_last_success_timestamp_seconds{job="never", instance="a"}', values: "0x150"}
+      - {series: 'ringhold_backup_interval_seconds{job="never", instance="a"}', values: "1x150"}
+      # Each backup takes 50 minutes, and one node is cut off and learns of none.
+      - {series: 'ringhold_backup_last_success_timestamp_seconds{job="slow", instance="a"}', values: "0x49 1x59 3600x40"}
+      - {series: 'ringhold_backup_last_success_timestamp_seconds{job="slow", instance="b"}', values: "0x150"}
+      - {series: 'ringhold_backup_interval_seconds{job="slow", instance="a"}', values: "3600x150"}
+    promql_expr_test:
+      - expr: min by (job) (min_over_time(timestamp(ALERTS{alertname="RingholdBackupOverdue", alertstate="firing"})[150m:1m])) / 60
+        eval_time: 150m
+        exp_samples:
+          - {labels: '{job="stopped"}', value: 122}
+          - {labels: '{job="never"}', value: 31}

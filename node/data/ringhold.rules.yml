@@ -254,6 +254,18 @@ groups:
           description: "Other nodes refuse it from then on. `ringhold cluster certificate --role node` renews it while the node runs."
           runbook: docs/certificates.md
 
+      # The timestamp is 0 until the first backup, so a schedule that has never worked fires too.
+      - alert: RingholdBackupOverdue
+        expr: >-
+          time() - max by (job) (ringhold_backup_last_success_timestamp_seconds)
+          > 1.5 * min by (job) (ringhold_backup_interval_seconds)
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has no recent backup"
+          description: "Search the logs of the nodes for `the scheduled backup has failed`."
+          runbook: docs/backup.md#scheduled-backups
+
       - alert: RingholdTracesDropped
         expr: rate(ringhold_trace_spans_dropped_total[5m]) > 0
         for: 15m

@@ -54,6 +54,11 @@ pub enum Command {
     RemoveTenant { number: u8 },
     /// Sets how many actors a tenant may have. Unlike `SetTenant`, it cannot add a tenant that has just been removed.
     LimitTenant { number: u8, actors: Option<u64> },
+    /// Claims the next scheduled backup, or renews the claim. Has no effect while another node's claim is valid at `now_us`
+    /// (microseconds since the Unix epoch).
+    ClaimBackup { node: NodeNumber, now_us: u64 },
+    /// Ends a node's claim. `good_us`: when its backup began, if that is complete.
+    ReleaseBackup { node: NodeNumber, good_us: Option<u64> },
 }
 
 /// A request of a node to be admitted.

@@ -12,6 +12,7 @@
 //! | devices, replicas and failover; the owners of shards | `devices.rs`, `shards.rs` |
 //! | settings | `settings.rs`, `placement.rs`, `rebalance.rs`, `copies.rs` |
 //! | join tokens and revoked certificates; tenants | `tokens.rs`, `tenants.rs` |
+//! | scheduled backups | `backups.rs` |
 //! | founding a cluster from the state of another | `restored.rs` |
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 mod admission;
+mod backups;
 mod command;
 mod copies;
 mod devices;
@@ -33,6 +35,7 @@ mod tenants;
 mod tokens;
 
 pub use admission::{DEVICES_MAX, NAME_BYTES_MAX, NODES_MAX, TYPES_MAX};
+pub use backups::{BACKUP_CLAIM_US, SCHEDULES_BACKUPS_SINCE};
 pub use command::{Admission, Command, Outcome};
 pub use copies::COPIES_SINCE;
 pub use devices::{AboutDevice, Device, REPLICAS_MAX};
@@ -151,6 +154,8 @@ impl State {
             Command::SetTenant { name, quota } => self.set_tenant(&name, quota),
             Command::RemoveTenant { number } => self.remove_tenant(number),
             Command::LimitTenant { number, actors } => self.limit_tenant(number, actors),
+            Command::ClaimBackup { node, now_us } => Ok(self.claim_backup(node, now_us)),
+            Command::ReleaseBackup { node, good_us } => Ok(self.release_backup(node, good_us)),
         }
     }
 

@@ -67,6 +67,7 @@ impl State {
     fn founded_again(mut self, cluster: Cluster) -> State {
         self.cluster = Some(cluster);
         (self.nodes, self.given_up) = Default::default();
+        self.forget_backups();
         let founder = self.next_node();
         for (number, device) in &mut self.devices {
             if !device.adopted {

@@ -16,7 +16,7 @@ use super::{
     Beside, CONTENTS, Contents, Error, FORMAT, OfCluster, OfDevice, OfType, STATE, StateFile, create, file_of, hex,
     io_at, write,
 };
-use crate::client::Client;
+use crate::client::{self, Client};
 
 /// How long the nodes have to release what they have pinned; later they do so by themselves.
 const END_LIMIT: Duration = Duration::from_secs(1);
@@ -33,32 +33,46 @@ pub async fn fetch(
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Contents, Error> {
     let beside = Beside::new(folder)?;
+    let node = async |request: Request, limit: Duration| client.request(wire::Request::Cluster(request), limit).await;
+    let contents = fetch_into(&node, &client.welcome().node.version, limit, beside.path(), progress).await?;
+    beside.take_place()?;
+    Ok(contents)
+}
+
+/// Sends a request to a node, with a timeout.
+pub(super) trait Requester: AsyncFn(Request, Duration) -> Result<wire::Response, client::Error> {}
+impl<F: AsyncFn(Request, Duration) -> Result<wire::Response, client::Error>> Requester for F {}
+
+/// Writes the files of a backup into an empty directory. `release` is that of the node.
+pub(super) async fn fetch_into(
+    client: &impl Requester,
+    release: &str,
+    limit: Duration,
+    folder: &Path,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<Contents, Error> {
     // Slightly less than the client waits, so that it gets an answer.
     let within_ms = limit.as_millis() as u64 * 9 / 10;
     let Response::BackupBegun(begun) = ask(client, limit, Request::BackUp { within_ms }).await? else {
         return Err(Error::Answer);
     };
-    let fetched = async {
-        let contents = fetch_all(client, limit, &begun, beside.path(), progress).await?;
-        write(&beside.path().join(CONTENTS), contents.to_text().as_bytes())?;
-        Ok::<_, Error>(contents)
-    };
-    let fetched = fetched.await;
+    let fetched = fetch_all(client, release, limit, &begun, folder, progress).await;
     let _ = ask(client, END_LIMIT, Request::EndBackup { id: begun.id }).await;
     let contents = fetched?;
-    beside.take_place()?;
+    write(&folder.join(CONTENTS), contents.to_text().as_bytes())?;
     Ok(contents)
 }
 
-async fn ask(client: &Client, limit: Duration, request: Request) -> Result<Response, Error> {
-    match client.request(wire::Request::Cluster(request), limit).await? {
+async fn ask(client: &impl Requester, limit: Duration, request: Request) -> Result<Response, Error> {
+    match client(request, limit).await? {
         wire::Response::Cluster(response) => Ok(response),
         _ => Err(Error::Answer),
     }
 }
 
 async fn fetch_all(
-    client: &Client,
+    client: &impl Requester,
+    release: &str,
     limit: Duration,
     begun: &BackupBegun,
     folder: &Path,
@@ -112,7 +126,7 @@ async fn fetch_all(
     Ok(Contents {
         format: FORMAT,
         cluster: OfCluster { name: cluster.name.clone(), id: id_text(&cluster.id) },
-        release: client.welcome().node.version.clone(),
+        release: release.into(),
         at: crate::runtime::time::utc(begun.at_us),
         at_us: begun.at_us,
         hlc: Hlc::at_us(begun.at_us).0,

@@ -17,6 +17,8 @@ mod fetch;
 mod recover;
 mod remains;
 mod restore;
+mod retention;
+mod schedule;
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -34,6 +36,7 @@ pub use recover::Recovered;
 pub use remains::{Error as NotRecovered, LeftCopy, LeftDevice, Remains};
 pub(crate) use restore::verify_files;
 pub use restore::{Restored, Verified, verify};
+pub use schedule::Schedule;
 
 use crate::client;
 use crate::config::DEVICES_MAX;

@@ -19,6 +19,7 @@ use super::exit::{self, Failure};
 use super::output::{self, Output};
 use super::signals::Signals;
 use super::{Globals, config};
+use crate::backup::Schedule;
 use crate::config::rule::span_ms;
 use crate::config::{Config, DeviceKind, Log, Overrides};
 use crate::device::cuda::Place;
@@ -293,6 +294,8 @@ impl Run {
         if let Some(service) = service {
             service.serves();
         }
+        let _backups = Schedule::start(&node, &self.config)
+            .map_err(|error| failed(&format!("cannot start scheduled backups: {error}")))?;
         let why = tokio::select! {
             name = self.signals.next() => name,
             () = node.drain_asked() => "a client's request",

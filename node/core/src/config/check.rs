@@ -114,6 +114,14 @@ impl Checker {
                 format!("write {}", queues.inbox_slots),
             );
         }
+        if let Some(destination) = config.backup.destination.as_ref().filter(|_| !config.checkpoints.enabled) {
+            self.problem(
+                "backup.destination",
+                quoted(&destination.to_string()),
+                "unset while checkpoints.enabled is false, because a backup consists of checkpoints",
+                "leave it out, or enable checkpoints",
+            );
+        }
         let supervision = &config.supervision;
         let text = |span: std::time::Duration| quoted(&span_text(span.as_millis() as u64));
         let pairs = [

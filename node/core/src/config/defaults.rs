@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringhold_cluster::control;
 
 use super::{
-    Actors, Checkpoints, Cores, DeadLetters, Device, DeviceKind, Devices, Fallback, Host, LISTEN, Limits, Node,
+    Actors, Backup, Checkpoints, Cores, DeadLetters, Device, DeviceKind, Devices, Fallback, Host, LISTEN, Limits, Node,
     Overflow, Queues, Supervision, Telemetry,
 };
 
@@ -88,6 +88,12 @@ impl Default for Checkpoints {
             scrub_interval: Duration::from_secs(6 * 3_600),
             scrub_bytes_per_second: 8 << 20,
         }
+    }
+}
+
+impl Default for Backup {
+    fn default() -> Backup {
+        Backup { destination: None, interval: Duration::from_secs(24 * 3_600), kept: 7 }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The table of all fields: name, rule, documentation.
 
 use super::cores::CoresRule;
+use super::location::LocationRule;
 use super::rule::{
     Address, AutoOr, Choice, HostPort, HostPorts, Name, Names, Optional, PathTo, PowerOfTwo, Range, Span, Spans, Url,
 };
@@ -342,6 +343,27 @@ impl Config {
             "The memory that the node and its device hosts may use, in bytes. From 80 % of it on, load is shed in the \
              order that docs/overload.md describes. Unset: the limit of the container or the unit that the node runs \
              in, if it has one.",
+        );
+
+        v.section("backup", "Scheduled backups of the whole cluster: see docs/backup.md.");
+        v.field(
+            "destination",
+            &mut self.backup.destination,
+            Optional(LocationRule, "s3://bucket/prefix"),
+            "Where the backups are stored. S3 needs the usual AWS_* variables in the node's environment. Of the nodes \
+             that have a destination, one makes each backup. Unset: this node makes none.",
+        );
+        v.field(
+            "interval",
+            &mut self.backup.interval,
+            Span::new(1_000, 8_760 * 3_600_000),
+            "The cluster makes one backup in each such interval, counted from the Unix epoch.",
+        );
+        v.field(
+            "kept",
+            &mut self.backup.kept,
+            Range::new(1, 100_000),
+            "How many scheduled backups are kept. Older ones are deleted after each good one.",
         );
 
         v.section("dead_letters", "Messages that were not handled, with the reason: see `ringhold deadletter`.");

@@ -3,6 +3,10 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use toml::de::DeValue;
+
+use super::rule::{PathTo, Rule, quoted};
+
 /// A local path, or an `s3://` URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
@@ -98,6 +102,31 @@ impl fmt::Display for Location {
             Location::Local(path) => fmt::Display::fmt(&path.display(), f),
             Location::S3(url) => fmt::Display::fmt(url, f),
         }
+    }
+}
+
+/// The rule of a field that is a [`Location`].
+pub(super) struct LocationRule;
+
+impl Rule<Location> for LocationRule {
+    fn text(&self) -> String {
+        "the path of a directory, or \"s3://BUCKET/PREFIX\"".into()
+    }
+
+    fn read(&self, found: &DeValue<'_>) -> Result<Location, Option<String>> {
+        let path: PathBuf = PathTo.read(found)?;
+        Location::parse(&path).map_err(Some)
+    }
+
+    fn check(&self, value: &Location) -> Result<(), String> {
+        match value {
+            Location::Local(path) => PathTo.check(path),
+            Location::S3(_) => Ok(()),
+        }
+    }
+
+    fn write(&self, value: &Location) -> Option<String> {
+        Some(quoted(&value.to_string()))
     }
 }
 

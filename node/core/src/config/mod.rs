@@ -42,6 +42,7 @@ pub struct Config {
     pub actors: Actors,
     pub limits: Limits,
     pub checkpoints: Checkpoints,
+    pub backup: Backup,
     pub dead_letters: DeadLetters,
     pub health: Health,
     pub telemetry: Telemetry,
@@ -185,6 +186,16 @@ pub struct Checkpoints {
     /// From the end of one scrub to the start of the next.
     pub scrub_interval: Duration,
     pub scrub_bytes_per_second: u64,
+}
+
+/// Scheduled backups of the cluster.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Backup {
+    /// `None` if this node makes none.
+    pub destination: Option<Location>,
+    pub interval: Duration,
+    /// How many complete backups are kept.
+    pub kept: u32,
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -104,6 +104,7 @@ fn every_field_is_printed_documented_and_read_back() {
             scrub_interval: Duration::from_secs(90),
             scrub_bytes_per_second: 1 << 20,
         },
+        backup: Backup { destination: None, interval: Duration::from_secs(90), kept: 1 },
         limits: Limits { sessions: 1, memory_bytes: Some(1 << 30) },
         health: Health { listen: Some("[::1]:80".parse().unwrap()) },
         telemetry: Telemetry { otlp: Some("https://a.example:4318/x".into()), traced_one_in: 0 },
@@ -425,4 +426,25 @@ fn a_device_without_a_name_is_named_after_its_kind() {
     let named = Device { name: Some("fast".into()), ..Device::default() };
     let config = Config { devices: Devices(vec![Device::default(), named, Device::default()]), ..Config::default() };
     assert_eq!([0, 1, 2].map(|i| config.device_name(i)), ["cpu0", "fast", "cpu2"]);
+}
+
+#[test]
+fn the_destination_of_backups_is_a_directory_or_in_s3() {
+    let to = |destination: &str| format!("[backup]\ndestination = \"{destination}\"\n");
+    for destination in ["s3://bucket/nightly", "/backups"] {
+        let config = load(&to(destination)).unwrap();
+        assert_eq!(config.backup.destination.as_ref().unwrap().to_string(), destination);
+        assert_eq!(load(&config.to_toml()).unwrap(), config);
+    }
+    let refused = [
+        (to("gs://bucket"), "`gs:` URLs are not supported"),
+        (to("s3://key:hunter2@bucket"), "AWS_SECRET_ACCESS_KEY"),
+        (to(""), "give the path"),
+        (to("/backups") + "kept = 0", "write 1"),
+        (to("/backups") + "[checkpoints]\nenabled = false", "enable checkpoints"),
+    ];
+    for (text, fix) in refused {
+        let error = load(&text).unwrap_err().to_string();
+        assert!(error.contains(fix) && !error.contains("hunter2"), "{error}");
+    }
 }

@@ -70,6 +70,7 @@ pub struct Router {
     pub(crate) letters: DeadLetterSink,
     /// Devices that this node has taken over from others.
     pub(crate) takeovers: AtomicU64,
+    pub(crate) backups: BackupCounters,
     pub(crate) scrubs: Arc<ScrubReport>,
     pub(crate) network: Arc<dyn Network>,
     /// Refuses load while the node is short of memory or capacity.
@@ -79,6 +80,14 @@ pub struct Router {
     /// The node's own asks to actors.
     pub(crate) own_asks: OwnAsks,
     pub draining: AtomicBool,
+}
+
+/// What the schedule of backups reports to the metrics.
+#[derive(Default)]
+pub(crate) struct BackupCounters {
+    /// Zero if the node has no schedule.
+    pub interval_us: AtomicU64,
+    pub failures: AtomicU64,
 }
 
 /// The session number of the node's own asks. No client has it.
@@ -124,6 +133,7 @@ impl Router {
             moving: Default::default(),
             sessions,
             takeovers: AtomicU64::new(0),
+            backups: BackupCounters::default(),
             scrubs: Arc::default(),
             network,
             shedder: Arc::default(),

@@ -7,12 +7,15 @@
 //! | which devices it has, as GPUs come and go | `returning_devices.rs` |
 //! | making devices, and the tasks that run them | `factory.rs` |
 //! | devices that the cluster assigns to it while it runs | `adopt.rs` |
+//! | its part in scheduled backups | `backups.rs` |
 //! | requests from other nodes | `inlet.rs` |
 //! | whether a configuration lets it start here | `preflight.rs` |
 //! | from `SIGTERM` to its end | `drain.rs` |
 //! | what a node does that cannot do its work | `unfit.rs` |
 
 pub mod adopt;
+#[doc(hidden)]
+pub mod backups;
 mod drain;
 mod environment;
 pub mod export;

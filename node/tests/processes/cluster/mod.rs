@@ -9,6 +9,7 @@ mod leaving;
 mod members;
 mod recover;
 mod s3;
+mod schedule;
 mod scrub;
 mod shards;
 mod unfit;

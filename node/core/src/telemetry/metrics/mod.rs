@@ -5,6 +5,7 @@
 //! `accepted.rs` chooses, and [`otlp`](super::otlp) for OpenTelemetry.
 
 pub mod accepted;
+mod backups;
 mod disks;
 pub mod native;
 pub mod prometheus;
@@ -48,6 +49,8 @@ pub struct Snapshot {
     pub traces: TraceFigures,
     /// When the node's certificate expires, in seconds since the Unix epoch.
     pub certificate_expires_s: Option<u64>,
+    /// `None` if the node has no schedule.
+    pub backups: Option<backups::BackupMetrics>,
 }
 
 /// An actor type.
@@ -160,6 +163,7 @@ pub fn read(router: &Router, status: Status, health: Report) -> Snapshot {
             points_rejected: router.sessions.observed().points_rejected.load(Relaxed),
         },
         certificate_expires_s: cluster.certificate_expires_s(),
+        backups: backups::read(router, &state),
         status,
         health,
     }
@@ -446,6 +450,9 @@ pub fn families(snapshot: &Snapshot) -> Vec<Family> {
     let mut all = Vec::new();
     for metric in NODE.iter().chain(disks::SCRUB) {
         all.push(metric.family([(Labels::new(), (metric.read)(snapshot))]));
+    }
+    for metric in backups::METRICS {
+        all.push(metric.family([(Labels::new(), snapshot.backups.as_ref().and_then(metric.read))]));
     }
     for metric in DEVICE {
         let values = status.devices.iter().map(|device| (device.name.as_str(), (metric.read)(device)));

@@ -59,6 +59,7 @@ pub fn full(devices: usize, types: usize) -> Snapshot {
         times: TimeCounts::default(),
         traces: TraceFigures::default(),
         certificate_expires_s: Some(4_000_000_000),
+        backups: Some(Default::default()),
     }
 }
 
