@@ -40,10 +40,27 @@ impl State {
     /// If they are not a state, or have a version that this build does not read.
     pub fn from_bytes(bytes: &[u8]) -> Result<State, Unreadable> {
         let (version, bytes) = bytes.split_first_chunk().ok_or_else(|| Unreadable::Bad("it is empty".into()))?;
-        match u16::from_le_bytes(*version) {
-            VERSION_MIN..=VERSION => wire::decode(bytes).map_err(|e| Unreadable::Bad(e.to_string())),
-            other => Err(Unreadable::OtherVersion(other)),
+        let state: State = match u16::from_le_bytes(*version) {
+            VERSION_MIN..=VERSION => wire::decode(bytes).map_err(|e| Unreadable::Bad(e.to_string()))?,
+            other => return Err(Unreadable::OtherVersion(other)),
+        };
+        state.check().map_err(|why| Unreadable::Bad(why.into()))?;
+        Ok(state)
+    }
+
+    /// Checks the invariants that a cluster founded from this state relies on.
+    fn check(&self) -> Result<(), &'static str> {
+        if self.shards.iter().filter_map(|shard| shard.owner).any(|owner| !self.devices.contains_key(&owner)) {
+            return Err("a shard belongs to an unknown device");
         }
+        if self.devices.keys().any(|device| *device >= self.next_device) {
+            return Err("a device has a number that was never assigned");
+        }
+        let of_devices = self.devices.values().flat_map(|device| [device.term, device.changes]);
+        if self.shards.iter().map(|shard| shard.term).chain(of_devices).any(|count| count > u64::MAX / 2) {
+            return Err("a term is out of range");
+        }
+        Ok(())
     }
 
     /// Returns the initial state of a new cluster that takes over the devices of this one: all of them belong to its first node,
