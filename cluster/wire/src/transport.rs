@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use quinn::congestion::CubicConfig;
 use quinn::crypto::HmacKey;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::udp::{RecvMeta, Transmit};
@@ -36,6 +37,9 @@ pub const PEER_WINDOW_BYTES: u32 = 64 << 20;
 /// Ten of these fit into one send system call. quinn sends up to ten datagrams at a time whatever their size, and treats the
 /// kernel's refusal of more than 64 KiB as packet loss, so larger datagrams would stall a connection.
 pub const DATAGRAM_BYTES_MAX: u16 = 6_500;
+/// The initial congestion window. quinn drops a close, and with it the reason, if the window has no room for a whole datagram.
+/// Its default of 12,000 bytes has none while a large probe of path MTU discovery is in flight.
+const INITIAL_WINDOW_BYTES: u64 = 4 * DATAGRAM_BYTES_MAX as u64;
 /// The most that one send may carry: the largest UDP payload over IPv4.
 const SEND_BYTES_MAX: usize = 65_507;
 const SEGMENTS_MAX: usize = SEND_BYTES_MAX / DATAGRAM_BYTES_MAX as usize;
@@ -45,8 +49,11 @@ const _: () = assert!(SEGMENTS_MAX == 10);
 fn transport(streams_from_peer: u32) -> Arc<TransportConfig> {
     let mut mtu = MtuDiscoveryConfig::default();
     mtu.upper_bound(DATAGRAM_BYTES_MAX);
+    let mut congestion = CubicConfig::default();
+    congestion.initial_window(INITIAL_WINDOW_BYTES);
     let mut transport = TransportConfig::default();
     transport
+        .congestion_controller_factory(Arc::new(congestion))
         .max_concurrent_bidi_streams(VarInt::from_u32(streams_from_peer))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
