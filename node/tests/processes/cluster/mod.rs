@@ -89,9 +89,7 @@ impl Place {
     fn start(&self, name: &str, more: &[&str]) -> Node {
         let log = self.folder(&format!("{name}.log"));
         let founds = !self.folder(name).exists() && !more.contains(&"--join");
-        let start = || Node::spawn(&mut self.command(name, more), log.clone(), self.folder(name));
-        // A node that was killed may be given up just as it comes back. Then it ends, and is started again, as systemd does.
-        let started = start().or_else(|why| if why.contains("has given it up") { start() } else { Err(why) });
+        let started = Node::spawn(&mut self.command(name, more), log, self.folder(name));
         let node = started.unwrap_or_else(|why| panic!("{name} did not start: {why}"));
         std::fs::write(self.folder(&format!("{name}.address")), &node.address).unwrap();
         if founds && self.binary == Path::new(env!("CARGO_BIN_EXE_ringhold")) {
