@@ -131,6 +131,8 @@ pub struct Left {
     up: usize,
     /// Devices that have shards, and of which only one node has everything.
     single: Vec<DeviceNumber>,
+    /// Whether too few of the nodes answer for `min_copies`.
+    commits_wait: bool,
 }
 
 impl Left {
@@ -144,8 +146,11 @@ impl Left {
         });
         let candidates: BTreeMap<u64, Candidate> = candidates.collect();
         let vote = status.nodes.iter().filter(|node| matches!(node.role, Role::Voter | Role::Leader));
-        let most = status.settings.iter().find(|setting| setting.name == "voters_max");
-        let most = most.and_then(|setting| setting.value.parse().ok()).unwrap_or(5);
+        let setting = |name| status.settings.iter().find(|setting| setting.name == name)?.value.parse::<u32>().ok();
+        let most = setting("voters_max").unwrap_or(5);
+        let serving = || candidates.values().filter(|node| node.serving);
+        let min_copies = setting("min_copies").min(setting("replication_factor")).unwrap_or(1) as usize;
+        let answering = serving().filter(|node| node.presence == Presence::Follows).count();
         let voters = voters::choose(&candidates, &vote.map(|node| node.number.into()).collect(), most);
         let follows = |voter: &&u64| candidates.get(voter).is_some_and(|node| node.presence == Presence::Follows);
         let has_one = |device: &&Device| {
@@ -155,6 +160,7 @@ impl Left {
             voters: voters.len(),
             up: voters.iter().filter(follows).count(),
             single: status.devices.iter().filter(has_one).map(|device| device.number).collect(),
+            commits_wait: answering < min_copies.min(serving().count()),
         }
     }
 
@@ -164,7 +170,7 @@ impl Left {
     }
 
     fn json(&self) -> Value {
-        json!({"voters": self.voters, "voters_up": self.up, "may_fail": self.may_fail(), "single_copies": self.single})
+        json!({"voters": self.voters, "voters_up": self.up, "may_fail": self.may_fail(), "single_copies": self.single, "commits_wait": self.commits_wait})
     }
 
     pub fn text(&self) -> String {
@@ -185,6 +191,9 @@ impl Left {
                 "\nOnly one node has all of device {}, until it is copied to another: `ringhold cluster devices` shows when",
                 devices.join(", ")
             );
+        }
+        if self.commits_wait {
+            text += "\nToo few nodes answer for `min_copies`: replies of `committed` types wait until you start or remove the others";
         }
         text
     }

@@ -135,7 +135,8 @@ fn tenants_have_actors_of_their_own_and_no_more_than_they_may() {
     let (shop, all) = (shop.tls, all.tls);
     b.kill();
     a.kill();
-    let (a, _b) = (place.start("a", &[]), place.start("b", &[]));
+    // Each compares its copies with those of the other.
+    let (_b, a) = (place.start_waiting("b"), place.start("a", &[]));
     let client = |tls| Tenant { node: &a, tls };
     assert_eq!((client(shop).add(7, 1), client(all).add(7, 1)), (Ok(4), Ok(8)));
 }

@@ -57,7 +57,7 @@ fn what_is_committed_is_on_another_node_which_is_waited_for_until_the_cluster_ha
     let c = place.start("c", &[]);
     let single = "not ready\ndevice `cpu0` has its checkpoints on 1 of the 2 nodes that should have them: node `b` does not have";
     a.until_ready("commits again, and lacks nothing but a copy", |code, said| {
-        code == 1 && said.starts_with(single) && said.lines().count() == 2
+        code == 1 && said.starts_with(single) && said.lines().filter(|line| !line.starts_with("warning: ")).count() == 2
     });
     assert_eq!(in_sync(&c.json(&["cluster", "status"])), [1]);
     assert_eq!(a.json(&["actor", "inspect", "counter", "7"])["state"]["count"], 15);

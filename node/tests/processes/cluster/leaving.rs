@@ -40,9 +40,12 @@ fn a_live_node_is_removed_while_another_is_dead_and_the_rest_go_on() {
     let told = remove(&a, "c");
     assert_eq!(told["left"]["voters"], 1, "{told}");
     assert_eq!(c.ended(), Some(1));
-    assert_eq!(ask(&a, "7")["Count"]["count"], 2);
     let status = a.until("it decides alone", |status| roles(status, "leader") == 1);
     assert_eq!(roles(&status, "voter"), 0, "{status:#}");
+    // The dead node is still a member, so a reply needs two disks.
+    assert_eq!(told["left"]["commits_wait"], true, "{told}");
+    assert_eq!(remove(&a, "b")["left"]["commits_wait"], false);
+    assert_eq!(ask(&a, "7")["Count"]["count"], 2);
 }
 
 #[test]
