@@ -118,7 +118,7 @@ impl Checker {
             self.problem(
                 "backup.destination",
                 quoted(&destination.to_string()),
-                "unset while checkpoints.enabled is false, because a backup consists of checkpoints",
+                "unset while checkpoints.enabled is \"off\", because a backup consists of checkpoints",
                 "leave it out, or enable checkpoints",
             );
         }

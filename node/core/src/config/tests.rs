@@ -441,7 +441,7 @@ fn the_destination_of_backups_is_a_directory_or_in_s3() {
         (to("s3://key:hunter2@bucket"), "AWS_SECRET_ACCESS_KEY"),
         (to(""), "give the path"),
         (to("/backups") + "kept = 0", "write 1"),
-        (to("/backups") + "[checkpoints]\nenabled = false", "enable checkpoints"),
+        (to("/backups") + "[checkpoints]\nenabled = \"off\"", "enable checkpoints"),
     ];
     for (text, fix) in refused {
         let error = load(&text).unwrap_err().to_string();
