@@ -134,6 +134,15 @@ pub struct Carried(pub Vec<u8>);
 /// shards, a bit for each.
 const ADOPTION: u8 = 15;
 
+/// Bytes are not the records of an adoption.
+struct Invalid;
+
+impl From<checkpoint::Error> for Invalid {
+    fn from(_: checkpoint::Error) -> Invalid {
+        Invalid
+    }
+}
+
 impl Carried {
     /// Combines what the workers and the gateway had. `cut_us` is when the device was cut.
     pub(crate) fn new(number: u64, cut_us: u64, shards: &ShardSet, ring_pairs: &[LeavingPart], left: &Left) -> Carried {
@@ -176,12 +185,12 @@ impl Carried {
                 }
                 Record::Node { kind: ADOPTION, body } => {
                     let mut head = body.to_vec();
-                    head[8..16].copy_from_slice(&now_us.to_le_bytes());
+                    head.get_mut(8..16).ok_or(Invalid)?.copy_from_slice(&now_us.to_le_bytes());
                     checkpoint::push_node(&mut bytes, ADOPTION, &head);
                 }
                 _ => bytes.extend_from_slice(corrected_record(record, own, now_us).as_deref().unwrap_or(own)),
             }
-            Ok::<(), checkpoint::Error>(())
+            Ok::<(), Invalid>(())
         })
         .ok()?;
         Some(Carried(bytes))

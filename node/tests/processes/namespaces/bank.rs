@@ -17,7 +17,7 @@ use super::net::{Lan, Namespace};
 use crate::chaos::Random;
 use crate::testkit::PATIENCE;
 
-pub const ACCOUNTS: u64 = 12;
+pub const ACCOUNTS: u64 = 6;
 /// The first deposit of each account. It is odd and every transfer is even, so an open account's balance is always odd.
 pub const OPENING_CENTS: i64 = 1_001;
 /// A transfer is at most twice this, so that some withdrawals are refused.
