@@ -75,6 +75,9 @@ const ROOM_RETRY: Duration = Duration::from_millis(20);
 /// How long a drain waits for clients to finish their lanes before it refuses what still arrives.
 const DRAIN_GRACE: Duration = Duration::from_secs(2);
 
+/// How long the connections of a dropped server may keep its port.
+const PORT_RELEASE_TIMEOUT: Duration = Duration::from_millis(300);
+
 /// The close reason of connections that end because the node stops.
 const STOPPING: &[u8] = b"the node is stopping";
 
@@ -280,6 +283,24 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.endpoint.close(Close::Stopping.code(), b"the node is gone");
+        if let Some(runtime) = self.shared.network.control_runtime() {
+            runtime.spawn(release_port(self.endpoint.clone(), self.shared.network.clone(), self.shared.address));
+        }
+    }
+}
+
+/// Moves the closed connections of an endpoint to another port if they linger. They do so for three probe timeouts, which are
+/// many seconds after the process was paused, and the node that rejoins needs the port at once.
+async fn release_port(endpoint: Endpoint, network: Arc<dyn Network>, address: SocketAddr) {
+    if timeout(PORT_RELEASE_TIMEOUT, endpoint.wait_idle()).await.is_ok() {
+        return;
+    }
+    // Twice, because an endpoint also keeps its previous socket.
+    for _ in 0..2 {
+        let moved = network.bind(SocketAddr::new(address.ip(), 0)).and_then(|socket| endpoint.rebind_abstract(socket));
+        if let Err(why) = moved {
+            tracing::debug!("the port {address} stays in use until its connections have ended: {why}");
+        }
     }
 }
 
