@@ -61,7 +61,8 @@ pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
 /// Version 3 adds the setting `rebalance`, [`Command::RemoveTenant`], [`Command::LimitTenant`], and a place for
 /// [facts](State::tokens) of later versions. Everything else is encoded as in version 2.
 ///
-/// Version 4 adds the setting `min_copies`, and keeps the former node of a device [in sync](Device::in_sync) after a failover.
+/// Version 4 adds the setting `min_copies`, [`Command::ClaimBackup`] and [`Command::ReleaseBackup`], and keeps the former node of a
+/// device [in sync](Device::in_sync) after a failover.
 pub const VERSION: u16 = 4;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all nodes read a
 /// newer one, so a build reads every version before its own.
