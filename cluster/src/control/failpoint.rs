@@ -11,5 +11,7 @@ crate::failpoints! {
         GrantsWithoutMajority,
         /// A node that has held its lease once goes on without it.
         GoesOnWithout,
+        /// A node whose log write never ends keeps leading and keeps its lease.
+        IgnoresHungLog,
     }
 }

@@ -8,7 +8,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::failpoint::Failpoint;
 use super::types::Vote;
+use crate::failpoint;
 
 /// A write that takes longer counts as hung. Until then, heartbeats and leases continue without the disk. After that they stop,
 /// so that another node leads and takes over the devices: a node that cannot write its log learns of no decision any more.
@@ -61,6 +63,7 @@ impl LogWatch {
     }
 
     pub fn is_hung(&self) -> bool {
+        failpoint!(Failpoint::IgnoresHungLog => return false);
         self.pending_for().is_some_and(|pending| pending >= LOG_HUNG_AFTER)
     }
 }

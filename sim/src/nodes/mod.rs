@@ -66,6 +66,8 @@ pub enum Plant {
     Node(Failpoint),
     /// A fault in the handling of leases.
     Leases(about_leases::Failpoint),
+    /// A node never gives up its devices because of a hung disk. It has two ways to notice one, and both are disabled.
+    IgnoresHangs,
     /// A fault in the balancer.
     Balancer(balancer::Failpoint),
     /// A handler's run is recorded with a stamp that is far too old.
@@ -99,6 +101,9 @@ pub fn run(seed: u64, options: Options) -> Report<Figures> {
         Some(Plant::Node(failpoint)) => (Some(failpoint), None, None),
         Some(Plant::Leases(failpoint)) => (None, Some(failpoint), None),
         Some(Plant::Balancer(failpoint)) => (None, None, Some(failpoint)),
+        Some(Plant::IgnoresHangs) => {
+            (Some(Failpoint::IgnoresHungDisk), Some(about_leases::Failpoint::IgnoresHungLog), None)
+        }
         Some(Plant::Stamp) | None => (None, None, None),
     };
     failpoint::plant(node);

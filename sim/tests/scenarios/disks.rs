@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ringhold_node::runtime::failpoint::Failpoint;
 use ringhold_sim::nodes::disks::Damage;
 use ringhold_sim::nodes::plan::{Bias, DAMAGES_PER_SEED};
-use ringhold_sim::nodes::{Options, run};
+use ringhold_sim::nodes::{Options, Plant, run};
 
 use crate::nodes::assert_every_seed_notices;
 
@@ -26,19 +26,19 @@ fn every_kind_of_damage_at_every_moment_loses_nothing() {
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn a_device_that_starts_without_comparing_its_disk_with_the_replicas_is_noticed() {
-    assert_every_seed_notices(Failpoint::TrustsOwnDisk, Bias::Rollbacks, LOSS);
+    assert_every_seed_notices(Plant::Node(Failpoint::TrustsOwnDisk), Bias::Rollbacks, LOSS);
 }
 
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn a_commit_with_fewer_than_min_copies_is_noticed() {
-    assert_every_seed_notices(Failpoint::IgnoresMinCopies, Bias::Degraded, LOSS);
+    assert_every_seed_notices(Plant::Node(Failpoint::IgnoresMinCopies), Bias::Degraded, LOSS);
 }
 
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn a_node_that_keeps_its_devices_on_a_hung_disk_is_noticed() {
-    assert_every_seed_notices(Failpoint::IgnoresHungDisk, Bias::Hangs, &["hangs, and"]);
+    assert_every_seed_notices(Plant::IgnoresHangs, Bias::Hangs, &["hangs, and"]);
 }
 
 /// The ways in which the checks report a lost message.

@@ -129,19 +129,19 @@ fn planted_mistakes_are_noticed() {
 
 /// Asserts that the first seeds pass with this bias, and that each of them fails with the planted fault, for an expected reason.
 /// The bias must construct the situation in which the fault matters.
-pub fn assert_every_seed_notices(failpoint: Failpoint, bias: Bias, expected: &[&str]) {
+pub fn assert_every_seed_notices(plant: Plant, bias: Bias, expected: &[&str]) {
     for seed in 0..2 {
         let of = |plant| run(seed, Options { plant, bias: Some(bias), ..Options::default() }).violations;
         let right = of(None);
         assert!(right.is_empty(), "seed {seed}: {right:#?}");
-        let wrong = of(Some(Plant::Node(failpoint)));
+        let wrong = of(Some(plant));
         let noticed = wrong.iter().any(|violation| expected.iter().any(|text| violation.contains(text)));
-        assert!(noticed, "seed {seed} did not notice {failpoint:?}: {wrong:#?}");
+        assert!(noticed, "seed {seed} did not notice {plant:?}: {wrong:#?}");
     }
 }
 
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn a_device_that_drops_the_messages_of_a_late_client_is_noticed() {
-    assert_every_seed_notices(Failpoint::BeginsCaughtUp, Bias::Late, &["was sent, and is not there"]);
+    assert_every_seed_notices(Plant::Node(Failpoint::BeginsCaughtUp), Bias::Late, &["was sent, and is not there"]);
 }
