@@ -25,7 +25,7 @@ const FIRST_COUNTED: u64 = 1 << 40;
 const NOT_MADE_MAX: usize = 3;
 
 const METHOD: &str = "\
-Three nodes, each with one CPU device of one worker, replication factor 2; actors of a `committed` type with 256 bytes of state, spread \
+Three nodes, each with one CPU device of one worker, replication factor 3; actors of a `committed` type with 256 bytes of state, spread \
 over all shards, the shards over all nodes. Twelve tasks of one client ask all the time and check every answer: each count must be the \
 one before and one. Another client, which has asked every shard before, sends one ask to each of the 4,096 shards right after the \
 signal; its first address is that node's. The time is from the signal to the answer. The runs take turns: the leader is killed, a \

@@ -14,6 +14,7 @@ mod machine;
 mod messages;
 mod migration;
 mod peers;
+mod redundancy;
 mod report;
 mod size;
 mod tables;
@@ -53,6 +54,8 @@ enum Section {
     Messages,
     /// From the SIGKILL of one of three nodes to the first answer from every shard.
     Failover,
+    /// From the SIGKILL of a replica's node until a million actors have three copies again.
+    Redundancy,
     /// How long a client waits while the shard of its actor moves to another node.
     Migration,
     /// Commands per second that a control plane of three nodes commits.
@@ -108,6 +111,7 @@ async fn measure(arguments: &Arguments) -> Result<(), Failure> {
         let done = match section {
             Section::Messages => messages::run(quick, &mut report).await,
             Section::Failover => failover::run(quick, runs, &mut report).await,
+            Section::Redundancy => redundancy::run(quick, &mut report).await,
             Section::Migration => migration::run(quick, &mut report).await,
             Section::Writes => writes::run(quick, &mut report).await,
             Section::Size => size::run(quick, &mut report).await,
