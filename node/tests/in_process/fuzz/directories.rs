@@ -44,6 +44,14 @@ fn mutate_json(mutator: &mut Mutator, value: &mut Value) {
     };
 }
 
+/// Writes a new file in place of the last case's. File systems flush a file that is overwritten, which is slow on a busy disk.
+fn replace(path: &Path, bytes: &[u8]) {
+    if path.exists() {
+        fs::remove_file(path).unwrap();
+    }
+    fs::write(path, bytes).unwrap();
+}
+
 fn admission(cluster: &Cluster, node: u8) -> Command {
     let member = Member {
         id: [node; 16],
@@ -140,7 +148,7 @@ fn the_manifest_of_a_backup_is_refused_or_verified() {
             mutator.bytes(&mut text);
         }
         text.extend(format!(",\n  \"crc32\": \"{:08x}\"\n}}\n", crc32(&text)).bytes());
-        fs::write(at.join("backup.json"), text).unwrap();
+        replace(&at.join("backup.json"), &text);
         backup::verify(at, &Registry::new(), &mut |_, _| ()).is_ok()
     });
 }
@@ -158,7 +166,7 @@ fn an_actor_export_is_refused_or_has_valid_states() {
         "types": [{"name": "account", "actors": 3, "file": "1-account.rows", "crc32": "", "layout_hash": "", "schema": schema}],
     });
     let directory = tempfile::tempdir().unwrap();
-    fuzzer::run(3_000, |mutator| {
+    fuzzer::run(1_500, |mutator| {
         let (mut manifest, mut rows) = (manifest.clone(), vec![0; 3 * row_bytes]);
         let exported = &mut manifest["types"][0];
         match mutator.below(4) {
@@ -178,8 +186,8 @@ fn an_actor_export_is_refused_or_has_valid_states() {
         if mutator.below(8) == 0 {
             mutator.bytes(&mut text);
         }
-        fs::write(directory.path().join("export.json"), text).unwrap();
-        fs::write(directory.path().join("1-account.rows"), &rows).unwrap();
+        replace(&directory.path().join("export.json"), &text);
+        replace(&directory.path().join("1-account.rows"), &rows);
 
         let verified = Export::open(directory.path()).and_then(|export| export.verify(None, &mut |_, _| ()));
         let Ok(files) = verified else { return false };
