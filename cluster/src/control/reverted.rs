@@ -3,8 +3,8 @@
 //!
 //! A node that has forgotten what it acknowledged could elect a leader that lacks committed entries. Its log alone does not show
 //! that. So a node that starts neither votes nor accepts entries before it has asked the others how far its log had come: each
-//! node remembers what was acknowledged to it while it led. The node takes part once the leader knows of nothing more, or, if
-//! there is no leader, a majority of the voters.
+//! node remembers what was acknowledged to it while it led, and what was agreed while it followed. The node takes part once the
+//! leader knows of nothing more, or, if there is no leader, a majority of the voters.
 //!
 //! A node that was the only member of its cluster when it ended has no others to ask, and takes part at once. If its log is from
 //! before others joined, those nodes call it: it then accepts nothing from them, asks them, and stops.
@@ -144,6 +144,11 @@ impl Verification {
         if vote.leader_id.voted_for == node && vote.leader_id.term > promises.term {
             let (had, has) = (vote.leader_id.term, promises.term);
             return Some(format!("it had stood for election in term {had}, and knows of none after term {has}"));
+        }
+        // A leader has every agreed entry on its disk.
+        let has_led = vote.committed && vote.leader_id.voted_for == node;
+        if let Some(agreed) = agreed.filter(|agreed| has_led && promises.lack(vote.leader_id.term, *agreed)) {
+            return Some(format!("its log {ends}, and entry {} was agreed on while it led", agreed.index()));
         }
         let agreed = agreed.filter(|agreed| alone && Some(*agreed) > promises.last)?;
         Some(format!("its log {ends}, and entry {}, which needed its vote, was agreed on", agreed.index()))

@@ -134,7 +134,7 @@ pub enum Bias {
     Rollbacks,
     /// One of two nodes dies while clients send, and then the other's checkpoints are rolled back.
     Degraded,
-    /// The whole disk of the leader is rolled back while shards move, and all nodes restart together.
+    /// The whole disk of the leader is rolled back while shards move: first all nodes restart together, then it alone.
     Snapshots,
     /// The disk of one node after the other hangs until a new client has been served.
     Hangs,
@@ -200,7 +200,7 @@ impl Bias {
             Bias::Degraded => plan.resize(2),
             _ => {}
         }
-        if self == Bias::Rollbacks {
+        if matches!(self, Bias::Rollbacks | Bias::Snapshots) {
             plan.config.node.lease = ms(2_000);
         }
         if self == Bias::Snapshots {
@@ -230,7 +230,7 @@ impl Bias {
                 // The first node is the only voter, so it can go on without the second.
                 Bias::Degraded => rollback(EACH_OF_THREE[0], PAST_LEASE, Moment::Degraded),
                 Bias::Snapshots => {
-                    let moment = Moment::Blackout { two: false };
+                    let moment = if turn == 0 { Moment::Blackout { two: false } } else { Moment::Down(BRIEFLY) };
                     Mishap::Damage(Damage { node: 0, fault: Fault::RollBack, whole_disk: true, age: span, moment })
                 }
                 Bias::Hangs => Mishap::HangUntilServed { node: EACH_OF_THREE[turn] },
@@ -238,7 +238,11 @@ impl Bias {
             };
             (ms(r.between(50, 300)), mishap)
         };
-        let count = if matches!(self, Bias::Late | Bias::Degraded | Bias::Snapshots) { 1 } else { 3 };
+        let count = match self {
+            Bias::Late | Bias::Degraded => 1,
+            Bias::Snapshots => 2,
+            _ => 3,
+        };
         plan.mishaps = (0..count).map(&mut mishap).collect();
         if self == Bias::Tables {
             // The leader's calls reach one node late, while clients reach it at once. So devices are cut at different times.

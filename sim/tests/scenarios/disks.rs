@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringhold_cluster::control::failpoint::Failpoint as AboutLeases;
 use ringhold_node::runtime::failpoint::Failpoint;
 use ringhold_sim::nodes::disks::Damage;
 use ringhold_sim::nodes::plan::{Bias, DAMAGES_PER_SEED};
@@ -39,6 +40,13 @@ fn a_commit_with_fewer_than_min_copies_is_noticed() {
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn a_node_that_keeps_its_devices_on_a_hung_disk_is_noticed() {
     assert_every_seed_notices(Plant::IgnoresHangs, Bias::Hangs, &["hangs, and"]);
+}
+
+#[test]
+#[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
+fn a_leader_that_continues_on_a_rolled_back_log_is_noticed() {
+    let diverges = ["does not know the newest of what was agreed", "both hold device", "panic"];
+    assert_every_seed_notices(Plant::Leases(AboutLeases::ResumesLeading), Bias::Snapshots, &diverges);
 }
 
 /// The ways in which the checks report a lost message.
