@@ -64,6 +64,9 @@ pub(crate) struct Lanes {
     nodes: RwLock<BTreeMap<u16, NodeNumber>>,
     /// Held while `nodes`, and the map of shards elsewhere, are brought up to date with the agreed state.
     following: Mutex<()>,
+    /// How far other nodes have covered the messages of devices that are still starting here, by sending and receiving device. A
+    /// node reports each mark only once. Locked before any gateway.
+    covered_early: Mutex<BTreeMap<(u16, u16), u64>>,
     /// Signals a new outgoing lane.
     begun: Notify,
     /// How many lanes are over their bound.
@@ -549,9 +552,24 @@ impl Router {
         self.ledger.add_device(device)?;
         nodes.insert(device.number, self.cluster.number());
         drop(nodes);
+        self.release_covered_before_start(device);
         for (envelope, header, payload) in elsewhere {
             self.pass_on_one(envelope, &header, &payload, letters);
         }
         Ok(())
+    }
+
+    /// Releases the messages from and to a newly added device that were covered before it started. On an idle cluster no later
+    /// checkpoint would release them.
+    fn release_covered_before_start(&self, device: &Device) {
+        let mut early = self.lanes.covered_early.lock();
+        for ((_, to), covered) in early.extract_if(.., |(from, _), _| *from == device.number) {
+            device.gateway.lock().lanes.cover(to, covered);
+        }
+        drop(early);
+        for other in self.devices() {
+            self.release_covered(device, other);
+            self.release_covered(other, device);
+        }
     }
 }

@@ -192,10 +192,14 @@ impl LaneSender {
     /// Releases the messages that this node's devices retain and that those of another node have covered.
     fn cover(&self, marks: &[DeviceMark]) {
         for mark in marks {
+            // Locked first: a device that is added meanwhile is either found here, or finds the mark.
+            let mut early = self.router.lanes.covered_early.lock();
             if let Some(place) = self.router.routes.place_of(mark.from) {
                 let mut gateway = self.router.devices()[place].gateway.lock();
                 gateway.lanes.skip(mark.to, mark.taken);
                 gateway.lanes.cover(mark.to, mark.covered);
+            } else {
+                early.insert((mark.from, mark.to), mark.covered);
             }
         }
     }
