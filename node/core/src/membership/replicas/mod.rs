@@ -9,7 +9,7 @@
 //!
 //! | | file |
 //! |---|---|
-//! | the device's node: what is sent, and which replicas a commit waits for | `replicator.rs`, `progress.rs` |
+//! | the device's node: what is sent, and which replicas a commit waits for | `replicator.rs`, `replicator/send.rs`, `progress.rs` |
 //! | when a commit waits for a replica that is not in sync yet | `catch_up.rs` |
 //! | the replica's node: what is stored, and what is refused | `store.rs` |
 //! | which copy a device starts from, and how a worse one is repaired | `position.rs`, `compare.rs`, `fetch.rs` |

@@ -1,0 +1,259 @@
+//! Sends one replica the checkpoints and adoptions that it lacks.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use ringhold_cluster::jobs::on;
+use ringhold_cluster::state::{COPIES_SINCE, NodeNumber};
+use ringhold_storage::checkpoints::{self, Mark};
+use tokio::time::{Instant, sleep};
+
+use super::super::catch_up::CatchUp;
+use super::super::{ReplicaRequest, ReplicaResponse};
+use super::{Replicator, SILENT_MAX};
+use crate::membership::chain;
+use crate::membership::protocol::{Message, Reply};
+
+/// A replica that commits do not wait for, or cannot do without, gets twice as long after each timeout, up to this. Otherwise a
+/// replica on an overloaded machine would never catch up.
+const PATIENCE_MAX: Duration = Duration::from_secs(32);
+/// How often a replica that is far behind checks whether the chain has been compacted for it.
+const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How much of a checkpoint is sent at once, so that more urgent messages do not wait behind it for long.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// Why a replica does not have everything.
+pub(super) enum CopyError {
+    /// This node cannot read what the replica lacks.
+    Here(String),
+    There {
+        why: String,
+        /// When the replica last accepted something.
+        answered: Option<Instant>,
+    },
+}
+
+impl Replicator {
+    /// Sends a replica everything that it lacks. In the last round the device waits for it, unless it must still stay out of
+    /// sync. A replica whose node was given up, and may be dead, gets no longer than its lease for the first answer.
+    pub(super) async fn bring(
+        &self,
+        node: NodeNumber,
+        out_until: Option<Instant>,
+        may_be_gone: bool,
+    ) -> Result<(), CopyError> {
+        let mut rounds = CatchUp::default();
+        let mut has = self.known.lock().copies.get(&node).and_then(|copy| copy.has);
+        let mut answered = None;
+        if has.is_none() {
+            let lease = || Some(self.cluster.state().nodes.get(&node)?.lease_ms.into());
+            let limit = lease().filter(|_| may_be_gone).map_or(SILENT_MAX, Duration::from_millis);
+            has = match self.ask_within(node, ReplicaRequest::Newest, limit.min(SILENT_MAX)).await {
+                Ok(ReplicaResponse::Has(newest)) => newest.map(|(epoch, at_us)| Mark { epoch, at_us }),
+                Ok(_) => return Err(CopyError::There { why: "unexpected response".into(), answered }),
+                Err(why) => return Err(CopyError::There { why, answered }),
+            };
+            let has_lost = self.known.lock().copies.get(&node).is_some_and(|copy| copy.has_lost(has));
+            if has_lost {
+                self.put_out(node, "it has lost checkpoints", answered).await?;
+            }
+            if has != self.newest() {
+                self.compact_if_far_behind(has).await;
+            }
+        }
+        loop {
+            let began = Instant::now();
+            if !self.has_newest(node, has) {
+                // If it went back, it would be out of sync meanwhile, and it may be needed to take over from a full disk. The next
+                // checkpoint that is durable here is sent to it as usual.
+                if self.is_in(node) && self.is_ahead(has) {
+                    return Ok(());
+                }
+                self.bring_checkpoints(node, &mut has, &mut answered).await?;
+            } else if self.bring_adoptions(node, has).await? {
+                return Ok(());
+            }
+            let is_behind = !self.has_newest(node, has) || !self.has_adoptions(node);
+            let may_enter = self.may_return(out_until);
+            if is_behind && rounds.ended(began.elapsed()) && may_enter {
+                let times = self.cluster.state().times_given_up(node);
+                self.update(node, |copy| copy.awaited = Some(times));
+            }
+        }
+    }
+
+    /// Compacts the device's chain if a replica lacks so many checkpoints that sending them one by one would take longer.
+    async fn compact_if_far_behind(&self, has: Option<Mark>) {
+        if !self.store.is_far_behind(&self.name, has) {
+            return;
+        }
+        chain::start_compaction(&self.store, &self.jobs, &self.name, &self.compacting);
+        while self.compacting.load(SeqCst) {
+            sleep(COMPACTION_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Removes a replica from the in-sync replicas, if it is one: the device must not fail over to it until it has everything
+    /// again.
+    async fn put_out(&self, node: NodeNumber, because: &str, answered: Option<Instant>) -> Result<(), CopyError> {
+        if !self.is_in(node) {
+            return Ok(());
+        }
+        self.leave(&self.cluster.state(), node).await.map_err(|not| {
+            let why = format!("{because}, and the cluster has not agreed that it is out of sync: {not}");
+            CopyError::There { why, answered }
+        })
+    }
+
+    /// Sends a replica the checkpoints that it lacks now, and records which of them it has.
+    async fn bring_checkpoints(
+        &self,
+        node: NodeNumber,
+        has: &mut Option<Mark>,
+        answered: &mut Option<Instant>,
+    ) -> Result<(), CopyError> {
+        let here = |why: checkpoints::Error| CopyError::Here(why.to_string());
+        let (store, name, before) = (self.store.clone(), self.name.clone(), *has);
+        let lacks = on(&*self.jobs, move || store.lacks(&name, before)).await.map_err(here)?;
+        if lacks.first().is_some_and(|first| Some(first.mark()) <= before) {
+            // It was sent a checkpoint that never became durable here. While it goes back it has less than is committed, and it
+            // has deleted the adoptions that were in that checkpoint.
+            self.update(node, |copy| copy.adopted = None);
+            self.put_out(node, "it has a checkpoint that this node lacks", *answered).await?;
+        }
+        for mut sending in lacks {
+            let mark = sending.mark();
+            loop {
+                let next = on(&*self.jobs, move || {
+                    let piece = sending.next(PIECE_BYTES).map(|piece| piece.map(|piece| piece.to_bytes()));
+                    (sending, piece)
+                });
+                let piece;
+                (sending, piece) = next.await;
+                let Some(piece) = piece.map_err(here)? else { break };
+                match self.ask(node, ReplicaRequest::Piece(piece)).await {
+                    Ok(ReplicaResponse::Some) => {}
+                    Ok(ReplicaResponse::Whole) => *has = Some(mark),
+                    // It has lost data, or a piece arrived late: start again from what it has.
+                    Ok(ReplicaResponse::Has(_)) => {
+                        let why = "it rejected a piece, and is asked again what it has".into();
+                        return Err(CopyError::There { why, answered: *answered });
+                    }
+                    Ok(_) => return Err(CopyError::There { why: "unexpected response".into(), answered: *answered }),
+                    Err(why) => return Err(CopyError::There { why, answered: *answered }),
+                }
+                *answered = Some(Instant::now());
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a replica that `has` the newest checkpoint the adoptions that it lacks, and confirms its copy. Returns false if there was
+    /// anything to do, because there may be something newer by then.
+    async fn bring_adoptions(&self, node: NodeNumber, has: Option<Mark>) -> Result<bool, CopyError> {
+        let (adoptions, (newest, bytes), is_confirmed) = {
+            let known = self.known.lock();
+            match known.copies.get(&node) {
+                Some(copy) if copy.adopted != Some(known.adoptions) => {
+                    (known.adoptions, known.adopting.clone(), copy.adopted.is_some())
+                }
+                _ => return Ok(true),
+            }
+        };
+        // Upgraded before the disk is read, so that the adoption is found in one of the two.
+        let bytes = bytes.upgrade();
+        let (store, name) = (self.store.clone(), self.name.clone());
+        let found = on(&*self.jobs, move || store.adoptions_after(&name, 0)).await;
+        let mut found = found.map_err(|why| CopyError::Here(why.to_string()))?;
+        if let Some(bytes) = bytes {
+            // What an earlier attempt left under this number is about to be overwritten.
+            found.retain(|(number, _)| *number < newest);
+            found.push((newest, bytes.to_vec()));
+        }
+        let failed = |why| CopyError::There { why, answered: None };
+        for (number, bytes) in found {
+            let (total, mut from) = (bytes.len() as u64, 0);
+            let mut chunks = bytes.chunks(PIECE_BYTES);
+            loop {
+                let bytes = chunks.next().unwrap_or_default().to_vec();
+                let next = from + bytes.len() as u64;
+                match self.ask(node, ReplicaRequest::Adoption { number, total, from, bytes }).await.map_err(failed)? {
+                    ReplicaResponse::Whole => break,
+                    ReplicaResponse::Some => from = next,
+                    _ => return Err(failed("it rejected an adoption, and is asked again".into())),
+                }
+            }
+        }
+        let compares = self.cluster.state().nodes.get(&node).is_some_and(|member| member.versions.1 >= COPIES_SINCE);
+        if compares && !is_confirmed {
+            let confirm = ReplicaRequest::Confirm(has.map(|mark| (mark.epoch, mark.at_us)));
+            if self.ask(node, confirm).await.map_err(failed)? != ReplicaResponse::Whole {
+                return Err(failed("its newest checkpoint has changed, and it is asked again".into()));
+            }
+        }
+        self.update(node, |copy| copy.adopted = Some(adoptions));
+        Ok(false)
+    }
+
+    fn has_adoptions(&self, node: NodeNumber) -> bool {
+        let known = self.known.lock();
+        known.copies.get(&node).is_some_and(|copy| copy.adopted == Some(known.adoptions))
+    }
+
+    fn is_ahead(&self, has: Option<Mark>) -> bool {
+        let newest = self.newest();
+        self.known.lock().is_ahead(has, newest)
+    }
+
+    /// Records what a replica has, and returns whether that is the newest checkpoint.
+    fn has_newest(&self, node: NodeNumber, has: Option<Mark>) -> bool {
+        let newest = self.newest();
+        self.update(node, |copy| {
+            copy.says(has);
+            if has == newest {
+                copy.why.clear();
+            }
+        });
+        has == newest
+    }
+
+    async fn ask(&self, node: NodeNumber, asked: ReplicaRequest) -> Result<ReplicaResponse, String> {
+        self.ask_within(node, asked, SILENT_MAX).await
+    }
+
+    async fn ask_within(
+        &self,
+        node: NodeNumber,
+        asked: ReplicaRequest,
+        limit: Duration,
+    ) -> Result<ReplicaResponse, String> {
+        let state = self.cluster.state();
+        let Some(device) = state.devices.get(&self.device) else {
+            return Err(format!("there is no device {}", self.device));
+        };
+        if device.node != self.cluster.number() {
+            return Err(format!("node {} runs device {}", device.node, self.device));
+        }
+        let message = Message::Replica { device: self.device, term: device.term, asked };
+        let (patience, is_awaited) = {
+            let known = self.known.lock();
+            let copy = known.copies.get(&node);
+            (
+                copy.map_or(Duration::ZERO, |copy| copy.patience),
+                copy.is_some_and(|copy| copy.is_needed(&state, device, node)),
+            )
+        };
+        let delays_commits = (is_awaited || device.in_sync.contains(&node)) && self.can_spare(&state, node);
+        let limit = if delays_commits { limit } else { limit.max(patience) };
+        let began = Instant::now();
+        let answer = self.cluster.call_member(&state, node, &message, limit).await;
+        if let Some(copy) = self.known.lock().copies.get_mut(&node) {
+            copy.took(began.elapsed(), PATIENCE_MAX);
+        }
+        match answer {
+            Ok(Reply::Replica(copied)) => Ok(copied),
+            Ok(_) => Err("unexpected response".into()),
+            Err(why) => Err(why.to_string()),
+        }
+    }
+}
