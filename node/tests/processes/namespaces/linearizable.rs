@@ -15,7 +15,7 @@ use rustix::process::Signal;
 
 use super::bank::{ACCOUNTS, Bank, OPENING_CENTS};
 use super::history::{History, Operation, describe_violation, is_linearizable};
-use super::{Cluster, NODES, lan};
+use super::{Cluster, NODES, lan, machine_of};
 use crate::chaos::Random;
 
 #[derive(Clone, Copy, Debug)]
@@ -140,6 +140,7 @@ fn inject(fault: Fault, victim: usize, cluster: &mut Cluster, bank: &Bank, rando
             }
             fs::remove_dir_all(&data).unwrap();
             fs::rename(&old, &data).unwrap();
+            cluster.rolled_back = Some(victim);
         }
     }
     for node in 0..NODES {
@@ -161,7 +162,7 @@ fn owner(cluster: &Cluster, account: u64) -> usize {
         &shards["shards"].as_array().unwrap().iter().find(has_shard).expect("every shard has an owner")["device"];
     let device = status["devices"].as_array().unwrap().iter().find(|device| device["number"] == *number);
     // A failover between the two commands may have retired the device.
-    device.map_or_else(|| owner(cluster, account), |device| device["node"].as_u64().unwrap() as usize - 1)
+    device.and_then(|device| machine_of(&status, &device["node"])).unwrap_or_else(|| owner(cluster, account))
 }
 
 fn largest_file(directory: &Path) -> PathBuf {

@@ -39,6 +39,8 @@ struct Cluster {
     folder: tempfile::TempDir,
     /// Machine by machine: `None` while none runs there.
     nodes: Vec<Option<Child>>,
+    /// The node that was last given an old copy of its data directory.
+    rolled_back: Option<usize>,
 }
 
 impl Drop for Cluster {
@@ -53,7 +55,7 @@ impl Drop for Cluster {
 impl Cluster {
     /// Founds one, has the other nodes join, and gives each its part of the shards.
     fn start(lan: Lan) -> Cluster {
-        let mut cluster = Cluster { lan, folder: tempfile::tempdir().unwrap(), nodes: Vec::new() };
+        let mut cluster = Cluster { lan, folder: tempfile::tempdir().unwrap(), nodes: Vec::new(), rolled_back: None };
         for node in 0..NODES {
             let config = CONFIG.replace("[node]", &format!("[node]\nname = \"node-{node}\""));
             std::fs::write(cluster.file(node, "toml"), config).unwrap();
@@ -63,14 +65,43 @@ impl Cluster {
         // The tests say when shards move.
         cluster.json(0, &["cluster", "settings", "rebalance=manual"]);
         for node in 1..NODES {
-            let token = cluster.json(0, &["cluster", "token"]);
-            let file = cluster.file(node, "token");
-            std::fs::write(&file, token["token"].as_str().unwrap()).unwrap();
-            let first = cluster.lan.address(0).to_string();
-            cluster.start_node(node, &["--join", &first, "--token", file.to_str().unwrap()]);
+            cluster.join(node, 0);
         }
         cluster.is_well_again();
         cluster
+    }
+
+    /// Starts a new node that joins through `member`. It gets the authority's key, so that any node can be replaced.
+    fn join(&mut self, node: usize, member: usize) {
+        let token = self.json(member, &["cluster", "token", "--authority"]);
+        let file = self.file(node, "token");
+        std::fs::write(&file, token["token"].as_str().unwrap()).unwrap();
+        let address = self.lan.address(member).to_string();
+        self.start_node(node, &["--join", &address, "--token", file.to_str().unwrap()]);
+    }
+
+    /// Restarts a node that has exited. A node that has found its Raft log rolled back is replaced, as its error tells the operator.
+    fn restart(&mut self, node: usize) {
+        let log = std::fs::read_to_string(self.file(node, "log")).unwrap();
+        let is_outdated =
+            log.lines().rev().take(5).any(|line| line.contains("is older than what the node has promised"));
+        if self.rolled_back.take_if(|rolled_back| *rolled_back == node && is_outdated).is_none() {
+            self.spawn_node(node, &[]);
+            return;
+        }
+        println!("node {node} is replaced");
+        let (member, name) = ((node + 1) % NODES, format!("node-{node}"));
+        until("the removal of the node", || {
+            let (_, _, said) = self.run(member, &["node", "remove", &name, "--yes"]);
+            let (is_agreed, status, _) = self.run(member, &["cluster", "status"]);
+            let is_removed = is_agreed && status["nodes"].as_array().unwrap().len() < NODES;
+            if !is_removed {
+                println!("{said}");
+            }
+            is_removed.then_some(())
+        });
+        std::fs::remove_dir_all(self.file(node, "data")).unwrap();
+        self.join(node, member);
     }
 
     fn file(&self, node: usize, what: &str) -> PathBuf {
@@ -144,7 +175,7 @@ impl Cluster {
         loop {
             for node in 0..NODES {
                 if self.nodes[node].as_mut().is_some_and(|process| process.try_wait().unwrap().is_some()) {
-                    self.spawn_node(node, &[]);
+                    self.restart(node);
                 }
             }
             // One that was given up may be about to end.
@@ -157,6 +188,7 @@ impl Cluster {
                 && role("voter") == NODES - 1
                 && rows("devices").iter().all(copied)
                 && rows("nodes").iter().all(heard)
+                && (0..NODES).all(|node| self.run(node, &["health", "ready", "--deadline", "1s"]).0)
             {
                 let (done, _, why) = self.run(0, &["cluster", "rebalance", "--yes"]);
                 if done {
@@ -175,8 +207,8 @@ impl Cluster {
         let since = Instant::now();
         loop {
             let (_, status, said) = self.run(0, &["cluster", "status", "--deadline", "1s"]);
-            if let Some(leader) = status["leader"].as_u64() {
-                return leader as usize - 1;
+            if let Some(leader) = machine_of(&status, &status["leader"]) {
+                return leader;
             }
             assert!(since.elapsed() < PATIENCE, "nobody leads: {said}\n{}", self.logs());
         }
@@ -216,6 +248,12 @@ impl Cluster {
             |node| format!("--- node {node}\n{}", std::fs::read_to_string(self.file(node, "log")).unwrap_or_default());
         (0..NODES).map(log).collect()
     }
+}
+
+/// Returns the machine of the node with this number in a cluster's status.
+fn machine_of(status: &Value, number: &Value) -> Option<usize> {
+    let node = status["nodes"].as_array()?.iter().find(|node| node["number"] == *number)?;
+    node["name"].as_str()?.strip_prefix("node-")?.parse().ok()
 }
 
 /// Creates a machine for each node and one for clients, or reports the test as skipped.
