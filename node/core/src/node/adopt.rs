@@ -112,7 +112,7 @@ impl DeviceAdopter {
 
     /// Starts a device. Returns the epoch that it starts from.
     async fn begin(&self, number: DeviceNumber, given: &state::Device, shards: &ShardSet) -> Result<u64, node::Error> {
-        let (Some(router), Some(tasks)) = (self.router.upgrade(), self.tasks.upgrade()) else { return Ok(0) };
+        let Some(router) = self.router.upgrade() else { return Ok(0) };
         // Nothing else adds devices while the node runs, and nothing finds this one until it is in its place.
         let place = router.devices().next()?;
         self.cluster.runs(number, place);
@@ -125,7 +125,8 @@ impl DeviceAdopter {
             // Its checkpoints may be large, and renewing the node's lease must not wait for them.
             let (maker, begins) = (self.maker.clone(), given.clone());
             let made = on(&*self.maker.jobs, move || make(&maker, number, &begins, place)).await?;
-            copying = made.copy(&tasks);
+            // This is one of the tasks. If it held them while it waits, dropping the node would end none of them.
+            copying = self.tasks.upgrade().and_then(|tasks| made.copy(&tasks));
             let (device, name) = (&made.device, &given.about.name);
             let say = |why| tracing::warn!(device = name, "the device waits for copies of its first state: {why}");
             let committed = device.checkpointing.wait_for_replicas(say).await;
@@ -148,7 +149,9 @@ impl DeviceAdopter {
         made.device.release_taken_over(&*router);
         let outlet: Arc<dyn Outlet> = router.clone();
         let epoch = made.device.gateway.lock().journal.epoch();
-        self.maker.run(made, &outlet, &tasks);
+        if let Some(tasks) = self.tasks.upgrade() {
+            self.maker.run(made, &outlet, &tasks);
+        }
         outlet.room();
         Ok(epoch)
     }
