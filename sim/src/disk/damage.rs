@@ -58,6 +58,7 @@ impl SimDisk {
                 keys.retain(|_| inner.random.per_mille(lost_per_mille));
                 inner.restore(&keys, image);
             }
+            Fault::TruncateFile if keys.is_empty() => {}
             Fault::TruncateFile => {
                 inner.lost_syncs.insert(prefix.into(), inner.figures.syncs - image.syncs);
                 inner.restore(&keys, image);

@@ -107,7 +107,9 @@ const SECOND: u64 = 5;
 /// The numbers that select the first three nodes.
 const EACH_OF_THREE: [u64; 3] = [1, SECOND, 9];
 /// How many disks are damaged in a run with [`Bias::Disks`].
-pub const DAMAGES_PER_SEED: u64 = 3;
+const DAMAGES_AMONG_OTHERS: u64 = 3;
+/// How many disks are damaged in a run with [`Bias::Damage`].
+pub const DAMAGES_PER_SEED: u64 = 9;
 
 /// A situation that a run makes likely. With all kinds of trouble at once, the effects of a single kind would rarely show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -130,6 +132,8 @@ pub enum Bias {
     Late,
     /// In addition to the seed's own mishaps, three disks are damaged and one hangs. Consecutive seeds cover all kinds of damage.
     Disks,
+    /// Nine disks of three nodes are damaged, one after the other, and nothing else goes wrong.
+    Damage,
     /// One node after the other returns with rolled-back checkpoints before its lease expires.
     Rollbacks,
     /// One of two nodes dies while clients send, and then the other's checkpoints are rolled back.
@@ -234,7 +238,7 @@ impl Bias {
                     Mishap::Damage(Damage { node: 0, fault: Fault::RollBack, whole_disk: true, age: span, moment })
                 }
                 Bias::Hangs => Mishap::HangUntilServed { node: EACH_OF_THREE[turn] },
-                Bias::Disks => unreachable!("this bias keeps the seed's own plan"),
+                Bias::Disks | Bias::Damage => unreachable!("these biases have plans of their own"),
             };
             (ms(r.between(50, 300)), mishap)
         };
@@ -256,6 +260,9 @@ impl Plan {
     pub fn new(seed: u64, bias: Option<Bias>) -> Plan {
         if bias == Some(Bias::Disks) {
             return Plan::new(seed, None).with_disk_faults(seed);
+        }
+        if bias == Some(Bias::Damage) {
+            return Plan::new(seed, Some(Bias::Hangs)).with_damage_alone(seed);
         }
         let mut plan = Plan::of(seed);
         match bias {
@@ -285,8 +292,8 @@ impl Plan {
         let r = &mut Random::new(seed, Stream::Plan, 9);
         let ms = Duration::from_millis;
         let mut more = Vec::new();
-        for turn in 0..DAMAGES_PER_SEED {
-            let damage = Damage::numbered(seed % Damage::count() * DAMAGES_PER_SEED + turn, r);
+        for turn in 0..DAMAGES_AMONG_OTHERS {
+            let damage = Damage::numbered(seed % Damage::count() * DAMAGES_AMONG_OTHERS + turn, r);
             // Otherwise the Raft log would be spared.
             self.one_by_one |= damage.whole_disk;
             more.push(Mishap::Damage(damage));
@@ -300,6 +307,23 @@ impl Plan {
             let at = r.below(self.mishaps.len() as u64 + 1) as usize;
             self.mishaps.insert(at, (ms(r.between(0, 500)), mishap));
         }
+        self.for_disk_faults(r)
+    }
+
+    /// Replaces the mishaps by the seed's share of all kinds of damage.
+    fn with_damage_alone(mut self, seed: u64) -> Plan {
+        let r = &mut Random::new(seed, Stream::Plan, 9);
+        let first = seed % Damage::count() * DAMAGES_PER_SEED;
+        let damage = |number| (Duration::ZERO, Mishap::Damage(Damage::numbered(number, r)));
+        self.mishaps = (first..first + DAMAGES_PER_SEED).map(damage).collect();
+        self.clients.truncate(1);
+        self.config.node.lease = Duration::from_secs(1);
+        self.for_disk_faults(r)
+    }
+
+    /// Gives the disks something to lose, and lets nodes scrub them often.
+    fn for_disk_faults(mut self, r: &mut Random) -> Plan {
+        let ms = Duration::from_millis;
         // Commits must go on between the image of a disk and its damage.
         self.newcomer = Client { operations: 20, pause_per_mille: 500, pause_max: ms(40), ..self.newcomer };
         self.config.actors.committed = vec!["journal".to_owned()];

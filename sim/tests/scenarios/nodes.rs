@@ -128,16 +128,19 @@ fn planted_mistakes_are_noticed() {
 }
 
 /// Asserts that the first seeds pass with this bias, and that each of them fails with the planted fault, for an expected reason.
-/// The bias must construct the situation in which the fault matters.
-pub fn assert_every_seed_notices(plant: Plant, bias: Bias, expected: &[&str]) {
+/// The bias must construct the situation in which the fault matters. Returns the figures of the runs that passed.
+pub fn assert_every_seed_notices(plant: Plant, bias: Bias, expected: &[&str]) -> Vec<Figures> {
+    let mut passed = Vec::new();
     for seed in 0..2 {
-        let of = |plant| run(seed, Options { plant, bias: Some(bias), ..Options::default() }).violations;
+        let of = |plant| run(seed, Options { plant, bias: Some(bias), ..Options::default() });
         let right = of(None);
-        assert!(right.is_empty(), "seed {seed}: {right:#?}");
-        let wrong = of(Some(plant));
+        assert!(right.violations.is_empty(), "seed {seed}: {:#?}", right.violations);
+        passed.push(right.figures);
+        let wrong = of(Some(plant)).violations;
         let noticed = wrong.iter().any(|violation| expected.iter().any(|text| violation.contains(text)));
         assert!(noticed, "seed {seed} did not notice {plant:?}: {wrong:#?}");
     }
+    passed
 }
 
 #[test]
