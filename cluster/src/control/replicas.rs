@@ -166,6 +166,11 @@ mod tests {
         state.apply(Command::Admit(admission)).unwrap();
     }
 
+    /// Removes the other devices, so that no replica moves for the sake of an even spread.
+    fn keep_first_device(state: &mut State) {
+        state.devices.retain(|number, _| *number == 0);
+    }
+
     fn agree(state: &mut State) {
         agree_without(state, &[]);
     }
@@ -256,8 +261,9 @@ mod tests {
         assert_eq!(choose(&state, &BTreeSet::new()), [(0, vec![2]), (1, vec![1])]);
         agree(&mut state);
         join(&mut state, 3, "");
-        assert_eq!(choose(&state, &BTreeSet::new()), [(2, vec![1])], "the others have theirs");
+        assert_eq!(choose(&state, &BTreeSet::new()), [(1, vec![3]), (2, vec![1])], "each node is to hold one");
         agree(&mut state);
+        keep_first_device(&mut state);
         set(&mut state, 3);
         agree(&mut state);
         assert_eq!(state.devices[&0].replicas, [2, 3]);
@@ -292,6 +298,7 @@ mod tests {
         assert_eq!(state.devices[&0].replicas, [3]);
         join(&mut state, 4, "b");
         join(&mut state, 5, "c");
+        keep_first_device(&mut state);
         agree(&mut state);
         assert_eq!(state.devices[&0].replicas, [3], "others are no better");
         agree_without(&mut state, &[3, 4, 5]);
