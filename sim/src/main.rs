@@ -87,7 +87,7 @@ impl Scenario {
                 report.with(figures)
             }
             Scenario::Nodes => {
-                let report = nodes::run(seed, nodes::Options { print, plant: None, bias });
+                let report = nodes::run(seed, nodes::Options { print, plant: None, bias, stop_early: false });
                 let figures = report.figures.named().into_iter().chain(report.figures.disks.named()).collect();
                 report.with(figures)
             }

@@ -51,6 +51,8 @@ pub enum Moment {
     Down(Duration),
     /// The node is down briefly. Another node has been down since the image was taken, and returns later.
     Degraded,
+    /// The node is down briefly, and two other nodes cannot reach each other for a while. Among three, no new leader is elected.
+    WithoutElection,
     /// All nodes are down. With `two`, a second node's checkpoints are damaged too.
     Blackout { two: bool },
 }
@@ -118,6 +120,15 @@ pub async fn damage(world: &World, damage: Damage) {
             if world.power_off(&[site], down).await {
                 apply(site, &image, whole_disk);
             }
+        }
+        Moment::WithoutElection => {
+            let third = members[(place + 2) % members.len()];
+            world.net.cut(&other.machine, &third.machine, true);
+            if world.power_off(&[site], BRIEFLY).await {
+                apply(site, &image, whole_disk);
+            }
+            sleep(PAST_LEASE).await;
+            world.net.cut(&other.machine, &third.machine, false);
         }
         Moment::Blackout { two } => {
             world.figures.lock().full_stops += 1;

@@ -57,6 +57,8 @@ pub struct Options {
     pub plant: Option<Plant>,
     /// Make a situation likely.
     pub bias: Option<Bias>,
+    /// End the run soon after the first violation. A broken cluster can take long to use up all its budgets.
+    pub stop_early: bool,
 }
 
 /// A planted fault.
@@ -146,7 +148,14 @@ async fn simulate(seed: u64, options: Options) -> Report<Figures> {
     for site in &world.sites {
         keeping.spawn_local(site.clone().supervise(world.clone()));
     }
-    if keeping.run_until(timeout(RUN_BUDGET, world.run())).await.is_err() {
+    let running = async {
+        tokio::select! {
+            biased;
+            () = world.run() => {}
+            () = world.violated(), if options.stop_early => {}
+        }
+    };
+    if keeping.run_until(timeout(RUN_BUDGET, running)).await.is_err() {
         world.violation(format!("it had not ended after {} s of simulated time", RUN_BUDGET.as_secs()));
     }
     drop(keeping);
@@ -188,6 +197,13 @@ impl World {
         let mut violations = self.violations.lock();
         if !violations.contains(&violation) {
             violations.push(violation);
+        }
+    }
+
+    /// Resolves once there is a violation.
+    async fn violated(&self) {
+        while self.violations.lock().is_empty() {
+            sleep(Duration::from_secs(1)).await;
         }
     }
 

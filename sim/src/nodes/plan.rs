@@ -138,7 +138,7 @@ pub enum Bias {
     Rollbacks,
     /// One of two nodes dies while clients send, and then the other's checkpoints are rolled back.
     Degraded,
-    /// The whole disk of the leader is rolled back while shards move: first all nodes restart together, then it alone.
+    /// The whole disk of the leader is rolled back while shards move, and it returns before another is elected.
     Snapshots,
     /// The disk of one node after the other hangs until a new client has been served.
     Hangs,
@@ -234,7 +234,7 @@ impl Bias {
                 // The first node is the only voter, so it can go on without the second.
                 Bias::Degraded => rollback(EACH_OF_THREE[0], PAST_LEASE, Moment::Degraded),
                 Bias::Snapshots => {
-                    let moment = if turn == 0 { Moment::Blackout { two: false } } else { Moment::Down(BRIEFLY) };
+                    let moment = Moment::WithoutElection;
                     Mishap::Damage(Damage { node: 0, fault: Fault::RollBack, whole_disk: true, age: span, moment })
                 }
                 Bias::Hangs => Mishap::HangUntilServed { node: EACH_OF_THREE[turn] },
@@ -243,8 +243,7 @@ impl Bias {
             (ms(r.between(50, 300)), mishap)
         };
         let count = match self {
-            Bias::Late | Bias::Degraded => 1,
-            Bias::Snapshots => 2,
+            Bias::Late | Bias::Degraded | Bias::Snapshots => 1,
             _ => 3,
         };
         plan.mishaps = (0..count).map(&mut mishap).collect();

@@ -132,7 +132,7 @@ fn planted_mistakes_are_noticed() {
 pub fn assert_every_seed_notices(plant: Plant, bias: Bias, expected: &[&str]) -> Vec<Figures> {
     let mut passed = Vec::new();
     for seed in 0..2 {
-        let of = |plant| run(seed, Options { plant, bias: Some(bias), ..Options::default() });
+        let of = |plant| run(seed, Options { plant, bias: Some(bias), stop_early: true, ..Options::default() });
         let right = of(None);
         assert!(right.violations.is_empty(), "seed {seed}: {:#?}", right.violations);
         passed.push(right.figures);
