@@ -2,7 +2,7 @@
 
 use super::layout::manifest_key;
 use super::tag::tag_key;
-use super::{Checkpoints, Error, Store, hold};
+use super::{Checkpoints, Error, Manifest, Store, hold};
 
 impl Checkpoints {
     /// Forgets all checkpoints and adoptions of a device that now runs elsewhere, from the data there. A new device of the same
@@ -15,6 +15,21 @@ impl Checkpoints {
         // Only now: checkpoints without a tag count as those of the present device.
         store.blocks.remove(&tag_key(device))?;
         store.sweep(u64::MAX)
+    }
+
+    /// Forgets the newest checkpoint of a device or replica if its manifest is incomplete. A power failure during a commit leaves
+    /// that, so the checkpoint was never committed. A manifest of full length with a wrong checksum is damage, and stays.
+    pub fn forget_torn(&self, device: &str) -> Result<(), Error> {
+        let (epochs, is_readable) = {
+            let catalog = hold(&self.0.catalog);
+            let epochs: Vec<u64> = catalog.checkpoints(device).rev().take(2).map(|(epoch, _)| *epoch).collect();
+            (epochs, catalog.newest_manifest(device).is_some())
+        };
+        let Some(newest) = epochs.first().filter(|_| !is_readable) else { return Ok(()) };
+        match self.0.blocks.get(&manifest_key(device, *newest)) {
+            Ok(Some(value)) if Manifest::is_truncated(&value) => self.forget_after(device, epochs.get(1).copied()),
+            _ => Ok(()),
+        }
     }
 
     /// Forgets the checkpoints of a device or replica after this epoch, or all if there is none. They are damaged.

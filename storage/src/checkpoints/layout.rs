@@ -160,6 +160,15 @@ impl Manifest {
         value
     }
 
+    /// Returns whether a value ends before the manifest does that it begins.
+    pub(super) fn is_truncated(value: &[u8]) -> bool {
+        const HEAD_BYTES: usize = 40;
+        const PART_BYTES: usize = 16;
+        let parts = value.get(HEAD_BYTES - 4..).and_then(|rest| Reader(rest).u32());
+        parts
+            .is_none_or(|parts| (parts as usize) <= PARTS_MAX && value.len() < HEAD_BYTES + parts as usize * PART_BYTES)
+    }
+
     pub(super) fn from_value(device: &str, epoch: u64, value: &[u8]) -> Result<Manifest, String> {
         let mut from = Reader(unseal(&manifest_key(device, epoch), value)?);
         let short = || "its manifest is cut short".to_string();

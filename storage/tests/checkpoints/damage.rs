@@ -175,3 +175,24 @@ fn another_format_and_a_foreign_folder_are_refused_untouched() {
     assert!(matches!(open(&foreign), Err(Error::Foreign(_))));
     assert_eq!(keys(&foreign).len(), 1);
 }
+
+#[test]
+fn a_torn_manifest_is_told_apart_from_a_damaged_one() {
+    let damaged_after = |change: &dyn Fn(&mut Vec<u8>)| {
+        let disk = Arc::new(InMemory::default());
+        filled(&disk);
+        let key = keys(&disk).into_iter().rfind(|key| key[0] == b'm').unwrap();
+        let mut value = disk.get(&key).unwrap().unwrap();
+        change(&mut value);
+        disk.put(&key, &value).unwrap();
+        let store = open(&disk).unwrap();
+        store.forget_torn("cpu0").unwrap();
+        let found = store.latest("cpu0").unwrap();
+        (found.checkpoint.unwrap().epoch, found.passed_over.len())
+    };
+    assert_eq!(damaged_after(&|_| ()), (4, 0));
+    for length in [0, 39, 40, 55] {
+        assert_eq!(damaged_after(&|value| value.truncate(length)), (3, 0), "{length} bytes");
+    }
+    assert_eq!(damaged_after(&|value| value[20] ^= 1), (3, 1));
+}

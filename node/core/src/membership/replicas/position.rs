@@ -35,11 +35,12 @@ impl Position {
         Position { checkpoint, adoptions: Some((0, 0)), ..Position::default() }
     }
 
-    /// Reads and checks every byte of the copy with this name.
+    /// Reads and checks every byte of the copy with this name, after removing what an interrupted commit has left.
     ///
     /// # Errors
     /// If the disk fails. Damage is no error.
     pub fn read(store: &Checkpoints, name: &str) -> Result<Position, Error> {
+        store.forget_torn(name)?;
         let found = store.latest(name)?;
         let mut damage = found.passed_over.last().map(ToString::to_string);
         let covered = found.checkpoint.as_ref().map(|manifest| store.about(manifest)).transpose()?;
