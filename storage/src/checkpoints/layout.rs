@@ -160,11 +160,10 @@ impl Manifest {
         value
     }
 
-    /// Returns whether a value ends before the manifest does that it begins.
+    /// Returns whether a stored manifest is shorter than its own part count requires, as after a torn write.
     pub(super) fn is_truncated(value: &[u8]) -> bool {
-        const HEAD_BYTES: usize = 40;
-        const PART_BYTES: usize = 16;
-        let parts = value.get(HEAD_BYTES - 4..).and_then(|rest| Reader(rest).u32());
+        const HEAD_BYTES: usize = CRC_BYTES + MANIFEST_BYTES;
+        let parts = value.get(HEAD_BYTES - size_of::<u32>()..).and_then(|rest| Reader(rest).u32());
         parts
             .is_none_or(|parts| (parts as usize) <= PARTS_MAX && value.len() < HEAD_BYTES + parts as usize * PART_BYTES)
     }
