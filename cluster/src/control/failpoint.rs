@@ -13,7 +13,5 @@ crate::failpoints! {
         GoesOnWithout,
         /// A node whose log write never ends keeps leading and keeps its lease.
         IgnoresHungLog,
-        /// A leader that is restarted continues to lead in its term, whatever its disk has lost.
-        ResumesLeading,
     }
 }

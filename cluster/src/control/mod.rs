@@ -177,8 +177,6 @@ impl Timing {
             replication_lag_threshold: self.snapshot_entries * 4,
             // A node that was cut off must not depose the leader when it comes back.
             enable_pre_vote: Some(true),
-            // A leader whose log was rolled back would append different entries under a term and indexes that it has used before.
-            enable_leader_restore: Some(failpoint::Failpoint::ResumesLeading.is_planted()),
             ..Config::default()
         };
         config.validate().map_err(|e| Error::Timing(e.to_string()))

@@ -21,12 +21,10 @@ use ringhold_wire::log_limit::LogLimit;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::failpoint::Failpoint;
 use super::network::{Answer, Links, Request, Sender};
 use super::running::Consensus;
 use super::types::LogId;
 use super::{Control, Inner, Timing};
-use crate::failpoint;
 
 /// How long a node waits for answers that it could do without: from a possible leader, or, if it is the only voter, from nodes
 /// that do not vote.
@@ -148,8 +146,7 @@ impl Verification {
             return Some(format!("it had stood for election in term {had}, and knows of none after term {has}"));
         }
         // A leader has every agreed entry on its disk.
-        let mut has_led = vote.committed && vote.leader_id.voted_for == node;
-        failpoint!(Failpoint::ResumesLeading => has_led = false);
+        let has_led = vote.committed && vote.leader_id.voted_for == node;
         if let Some(agreed) = agreed.filter(|agreed| has_led && promises.lack(vote.leader_id.term, *agreed)) {
             return Some(format!("its log {ends}, and entry {} was agreed on while it led", agreed.index()));
         }

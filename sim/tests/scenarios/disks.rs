@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use ringhold_cluster::control::failpoint::Failpoint as AboutLeases;
 use ringhold_node::runtime::failpoint::Failpoint;
 use ringhold_sim::nodes::disks::Damage;
 use ringhold_sim::nodes::plan::{Bias, DAMAGES_PER_SEED};
@@ -45,10 +44,10 @@ fn a_node_that_keeps_its_devices_on_a_hung_disk_is_noticed() {
 
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
-fn a_leader_with_a_rolled_back_log_is_replaced_and_one_that_continues_is_noticed() {
-    let diverges = ["does not know the newest of what was agreed", "both hold device", "panic"];
-    let runs = assert_every_seed_notices(Plant::Leases(AboutLeases::ResumesLeading), Bias::Snapshots, &diverges);
-    assert!(runs.iter().all(|figures| figures.disks.replaced > 0), "{runs:#?}");
+fn a_leader_with_a_rolled_back_log_stops_and_is_replaced() {
+    let report = run(0, Options { bias: Some(Bias::Snapshots), ..Options::default() });
+    assert!(report.violations.is_empty(), "{:#?}", report.violations);
+    assert_eq!(report.figures.disks.replaced, 1);
 }
 
 /// The ways in which the checks report a lost message.

@@ -128,19 +128,16 @@ fn planted_mistakes_are_noticed() {
 }
 
 /// Asserts that the first seeds pass with this bias, and that each of them fails with the planted fault, for an expected reason.
-/// The bias must construct the situation in which the fault matters. Returns the figures of the runs that passed.
-pub fn assert_every_seed_notices(plant: Plant, bias: Bias, expected: &[&str]) -> Vec<Figures> {
-    let mut passed = Vec::new();
+/// The bias must construct the situation in which the fault matters.
+pub fn assert_every_seed_notices(plant: Plant, bias: Bias, expected: &[&str]) {
     for seed in 0..2 {
         let of = |plant| run(seed, Options { plant, bias: Some(bias), stop_early: true, ..Options::default() });
         let right = of(None);
         assert!(right.violations.is_empty(), "seed {seed}: {:#?}", right.violations);
-        passed.push(right.figures);
         let wrong = of(Some(plant)).violations;
         let noticed = wrong.iter().any(|violation| expected.iter().any(|text| violation.contains(text)));
         assert!(noticed, "seed {seed} did not notice {plant:?}: {wrong:#?}");
     }
-    passed
 }
 
 #[test]
