@@ -1,4 +1,4 @@
-//! What Raft is writing to its log.
+//! Tracks the write that Raft has in progress on its log.
 //!
 //! openraft handles nothing else while it waits for a write. The parts of the control plane that must not wait for the disk read
 //! this record instead of asking openraft.

@@ -35,7 +35,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// The pauses between attempts to reach a node.
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(50), longest: Duration::from_secs(1) };
 
-/// What a connection carries. The two kinds share no socket on the calling side, no congestion window and no stream limit.
+/// The kind of traffic on a connection. The two kinds share no socket on the calling side, no congestion window and no stream limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Traffic {
     /// Raft and leases. On both nodes the connection runs on [`Network::control_runtime`].

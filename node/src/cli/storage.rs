@@ -518,7 +518,7 @@ fn export(globals: &Globals, to: &Location, device: Option<&str>, output: Output
     Ok(left_out(&file, &lacks))
 }
 
-/// What an export contains.
+/// The contents of an export.
 struct Written {
     length: u64,
     /// Devices and epochs.

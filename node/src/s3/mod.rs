@@ -30,7 +30,7 @@ use crate::config::S3Url;
 /// The size of the parts in which large objects are uploaded and downloaded. S3 requires at least 5 MiB.
 const PART_BYTES: u64 = 8 << 20;
 
-/// What a URL names.
+/// The location that a URL names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
     /// One object.

@@ -38,7 +38,7 @@ pub struct Damage {
     pub moment: Moment,
 }
 
-/// What the nodes are doing when a disk is damaged.
+/// The state of the nodes when a disk is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
     /// The node runs, and keeps running.

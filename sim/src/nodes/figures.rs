@@ -74,7 +74,7 @@ impl Figures {
     }
 }
 
-/// What happened to disks. Faults that changed nothing are not counted.
+/// Counts of disk faults. Faults that changed nothing are not counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskFigures {
     pub bit_flips: u64,

@@ -124,7 +124,7 @@ pub struct Disks {
     pub waiting: Vec<String>,
 }
 
-/// What a node's scrubbing has done since the node started.
+/// A node's scrubbing results since the node started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scrub {
     /// The number of completed scrubs.

@@ -7,7 +7,7 @@ use ringhold_kernels::tenant::Tenant;
 use super::{EditRequest, Failed, OTHER_TENANTS, Reach, Request, table};
 use crate::tls::{DEFAULT_TENANT, Principal};
 
-/// What a node knows about tenants and actor types.
+/// A node's view of tenants and actor types.
 pub trait Tenants {
     /// Returns the tenant with this name, or why there is none.
     fn tenant(&self, name: &str) -> Result<Tenant, String>;

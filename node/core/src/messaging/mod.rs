@@ -82,7 +82,7 @@ pub struct Router {
     pub draining: AtomicBool,
 }
 
-/// What the schedule of backups reports to the metrics.
+/// The metrics of scheduled backups.
 #[derive(Default)]
 pub(crate) struct BackupCounters {
     /// Zero if the node has no schedule.

@@ -1,4 +1,4 @@
-//! What the schedule of backups needs from its node: requests without a connection, and the cluster's agreement on who makes the
+//! The node's services for scheduled backups: requests without a connection, and the cluster's agreement on who makes the
 //! next backup. The schedule itself is `ringhold::backup::Schedule`, which runs on another thread.
 
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};

@@ -1,4 +1,4 @@
-//! What `health cluster` reports about disks: damage, repairs, the age of the last scrub, and replies that depend on one disk.
+//! The disk checks of `health cluster`: damage, repairs, the age of the last scrub, and replies that depend on one disk.
 
 use ringhold_wire::wire::admin::{Disks, Request, Response, Scrub, Status};
 use serde_json::{Value, json};

@@ -27,7 +27,7 @@ pub(super) struct Bucket {
     credentials: Credentials,
 }
 
-/// What a proxy does with a request.
+/// A proxy's treatment of a request.
 pub(super) enum Fault {
     None,
     /// Answers with this status, without forwarding the request.

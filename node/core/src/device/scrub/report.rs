@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::Target;
 
-/// What the scrubber has found and repaired since the node started.
+/// The damage that the scrubber has found and repaired since the node started.
 #[derive(Default)]
 pub struct ScrubReport(Mutex<Results>);
 

@@ -60,7 +60,7 @@ impl Comparison {
     /// Returns the node that has the copy to start from. If that is this node, its copy is ready to be used.
     ///
     /// # Errors
-    /// What the device has to wait for, as the object of "waits for". Try again later.
+    /// The reason for the wait, worded to follow "waits for". Try again later.
     pub async fn best(&mut self, cluster: &Cluster, state: &State) -> Result<NodeNumber, String> {
         let (own, device) = (cluster.number(), &state.devices[&self.device]);
         if self.is_kept {

@@ -49,7 +49,7 @@ struct StoredCopy {
     has_former: AtomicBool,
 }
 
-/// What a copy must contain to have everything that was committed. It is in memory, which a restored disk does not roll back.
+/// The checkpoint that a copy must contain to have all committed data. It is in memory, which a restored disk does not roll back.
 #[derive(Clone, Copy, Default)]
 struct Confirmed {
     /// The newest checkpoint; `None` until the device's node has confirmed the copy.

@@ -35,7 +35,7 @@ pub(super) enum CopyError {
 
 impl Replicator {
     /// Sends a replica everything that it lacks. In the last round the device waits for it, unless it must still stay out of
-    /// sync. A replica whose node was given up, and may be dead, gets no longer than its lease for the first answer.
+    /// sync. A replica whose node was declared dead gets no longer than its lease for the first answer.
     pub(super) async fn bring(
         &self,
         node: NodeNumber,
@@ -166,7 +166,7 @@ impl Replicator {
         let found = on(&*self.jobs, move || store.adoptions_after(&name, 0)).await;
         let mut found = found.map_err(|why| CopyError::Here(why.to_string()))?;
         if let Some(bytes) = bytes {
-            // What an earlier attempt left under this number is about to be overwritten.
+            // An earlier attempt's data under this number is about to be overwritten.
             found.retain(|(number, _)| *number < newest);
             found.push((newest, bytes.to_vec()));
         }
