@@ -82,7 +82,7 @@ impl Scenario {
                 report.with(figures)
             }
             Scenario::Cluster => {
-                let report = cluster::run(seed, cluster::Options { print, plant: None });
+                let report = cluster::run(seed, cluster::Options { print, plant: None, situation: None });
                 let figures = report.figures.named().to_vec();
                 report.with(figures)
             }

@@ -53,6 +53,19 @@ pub(super) async fn inject(world: Arc<World>, mishap: Mishap) {
             sleep(span).await;
             world.wires.slow_down(number, Duration::ZERO);
         }
+        Mishap::PauseBeforeGrant { span } => {
+            let (leader, lease) = (world.pick(0).number, world.plan.timing.lease);
+            let all: Vec<u64> = world.all().iter().map(|site| site.number).collect();
+            let Some(one) = all.iter().copied().find(|number| *number != leader) else { return };
+            // A node asks four times per lease, so with this delay a grant is always on its way.
+            world.wires.slow_down(one, lease * 3 / 10);
+            sleep(lease).await;
+            world.wires.slow_down(one, Duration::ZERO);
+            world.figures.lock().paused += 1;
+            world.wires.pause(one, span);
+            // The cut outlasts the pause, so that the node does not learn at once that it was declared dead.
+            cut(all.iter().flat_map(|other| [(one, *other), (*other, one)]).collect(), span + lease).await;
+        }
         Mishap::Move { node, down } => {
             let site = world.pick(node);
             crash(&world, &site, Order::Move { down });

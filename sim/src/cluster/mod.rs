@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::clients::client;
 use self::history::{Ask, Heard, History, Nodes, Seen};
 use self::mishaps::{end, inject, pause};
-use self::plan::{Plan, STAYS};
+use self::plan::{Plan, STAYS, Situation};
 use self::site::Site;
 use self::wires::Wires;
 use crate::disk::SimDisk;
@@ -39,6 +39,8 @@ pub struct Options {
     pub print: bool,
     /// Plant a fault, to test that the checks detect it.
     pub plant: Option<Plant>,
+    /// Construct this situation instead of the seed's mishaps.
+    pub situation: Option<Situation>,
 }
 
 /// A planted fault.
@@ -143,7 +145,7 @@ pub fn run(seed: u64, options: Options) -> Report<Figures> {
 async fn simulate(seed: u64, options: Options) -> Report<Figures> {
     let trace = Trace::new(options.print);
     let _logs = trace.take_logs();
-    let plan = Plan::new(seed);
+    let plan = options.situation.map_or_else(|| Plan::new(seed), |situation| Plan::of_situation(seed, situation));
     trace.event(format_args!("plan {plan:?}"));
     let calm = Weather {
         delay_min: Duration::ZERO,

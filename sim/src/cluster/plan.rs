@@ -52,6 +52,8 @@ pub enum Mishap {
     Flap { node: u64, other: u64, times: u32, span: Duration },
     /// Its messages take longer.
     Slow { node: u64, by: Duration, span: Duration },
+    /// A follower is paused and cut off while the grant of its lease is on its way to it.
+    PauseBeforeGrant { span: Duration },
     /// It comes back at another address.
     Move { node: u64, down: Duration },
     /// All nodes come back at other addresses at once, and each is given the address of one other node.
@@ -66,7 +68,43 @@ pub enum Mishap {
     Leave { node: u64 },
 }
 
+/// A race about a lease that is too rare among random mishaps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Situation {
+    /// A follower reads the grant of its lease only after its device has failed over.
+    LateGrant,
+    /// The leader is cut off, and another is elected long before the old leases expire.
+    IsolatedLeader,
+}
+
 impl Plan {
+    /// Returns a plan with three nodes in which only this situation occurs.
+    pub fn of_situation(seed: u64, situation: Situation) -> Plan {
+        let (ms, span) = (Duration::from_millis, Duration::from_secs(6));
+        let (timing, mishap) = match situation {
+            Situation::LateGrant => (Timing::default(), Mishap::PauseBeforeGrant { span }),
+            // The number 0 picks the leader.
+            Situation::IsolatedLeader => {
+                (Plan::long_leases(), Mishap::CutOff { node: 0, deaf: true, mute: true, span })
+            }
+        };
+        // By then the cluster has three voters, and replicas that are in sync.
+        let after = ms(Random::new(seed, Stream::Plan, 7).between(5_000, 6_000));
+        Plan {
+            nodes: 3,
+            weather: Weather { delay_min: ms(1), delay_max: ms(3), loss_per_mille: 0 },
+            timing,
+            job_max: ms(1),
+            failing_per_mille: 0,
+            clients: 2,
+            think_max: ms(600),
+            span: after + span,
+            mishaps: vec![(after, mishap)],
+            pauses: Vec::new(),
+            ends: Vec::new(),
+        }
+    }
+
     pub fn new(seed: u64) -> Plan {
         let mut random = Random::new(seed, Stream::Plan, 2);
         let r = &mut random;
@@ -145,15 +183,17 @@ impl Plan {
             return Timing::of_lease(Timing::default().lease);
         }
         let long = Random::new(seed, Stream::Plan, 4).per_mille(500);
-        match long && near {
-            true => Timing {
-                heartbeat: ms(50),
-                election_min: ms(150),
-                election_max: ms(300),
-                lease: ms(2_000),
-                ..Timing::default()
-            },
-            false => Timing::default(),
+        if long && near { Plan::long_leases() } else { Timing::default() }
+    }
+
+    fn long_leases() -> Timing {
+        let ms = Duration::from_millis;
+        Timing {
+            heartbeat: ms(50),
+            election_min: ms(150),
+            election_max: ms(300),
+            lease: ms(2_000),
+            ..Timing::default()
         }
     }
 

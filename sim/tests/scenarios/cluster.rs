@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 use ringhold_cluster::control::failpoint::Failpoint;
+use ringhold_sim::cluster::plan::Situation;
 use ringhold_sim::cluster::{Figures, Options, Plant, run};
 use ringhold_sim::scenario::Report;
 
@@ -67,25 +68,36 @@ fn planted_mistakes_are_noticed() {
         (Plant::AnswersEarly, &["is no one story", "are not in the state any more"]),
     ];
     for (plant, says) in plants {
-        assert_noticed(plant, 0, says);
+        assert_noticed(plant, says);
     }
 }
 
+/// Two nodes must hold one lease at the same moment, which few random seeds bring about. So the situations are constructed.
 #[test]
-#[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn planted_mistakes_about_leases_are_noticed() {
-    // Two nodes must hold one lease at the same moment, which few seeds bring about.
-    let mistakes =
-        [(Failpoint::CountsFromTheAnswer, 59), (Failpoint::DoesNotWait, 4), (Failpoint::GrantsWithoutMajority, 61)];
-    for (failpoint, from) in mistakes {
-        assert_noticed(Plant::Leases(failpoint), from, &["both hold device"]);
-    }
+    let mistakes = [
+        (Failpoint::CountsFromTheAnswer, Situation::LateGrant),
+        (Failpoint::DoesNotWait, Situation::IsolatedLeader),
+        (Failpoint::GrantsWithoutMajority, Situation::IsolatedLeader),
+    ];
+    let unnoticed = mistakes.into_iter().filter(|(failpoint, situation)| {
+        let options = Options { situation: Some(*situation), ..Options::default() };
+        let noticed = (0..8).find(|seed| {
+            let sound = run(*seed, options);
+            assert!(sound.violations.is_empty(), "seed {seed} of {situation:?}: {:#?}", sound.violations);
+            let planted = run(*seed, Options { plant: Some(Plant::Leases(*failpoint)), ..options });
+            planted.violations.iter().any(|violation| violation.contains("both hold device"))
+        });
+        println!("{failpoint:?} was noticed by seed {noticed:?}");
+        noticed.is_none()
+    });
+    assert_eq!(unnoticed.collect::<Vec<_>>(), []);
 }
 
-/// Asserts that the planted fault makes some seed from `from` on fail, with the expected report.
-fn assert_noticed(plant: Plant, from: u64, says: &[&str]) {
+/// Asserts that the planted fault makes some seed fail, with the expected report.
+fn assert_noticed(plant: Plant, says: &[&str]) {
     let mut said = BTreeSet::new();
-    let noticed = (from..from + 200).find(|seed| {
+    let noticed = (0..200).find(|seed| {
         let report = run(*seed, Options { plant: Some(plant), ..Options::default() });
         let noticed = report.violations.iter().any(|violation| says.iter().any(|says| violation.contains(says)));
         said.extend(report.violations);
