@@ -41,10 +41,11 @@ fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
 
 /// Seeds that once failed. A client that connected after a restart got an earlier client's answers, because their sessions had
 /// the same number. A resent message was refused because the node was short of a resource, although it had been answered (8478).
+/// After the wall clock was set forward, a restarted host replaced the node's own stamps with earlier ones (1).
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn seeds_that_once_failed_pass() {
-    for seed in [139, 343, 698, 715, 8478] {
+    for seed in [1, 139, 343, 698, 715, 8478] {
         let report = plain(seed);
         assert!(report.violations.is_empty(), "seed {seed}: {:#?}", report.violations);
     }

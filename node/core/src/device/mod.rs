@@ -214,7 +214,7 @@ impl Device {
             DeviceGateway::new(backend.link(&name, registry, &owners)?, flow, retention, shards.clone(), types);
         let restored = match &options {
             Some(options) if epoch > 0 => {
-                let (own, now_us) = (shards.owned_by(index), network.steady_us());
+                let (own, now_us) = (shards.owned_by(index), stamps::present_us(&*network));
                 restore::restore_gateway(options, &kept_as, epoch, registry, &own, &mut gateway, now_us)
             }
             _ => Ok(Default::default()),

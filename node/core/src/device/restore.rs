@@ -18,6 +18,7 @@ use super::Device;
 use super::checkpointer::{self, Checkpointer, Error};
 use super::former::Conversion;
 use super::gateway::{DeviceGateway, Outcome};
+use super::stamps::present_us;
 use super::switch::Carried;
 use crate::membership::chain::adopted;
 use crate::membership::clocks::APART_MAX;
@@ -236,7 +237,7 @@ impl Device {
         failpoint!(Failpoint::ForgetsAdoptions => lacks_after = None);
         let (to, mut chunks) = mpsc::unbounded_channel();
         let pass_on = move |ring_pair, bytes| to.send((ring_pair, bytes)).map_err(|_| Error::HostEnded);
-        let now_us = self.network.steady_us();
+        let (now_us, present_us) = (self.network.steady_us(), present_us(&*self.network));
         let adoptions = match lacks_after {
             Some(number) => {
                 let (store, name) = (store.clone(), name.clone());
@@ -257,7 +258,7 @@ impl Device {
         let adoptions: Vec<Carried> = adoptions.into_iter().map(|(_, carried)| carried).collect();
         let (stale, registry) = (checkpointer.stale.clone(), self.registry.clone());
         let read = move || {
-            let former = Conversion::of(&store, &name, epoch, &registry, now_us)?;
+            let former = Conversion::of(&store, &name, epoch, &registry, present_us)?;
             // Before it can be cut: the next checkpoint must not be based on one with other layouts.
             stale.fetch_or(former.is_needed(), SeqCst);
             let ring_pair_of = |record: &Record<'_>| router.ring_pair_of_record(record);

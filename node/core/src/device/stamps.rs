@@ -7,9 +7,16 @@
 use ringhold_kernels::checkpoint::{CUT_BYTES, HEAD_BYTES, Record, TIMER_BYTES};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{HEADER_BYTES, Header, split_first};
+use ringhold_wire::network::Network;
 
 use super::former::message_at;
 use crate::membership::clocks::APART_MAX;
+
+/// Returns the time against which stored stamps are compared. The node stamps messages by its wall clock and its devices by the
+/// steady one. Either is ahead after the wall clock was set, and the node's own stamps must not count as being in the future.
+pub fn present_us(network: &dyn Network) -> u64 {
+    network.wall_us().max(network.steady_us())
+}
 
 /// Returns the stamp with which to replace one that is too far ahead of the time `now_us`; `None` for any other.
 fn instead(stamp: u64, now_us: u64) -> Option<u64> {

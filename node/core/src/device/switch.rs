@@ -175,20 +175,25 @@ impl Carried {
     /// Returns the same for another node, whose steady clock says `now_us` and has nothing in common with the source's: timers
     /// wait for as long as they had left at the cut. `None` if these are not the records of an adoption.
     pub fn rebased(&self, now_us: u64) -> Option<Carried> {
+        self.rebased_at(now_us, now_us)
+    }
+
+    /// Like [`Carried::rebased`], but only stamps far ahead of `present_us` are replaced.
+    pub(crate) fn rebased_at(&self, now_us: u64, present_us: u64) -> Option<Carried> {
         let (cut_us, _) = self.head()?;
         let mut bytes = Vec::with_capacity(self.0.len());
         self.each(|record, own| {
             match *record {
                 Record::Timer { due_us, header, payload } => {
                     let due_us = now_us.saturating_add(due_us.saturating_sub(cut_us));
-                    checkpoint::push_timer(&mut bytes, due_us, &corrected(header, now_us), payload);
+                    checkpoint::push_timer(&mut bytes, due_us, &corrected(header, present_us), payload);
                 }
                 Record::Node { kind: ADOPTION, body } => {
                     let mut head = body.to_vec();
                     head.get_mut(8..16).ok_or(Invalid)?.copy_from_slice(&now_us.to_le_bytes());
                     checkpoint::push_node(&mut bytes, ADOPTION, &head);
                 }
-                _ => bytes.extend_from_slice(corrected_record(record, own, now_us).as_deref().unwrap_or(own)),
+                _ => bytes.extend_from_slice(corrected_record(record, own, present_us).as_deref().unwrap_or(own)),
             }
             Ok::<(), Invalid>(())
         })

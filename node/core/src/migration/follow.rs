@@ -18,7 +18,7 @@ use super::lead::HOLD_LIMIT;
 use super::{Migrator, POLL_EVERY, incarnation, movable, table_of, table_with, taken};
 use crate::device::former::Conversion;
 use crate::device::switch::{Carried, Switch};
-use crate::device::{Device, Outlet};
+use crate::device::{Device, Outlet, stamps};
 use crate::membership::shards::ShardSet;
 use crate::membership::{MigrationRequest, MigrationResponse, Stage, has};
 use crate::messaging::arrivals::Transfer;
@@ -319,7 +319,9 @@ impl Migrator {
         let Some(Transfer { target, adoption, bytes }) = self.router.moving.arriving.append(id, at, part, last)? else {
             return Ok(MigrationResponse::Carried);
         };
-        let carried = Carried(bytes).rebased(self.router.network.steady_us()).ok_or("the transfer is incomplete")?;
+        let network = &*self.router.network;
+        let carried = Carried(bytes).rebased_at(network.steady_us(), stamps::present_us(network));
+        let carried = carried.ok_or("the transfer is incomplete")?;
         let state = self.router.cluster.state();
         let types = state.nodes.get(&from).map(|leader| &leader.types).ok_or("its node is not a member")?;
         let former = Conversion::from_node(types, &self.router.registry);
