@@ -127,6 +127,8 @@ def observe():
     print("a message that no actor handled made its alert fire")
 
     queries = {f"{file}: {title}": query for file, title, query in [*panels(), *rules(server)]}
+    # The demo makes no backups, so another node provides the data for this rule.
+    backup_query = queries.pop("rules: RingholdBackupOverdue")
 
     def missing():
         return [name for name, query in queries.items() if not has_data(server, query)]
@@ -136,7 +138,7 @@ def observe():
 
     config = os.path.join(folder.name, "native.yml")
     with open(config, "w") as file:
-        targets = [{"targets": nodes}]
+        targets = [{"targets": [*nodes, node_with_backups()]}]
         json.dump(
             {
                 "global": {"scrape_interval": "1s"},
@@ -153,6 +155,19 @@ def observe():
     query = "histogram_quantile(0.99, rate(ringhold_message_wait_seconds[30s])) > 0"
     wait("native histograms", lambda: has_data(native, query))
     print("Prometheus reads native histograms")
+    wait("data for the rule about backups", lambda: has_data(native, backup_query))
+    print("the rule about backups returns data")
+
+
+def node_with_backups():
+    """Starts a single node with a backup schedule, and returns the address of its metrics."""
+    address, config = f"127.0.0.1:{free_port()}", os.path.join(folder.name, "backups.toml")
+    with open(config, "w") as file:
+        file.write(f'[health]\nlisten = "{address}"\n[backup]\ndestination = "{folder.name}/backups"\n')
+    start("node-with-backups", [
+        ringhold, "node", "start", "--config", config, "--listen", "127.0.0.1:0", "--data-dir", f"{folder.name}/data",
+    ])  # fmt: skip
+    return address
 
 
 def panels():
