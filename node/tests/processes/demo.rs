@@ -137,7 +137,10 @@ fn one_message_too_many_is_found_whichever_node_dies_after_it() {
     let demo = under_way(temporary.path(), &["--rate", "5000", "--flights", "20000"]);
     let mut tell = Command::new(env!("CARGO_BIN_EXE_ringhold"));
     tell.args(["actor", "tell", "airport", "JFK", r#"{"Missed": {"sequence": 1}}"#]).args(&demo.look_on);
+    // The demo must not read the states before the message has arrived. Its nodes keep running.
+    demo.signal(Signal::STOP);
     let told = tell.output().unwrap();
+    demo.signal(Signal::CONT);
     assert!(told.status.success(), "{}", String::from_utf8_lossy(&told.stderr));
     let (code, text, said) = demo.end();
     assert_eq!(code, Some(1), "{text}{said}");
