@@ -20,7 +20,7 @@ fn keys(disk: &dyn Blocks) -> Vec<Vec<u8>> {
 }
 
 /// Removes the chunks of all checkpoints.
-fn lose_chunks(disk: &dyn Blocks) {
+pub fn lose_chunks(disk: &dyn Blocks) {
     keys(disk).iter().filter(|key| key[0] == b'c').for_each(|key| disk.remove(key).unwrap());
 }
 

@@ -15,6 +15,7 @@ use ringhold_kernels::outbox::{SHARDS, shard_of};
 use ringhold_wire::tls::{Authority, Role};
 
 use crate::ring::RingDevices;
+use crate::scrub::lose_chunks;
 use crate::setup::{Setup, authority, in_process, options, types};
 use crate::testkit::PATIENCE;
 use crate::upgrades::{first, second};
@@ -243,6 +244,33 @@ async fn changes_skip_nothing_across_a_break_and_a_move() {
     Mirror::default().follow(&mut whole, &[(old, -1), (moves, -7), (on_b, -6)]).await;
     let other = client.changes::<image::Actor>().start(Start::After(cursor.parse().unwrap())).await;
     assert!(matches!(other, Err(TableError::Cursor(_))));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn changes_continue_with_the_whole_table_after_a_damaged_checkpoint() {
+    let authority = authority();
+    let mut setup = member(1, DeviceKind::Cpu, &authority);
+    setup.config.checkpoints.scrub_interval = Duration::from_millis(100);
+    let disk = setup.checkpoints.clone().unwrap();
+    let node = setup.start().await;
+    let client = Client::connect(options(&node, &authority, Role::Client).with::<meter::Actor>()).await.unwrap();
+    set(&client, 1, 10).await;
+    set(&client, 2, 20).await;
+    let feed = client.changes::<meter::Actor>();
+    let (mut changes, mut mirror) = (feed.clone().start(Start::Whole).await.unwrap(), Mirror::default());
+    mirror.follow(&mut changes, &[(1, 10), (2, 20)]).await;
+    let (cursor, resets) = (changes.cursor().clone(), mirror.resets);
+    drop(changes);
+
+    // The checkpoints with these changes are damaged before the feed has read them.
+    set(&client, 1, 11).await;
+    client.ask(2u64, meter::Message::Remove).await.unwrap();
+    snapshot(&client).await;
+    lose_chunks(&*disk);
+
+    let mut changes = feed.start(Start::After(cursor)).await.unwrap();
+    mirror.follow(&mut changes, &[(1, 11)]).await;
+    assert!(mirror.resets > resets);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

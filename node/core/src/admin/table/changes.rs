@@ -2,13 +2,14 @@
 //!
 //! A position names the shards that it is for. The changes of a shard that has left since are still read, but not its removals, since
 //! the device has removed all its actors. It is then no longer in the position, and the client asks the other devices for it. The one
-//! that owns it begins with its whole table, and so does one that no longer has the position's checkpoint.
+//! that owns it begins with its whole table, and so does one that no longer has the position's checkpoint, or finds a
+//! later checkpoint damaged.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use ringhold_cluster::state::{DeviceNumber, State, ranges};
-use ringhold_storage::checkpoints::{Changes, Mark, Scan, Seen};
+use ringhold_storage::checkpoints::{Changes, Error, Mark, Scan, Seen};
 use ringhold_wire::wire::table::{Device, Page, Part, Position, Run};
 use tokio::time::timeout;
 
@@ -33,6 +34,8 @@ pub(super) struct ChangesReader {
     unmatched: bool,
     /// Oldest first.
     checkpoints: VecDeque<Changes>,
+    /// The table at the new position, which is sent instead of `checkpoints` if one of them is damaged.
+    fallback: Option<Scan>,
     /// The shards of the client's position, and those of them that have not moved since.
     known: ShardSet,
     stayed: ShardSet,
@@ -59,9 +62,16 @@ impl Tables {
         let nothing_new = |reader| device.commits_nothing().map_or(Ok(reader), |why| Err(NoPage::Unavailable(why)));
         let shards_of = |runs: &[Run]| Run::unpack(runs).map(|(shard, _)| shard).collect::<ShardSet>();
         let (known, none) = (shards_of(&since.shards), ShardSet::from_iter([]));
-        let checkpoints = VecDeque::new();
-        let mut reader =
-            ChangesReader { selector, unmatched, checkpoints, known, stayed: none, reset: None, position: since };
+        let mut reader = ChangesReader {
+            selector,
+            unmatched,
+            checkpoints: VecDeque::new(),
+            fallback: None,
+            known,
+            stayed: none,
+            reset: None,
+            position: since,
+        };
         // Migrations hold this too, so the checkpoint and the shards belong together.
         let Ok(one) = timeout(CHECKPOINT_LIMIT, device.checkpointing.hold()).await else { return nothing_new(reader) };
         let unavailable = |why: crate::device::checkpointer::Error| NoPage::Unavailable(why.to_string());
@@ -80,7 +90,10 @@ impl Tables {
         let mut new: ShardSet = shards_of(&wanted).iter().filter(|shard| generation(*shard).is_some()).collect();
         let (type_id, until) = (reader.selector.type_id, committed.chain.mark());
         match history.changes(type_id, Mark { epoch: *epoch, at_us: *at_us }, until) {
-            Some(checkpoints) if !reader.known.is_empty() => reader.checkpoints = checkpoints.into(),
+            Some(checkpoints) if !reader.known.is_empty() => {
+                reader.checkpoints = checkpoints.into();
+                reader.fallback = Some(committed.chain.scan(type_id));
+            }
             _ => new = new.or(&reader.stayed),
         }
         let shards = Run::pack(new.or(&reader.stayed).iter().filter_map(|shard| Some((shard, generation(shard)?))));
@@ -102,22 +115,34 @@ fn generation(state: &State, device: DeviceNumber, shard: usize) -> Option<u32> 
 
 impl Pages for ChangesReader {
     fn fill(&mut self, page: &mut Page) -> Result<bool, NoPage> {
-        let ChangesReader { selector, unmatched, checkpoints, known, stayed, reset, position } = self;
+        let ChangesReader { selector, unmatched, checkpoints, fallback, known, stayed, reset, position } = self;
         let mut bytes = 0;
         for () in chunks_of_page() {
             // A checkpoint has each actor once, so the order among these three does not matter.
             let (mut rows, mut deleted, mut others) = (Vec::new(), Vec::new(), Vec::new());
             if let Some(checkpoint) = checkpoints.front_mut() {
-                let is_more = checkpoint.step(|seen| match seen {
+                let stepped = checkpoint.step(|seen| match seen {
                     Seen::Removed(key) => deleted.extend(stayed.has(key).then_some(key.0)),
                     Seen::Actor { key, .. } if known.has(key) => {
                         let matches = selector.select(seen, |row, selection| selection.pack(row, &mut rows));
                         others.extend((!matches && *unmatched).then_some(key.0));
                     }
                     Seen::Actor { .. } => {}
-                })?;
-                if !is_more {
-                    checkpoints.pop_front();
+                });
+                match stepped {
+                    Ok(true) => {}
+                    Ok(false) => {
+                        checkpoints.pop_front();
+                    }
+                    // A repair writes a new full checkpoint and never restores an old one, so a retry would fail forever.
+                    Err(Error::Damaged(damage)) => {
+                        tracing::debug!("a change feed continues with the whole table: {damage}");
+                        checkpoints.clear();
+                        let shards: ShardSet = Run::unpack(&position.shards).map(|(shard, _)| shard).collect();
+                        let table = fallback.take().filter(|_| !shards.is_empty());
+                        *reset = table.map(|scan| (shards, scan, false));
+                    }
+                    Err(error) => return Err(error.into()),
                 }
             } else if let Some((shards, scan, is_told)) = reset {
                 if !std::mem::replace(is_told, true) {
