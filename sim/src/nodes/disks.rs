@@ -2,7 +2,8 @@
 //!
 //! No fault may take the last good copy of anything. So [`damage`] begins only after an audit has found all in-sync copies intact,
 //! and then damages one disk: from that audit on, the cluster promises two disks for every commit. A second disk is damaged only
-//! while all nodes are down and a third one is in sync with every device.
+//! while all nodes are down and a third one is in sync with every device. A Raft log is damaged while all nodes are down only if
+//! two other nodes are in sync with every device.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,8 +13,8 @@ use ringhold_cluster::state::State;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::World;
 use super::site::{CHECKPOINTS, CONTROL, Order, STEP_DOWN_AFTER, Site};
+use super::{LOOK, World};
 use crate::disk::{Fault, Image};
 use crate::random::Random;
 
@@ -23,6 +24,8 @@ pub const BRIEFLY: Duration = Duration::from_millis(30);
 pub const PAST_LEASE: Duration = Duration::from_secs(3);
 /// The quorum keeps the Raft log through the loss of one voter's log only if there are at least this many voters.
 const VOTERS_MIN: usize = 3;
+/// How long a fault waits for the replicas on a node that has just joined or returned.
+const REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A mishap in which a disk loses durable data.
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +104,14 @@ pub async fn damage(world: &World, damage: Damage) {
         world.power_off(&[other], damage.age + Duration::from_millis(500)).await;
     }
     sleep(damage.age).await;
-    let whole_disk = damage.whole_disk && world.raft_log_is_redundant().await;
+    let mut whole_disk = damage.whole_disk;
+    if whole_disk && matches!(damage.moment, Moment::Blackout { .. }) {
+        // The node may never return. After a restart of all nodes a single copy cannot be told from one that was rolled back, so
+        // its device would rightly wait for an operator.
+        whole_disk = timeout(REPLICAS_TIMEOUT, world.until_two_other_copies(site)).await.is_ok();
+    }
+    // This comes last, so that all voters also have the entries that added those copies.
+    let whole_disk = whole_disk && world.raft_log_is_redundant().await;
     let Some(state) = world.newest() else { return };
     let apply = |site, image, whole_disk| world.apply(&state, site, damage.fault, image, whole_disk);
     match damage.moment {
@@ -193,6 +203,19 @@ impl World {
     /// committed entry and nothing else goes wrong.
     async fn raft_log_is_redundant(&self) -> bool {
         self.plan.one_by_one && self.members().len() >= VOTERS_MIN && self.well_within(PAST_LEASE).await.is_ok()
+    }
+
+    /// Waits until every device is in sync on two nodes other than this one.
+    async fn until_two_other_copies(&self, site: &Site) {
+        let has_copies = |state: &State| {
+            state.devices.values().all(|device| {
+                let holders = device.in_sync.iter().filter_map(|node| self.site_of(state, *node));
+                holders.filter(|holder| holder.number != site.number).count() >= 2
+            })
+        };
+        while !self.newest().is_some_and(|state| has_copies(&state)) {
+            sleep(LOOK).await;
+        }
     }
 
     /// Returns whether every device is in sync on a node other than these two.
