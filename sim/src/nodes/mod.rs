@@ -234,10 +234,13 @@ impl World {
                 self.violation(format!("after {} s of peace {why}", WELL_BUDGET.as_secs()));
                 break;
             }
-            // Neither may overlap with damage that is not repaired yet, or it could take the last good copy.
+            // These may not overlap with damage that is not repaired yet, or they could take the last good copy.
+            let has_damage = self.plan.mishaps.iter().any(|(_, other)| matches!(other, Mishap::Damage(_)));
             let takes_copies = match mishap {
                 Mishap::Damage(_) => true,
-                Mishap::Leave { .. } => self.plan.mishaps.iter().any(|(_, other)| matches!(other, Mishap::Damage(_))),
+                Mishap::Leave { .. } | Mishap::HangUntilServed { .. } => has_damage,
+                // A draining node holds no replicas, so the other of two nodes is left with the only copy.
+                Mishap::Drain { .. } => has_damage && self.members().len() <= 2,
                 _ => false,
             };
             if takes_copies && let Err(why) = self.intact_within(WELL_BUDGET).await {
@@ -511,7 +514,7 @@ impl World {
             }
             let runs = |node: NodeNumber| self.site_of(&newest, node)?.node();
             let Some(node) = runs(device.node) else { return Err(format!("device {number} is nobody's")) };
-            if !node.cluster.own_devices().contains(number) {
+            if !node.router.devices().iter().any(|started| started.number == *number) {
                 return Err(format!("device {number} has not begun on node {}", device.node));
             }
             if device.in_sync.iter().filter(|node| runs(**node).is_some()).count() < 2.min(live) {
