@@ -8,7 +8,7 @@
 //!
 //! Read [`peers`] first (how nodes talk to each other), then [`state`] (what they agree on) and [`control`] (how).
 
-// `docs/architecture.md` lists which of these layers may use which.
+// `docs/internals/architecture.md` lists which of these layers may use which.
 pub mod balancer;
 pub mod control;
 pub mod enrol;

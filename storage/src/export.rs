@@ -21,7 +21,7 @@
 //! | holds | content |
 //! |---|---|
 //! | `0xffffffff` | a checkpoint begins: epoch u64, time u64 (µs since the Unix epoch), ring pairs u32; the device's name |
-//! | 0, 1, 2 + n | its metadata, the node's part, the part of ring pair n: see `docs/storage.md` |
+//! | 0, 1, 2 + n | its metadata, the node's part, the part of ring pair n: see `docs/internals/storage.md` |
 //! | `0xfffffffe` | the checkpoint ends |
 //! | `0xfffffffd` | the file ends |
 //!

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures the Python package and `ringhold http` beside the Rust client, Redis, Ray and a bare hyper server.
 
-It needs the package `ringhold` and NumPy. A peer that is missing is skipped. See docs/measurements.md.
+It needs the package `ringhold` and NumPy. A peer that is missing is skipped. See tests/README.md.
 """
 
 import argparse
@@ -81,7 +81,7 @@ def parse_options():
     options.binary, options.peers = options.built.resolve() / "ringhold", options.built.resolve() / "peers"
     for program in options.binary, options.peers:
         if not program.is_file():
-            parser.error(f"there is no {program}: build it as docs/measurements.md says")
+            parser.error(f"there is no {program}: build it as tests/README.md says")
     options.warm_up = not options.quick
     options.turns, options.seconds, options.rows = (1, 0.05, 10_000) if options.quick else (9, 1, 1_000_000)
     return options

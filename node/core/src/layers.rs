@@ -1,10 +1,10 @@
-//! The layers of all crates, as `docs/architecture.md` lists them: a module uses only what is on its own layer or below.
+//! The layers of all crates, as `docs/internals/architecture.md` lists them: a module uses only what is on its own layer or below.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const ARCHITECTURE: &str = include_str!("../../../docs/architecture.md");
+const ARCHITECTURE: &str = include_str!("../../../docs/internals/architecture.md");
 
 /// The modules on each layer of a table, the lowest layer first.
 fn layers(table: &str) -> Vec<Vec<&str>> {
@@ -63,7 +63,8 @@ fn violations(folder: &str, layers: &[Vec<&str>]) -> Vec<String> {
         if parts.contains(&"tests") || own.is_none() && parts.len() == 1 {
             continue;
         }
-        let own = own.unwrap_or_else(|| panic!("docs/architecture.md does not list the layer of {folder}{shown}"));
+        let own =
+            own.unwrap_or_else(|| panic!("docs/internals/architecture.md does not list the layer of {folder}{shown}"));
         for name in used(&fs::read_to_string(&file).unwrap()) {
             match height(name) {
                 Some(other) if other > own => {

@@ -10,7 +10,7 @@ extern crate self as ringhold;
 #[cfg(test)]
 mod layers;
 
-// `docs/architecture.md` lists which of these layers may use which, and `layers.rs` checks it.
+// `docs/internals/architecture.md` lists which of these layers may use which, and `layers.rs` checks it.
 pub mod admin;
 pub mod config;
 pub mod device;

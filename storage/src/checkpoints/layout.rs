@@ -1,4 +1,4 @@
-//! How checkpoints are laid out in [`Blocks`](crate::blocks::Blocks): keys, chunks, manifests. `docs/storage.md` has the tables.
+//! How checkpoints are laid out in [`Blocks`](crate::blocks::Blocks): keys, chunks, manifests. `docs/internals/storage.md` has the tables.
 //!
 //! Every value starts with the crc32 of its key and of the rest of the value. A chunk's crc32 also covers the checkpoint's name.
 //! So a value with a valid checksum is also in the right place.

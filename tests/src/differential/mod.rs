@@ -2,7 +2,7 @@
 //!
 //! A [`Subject`] is an actor type with its native side behind plain functions; a [`Library`] is the C++ of many, compiled by the
 //! host's compiler and loaded. [`mod@compare`] runs both on the same random messages, from the same states, and expects the same
-//! bytes: state, replies, sends, faults. `docs/sameness.md` says what that proves.
+//! bytes: state, replies, sends, faults. `docs/internals/compiler.md` says what that proves.
 
 pub mod compare;
 pub mod device;

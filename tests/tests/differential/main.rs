@@ -1,7 +1,7 @@
 //! An actor does the same natively and as C++: state, replies, sends and faults, to the byte.
 //!
 //! To run more programs, or to repeat one: `RINGHOLD_PROGRAMS=1000 RINGHOLD_PROGRAM_SEED=7 cargo test -p ringhold-tests --test
-//! differential random_programs`. `docs/sameness.md` shows what a mismatch looks like.
+//! differential random_programs`. `docs/internals/compiler.md` shows what a mismatch looks like.
 
 #[allow(clippy::all, unused)]
 mod corners;
@@ -108,7 +108,7 @@ fn rings_maps_and_references_in_options_are_the_same_in_cpp() {
     assert!(tally.faults > 300 && tally.replies > 1_000, "{tally:?}");
 }
 
-/// `docs/sameness.md` states the bound.
+/// `docs/internals/compiler.md` states the bound.
 #[test]
 fn a_sum_of_floats_differs_by_its_order_and_no_more() {
     use ringhold_kernels::actor::Actor as _;

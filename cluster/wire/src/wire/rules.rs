@@ -1,5 +1,5 @@
 //! The role that each request needs, and the actors that a tenant reaches with it. This is the only such table;
-//! `docs/certificates.md` shows the same one.
+//! `docs/roles.md` shows the same one.
 //!
 //! The node that a client is connected to enforces it (`authorize.rs`). Requests that this node then sends to other nodes for the
 //! client are not checked again.
@@ -257,8 +257,8 @@ mod tests {
             format!("| {} | `{}` | {audited} | {reach} |\n", rule.what, rule.needs).replace("  ", " ")
         };
         let table: String = [&[MESSAGES, OTHER_TENANTS], RULES, CLUSTER_RULES].concat().iter().map(row).collect();
-        let documented = include_str!("../../../../docs/certificates.md");
-        assert!(documented.contains(&table), "docs/certificates.md must contain these rows:\n{table}");
+        let documented = include_str!("../../../../docs/roles.md");
+        assert!(documented.contains(&table), "docs/roles.md must contain these rows:\n{table}");
     }
 
     #[test]

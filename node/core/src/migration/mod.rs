@@ -9,7 +9,7 @@
 //!
 //! # How shards move
 //!
-//! `docs/migration.md` numbers the steps, and the comments here use its numbers. In step 2 the target's workers begin to *park* what
+//! `docs/internals/protocols.md` numbers the steps, and the comments here use its numbers. In step 2 the target's workers begin to *park* what
 //! its actors send to the shards, and in step 4 the source's do. Other nodes hold messages for the shards, and
 //! [number](crate::device::gateway::Unnumbered::defer) none. In step 6 the cluster agrees that the target owns the shards; until
 //! then a failure cancels the move.

@@ -3,7 +3,7 @@
 //!
 //! `cargo run --release -p ringhold-tests --bin cluster -- [--quick] [--only SECTION]... [--runs N] [--out FOLDER]`
 //!
-//! `docs/measurements.md` says what is measured and why it is fair, and each module says how it times. Nodes are processes of this
+//! `tests/README.md` says what is measured and why it is fair, and each module says how it times. Nodes are processes of this
 //! program on this machine. Figures are worthless if anything else runs on the machine.
 
 mod actors;

@@ -1,7 +1,7 @@
 //! Tests the ring kernel on a GPU, or on the emulated device: correctness first, then speed.
 //!
 //! Run `cargo build --profile suite -p ringhold-tests --bin gpu-suite`, then `gpu-suite --device cuda:0 --out FOLDER` on the
-//! machine with the GPU. `docs/gpu-suite.md` says what it tests and how to read the results. It exits with 0 if nothing failed,
+//! machine with the GPU. `docs/internals/benchmarks.md` says what it tests and how to read the results. It exits with 0 if nothing failed,
 //! and with 1 otherwise.
 //!
 //! Each step runs in its own process, so that a hang or a crash loses only that step's result: see [`steps`].

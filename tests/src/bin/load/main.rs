@@ -4,7 +4,7 @@
 //! `cargo run --release -p ringhold-tests --bin load -- [--minutes N] [--nodes 1|3] [--actors N] [--rate N] [--workers N] [--gather MS]
 //! [--set SECTION.FIELD=VALUE]... [--only PART]... [--json] [--out FOLDER]`
 //!
-//! The mix is in `rounds.rs`; `docs/measurements.md` says what is judged. Nodes are processes of this program on this machine, with
+//! The mix is in `rounds.rs`; `tests/README.md` says what is judged. Nodes are processes of this program on this machine, with
 //! their own device hosts. Figures are worthless if anything else runs on the machine.
 
 mod actors;

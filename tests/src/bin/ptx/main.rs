@@ -1,5 +1,5 @@
 //! Interprets the GPU code that NVIDIA's compiler generates for ring kernels. It runs any number of seeds, each with a different
-//! schedule. `docs/ring-kernel.md` says what is checked, and what the paths are.
+//! schedule. `docs/internals/ring-kernel.md` says what is checked, and what the paths are.
 //!
 //! As `ptx demo` it also acts as the shipped binary, for a test that gives it a fake driver.
 //!

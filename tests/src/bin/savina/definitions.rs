@@ -1,4 +1,4 @@
-//! The definition of each case. It is the same for every runner, and is described in `docs/measurements.md`.
+//! The definition of each case. It is the same for every runner, and is described in `tests/README.md`.
 //!
 //! The cases are those of Savina (Imam and Sarkar, "Savina - An Actor Benchmark Suite", AGERE 2014) that
 //! measure messages and creations and nothing else, so their handlers do no work of their own.

@@ -2,7 +2,7 @@
 //!
 //! `cargo run --release -p ringhold-tests --bin savina -- [--json] [--quick] [--only SECTION]... [--case CASE]...`
 //!
-//! `docs/measurements.md` says what is measured and why it is fair. With `--json` the last line of the output is one JSON object.
+//! `tests/README.md` says what is measured and why it is fair. With `--json` the last line of the output is one JSON object.
 //! Figures are worthless if anything else runs on the machine.
 
 mod ask;

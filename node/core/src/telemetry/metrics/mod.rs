@@ -1,7 +1,7 @@
 //! A node's figures for monitoring.
 //!
 //! For each scrape or export one [`Snapshot`] is read off the node, and [`families`] makes metrics of it: the tables below say what
-//! there is, and `docs/metrics.md` has the same names. `prometheus.rs` and `native.rs` write them for Prometheus, in the format that
+//! there is, and `docs/reference/metrics.md` has the same names. `prometheus.rs` and `native.rs` write them for Prometheus, in the format that
 //! `accepted.rs` chooses, and [`otlp`](super::otlp) for OpenTelemetry.
 
 pub mod accepted;

@@ -114,10 +114,12 @@ fn text_of_users_stays_text_in_a_label() {
 
 #[test]
 fn the_manual_names_every_metric() {
-    let manual = include_str!("../../../../../docs/metrics.md");
+    let manual =
+        [include_str!("../../../../../docs/reference/metrics.md"), include_str!("../../../../../docs/metrics.md")]
+            .concat();
     let text = encode(&full(1, 1));
     let names = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     let name = |name: &str| format!("`{}", name.strip_prefix("ringhold_").unwrap_or(name));
     let missing: Vec<String> = names.map(name).filter(|name| !manual.contains(name)).collect();
-    assert!(missing.is_empty(), "docs/metrics.md lacks {missing:?}");
+    assert!(missing.is_empty(), "docs/reference/metrics.md and docs/metrics.md lack {missing:?}");
 }
