@@ -5,6 +5,36 @@
 //!
 //! Read [`client::Client`] first to use a node, [`testing`] to test an actor, and [`node::Node`] to embed a node.
 //!
+//! ```
+//! #[ringhold::actor]
+//! pub mod shelf {
+//!     pub struct State {
+//!         pub books: u32,
+//!     }
+//!
+//!     pub enum Message {
+//!         Put { books: u32 },
+//!     }
+//!
+//!     pub enum Reply {
+//!         Holds { books: u32 },
+//!     }
+//!
+//!     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+//!         let Message::Put { books } = message;
+//!         state.books += books;
+//!         ctx.reply(Reply::Holds { books: state.books });
+//!     }
+//! }
+//!
+//! fn main() {
+//!     // Runs the handler without a node.
+//!     let mut actor = ringhold::testing::actor::<shelf::Actor>(1u64);
+//!     actor.tell(shelf::Message::Put { books: 2 });
+//!     assert_eq!(actor.ask(shelf::Message::Put { books: 3 }), Some(shelf::Reply::Holds { books: 5 }));
+//! }
+//! ```
+//!
 //! Two features are on by default: `demo`, the command of that name, and `otlp`, the export of telemetry to an OpenTelemetry collector.
 //! A program builds sooner without them.
 
