@@ -44,12 +44,9 @@ pub fn of_client(py: Python<'_>, error: &client::Error) -> PyErr {
     use client::Error::*;
     let text = error.to_string();
     match error {
-        Unreachable { .. }
-        | NoneAnswers { .. }
-        | Resolve { .. }
-        | ConnectionLost { .. }
-        | Stuck { .. }
-        | Replaced { .. } => class::Unreachable::new_err(text),
+        Unreachable { .. } | NoneAnswers { .. } | Resolve { .. } | ConnectionLost { .. } | Stuck { .. } => {
+            class::Unreachable::new_err(text)
+        }
         Refused { address, refused } => of_refusal(address, refused, text),
         CertificateRequired { .. } | CertificateRefused { .. } | ForeignNode { .. } => class::Denied::new_err(text),
         UnknownType { .. } => unknown_type(text),

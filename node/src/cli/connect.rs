@@ -356,6 +356,7 @@ pub fn with_name(error: AskError, actor: String) -> AskError {
 
 pub fn failure(error: Error) -> Failure {
     let code = match &error {
+        Error::Unreachable { .. } if error.is_replaced_cluster() => exit::UNREACHABLE,
         Error::Unreachable { address, detail } => {
             let message = format!(
                 "no node answers at {address}: start one with `ringhold node start`, or name another with --address \
@@ -370,7 +371,7 @@ pub fn failure(error: Error) -> Failure {
             );
             return Failure::new(exit::UNREACHABLE, message);
         }
-        Error::ConnectionLost { .. } | Error::Stuck { .. } | Error::Replaced { .. } => exit::UNREACHABLE,
+        Error::ConnectionLost { .. } | Error::Stuck { .. } => exit::UNREACHABLE,
         // It starts, stops or has no room: waiting helps.
         Error::Refused { .. } if !error.is_final() => exit::UNREACHABLE,
         Error::CertificateRequired { .. }

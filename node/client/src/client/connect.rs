@@ -15,6 +15,7 @@ use ringhold_wire::wire::{
 };
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use super::visited::Visited;
 use super::{Error, Options};
 
 /// How long a node may take to answer a hello on an existing connection: longer than it waits to learn the shard
@@ -63,7 +64,9 @@ impl NoneWould {
     /// If several addresses were tried and none answered, reports all of them: no single one is more informative.
     fn with_all_silent(mut self, addresses: &[String]) -> NoneWould {
         match self.error {
-            Error::Unreachable { .. } | Error::Resolve { .. } if self.silent.len() > 1 => {
+            Error::Unreachable { .. } | Error::Resolve { .. }
+                if self.silent.len() > 1 && !self.error.is_replaced_cluster() =>
+            {
                 self.silent.sort_by_key(|(address, _)| addresses.iter().position(|tried| tried == address));
                 NoneWould { error: Error::NoneAnswers { tried: self.silent.clone() }, ..self }
             }
@@ -78,7 +81,7 @@ fn telling(error: &Error) -> u8 {
         Error::NoAddress => 0,
         // That an address belongs to another node says nothing about the node that is meant.
         Error::Refused { refused: Refused::OtherNode { .. }, .. } => 1,
-        Error::Unreachable { .. } | Error::Resolve { .. } => 2,
+        Error::Unreachable { .. } | Error::Resolve { .. } if !error.is_replaced_cluster() => 2,
         error if !error.is_final() => 3,
         _ => 4,
     }
@@ -272,7 +275,7 @@ async fn enter(
         }
         Err(e) => return Err(not_open(options, address, &connection, &e)),
     };
-    options.visited.enter(address, &welcome.home).inspect_err(|_| connection.close(Close::Done.code(), b""))?;
+    Visited::of(options).enter(address, &welcome.home).inspect_err(|_| connection.close(Close::Done.code(), b""))?;
     // The node may have stopped since its answer.
     let preamble = Preamble { version: welcome.version, kind: StreamKind::Lane };
     let lane = open(&connection, preamble).await.map_err(|e| not_open(options, address, &connection, &e))?;

@@ -18,7 +18,7 @@ pub enum Error {
     Resolve { address: String, detail: String },
     #[error("cannot set up a connection: {0}")]
     Setup(String),
-    #[error("cannot reach a node at {address}: {detail}. Is it running there, and is UDP let through?")]
+    #[error("cannot reach a node at {address}: {detail}{}", unreachable_advice(detail))]
     Unreachable { address: String, detail: String },
     /// The addresses that were tried, and why each failed.
     #[error("cannot reach a node at any of {} addresses: {}. Is one running there, and is UDP let through?", tried.len(), each(tried))]
@@ -71,12 +71,14 @@ pub enum Error {
     Timeout { doing: &'static str, waited: Duration },
     #[error("the node at {address} broke the protocol: {detail}. Use a client and a node of the same release")]
     Protocol { address: String, detail: String },
-    /// Only nodes of a cluster that `cluster recover` has replaced answer. The client keeps trying its other addresses.
-    #[error(
-        "cannot use the node at {address}: its cluster {cluster} was replaced by cluster {by} (`ringhold cluster recover`), which this \
-         client has already used, and lacks the writes made there. Stop that node, and check that the recovered cluster is running"
-    )]
-    Replaced { address: String, cluster: String, by: String },
+}
+
+/// The end of the detail of an error for a node of a replaced cluster.
+const REPLACED: &str = "which this client has already used, and lacks the writes made there. Stop that node, and check that the \
+                        recovered cluster is running";
+
+fn unreachable_advice(detail: &str) -> &'static str {
+    if detail.ends_with(REPLACED) { "" } else { ". Is it running there, and is UDP let through?" }
 }
 
 fn refused_text(address: &str, refused: &Refused) -> String {
@@ -142,10 +144,21 @@ impl Error {
             | Error::Unreachable { .. }
             | Error::NoneAnswers { .. }
             | Error::Stuck { .. }
-            | Error::Replaced { .. }
             | Error::ConnectionLost { .. }
             | Error::Timeout { .. } => false,
         }
+    }
+
+    /// Returns whether this is an [`Error::Unreachable`] for a node of a cluster that `cluster recover` has replaced. The client
+    /// keeps trying its other addresses.
+    pub fn is_replaced_cluster(&self) -> bool {
+        matches!(self, Error::Unreachable { detail, .. } if detail.ends_with(REPLACED))
+    }
+
+    pub(super) fn replaced_cluster(address: &str, cluster: &str, by: &str) -> Error {
+        let detail =
+            format!("its cluster {cluster} was replaced by cluster {by} (`ringhold cluster recover`), {REPLACED}");
+        Error::Unreachable { address: address.into(), detail }
     }
 
     pub(super) fn resolve(address: &str, error: &io::Error) -> Error {

@@ -80,7 +80,6 @@ pub use table::{
     TableError, TypedRows, Untyped,
 };
 pub use traces::in_trace;
-pub use visited::Visited;
 
 /// The reply type of a message's actor.
 pub type Reply<M> = <<M as MessageOf>::Actor as Actor>::Reply;
@@ -134,9 +133,6 @@ pub struct Options {
     /// The most bytes of messages to one node that are retained until their effects are durable; at the limit, senders
     /// wait. From half of it on, the node is asked to hurry.
     pub retained_bytes: usize,
-    /// The clusters that this client has connected to: see [`Error::Replaced`]. Clones of the options share the record, so it also
-    /// protects a client that is created to replace this one.
-    pub visited: Visited,
 }
 
 impl Options {
@@ -155,7 +151,6 @@ impl Options {
             reconnect_limit: None,
             admin: false,
             retained_bytes: RETAINED_BYTES,
-            visited: Visited::default(),
         }
     }
 

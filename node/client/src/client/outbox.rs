@@ -32,7 +32,7 @@ pub(super) struct Outbox {
     pub gathered: u64,
     /// Why nothing can be sent any more.
     pub failed: Option<Error>,
-    /// [`Error::Replaced`], while no link is connected and only nodes of a replaced cluster answer.
+    /// The error to report while no link is connected and only nodes of a replaced cluster answer.
     pub replaced: Option<Error>,
 }
 

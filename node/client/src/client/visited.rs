@@ -1,17 +1,32 @@
 //! The clusters that a client has connected to, so that it never returns to one that `cluster recover` has replaced.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use ringhold_wire::lineage::{self, ClusterId};
+use ringhold_wire::network::Network;
 
-use super::Error;
+use super::{Error, Options};
 
 /// The newest cluster of each [family](lineage) that a client has connected to. Clones share the record.
 #[derive(Clone, Debug, Default)]
-pub struct Visited(Arc<Mutex<Vec<(ClusterId, String)>>>);
+pub(super) struct Visited(Arc<Mutex<Vec<(ClusterId, String)>>>);
 
 impl Visited {
+    /// Returns the record that these options share with their clones, so that it also protects a client that is created to replace
+    /// another. Programs may list every field of the options, so the record is found by the network that the clones share.
+    pub(super) fn of(options: &Options) -> Visited {
+        static RECORDS: Mutex<Vec<(Weak<dyn Network>, Visited)>> = Mutex::new(Vec::new());
+        let (network, mut records) = (Arc::downgrade(&options.network), RECORDS.lock());
+        if let Some((_, visited)) = records.iter().find(|(of, _)| of.ptr_eq(&network)) {
+            return visited.clone();
+        }
+        let visited = Visited::default();
+        records.retain(|(of, _)| of.strong_count() > 0);
+        records.push((network, visited.clone()));
+        visited
+    }
+
     /// Records that the node at `address` belongs to the cluster with the id `home`.
     ///
     /// # Errors
@@ -23,9 +38,7 @@ impl Visited {
             None => visited.push((id, home.into())),
             Some((known, _)) if *known == id => {}
             Some(newest) if lineage::replaces(&id, &newest.0) => *newest = (id, home.into()),
-            Some((_, by)) => {
-                return Err(Error::Replaced { address: address.into(), cluster: home.into(), by: by.clone() });
-            }
+            Some((_, by)) => return Err(Error::replaced_cluster(address, home, by)),
         }
         Ok(())
     }
@@ -46,7 +59,8 @@ mod tests {
         // The replaced cluster, and a second recovery of it.
         for home in [id(1, 5), id(3, 6)] {
             let error = visited.clone().enter("a:1", &home).unwrap_err();
-            assert!(matches!(&error, Error::Replaced { cluster, by, .. } if *cluster == home && *by == id(2, 6)));
+            let names_both = error.to_string().contains(&format!("{home} was replaced by cluster {}", id(2, 6)));
+            assert!(error.is_replaced_cluster() && names_both, "{error}");
         }
         visited.enter("a:1", &id(4, 7)).unwrap();
     }

@@ -26,6 +26,7 @@ use super::connect::{Connected, NoneWould, connect_again, connect_any};
 use super::outbox::Outbox;
 use super::retained::Retained;
 use super::shared::ClientState;
+use super::visited::Visited;
 use super::{BACKOFF, CLOSE_DEADLINE, Error, Options, Shared};
 use give_up::{end, give_up_unsent, give_up_written};
 use owners::{ask_others, ask_while_connecting, learn};
@@ -410,7 +411,7 @@ async fn reach(
 /// Makes asks and requests fail at once, with the reason, for as long as only nodes of a replaced cluster answer.
 fn report_replaced(shared: &Shared, error: Error) {
     let mut outbox = shared.outbox.lock();
-    if !matches!(error, Error::Replaced { .. }) || outbox.connected().next().is_some() {
+    if !error.is_replaced_cluster() || outbox.connected().next().is_some() {
         outbox.replaced = None;
         return;
     }
@@ -495,7 +496,7 @@ fn join(
             return false;
         }
         // Another link may have reached the recovered cluster since the handshake.
-        if shared.options.visited.enter(&connected.address, &welcome.home).is_err() {
+        if Visited::of(&shared.options).enter(&connected.address, &welcome.home).is_err() {
             return false;
         }
         let who = who(welcome);
