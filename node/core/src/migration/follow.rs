@@ -78,7 +78,8 @@ impl Migrator {
             }
             MigrationRequest::Keeps { device, version } => self.keeps_by(device, version).await,
             MigrationRequest::Look { id } => {
-                Ok(MigrationResponse::Stage(self.led.lock().get(&id).copied().unwrap_or(Stage::Unknown)))
+                let stage = self.led.lock().iter().find(|(other, _)| *other == id).map(|(_, stage)| *stage);
+                Ok(MigrationResponse::Stage(stage.unwrap_or(Stage::Unknown)))
             }
         }
     }

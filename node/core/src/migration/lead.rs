@@ -156,13 +156,15 @@ impl Migrator {
         Ok(self.router.devices()[usize::from(of(first))].clone())
     }
 
-    /// Records the stage of a move that this node leads, for nodes that ask.
+    /// Records the stage of a move that this node leads, for nodes that ask. Forgets the move that ended first if there are too many.
     fn leads(&self, id: u64, stage: Stage) {
         let mut led = self.led.lock();
-        led.insert(id, stage);
-        while led.len() > REMEMBERED_MAX {
-            let other = led.keys().copied().find(|other| *other != id).expect("there are others");
-            led.remove(&other);
+        led.retain(|(other, _)| *other != id);
+        led.push((id, stage));
+        if led.len() > REMEMBERED_MAX
+            && let Some(oldest) = led.iter().position(|(_, stage)| *stage != Stage::UnderWay)
+        {
+            led.remove(oldest);
         }
     }
 }

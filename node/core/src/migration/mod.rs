@@ -44,7 +44,6 @@ mod handover;
 mod lead;
 mod retire;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,8 +65,8 @@ use crate::messaging::Router;
 const TAKEN_LIMIT: Duration = Duration::from_secs(2);
 /// How often a condition is polled.
 const POLL_EVERY: Duration = Duration::from_millis(1);
-/// How many moves a node remembers the outcome of.
-const REMEMBERED_MAX: usize = 64;
+/// How many moves a node remembers the outcome of. The target of a cancelled move waits until it has learned the outcome.
+const REMEMBERED_MAX: usize = 1024;
 
 /// A task that outlives its caller, and ends with the node.
 type Task = BoxFuture<'static, ()>;
@@ -79,8 +78,8 @@ pub struct Migrator {
     makes_checkpoints: bool,
     /// Shared by moves. Locked alone while a backup begins, or a device is retired.
     pub(crate) moves: Arc<RwLock<()>>,
-    /// The stages of the moves that this node leads or has led, by id.
-    led: Mutex<BTreeMap<u64, Stage>>,
+    /// The stages of the moves that this node leads or has led, with their ids, from the least recently updated.
+    led: Mutex<Vec<(u64, Stage)>>,
     tasks: UnboundedSender<Task>,
 }
 
@@ -147,7 +146,7 @@ impl Migrator {
 
     /// Returns whether shards move now, as far as this node takes part.
     pub(crate) fn is_moving(&self) -> bool {
-        self.router.moving.is_under_way() || self.led.lock().values().any(|stage| *stage == Stage::UnderWay)
+        self.router.moving.is_under_way() || self.led.lock().iter().any(|(_, stage)| *stage == Stage::UnderWay)
     }
 
     /// Runs a task that outlives its caller, and ends with the node.
