@@ -51,6 +51,9 @@ pub struct Journal {
     hold: Hold,
     /// The next checkpoint is the last: output held for it is released when the device starts from it.
     is_last: bool,
+    /// The output that was held for the last checkpoint. A move of shards that ends afterwards makes another checkpoint, which must
+    /// contain this output too.
+    last_outputs: Vec<Message>,
 }
 
 /// Which output is held.
@@ -390,6 +393,7 @@ impl Journal {
         moving.iter().flat_map(|moving| &moving.outs).for_each(|(header, payload)| {
             record(node_record::HELD, header, payload);
         });
+        self.last_outputs.iter().for_each(|(header, payload)| record(node_record::HELD, header, payload));
         let decided = self.unnumbered.take_decided(link, |header, payload| record(node_record::HELD, header, payload));
         let mut number = |(header, payload): Message| lanes.number(shards.number_of(header.to().key), header, payload);
         let again = decided.into_iter().map(&mut number).collect();
@@ -458,7 +462,7 @@ impl Journal {
         messages(undecided).for_each(|message| self.unnumbered.push(message));
         // Output held for the last checkpoint is released once, where the device starts from it.
         if self.is_last {
-            outputs.clear();
+            self.last_outputs.extend(messages(std::mem::take(&mut outputs)));
         }
         for (ring, mut mark) in marks {
             let log = &mut self.logs[ring].input;
