@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringhold_cluster::jobs::on;
 use ringhold_cluster::state::{COPIES_SINCE, NodeNumber};
-use ringhold_storage::checkpoints::{self, Mark};
+use ringhold_storage::checkpoints::{self, Checkpoints, Mark};
 use tokio::time::{Instant, sleep};
 
 use super::super::catch_up::CatchUp;
@@ -163,7 +163,7 @@ impl Replicator {
         // Upgraded before the disk is read, so that the adoption is found in one of the two.
         let bytes = bytes.upgrade();
         let (store, name) = (self.store.clone(), self.name.clone());
-        let found = on(&*self.jobs, move || store.adoptions_after(&name, 0)).await;
+        let found = on(&*self.jobs, move || adoptions_to_send(&store, &name, has)).await;
         let mut found = found.map_err(|why| CopyError::Here(why.to_string()))?;
         if let Some(bytes) = bytes {
             // An earlier attempt's data under this number is about to be overwritten.
@@ -255,5 +255,47 @@ impl Replicator {
             Ok(_) => Err("unexpected response".into()),
             Err(why) => Err(why.to_string()),
         }
+    }
+}
+
+/// Reads the adoptions for a replica that `has` a checkpoint. If one is damaged, those that the checkpoint contains are left out:
+/// they are deleted only after a commit, which would otherwise wait for them forever.
+fn adoptions_to_send(
+    store: &Checkpoints,
+    name: &str,
+    has: Option<Mark>,
+) -> Result<Vec<(u64, Vec<u8>)>, checkpoints::Error> {
+    match (store.adoptions_after(name, 0), has) {
+        (Err(checkpoints::Error::Damaged(_)), Some(has)) => {
+            let about = store.about(&store.chain(name, has.epoch)?[0])?;
+            store.adoptions_after(name, chain::adopted(&about))
+        }
+        (found, _) => found,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use ringhold_storage::blocks::{Blocks, InMemory};
+    use ringhold_storage::checkpoints::{About, Options};
+
+    use super::*;
+
+    #[test]
+    fn a_damaged_adoption_stops_replication_only_until_a_checkpoint_contains_it() {
+        let disk = Arc::new(InMemory::default());
+        let store = Checkpoints::open(disk.clone(), Options::default()).unwrap();
+        store.put_adoption("cpu0", 1, b"first").unwrap();
+        store.put_adoption("cpu0", 2, b"second").unwrap();
+        disk.remove(&disk.first_from(b"a").unwrap().unwrap()).unwrap();
+        let after_checkpoint = |epoch: u64, adopted: u64| {
+            let about = About { node: adopted.to_le_bytes().into(), ..About::default() };
+            store.begin("cpu0", epoch, None).unwrap().commit(about).unwrap();
+            adoptions_to_send(&store, "cpu0", store.newest("cpu0"))
+        };
+        assert!(matches!(after_checkpoint(1, 0), Err(checkpoints::Error::Damaged(_))));
+        assert_eq!(after_checkpoint(2, 1).unwrap(), [(2, b"second".to_vec())]);
     }
 }
