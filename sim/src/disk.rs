@@ -5,7 +5,7 @@
 
 mod damage;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -15,6 +15,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_cluster::jobs::Jobs;
 use ringhold_storage::blocks::{Blocks, Error};
+use ringhold_storage::commit_log::{PAGE_KEY_PREFIX, witnessed};
 use ringhold_wire::network::BoxFuture;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -69,8 +70,8 @@ struct DiskState {
     /// The power fails after this many more writes.
     fails_after: Option<u64>,
     off: Box<dyn Fn() + Send>,
-    /// The newest epoch of each device whose manifest was synced.
-    epochs: BTreeMap<Vec<u8>, u64>,
+    /// The epochs of each device whose manifest was synced, or whose record in the log was witnessed.
+    epochs: BTreeMap<Vec<u8>, BTreeSet<u64>>,
     /// Epochs that did not increase.
     violations: Vec<String>,
     figures: Figures,
@@ -179,7 +180,7 @@ impl SimDisk {
 
     /// Returns the newest epoch of a device that the disk has reported as durable.
     pub fn epoch(&self, device: &str) -> u64 {
-        self.inner.lock().epochs.get(device.as_bytes()).copied().unwrap_or(0)
+        self.inner.lock().epochs.get(device.as_bytes()).and_then(BTreeSet::last).copied().unwrap_or(0)
     }
 
     pub fn violations(&self) -> Vec<String> {
@@ -232,6 +233,16 @@ impl DiskState {
         (self.off)();
     }
 
+    /// Records that a checkpoint was reported as durable. Only a snapshot may repeat an epoch, as the result of a compaction.
+    fn note_durable(&mut self, device: &[u8], epoch: u64, is_snapshot: bool) {
+        let epochs = self.epochs.entry(device.to_vec()).or_default();
+        let newest = epochs.last().copied().unwrap_or(0);
+        if epoch <= newest && !(is_snapshot && epochs.contains(&epoch)) {
+            self.violations.push(format!("checkpoint {epoch} was made after {newest}"));
+        }
+        epochs.insert(epoch);
+    }
+
     fn last(&self, key: &[u8]) -> Option<&Vec<u8>> {
         match self.unsynced.get(key).and_then(|writes| writes.last()) {
             Some(written) => written.as_ref(),
@@ -239,15 +250,19 @@ impl DiskState {
         }
     }
 
-    /// Makes the writes to keys with this prefix durable.
-    fn sync(&mut self, folder: &[u8]) {
+    /// Makes the writes to the keys of a folder durable: those with a prefix, or else all but the pages of commit logs.
+    fn sync(&mut self, folder: &[u8], prefix: Option<&[u8]>) {
         self.figures.syncs += 1;
-        self.lost_syncs.remove(folder);
+        if prefix.is_none() {
+            self.lost_syncs.remove(folder);
+        }
         if self.plan.goes_back && self.figures.syncs.is_multiple_of(20) {
             self.before = self.synced.clone();
         }
-        let mut all: BTreeMap<_, _> = self.unsynced.extract_if(.., |key, _| key.starts_with(folder)).collect();
-        if self.plan.manifests_first {
+        let is_synced = |key: &[u8]| prefix.map_or(!key.starts_with(PAGE_KEY_PREFIX), |prefix| key.starts_with(prefix));
+        let mut all: BTreeMap<_, _> =
+            self.unsynced.extract_if(.., |key, _| key.strip_prefix(folder).is_some_and(is_synced)).collect();
+        if self.plan.manifests_first && prefix.is_none() {
             let later = |key: &Vec<u8>| !key.starts_with(b"m") && !key.starts_with(b"f");
             self.unsynced.extend(all.extract_if(.., |key, _| later(key)));
         }
@@ -261,13 +276,7 @@ impl DiskState {
                 }
                 Some(value) => {
                     if let Some((device, epoch)) = manifest_of(&key) {
-                        let newest = self.epochs.entry(device.to_vec()).or_default();
-                        // A compaction rewrites the manifest of its newest checkpoint.
-                        let again = self.synced.contains_key(&key);
-                        if epoch < *newest || (epoch == *newest && !again) {
-                            self.violations.push(format!("checkpoint {epoch} was made after {newest}"));
-                        }
-                        *newest = epoch.max(*newest);
+                        self.note_durable(device, epoch, true);
                     }
                     self.synced.insert(key, value);
                 }
@@ -326,9 +335,9 @@ impl Handle {
 }
 
 impl Handle {
-    fn sync_folder(&self, folder: &[u8]) -> Result<(), Error> {
+    fn sync_folder(&self, folder: &[u8], prefix: Option<&[u8]>) -> Result<(), Error> {
         self.write("sync", |inner| {
-            inner.sync(folder);
+            inner.sync(folder, prefix);
             Ok(())
         })
     }
@@ -372,7 +381,11 @@ impl Blocks for Folder {
     }
 
     fn sync(&self) -> Result<(), Error> {
-        self.disk.sync_folder(&self.key(b""))
+        self.disk.sync_folder(self.prefix.as_bytes(), None)
+    }
+
+    fn sync_prefix(&self, prefix: &[u8]) -> Result<(), Error> {
+        self.disk.sync_folder(self.prefix.as_bytes(), Some(prefix))
     }
 
     fn bytes_on_disk(&self) -> u64 {
@@ -396,6 +409,9 @@ impl Blocks for Handle {
                 inner.figures.full += 1;
                 return Err(Error::DiskFull(path()));
             }
+            if let Some((device, epoch @ 1..)) = witnessed(key, value) {
+                inner.note_durable(device.as_bytes(), epoch, false);
+            }
             inner.unsynced.entry(key.to_vec()).or_default().push(Some(value.to_vec()));
             Ok(())
         })
@@ -418,7 +434,11 @@ impl Blocks for Handle {
     }
 
     fn sync(&self) -> Result<(), Error> {
-        self.sync_folder(b"")
+        self.sync_folder(b"", None)
+    }
+
+    fn sync_prefix(&self, prefix: &[u8]) -> Result<(), Error> {
+        self.sync_folder(b"", Some(prefix))
     }
 
     fn bytes_on_disk(&self) -> u64 {

@@ -12,11 +12,13 @@ mod tests;
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::commit_log::LogFiles;
 use crate::shortage::Shortage;
 pub use memory::InMemory;
 pub use on_sled::Sled;
+pub(crate) use on_sled::{damaged, io_at, read_uncached, unreadable};
 pub use reopening::Reopening;
 
 /// The largest value.
@@ -37,6 +39,16 @@ pub trait Blocks: Send + Sync {
 
     /// Makes all earlier writes survive a power failure.
     fn sync(&self) -> Result<(), Error>;
+
+    /// Makes at least the earlier writes to keys with this prefix survive a power failure.
+    fn sync_prefix(&self, _prefix: &[u8]) -> Result<(), Error> {
+        self.sync()
+    }
+
+    /// Returns the files for commit logs. A store without them keeps the logs among its values.
+    fn log_files(&self) -> Option<Arc<dyn LogFiles>> {
+        None
+    }
 
     fn bytes_on_disk(&self) -> u64;
 
@@ -96,4 +108,17 @@ pub enum Error {
 /// Locks a mutex and ignores poisoning: a panic elsewhere leaves the data as it was before or after a whole step.
 pub(crate) fn hold<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the keys that start with the prefix, in order.
+pub(crate) fn keys<'a>(blocks: &'a dyn Blocks, prefix: &'a [u8]) -> impl Iterator<Item = Result<Vec<u8>, Error>> + 'a {
+    let mut from = prefix.to_vec();
+    std::iter::from_fn(move || {
+        let key = match blocks.first_from(&from).transpose()? {
+            Ok(key) => key,
+            Err(error) => return Some(Err(error)),
+        };
+        from = [key.as_slice(), b"\0"].concat();
+        key.starts_with(prefix).then_some(Ok(key))
+    })
 }

@@ -30,9 +30,11 @@ use std::sync::{Arc, Mutex};
 use std::thread::Builder;
 
 use super::{Blocks, Error, VALUE_BYTES_MAX, hold};
+use crate::commit_log::{Directory, LogFiles};
 use crate::opening::{is_locked, open_patiently};
 use crate::shortage::Shortage;
 use check::Baseline;
+pub(crate) use check::{read_uncached, unreadable};
 
 /// The store in a folder.
 ///
@@ -111,6 +113,8 @@ impl Sled {
         let folder = path.join("sled");
         DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(io_at("make the folder", &folder))?;
         let config = sled::Config::new().path(&folder).segment_size(segment_bytes).cache_capacity(CACHE_BYTES);
+        // sled's own thread would sync the file twice a second, also when nothing has changed.
+        let config = config.flush_every_ms(None);
         let opened = catch_unwind(AssertUnwindSafe(|| {
             let db = open_patiently(&config)?;
             let syncs = db.open_tree(SYNCS_KEY)?;
@@ -241,6 +245,10 @@ impl Blocks for Sled {
         witness.map_err(io_at("write to", &self.path.join("SYNCED")))
     }
 
+    fn log_files(&self) -> Option<Arc<dyn LogFiles>> {
+        Some(Arc::new(Directory::new(&self.path)))
+    }
+
     fn bytes_on_disk(&self) -> u64 {
         tree_bytes(&self.path)
     }
@@ -289,7 +297,7 @@ pub(super) fn tree_bytes(path: &Path) -> u64 {
     within + metadata.blocks() * 512
 }
 
-pub(super) fn damaged(path: &Path, what: String) -> Error {
+pub(crate) fn damaged(path: &Path, what: String) -> Error {
     Error::Damaged { path: path.into(), what }
 }
 
@@ -302,7 +310,7 @@ fn sled_at(doing: &'static str, path: &Path) -> impl FnOnce(sled::Error) -> Erro
     }
 }
 
-pub(super) fn io_at(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+pub(crate) fn io_at(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     let path = path.to_path_buf();
     move |source| match source.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Error::DiskFull(path),

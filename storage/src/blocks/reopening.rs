@@ -7,10 +7,11 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use super::on_sled::{Sled, damaged, io_at, tree_bytes};
 use super::{Blocks, Checked, Error, hold};
+use crate::commit_log::{Directory, LogFiles};
 use crate::opening::wait_until_closed;
 
 /// A [`Sled`] that is reopened after a disk failure, by the first call that can do so. It recovers by itself once there is room.
@@ -109,6 +110,10 @@ impl Blocks for Reopening {
 
     fn sync(&self) -> Result<(), Error> {
         self.with(Sled::sync)
+    }
+
+    fn log_files(&self) -> Option<Arc<dyn LogFiles>> {
+        Some(Arc::new(Directory::new(&self.path)))
     }
 
     fn bytes_on_disk(&self) -> u64 {

@@ -1,11 +1,14 @@
 //! What a store knows about its checkpoints, in memory. Nothing here touches the disk.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, Weak};
+
+use rustc_hash::FxHashSet;
 
 use super::history::Entries;
 use super::layout::PartInfo;
-use super::{Damage, Error, Manifest};
+use super::{Damage, Error, Manifest, Mark};
 use crate::blocks::hold;
 
 /// The checkpoints that a store has, and the chunks that it has yet to remove.
@@ -27,8 +30,6 @@ struct Device {
     epochs: BTreeMap<u64, Stored>,
     /// There may be checkpoints to remove.
     unpruned: bool,
-    /// The checkpoints that are still to be removed, oldest first. Any change but a new increment empties it.
-    unwanted: Vec<u64>,
     /// The size of the newest checkpoint's chain, if it is known. Each commit needs it, and must not walk the chain for it.
     size: Option<ChainSize>,
 }
@@ -130,24 +131,45 @@ impl Catalog {
         Err(Error::Base { device: device.into(), epoch, base, why })
     }
 
+    pub(super) fn stored(&self, device: &str, epoch: u64) -> Option<&Stored> {
+        self.devices.get(device)?.epochs.get(&epoch)
+    }
+
+    /// Returns a checkpoint's manifest, unless the checkpoint or one of its bases is known to be damaged.
+    pub(super) fn manifest(&self, device: &str, epoch: u64) -> Result<&Arc<Manifest>, Error> {
+        match self.stored(device, epoch) {
+            Some(Stored { manifest: Some(manifest), damage: None }) => Ok(manifest),
+            Some(Stored { damage, .. }) => {
+                let what = damage.clone().expect("an unreadable checkpoint is damaged");
+                Err(Damage { device: device.into(), epoch, what }.into())
+            }
+            None => Err(Error::Unknown { device: device.into(), epoch }),
+        }
+    }
+
     /// Returns a checkpoint's chain, checked as far as is possible without reading chunks.
     pub(super) fn chain(&self, device: &str, epoch: u64) -> Result<Vec<Arc<Manifest>>, Error> {
-        let unknown = || Error::Unknown { device: device.into(), epoch };
-        let epochs = &self.devices.get(device).ok_or_else(unknown)?.epochs;
-        let mut entry = epochs.get(&epoch).ok_or_else(unknown)?;
-        let mut chain: Vec<Arc<Manifest>> = Vec::new();
-        loop {
-            let manifest = match entry {
-                Stored { manifest: Some(manifest), damage: None } => manifest,
-                Stored { damage, .. } => {
-                    let what = damage.clone().expect("what cannot be read is damaged");
-                    return Err(Damage { device: device.into(), epoch, what }.into());
-                }
-            };
+        self.chain_until(device, epoch, None)
+    }
+
+    /// Returns the same, but stops after the checkpoint `last` if that is in the chain.
+    pub(super) fn chain_until(
+        &self,
+        device: &str,
+        epoch: u64,
+        last: Option<Mark>,
+    ) -> Result<Vec<Arc<Manifest>>, Error> {
+        self.manifest(device, epoch)?;
+        let (mut chain, mut next) = (Vec::new(), epoch);
+        for (epoch, stored) in self.devices[device].epochs.range(..=epoch).rev() {
+            let Some(manifest) = stored.manifest.as_ref().filter(|_| *epoch == next) else { continue };
             chain.push(manifest.clone());
-            let Some(base) = manifest.base else { return Ok(chain) };
-            entry = epochs.get(&base).expect("without its base it would be damaged");
+            match manifest.base {
+                Some(base) if Some(Mark::of(manifest)) != last => next = base,
+                _ => return Ok(chain),
+            }
         }
+        Err(Error::Unknown { device: device.into(), epoch: next })
     }
 
     /// Returns the size of the chain of a device's newest checkpoint; `None` if there is none, or it is damaged.
@@ -160,41 +182,55 @@ impl Catalog {
         Some(*self.devices.get_mut(device)?.size.insert(size))
     }
 
-    /// Returns the next checkpoint of a device to remove, if there is one. Each comes before its base.
-    pub(super) fn next_unwanted(&mut self, device: &str, kept: usize) -> Option<u64> {
-        if self.devices.get(device)?.unpruned {
-            let mut unwanted = self.unwanted(device, kept);
-            unwanted.reverse();
-            let found = self.devices.get_mut(device)?;
-            (found.unpruned, found.unwanted) = (false, unwanted);
+    /// Returns the checkpoints of a device that should not be kept, newest first, unless they were returned before.
+    pub(super) fn take_unwanted(&mut self, device: &str, kept: usize) -> Vec<u64> {
+        let Some(found) = self.devices.get_mut(device).filter(|found| found.unpruned) else { return Vec::new() };
+        found.unpruned = false;
+        // For each checkpoint that is not damaged, its base and the full checkpoint in which its chain ends.
+        let mut links: Vec<(u64, Option<(Option<u64>, u64)>)> = Vec::with_capacity(found.epochs.len());
+        for (epoch, stored) in &found.epochs {
+            let link = stored.manifest.as_ref().filter(|_| stored.damage.is_none()).and_then(|manifest| {
+                let Some(base) = manifest.base else { return Some((None, *epoch)) };
+                let below = links.last().filter(|(last, _)| *last == base);
+                let below = below.or_else(|| links.get(links.binary_search_by_key(&base, |link| link.0).ok()?))?;
+                Some((Some(base), below.1?.1))
+            });
+            links.push((*epoch, link));
         }
-        self.devices.get(device)?.unwanted.last().copied()
-    }
-
-    /// Returns a device's checkpoints that should not be kept, newest first.
-    fn unwanted(&self, device: &str, kept: usize) -> Vec<u64> {
-        let Some(found) = self.devices.get(device) else { return Vec::new() };
-        let mut wanted = BTreeSet::new();
-        let (mut points, mut unwanted) = (0, Vec::new());
-        for epoch in found.epochs.keys().rev() {
-            if wanted.contains(epoch) {
-                continue;
-            }
-            if points >= kept.max(1) {
-                unwanted.push(*epoch);
-                continue;
-            }
-            match self.chain(device, *epoch) {
-                Ok(chain) if chain.iter().all(|manifest| !wanted.contains(&manifest.epoch)) => {
-                    wanted.extend(chain.iter().map(|manifest| manifest.epoch));
-                    points += 1;
-                }
-                Ok(_) => unwanted.push(*epoch),
+        // For each restore point, the next checkpoint of its chain, and the last.
+        let (mut points, mut unwanted) = (Vec::<(Option<u64>, u64)>::new(), Vec::new());
+        for (epoch, link) in links.into_iter().rev() {
+            match (points.iter().position(|(next, _)| *next == Some(epoch)), link) {
+                (Some(point), Some(link)) => points[point] = link,
+                _ if points.len() >= kept.max(1) => unwanted.push(epoch),
+                (_, Some((_, full))) if points.iter().any(|(_, last)| *last == full) => unwanted.push(epoch),
+                (_, Some(link)) => points.push(link),
                 // It stays until there are enough newer ones, because an operator may want to inspect it.
-                Err(_) => {}
+                (_, None) => {}
             }
         }
         unwanted
+    }
+
+    /// Returns ranges that contain these epochs, which are given newest first, and no other checkpoint of the device.
+    pub(super) fn ranges(&self, device: &str, epochs: &[u64]) -> Vec<RangeInclusive<u64>> {
+        let (mut ranges, mut epochs) = (Vec::<RangeInclusive<u64>>::new(), epochs.iter().peekable());
+        let mut is_open = false;
+        for (epoch, _) in self.checkpoints(device).rev() {
+            let is_listed = epochs.next_if_eq(&epoch).is_some();
+            match ranges.last_mut() {
+                Some(range) if is_listed && is_open => *range = *epoch..=*range.end(),
+                _ if is_listed => ranges.push(*epoch..=*epoch),
+                _ => {}
+            }
+            is_open = is_listed;
+        }
+        ranges
+    }
+
+    /// Has the next pruning look at all checkpoints of a device again.
+    pub(super) fn prune_again(&mut self, device: &str) {
+        self.devices.get_mut(device).into_iter().for_each(Device::changed);
     }
 
     /// Returns the device's checkpoint that is written and is being made durable.
@@ -236,7 +272,8 @@ impl Catalog {
         for epoch in over.keys() {
             device.epochs.remove(epoch);
         }
-        let old = device.epochs.insert(manifest.epoch, Stored { manifest: Some(manifest.clone()), damage: None });
+        let stored = Stored { manifest: Some(manifest.clone()), damage: None };
+        let old = device.epochs.insert(manifest.epoch, stored);
         self.clear_pending(manifest);
         over.extend(old.map(|entry| (manifest.epoch, entry.manifest)));
         over.into_values().flatten().for_each(|manifest| self.discard(manifest));
@@ -255,7 +292,7 @@ impl Catalog {
     /// Forgets a checkpoint whose manifest was removed from the disk. Its chunks become garbage.
     pub(super) fn remove(&mut self, device: &str, epoch: u64) {
         let Some(device) = self.devices.get_mut(device) else { return };
-        if device.unwanted.pop_if(|next| *next == epoch).is_none() {
+        if device.epochs.last_key_value().is_some_and(|(newest, _)| *newest == epoch) {
             device.changed();
         }
         if let Some(manifest) = device.epochs.remove(&epoch).and_then(|entry| entry.manifest) {
@@ -271,7 +308,9 @@ impl Catalog {
 
     /// Marks a checkpoint's chunks as garbage.
     pub(super) fn discard(&mut self, manifest: Arc<Manifest>) {
-        self.garbage.push_back(Garbage { parts: manifest.parts.clone(), manifest });
+        if manifest.is_in_blocks() {
+            self.garbage.push_back(Garbage { parts: manifest.parts.clone(), manifest });
+        }
     }
 
     /// Takes the garbage of one checkpoint that has no readers. A history may hold thousands, so it looks at no more than `looks`, and
@@ -296,24 +335,29 @@ impl Device {
     /// Forgets what was derived from the checkpoints.
     fn changed(&mut self) {
         (self.unpruned, self.size) = (true, None);
-        self.unwanted.clear();
     }
 
     /// Marks checkpoints that depend on damaged or missing ones as damaged too.
     fn spread_damage(&mut self) {
+        const DEPENDS: &str = "it stands on checkpoint";
         let mut damaged: HashMap<u64, String> = HashMap::new();
-        let all: HashSet<u64> = self.epochs.keys().copied().collect();
+        let all: FxHashSet<u64> = self.epochs.keys().copied().collect();
         // Bases come before the checkpoints that depend on them.
         for (epoch, entry) in &mut self.epochs {
             let base = entry.manifest.as_ref().and_then(|manifest| manifest.base);
             let below = base.and_then(|base| match damaged.get(&base) {
-                Some(what) => Some(format!("it stands on checkpoint {base}: {what}")),
-                None => (!all.contains(&base)).then(|| format!("it stands on checkpoint {base}, which is missing")),
+                Some(what) => Some(what.clone()),
+                None => (!all.contains(&base)).then(|| format!("{DEPENDS} {base}, which is missing")),
             });
             if entry.damage.is_none() {
                 entry.damage = below;
             }
-            damaged.extend(entry.damage.clone().map(|what| (*epoch, what)));
+            // Only the cause is named, because a chain may have many thousand checkpoints.
+            let cause = entry.damage.as_ref().map(|what| match what.starts_with(DEPENDS) {
+                true => what.clone(),
+                false => format!("{DEPENDS} {epoch}: {what}"),
+            });
+            damaged.extend(cause.map(|cause| (*epoch, cause)));
         }
     }
 }

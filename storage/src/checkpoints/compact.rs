@@ -1,17 +1,19 @@
 //! Reclaims space: compacts chains, prunes manifests that are no longer kept, and sweeps their chunks.
 
 use super::layout::{self, chunk_key};
-use super::{Checkpoints, Draft, Error, Manifest, Store, draft};
+use super::{Checkpoints, Draft, Error, Manifest, Store, draft, logged};
 use crate::blocks::hold;
 
-/// A chain this long is due to be compacted, whatever it holds.
-const CHAIN_MAX: usize = 4_096;
+/// A chain this long is due to be compacted, whatever it holds, because its manifests are in memory.
+const CHAIN_MAX: usize = 1 << 18;
 /// A chain whose increments are smaller than this is not yet due for compaction.
 const INCREMENTS_BYTES_MIN: u64 = 1 << 20;
-/// The approximate overhead of a checkpoint, beyond its bytes.
-const CHECKPOINT_BYTES: u64 = 4_096;
-/// The most manifests that one commit, or one step of a compaction, removes.
-const PRUNED_MAX: usize = 64;
+/// Reading an increment takes as long as reading this many more bytes of a snapshot.
+const CHECKPOINT_BYTES: u64 = 2_048;
+/// A compaction that has been postponed is overdue once the increments have this many times the bytes at which it was due.
+const OVERDUE_FACTOR: u64 = 64;
+/// How many checkpoints leave the catalog while a commit may have to wait for its lock.
+const REMOVED_AT_ONCE: usize = 256;
 /// After a commit, this many obsolete chunks are removed, plus twice the number that the commit wrote. So there is never more to
 /// remove than was ever kept.
 const SWEPT_MIN: u64 = 16;
@@ -29,11 +31,20 @@ pub struct Compacted {
 }
 
 impl Checkpoints {
-    /// Returns whether the chain of a device's newest checkpoint is long enough to be worth compacting.
+    /// Returns whether the increments in the chain of a device's newest checkpoint are about as large as its snapshot.
     pub fn is_due(&self, device: &str) -> bool {
+        self.exceeds(device, 1)
+    }
+
+    /// Returns whether the chain is so long that its compaction must not be postponed any more.
+    pub fn is_overdue(&self, device: &str) -> bool {
+        self.exceeds(device, OVERDUE_FACTOR)
+    }
+
+    fn exceeds(&self, device: &str, factor: u64) -> bool {
         let Some(chain) = hold(&self.0.catalog).chain_size(device) else { return false };
         let bytes = chain.increments_bytes + chain.increments as u64 * CHECKPOINT_BYTES;
-        bytes > chain.full_bytes.max(INCREMENTS_BYTES_MIN) || chain.increments + 1 >= CHAIN_MAX
+        bytes > factor * chain.full_bytes.max(INCREMENTS_BYTES_MIN) || chain.increments + 1 >= CHAIN_MAX
     }
 
     /// Returns whether the newest checkpoint changes so many actors that a full one would have cost about as much. If the next
@@ -57,20 +68,27 @@ impl Checkpoints {
         let mut compacted = None;
         if chain.len() > 1 {
             let newest = &chain[0];
-            let about = self.about(newest)?;
             let mut draft = Draft::new(self.0.clone(), draft::Placement::Own, device, newest.epoch, None);
             let bytes_before = chain.iter().map(|manifest| manifest.bytes()).sum();
             let copied = self.0.visit(&chain, progress, &mut |part, _, record| draft.append(part, record));
-            if let Err(Error::Damaged(damage)) = &copied {
+            let about = copied.and_then(|()| self.about(newest));
+            if let Err(Error::Damaged(damage)) = &about {
                 hold(&self.0.catalog).mark_damaged(damage);
             }
-            copied?;
-            let full = draft.commit(about)?;
-            let (epoch, bytes_after) = (full.epoch, full.bytes());
-            compacted = Some(Compacted { epoch, checkpoints: chain.len(), bytes_before, bytes_after });
+            compacted = match draft.finish(about?)?.commit() {
+                Ok(full) => Some(Compacted {
+                    epoch: full.epoch,
+                    checkpoints: chain.len(),
+                    bytes_before,
+                    bytes_after: full.bytes(),
+                }),
+                // The checkpoint was removed meanwhile.
+                Err(Error::Unknown { .. }) => None,
+                Err(why) => return Err(why),
+            };
         }
         drop(chain);
-        while self.0.prune(device) {}
+        self.0.prune(device);
         self.0.sweep(u64::MAX)?;
         Ok(compacted)
     }
@@ -89,8 +107,9 @@ impl Store {
         let _ = self.sweep(SWEPT_MIN + 2 * committed.chunks());
     }
 
-    /// Removes at most `budget` chunks of checkpoints that are gone and have no readers.
+    /// Removes the log files, and at most `budget` chunks, of checkpoints that are gone and have no readers.
     pub(super) fn sweep(&self, mut budget: u64) -> Result<(), Error> {
+        self.remove_obsolete_log_files()?;
         while budget > 0 {
             let Some(mut garbage) = hold(&self.catalog).take_garbage(budget.max(LOOKS_MIN)) else { break };
             let mut swept = Ok(());
@@ -111,18 +130,49 @@ impl Store {
         Ok(())
     }
 
-    /// Removes up to [`PRUNED_MAX`] of a device's unwanted manifests, and returns whether there may be more.
-    pub(super) fn prune(&self, device: &str) -> bool {
-        for _ in 0..PRUNED_MAX {
-            // The locks are taken for one manifest at a time, because commits need them.
-            let _manifests = hold(&self.manifests);
-            let Some(epoch) = hold(&self.catalog).next_unwanted(device, self.options.kept) else { return false };
-            // A manifest that cannot be removed stays, with its chunks. The next commit meets the same error.
-            if self.blocks.remove(&layout::manifest_key(device, epoch)).is_err() {
-                return false;
-            }
-            hold(&self.catalog).remove(device, epoch);
+    /// Removes the checkpoints of a device that are no longer kept.
+    pub(super) fn prune(&self, device: &str) {
+        let _manifests = hold(&self.manifests);
+        let unwanted = hold(&self.catalog).take_unwanted(device, self.options.kept);
+        if self.remove(device, &unwanted).is_err() {
+            hold(&self.catalog).prune_again(device);
         }
-        true
+    }
+
+    /// Removes checkpoints, which are given newest first. Their removal from the log is durable, and from the blocks it is after
+    /// the next sync. The caller holds [`Store::manifests`].
+    ///
+    /// # Errors
+    /// If the disk fails. Some of the checkpoints may then be gone, and the next start may find those again.
+    pub(super) fn remove(&self, device: &str, epochs: &[u64]) -> Result<(), Error> {
+        if epochs.is_empty() {
+            return Ok(());
+        }
+        let ranges = hold(&self.catalog).ranges(device, epochs);
+        // Even a failed record may exist, so nothing may build on these checkpoints any more. That also frees a full disk.
+        let forgotten = logged::forget(&mut self.log(device).writer(), &ranges);
+        for epochs in epochs.chunks(REMOVED_AT_ONCE) {
+            let in_blocks: Vec<u64> = {
+                let catalog = hold(&self.catalog);
+                let manifest = |epoch| catalog.stored(device, epoch).and_then(|stored| stored.manifest.as_ref());
+                epochs
+                    .iter()
+                    .copied()
+                    .filter(|epoch| manifest(*epoch).is_none_or(|found| found.is_in_blocks()))
+                    .collect()
+            };
+            let removed =
+                in_blocks.iter().try_for_each(|epoch| self.blocks.remove(&layout::manifest_key(device, *epoch)));
+            let mut catalog = hold(&self.catalog);
+            for epoch in epochs {
+                // A manifest that may still be on the disk must keep its chunks.
+                if removed.is_err() && in_blocks.contains(epoch) {
+                    break;
+                }
+                catalog.remove(device, *epoch);
+            }
+            removed?;
+        }
+        forgotten
     }
 }

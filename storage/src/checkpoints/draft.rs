@@ -6,8 +6,8 @@ use std::sync::Arc;
 use ringhold_kernels::checkpoint::{self, Record, Splitter};
 use ringhold_kernels::id::TypeId;
 
-use super::layout::{ABOUT, CHUNK_BYTES, PartInfo, carried, chunk_key, chunk_name, empty_chunk, manifest_key, seal};
-use super::{About, Error, Manifest, PARTS_MAX, Part, Store};
+use super::layout::{ABOUT, CHUNK_BYTES, PartInfo, Place, chunk_key, chunk_name, manifest_key, pack};
+use super::{About, Error, Manifest, Mark, PARTS_MAX, Part, Store, logged};
 use crate::blocks::hold;
 
 /// A checkpoint that is being written. Dropping it leaves nothing behind.
@@ -20,6 +20,8 @@ pub struct Draft {
     set: u64,
     /// How often the store had been reopened when this draft began.
     reopened: u64,
+    /// The size of the draft, as long as it is in memory and meant for the commit log.
+    in_memory: Option<usize>,
     parts: BTreeMap<u32, Writing>,
     /// Actors, and messages to them.
     counts: BTreeMap<TypeId, (u64, u64)>,
@@ -40,17 +42,25 @@ pub(super) enum Placement {
     Own,
     /// In place of all checkpoints of its device.
     Alone,
+    /// Nowhere: it is only sent to a replica.
+    Nowhere,
 }
 
 #[derive(Default)]
 struct Writing {
     splitter: Splitter,
-    chunk: Vec<u8>,
+    /// The bytes that are in no stored chunk.
+    unstored: Vec<u8>,
     chunks: u32,
     /// How many chunks have a key, with or without a value.
     keys: u32,
     bytes: u64,
 }
+
+/// A larger increment is stored as a snapshot is, so that it need not be held in memory.
+pub(super) const LOGGED_BYTES_MAX: usize = 16 << 20;
+/// Processing this many bytes in memory takes about as long as handing the work to another thread and back.
+const QUICK_BYTES_MAX: usize = 128 << 10;
 
 /// Once a part has this many chunks, its keys are created ahead of their values, `KEYS_AHEAD` at a time.
 ///
@@ -64,7 +74,13 @@ impl Draft {
         let set = hold(&store.catalog).new_set();
         let (parts, counts) = Default::default();
         let reopened = store.blocks.reopened();
-        Draft { store, place, device: device.into(), epoch, base, set, reopened, parts, counts }
+        let in_memory = base.map(|_| 0);
+        Draft { store, place, device: device.into(), epoch, base, set, reopened, in_memory, parts, counts }
+    }
+
+    /// Returns whether appending this many bytes and finishing the draft are quick, and do not wait for the disk.
+    pub fn is_quick(&self, bytes: usize) -> bool {
+        bytes <= QUICK_BYTES_MAX && self.in_memory.is_some_and(|held| held <= 4 * QUICK_BYTES_MAX)
     }
 
     /// Appends bytes of records to a part; a record may come in several pieces.
@@ -101,7 +117,9 @@ impl Draft {
     pub fn commit(self, about: About) -> Result<Arc<Manifest>, Error> {
         let store = self.store.clone();
         let manifest = self.finish(about)?.commit()?;
-        store.sweep_after(&manifest);
+        if manifest.is_in_blocks() {
+            store.sweep_after(&manifest);
+        }
         Ok(manifest)
     }
 
@@ -118,47 +136,60 @@ impl Draft {
                 counts.fold((0, 0), |(a, m), (_, (actors, messages))| (a + actors, m + messages));
         }
         self.write(ABOUT, &about.to_bytes())?;
-        for (number, part) in &mut self.parts {
-            if carried(&part.chunk) > 0 {
-                let key = chunk_key(self.set, *number, part.chunks);
-                seal(&chunk_name(&self.device, self.epoch, &key), &mut part.chunk);
-                part.chunks += 1;
-                self.store.blocks.put(&key, &part.chunk)?;
+        let manifest = Arc::new(match self.in_memory {
+            Some(_) => self.finish_in_memory(&about),
+            None => {
+                self.store_chunks(true)?;
+                self.manifest(about.at_us, about.ring_pairs)
             }
-            for ahead in part.chunks..part.keys {
-                self.store.blocks.remove(&chunk_key(self.set, *number, ahead))?;
-            }
-            part.keys = part.chunks;
-        }
-        let manifest = Arc::new(self.manifest(about.at_us, about.ring_pairs));
+        });
         if let Placement::Newest = self.place {
             hold(&self.store.catalog).set_pending(&manifest);
         }
         Ok(Written { draft: self, manifest })
     }
 
-    fn write(&mut self, number: u32, mut bytes: &[u8]) -> Result<(), Error> {
+    fn finish_in_memory(&mut self, about: &About) -> Manifest {
+        self.parts.values_mut().for_each(|part| part.chunks = part.unstored.len().div_ceil(CHUNK_BYTES) as u32);
+        let manifest = self.manifest(about.at_us, about.ring_pairs);
+        let base_at_us = {
+            let catalog = hold(&self.store.catalog);
+            // If the base is gone, the commit fails.
+            self.base.and_then(|base| catalog.manifest(&self.device, base).ok()).map_or(0, |base| base.at_us)
+        };
+        let parts = std::mem::take(&mut self.parts);
+        let content = logged::encode(&manifest, base_at_us, parts.values().map(|part| &part.unstored[..]));
+        Manifest { place: Place::Memory(Arc::new(content)), ..manifest }
+    }
+
+    fn write(&mut self, number: u32, bytes: &[u8]) -> Result<(), Error> {
         let part = self.parts.entry(number).or_default();
         part.bytes += bytes.len() as u64;
-        while !bytes.is_empty() {
-            if part.chunk.is_empty() {
-                part.chunk = empty_chunk();
-            }
-            let (taken, rest) = bytes.split_at(bytes.len().min(CHUNK_BYTES - carried(&part.chunk)));
-            part.chunk.extend(taken);
-            bytes = rest;
-            if carried(&part.chunk) == CHUNK_BYTES {
-                if part.chunks >= KEYS_AHEAD_FROM.max(part.keys) {
+        part.unstored.extend_from_slice(bytes);
+        let has_chunk = part.unstored.len() >= CHUNK_BYTES;
+        self.in_memory = self.in_memory.map(|held| held + bytes.len()).filter(|held| *held <= LOGGED_BYTES_MAX);
+        if self.in_memory.is_none() && has_chunk { self.store_chunks(false) } else { Ok(()) }
+    }
+
+    /// Stores the full chunks of all parts, and at the end also the last chunks.
+    fn store_chunks(&mut self, is_end: bool) -> Result<(), Error> {
+        let blocks = &*self.store.blocks;
+        for (number, part) in &mut self.parts {
+            let ready = part.unstored.len() - if is_end { 0 } else { part.unstored.len() % CHUNK_BYTES };
+            for chunk in part.unstored[..ready].chunks(CHUNK_BYTES) {
+                if !is_end && part.chunks >= KEYS_AHEAD_FROM.max(part.keys) {
                     part.keys = part.chunks + KEYS_AHEAD;
-                    for ahead in part.chunks..part.keys {
-                        self.store.blocks.put(&chunk_key(self.set, number, ahead), &[])?;
-                    }
+                    (part.chunks..part.keys)
+                        .try_for_each(|ahead| blocks.put(&chunk_key(self.set, *number, ahead), &[]))?;
                 }
-                let key = chunk_key(self.set, number, part.chunks);
-                seal(&chunk_name(&self.device, self.epoch, &key), &mut part.chunk);
+                let key = chunk_key(self.set, *number, part.chunks);
                 part.chunks += 1;
-                self.store.blocks.put(&key, &part.chunk)?;
-                part.chunk.truncate(part.chunk.len() - CHUNK_BYTES);
+                blocks.put(&key, &pack(&chunk_name(&self.device, self.epoch, &key), chunk))?;
+            }
+            part.unstored.drain(..ready);
+            if is_end {
+                (part.chunks..part.keys).try_for_each(|ahead| blocks.remove(&chunk_key(self.set, *number, ahead)))?;
+                part.keys = part.chunks;
             }
         }
         Ok(())
@@ -178,6 +209,7 @@ impl Draft {
             ring_pairs,
             set: self.set,
             parts: self.parts.iter().map(info).collect(),
+            place: Place::Blocks,
         }
     }
 
@@ -187,10 +219,20 @@ impl Draft {
 }
 
 impl Written {
-    /// Makes the checkpoint durable. On success, the whole checkpoint exists. On failure, it may exist. Call
-    /// [`Checkpoints::sweep`](super::Checkpoints::sweep) next; callers that wait for the checkpoint need not wait for that.
+    /// Returns the manifest. It can be read for as long as it is held, also if the checkpoint is never committed.
+    pub(super) fn manifest(&self) -> Arc<Manifest> {
+        self.manifest.clone()
+    }
+
+    /// Makes the checkpoint durable. On success, the whole checkpoint exists. On failure, it may exist. If it
+    /// [is in blocks](Manifest::is_in_blocks), call [`Checkpoints::sweep`](super::Checkpoints::sweep) next; callers that wait for the
+    /// checkpoint need not wait for that.
     pub fn commit(mut self) -> Result<Arc<Manifest>, Error> {
         let (store, manifest) = (self.draft.store.clone(), self.manifest.clone());
+        if let Place::Memory(content) = &manifest.place {
+            return store.append(&manifest, content);
+        }
+        store.upgrade_format()?;
         store.blocks.sync()?;
         store.check_open(self.draft.reopened)?;
         let published = store.publish(&manifest, self.draft.place, self.draft.reopened);
@@ -216,7 +258,7 @@ impl Drop for Written {
 
 impl Drop for Draft {
     fn drop(&mut self) {
-        if !self.parts.is_empty() {
+        if !self.parts.is_empty() && self.in_memory.is_none() {
             hold(&self.store.catalog).discard(Arc::new(self.manifest(0, 0)));
         }
     }
@@ -245,16 +287,25 @@ impl Store {
                         catalog.checkpoints(&manifest.device).map(|(epoch, entry)| (*epoch, entry.manifest.clone())),
                     );
                 }
-                Placement::Own => {}
+                Placement::Own | Placement::Nowhere => {
+                    // The checkpoint may have been removed or replaced during its compaction.
+                    if Mark::of(catalog.manifest(&manifest.device, manifest.epoch)?) != Mark::of(manifest) {
+                        return Err(Error::Unknown { device: manifest.device.clone(), epoch: manifest.epoch });
+                    }
+                }
             }
         }
-        for epoch in over.keys() {
+        for (epoch, _) in over.iter().filter(|(_, old)| old.as_ref().is_none_or(|old| old.is_in_blocks())) {
             self.blocks.remove(&manifest_key(&manifest.device, *epoch))?;
         }
         self.blocks.put(&manifest.key(), &manifest.to_value())?;
         self.blocks.sync()?;
         self.check_open(reopened)?;
         hold(&self.catalog).commit(manifest, over);
+        if let Placement::Alone = place {
+            // If a power failure prevents this, the old increments show up as damaged, because their base is gone.
+            logged::forget(&mut self.log(&manifest.device).writer(), &[0..=u64::MAX])?;
+        }
         Ok(())
     }
 }

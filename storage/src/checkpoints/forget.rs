@@ -2,14 +2,14 @@
 
 use super::layout::manifest_key;
 use super::tag::tag_key;
-use super::{Checkpoints, Error, Manifest, Store, hold};
+use super::{Checkpoints, Error, Manifest, Store, hold, logged};
 
 impl Checkpoints {
     /// Forgets all checkpoints and adoptions of a device that now runs elsewhere, from the data there. A new device of the same
     /// name starts empty.
     pub fn forget_device(&self, device: &str) -> Result<(), Error> {
         let store = &*self.0;
-        store.remove_manifests(device)?;
+        store.remove_after(device, None)?;
         self.forget_adoptions(device, u64::MAX)?;
         store.blocks.sync()?;
         // Only now: checkpoints without a tag count as those of the present device.
@@ -35,30 +35,25 @@ impl Checkpoints {
     /// Forgets the checkpoints of a device or replica after this epoch, or all if there is none. They are damaged.
     pub fn forget_after(&self, device: &str, epoch: Option<u64>) -> Result<(), Error> {
         let store = &*self.0;
-        let _manifests = hold(&store.manifests);
-        let epochs = hold(&store.catalog).epochs_newest_first(device);
-        for newer in epochs.into_iter().take_while(|newer| Some(*newer) > epoch) {
-            store.blocks.remove(&manifest_key(device, newer))?;
-            hold(&store.catalog).remove(device, newer);
-        }
-        if epoch.is_none() {
-            hold(&store.catalog).remove_device(device);
-        }
+        store.remove_after(device, epoch)?;
         Ok(store.blocks.sync()?)
     }
 }
 
 impl Store {
-    /// Removes all manifests of a device or replica, without a sync. Their chunks become garbage.
-    pub(super) fn remove_manifests(&self, device: &str) -> Result<(), Error> {
+    /// Removes the checkpoints of a device or replica after this epoch, or all. The blocks are not synced.
+    pub(super) fn remove_after(&self, device: &str, epoch: Option<u64>) -> Result<(), Error> {
         let _manifests = hold(&self.manifests);
         // Newest first, so that an interruption leaves no checkpoint without its base.
-        let epochs = hold(&self.catalog).epochs_newest_first(device);
-        for epoch in epochs {
-            self.blocks.remove(&manifest_key(device, epoch))?;
-            hold(&self.catalog).remove(device, epoch);
+        let mut epochs = hold(&self.catalog).epochs_newest_first(device);
+        epochs.retain(|newer| Some(*newer) > epoch);
+        self.remove(device, &epochs)?;
+        // The log may also have records that the catalog lacks: those of failed commits, and those that snapshots have replaced.
+        let first = epoch.map_or(0, |epoch| epoch.saturating_add(1));
+        logged::forget(&mut self.log(device).writer(), &[first..=u64::MAX])?;
+        if epoch.is_none() {
+            hold(&self.catalog).remove_device(device);
         }
-        hold(&self.catalog).remove_device(device);
         Ok(())
     }
 }

@@ -17,7 +17,7 @@ use crate::blocks::hold;
 const BYTES_KEPT: u64 = if cfg!(test) { 1 << 20 } else { 256 << 20 };
 const FULL_KEPT: u64 = 6;
 /// What a checkpoint counts beside its bytes, which limits their number.
-const CHECKPOINT_BYTES: u64 = 4_096;
+const CHECKPOINT_BYTES: u64 = 512;
 /// The most removals that one step reports.
 const REMOVED_MAX: usize = 4_096;
 

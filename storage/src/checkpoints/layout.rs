@@ -4,17 +4,21 @@
 //! So a value with a valid checksum is also in the right place.
 
 use std::fmt;
+use std::sync::Arc;
 
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::registry::ActorType;
 
 use crate::blocks::VALUE_BYTES_MAX;
+use crate::commit_log::Location;
 
-/// The format this build reads and writes.
-pub const FORMAT: u32 = 1;
+/// The format that this build writes. Format 1 had no commit log and no compressed chunks, and is read as it is.
+pub const FORMAT: u32 = 2;
+/// The layout of a manifest is the same in both formats.
+const MANIFEST_FORMAT: u32 = 1;
 
 pub(super) const FORMAT_KEY: &[u8] = b"f";
-const CRC_BYTES: usize = 4;
+pub(super) const CRC_BYTES: usize = 4;
 /// The most a chunk carries.
 pub(super) const CHUNK_BYTES: usize = VALUE_BYTES_MAX - CRC_BYTES;
 /// The most parts that a checkpoint may have, so that its manifest fits into a value.
@@ -76,9 +80,19 @@ pub struct Manifest {
     pub at_us: u64,
     /// Ring pairs that the device had.
     pub ring_pairs: u32,
-    /// The number under which its chunks are stored.
+    /// A number that no other manifest has. In [`Place::Blocks`], the chunks are stored under it.
     pub(super) set: u64,
     pub(super) parts: Vec<PartInfo>,
+    pub(super) place: Place,
+}
+
+/// Where a checkpoint is stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    Blocks,
+    Log(Location),
+    /// The content of a record that is not in the log.
+    Memory(Arc<Vec<u8>>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,13 +156,18 @@ impl Manifest {
         self.parts.iter().filter_map(|part| Some((Part::of(part.number)?, part.bytes)))
     }
 
+    /// Returns whether it is stored as a snapshot is, and not in the commit log.
+    pub fn is_in_blocks(&self) -> bool {
+        matches!(self.place, Place::Blocks)
+    }
+
     pub(super) fn key(&self) -> Vec<u8> {
         manifest_key(&self.device, self.epoch)
     }
 
     pub(super) fn to_value(&self) -> Vec<u8> {
         let mut value = vec![0; CRC_BYTES];
-        value.extend(FORMAT.to_le_bytes());
+        value.extend(MANIFEST_FORMAT.to_le_bytes());
         let base = self.base.unwrap_or(u64::MAX);
         [self.set, base, self.at_us].iter().for_each(|word| value.extend(word.to_le_bytes()));
         [self.ring_pairs, self.parts.len() as u32].iter().for_each(|word| value.extend(word.to_le_bytes()));
@@ -172,8 +191,10 @@ impl Manifest {
         let mut from = Reader(unseal(&manifest_key(device, epoch), value)?);
         let short = || "its manifest is cut short".to_string();
         let format = from.u32().ok_or_else(short)?;
-        if format != FORMAT {
-            return Err(format!("its manifest has format {format}, and this build of Ringhold reads {FORMAT}"));
+        if format != MANIFEST_FORMAT {
+            return Err(format!(
+                "its manifest has format {format}, and this build of Ringhold reads {MANIFEST_FORMAT}"
+            ));
         }
         let mut read = || {
             let (set, base, at_us) = (from.u64()?, from.u64()?, from.u64()?);
@@ -182,7 +203,8 @@ impl Manifest {
                 |from: &mut Reader<'_>| Some(PartInfo { number: from.u32()?, chunks: from.u32()?, bytes: from.u64()? });
             let parts = (0..count).map(|_| part(&mut from)).collect::<Option<_>>()?;
             let base = (base != u64::MAX).then_some(base);
-            from.0.is_empty().then_some(Manifest { device: device.into(), epoch, base, at_us, ring_pairs, set, parts })
+            let (device, place) = (device.into(), Place::Blocks);
+            from.0.is_empty().then_some(Manifest { device, epoch, base, at_us, ring_pairs, set, parts, place })
         };
         let manifest = read().ok_or_else(short)?;
         // The removal of a checkpoint visits every chunk that its manifest lists.
@@ -262,9 +284,30 @@ pub(super) fn empty_chunk() -> Vec<u8> {
     chunk
 }
 
-/// Returns how many bytes have been put into a chunk.
-pub(super) fn carried(chunk: &[u8]) -> usize {
-    chunk.len() - CRC_BYTES
+/// Returns the value that stores a chunk under a name. It is compressed with LZ4, unless that saves nothing.
+pub(super) fn pack(name: &[u8], chunk: &[u8]) -> Vec<u8> {
+    let compressed = lz4_flex::block::compress(chunk);
+    let mut value = [&[0; CRC_BYTES], if compressed.len() < chunk.len() { &compressed[..] } else { chunk }].concat();
+    seal(name, &mut value);
+    value
+}
+
+/// Verifies a stored chunk of this length. Returns its bytes, or what is wrong with it.
+pub(super) fn unpack(name: &[u8], mut value: Vec<u8>, length: usize) -> Result<Vec<u8>, String> {
+    let stored = unseal(name, &value)?;
+    if stored.len() == length {
+        value.drain(..CRC_BYTES);
+        return Ok(value);
+    }
+    let chunk = lz4_flex::block::decompress(stored, length).ok().filter(|chunk| chunk.len() == length);
+    chunk.ok_or_else(|| format!("does not have {length} bytes"))
+}
+
+/// Returns the value of the key [`FORMAT_KEY`].
+pub(super) fn format_value(format: u32) -> Vec<u8> {
+    let mut value = [[0; CRC_BYTES], format.to_le_bytes()].concat();
+    seal(FORMAT_KEY, &mut value);
+    value
 }
 
 /// Writes the checksum of a value that is stored under a name into the value's first bytes.

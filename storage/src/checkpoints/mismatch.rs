@@ -67,7 +67,13 @@ impl Checkpoints {
     pub fn check_types(&self, device: &str, epoch: u64, registry: &Registry) -> Result<(), Error> {
         let mut types = Vec::new();
         for manifest in self.chain(device, epoch)? {
-            types.extend(self.about(&manifest)?.types);
+            let held = self.about(&manifest)?.types.into_iter().filter(|kept| kept.actors + kept.messages > 0);
+            for kept in held {
+                let is_same = |known: &Type| (known.type_id, known.layout_hash) == (kept.type_id, kept.layout_hash);
+                if !types.iter().any(is_same) {
+                    types.push(kept);
+                }
+            }
         }
         let mut mismatches = mismatches(&types, registry);
         self.explain(&mut mismatches, registry);

@@ -1,8 +1,9 @@
 //! Checkpoints of devices: they are written as drafts, committed atomically, chained, compacted, verified and looked up.
 //!
-//! A checkpoint is a *manifest* and *chunks* (`layout.rs`). A [`Draft`] writes chunks. To commit, it syncs them, and then writes
-//! and syncs the manifest. So if a manifest exists, all its chunks do. Chunks without a manifest are left from an unfinished
-//! draft, and are removed when the store is opened.
+//! A checkpoint is a *manifest* and *chunks* (`layout.rs`), and is written as a [`Draft`]. An increment is committed as one record
+//! of the commit log, with one sync (`logged.rs`). A full checkpoint, the *snapshot*, goes to [`Blocks`], as does an increment that
+//! is too large to be held in memory: its chunks are synced, and then its manifest is written and synced. So if a manifest exists,
+//! all its chunks do. Chunks without a manifest are left from an unfinished draft, and are removed when the store is opened.
 //!
 //! An incremental checkpoint has a *base*, which may have a base too. They form a *chain*, which ends in a full checkpoint. A
 //! checkpoint is *whole* if every byte of its chain exists and matches its checksum. [`Checkpoints::compact`] turns a chain into
@@ -11,12 +12,14 @@
 //! a power failure interrupts that, the next start removes the rest.
 
 mod catalog;
+pub mod clients;
 mod compact;
 mod draft;
 mod error;
 mod forget;
 mod history;
 mod layout;
+mod logged;
 mod mismatch;
 mod moves;
 mod open;
@@ -29,11 +32,14 @@ pub(crate) mod scrub;
 mod tag;
 mod verify;
 
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 
 use ringhold_kernels::checkpoint::Record;
 
-use crate::blocks::{self, Blocks, hold};
+use crate::blocks::{Blocks, hold, keys};
+use crate::commit_log::{CommitLog, LogFiles};
 use catalog::Catalog;
 pub use compact::Compacted;
 pub use draft::{Draft, Written};
@@ -64,10 +70,15 @@ impl Default for Options {
 #[derive(Clone)]
 pub struct Checkpoints(Arc<Store>);
 
+/// Locks are taken in this order: `manifests`, the writer of a log, `catalog`.
 struct Store {
     blocks: Arc<dyn Blocks>,
+    log_files: Arc<dyn LogFiles>,
+    logs: Mutex<BTreeMap<String, Arc<CommitLog>>>,
+    /// The format number on the disk.
+    format: AtomicU32,
     options: Options,
-    /// Held while manifests are written or removed.
+    /// Held while manifests are written to `blocks`, or removed.
     manifests: Mutex<()>,
     catalog: Mutex<Catalog>,
 }
@@ -105,15 +116,20 @@ impl Checkpoints {
         self.0.about(manifest)
     }
 
+    /// Returns the manifest of a checkpoint that is not known to be damaged.
+    pub fn manifest(&self, device: &str, epoch: u64) -> Result<Arc<Manifest>, Error> {
+        hold(&self.0.catalog).manifest(device, epoch).cloned()
+    }
+
     /// Returns the manifests of a checkpoint's chain, newest first, starting with its own.
     pub fn chain(&self, device: &str, epoch: u64) -> Result<Vec<Arc<Manifest>>, Error> {
         hold(&self.0.catalog).chain(device, epoch)
     }
 
     /// Visits a checkpoint's contents: first each actor once, in its newest state, and then every other record of the checkpoint
-    /// itself, part by part, in the order in which they were appended.
+    /// itself, part by part, in the order in which they were appended. The records of [`clients`] come first in their part.
     ///
-    /// It keeps the ids of the actors that it has seen: some 20 bytes for each.
+    /// It keeps the ids of the actors in the chain's increments: some 20 bytes for each.
     pub fn visit<E: From<Error>>(
         &self,
         device: &str,
@@ -136,17 +152,4 @@ impl Checkpoints {
 fn check_name(device: &str) -> Result<(), Error> {
     let fits = (1..=DEVICE_NAME_BYTES_MAX).contains(&device.len()) && !device.contains('\0');
     if fits { Ok(()) } else { Err(Error::Device(device.into())) }
-}
-
-/// Returns the keys that start with the prefix, in order.
-fn keys<'a>(blocks: &'a dyn Blocks, prefix: &'a [u8]) -> impl Iterator<Item = Result<Vec<u8>, blocks::Error>> + 'a {
-    let mut from = prefix.to_vec();
-    std::iter::from_fn(move || {
-        let key = match blocks.first_from(&from).transpose()? {
-            Ok(key) => key,
-            Err(error) => return Some(Err(error)),
-        };
-        from = [key.as_slice(), b"\0"].concat();
-        key.starts_with(prefix).then_some(Ok(key))
-    })
 }

@@ -48,6 +48,11 @@ impl Checkpoints {
             .collect()
     }
 
+    /// Returns whether any adoption of a device is stored, complete or not.
+    pub fn has_adoptions(&self, device: &str) -> Result<bool, Error> {
+        Ok(!self.0.adoptions(device)?.is_empty())
+    }
+
     /// Forgets the adoptions of a device up to this number.
     pub fn forget_adoptions(&self, device: &str, number: u64) -> Result<(), Error> {
         for old in self.0.adoptions(device)?.into_iter().filter(|found| *found <= number) {

@@ -1,26 +1,43 @@
 //! Reads a checkpoint's chunks, records and metadata, and checks them on the way.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use ringhold_kernels::checkpoint::{self, Record, Splitter};
+use ringhold_kernels::id::ActorId;
+use rustc_hash::FxHashSet;
 
-use super::layout::{self, ABOUT, PartInfo, chunk_key, chunk_name, unseal};
+use super::layout::{ABOUT, CHUNK_BYTES, CRC_BYTES, PartInfo, Place, chunk_key, chunk_name, unpack};
+use super::logged::{chunk_offset, logged_chunk_name};
 use super::{About, Damage, Error, Manifest, Part, Store};
 
 impl Store {
     pub(super) fn chunk(&self, manifest: &Manifest, part: PartInfo, number: u32) -> Result<Vec<u8>, Error> {
-        let key = chunk_key(manifest.set, part.number, number);
         let damage = |what: String| {
             let part = Part::of(part.number).map_or("what is known about it".into(), |part| part.to_string());
             let what = format!("chunk {number} of {part} {what}");
             Damage { device: manifest.device.clone(), epoch: manifest.epoch, what }
         };
-        let value = self.blocks.get(&key).map_err(|error| damage(format!("cannot be read: {error}")))?;
-        let mut value = value.ok_or_else(|| damage("is missing".into()))?;
-        unseal(&chunk_name(&manifest.device, manifest.epoch, &key), &value).map_err(damage)?;
-        value.drain(..value.len() - layout::carried(&value));
-        Ok(value)
+        let length = (part.bytes - u64::from(number) * CHUNK_BYTES as u64).min(CHUNK_BYTES as u64) as usize;
+        let in_record = || {
+            let start = chunk_offset(manifest, part.number, number);
+            (logged_chunk_name(manifest, part.number, number), start..start + (CRC_BYTES + length) as u64)
+        };
+        let (name, value) = match &manifest.place {
+            Place::Blocks => {
+                let key = chunk_key(manifest.set, part.number, number);
+                (chunk_name(&manifest.device, manifest.epoch, &key), self.blocks.get(&key))
+            }
+            Place::Log(location) => {
+                let (name, range) = in_record();
+                (name, location.read(&*self.log_files, range).map(Some))
+            }
+            Place::Memory(content) => {
+                let (name, range) = in_record();
+                (name, Ok(Some(content[range.start as usize..range.end as usize].to_vec())))
+            }
+        };
+        let value = value.map_err(|error| damage(format!("cannot be read: {error}")))?;
+        Ok(unpack(&name, value.ok_or_else(|| damage("is missing".into()))?, length).map_err(damage)?)
     }
 
     /// Passes a part's bytes to a callback.
@@ -30,17 +47,7 @@ impl Store {
         part: PartInfo,
         mut each: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut bytes = 0;
-        for number in 0..part.chunks {
-            let chunk = self.chunk(manifest, part, number)?;
-            bytes += chunk.len() as u64;
-            each(&chunk)?;
-        }
-        if bytes == part.bytes {
-            return Ok(());
-        }
-        let what = format!("a part has {bytes} bytes and not {}", part.bytes);
-        Err(Error::from(Damage { device: manifest.device.clone(), epoch: manifest.epoch, what }).into())
+        (0..part.chunks).try_for_each(|number| each(&self.chunk(manifest, part, number)?))
     }
 
     /// Passes a part's records to a callback.
@@ -91,40 +98,56 @@ impl Store {
         })
     }
 
-    /// Visits a chain's contents. `progress` receives the bytes done, out of the chain's total.
+    /// Visits the contents of a chain. If its oldest checkpoint is an increment, so are the contents: they then include removals.
+    /// `progress` receives the bytes done, out of the chain's total.
     pub(super) fn visit<E: From<Error>>(
         &self,
         chain: &[Arc<Manifest>],
         progress: &mut dyn FnMut(u64),
         each: &mut impl FnMut(Part, Record<'_>, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let parts = |manifest: &Manifest| -> Vec<(Part, PartInfo)> {
-            manifest.parts.iter().filter_map(|info| Some((Part::of(info.number)?, *info))).collect()
-        };
-        let (mut seen, mut done) = (HashSet::new(), 0);
-        for manifest in chain {
-            for (part, info) in parts(manifest) {
-                self.records(manifest, info, |record, whole| {
+        let is_increment = chain.last().is_some_and(|oldest| oldest.base.is_some());
+        // Keys are mixed, because users choose them and this hash function is weak.
+        let hashed = |id: ActorId| (id.key.mix(), id.type_id);
+        let (mut seen, mut done, mut others) = (FxHashSet::default(), 0, Vec::new());
+        for (index, manifest) in chain.iter().enumerate() {
+            for info in &manifest.parts {
+                let Some(part @ Part::RingPair(_)) = Part::of(info.number) else {
+                    done += info.bytes;
+                    continue;
+                };
+                let mut rest = Vec::new();
+                self.records(manifest, *info, |record, whole| {
                     done += whole.len() as u64;
                     progress(done);
-                    match record {
-                        Record::Actor { id, .. } if seen.insert(id) => each(part, record, whole),
-                        Record::Removed { id } => {
-                            seen.insert(id);
-                            Ok(())
+                    let is_newest = match record {
+                        // A full checkpoint has each actor once, and nothing older is read.
+                        Record::Actor { id, .. } if manifest.base.is_none() => !seen.contains(&hashed(id)),
+                        Record::Actor { id, .. } => seen.insert(hashed(id)),
+                        Record::Removed { id } => seen.insert(hashed(id)) && is_increment,
+                        _ => {
+                            rest.extend_from_slice(if index == 0 { whole } else { &[] });
+                            false
                         }
-                        _ => Ok(()),
-                    }
+                    };
+                    if is_newest { each(part, record, whole) } else { Ok(()) }
                 })?;
+                if !rest.is_empty() {
+                    others.push((part, rest));
+                }
             }
         }
         drop(seen);
-        let newest = chain.first().expect("a chain holds its own checkpoint");
-        for (part, info) in parts(newest) {
-            self.records(newest, info, |record, whole| match record {
-                Record::Actor { .. } | Record::Removed { .. } => Ok(()),
-                _ => each(part, record, whole),
-            })?;
+        for (part, bytes) in [(Part::Node, self.node_records(chain)?)].into_iter().chain(others) {
+            let mut visited = Ok(());
+            let split = Splitter::default().feed::<checkpoint::Error>(&bytes, |record, whole| {
+                if visited.is_ok() {
+                    visited = each(part, record, whole);
+                }
+                Ok(())
+            });
+            split.expect("these records have just been decoded");
+            visited?;
         }
         Ok(())
     }

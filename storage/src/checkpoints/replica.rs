@@ -4,6 +4,8 @@
 //! metadata as the device's own node. It is compacted and pruned independently: two checkpoints with the same [`Mark`] are the
 //! same checkpoint, whatever their bases.
 //!
+//! A copy that lacks several increments receives them merged, so that it does not need a round trip and a sync for each.
+//!
 //! A checkpoint is sent in [`Piece`]s. Each names its checkpoint, and the one after which it was sent. So a piece changes nothing
 //! if it comes late, comes twice, or reaches a copy that has moved on. The copy's own draft commits as the device's did.
 //!
@@ -12,15 +14,14 @@
 
 use std::sync::Arc;
 
-use super::layout::{PartInfo, Reader, empty_chunk, seal, unseal};
+use super::draft::{LOGGED_BYTES_MAX, Placement};
+use super::layout::{PartInfo, Place, Reader, empty_chunk, seal, unseal};
 use super::{About, Checkpoints, Draft, Error, Manifest, Part};
 use crate::blocks::hold;
 
 const PREFIX: &str = "replica/";
-/// The round trip and the two syncs of one checkpoint take about as long as sending and writing this many bytes.
-const SENDING_COST_BYTES: u64 = 256 << 10;
-/// A copy that lacks no more checkpoints than this is never far behind.
-const FAR_BEHIND_MIN: usize = 16;
+/// Increments are merged up to this size. The result is in memory, and is one record in the copy's log.
+const MERGED_BYTES_MAX: u64 = LOGGED_BYTES_MAX as u64 / 4;
 
 /// Returns the name of the copy of a device's checkpoints, given the device's number in the cluster.
 pub fn replica_name(device: u16) -> String {
@@ -122,7 +123,8 @@ const NO_MARK: Mark = Mark { epoch: u64::MAX, at_us: u64::MAX };
 /// A checkpoint that is being sent.
 pub struct Sending {
     store: Checkpoints,
-    manifest: Arc<Manifest>,
+    /// The checkpoint, and until the first piece is read, the increments below it that are merged into it.
+    manifests: Vec<Arc<Manifest>>,
     base: Option<Mark>,
     after: Option<Mark>,
     /// The index of the part that comes next, and the next chunk in it.
@@ -134,11 +136,27 @@ pub struct Sending {
 
 impl Sending {
     pub fn mark(&self) -> Mark {
-        Mark::of(&self.manifest)
+        Mark::of(&self.manifests[0])
     }
 
+    /// Returns its size. Merging may make it smaller.
     pub(super) fn bytes(&self) -> u64 {
-        self.manifest.bytes()
+        self.manifests.iter().map(|manifest| manifest.bytes()).sum()
+    }
+
+    /// Returns whether [`Sending::next`] needs no disk.
+    pub fn is_in_memory(&self) -> bool {
+        matches!(&self.manifests[..], [only] if matches!(only.place, Place::Memory(_)))
+    }
+
+    /// Replaces several increments by one in memory.
+    fn merge(&mut self) -> Result<(), Error> {
+        let [newest, .., oldest] = &self.manifests[..] else { return Ok(()) };
+        let store = &self.store.0;
+        let mut draft = Draft::new(store.clone(), Placement::Nowhere, &newest.device, newest.epoch, oldest.base);
+        store.visit(&self.manifests, &mut |_| (), &mut |part, _, record| draft.append(part, record))?;
+        self.manifests = vec![draft.finish(store.about(newest)?)?.manifest()];
+        Ok(())
     }
 
     /// Returns the next piece, of about `bytes` bytes, or `None` after the last.
@@ -149,25 +167,26 @@ impl Sending {
         if self.ended {
             return Ok(None);
         }
-        let (mut parts, mut held) = (Vec::new(), 0);
-        while let Some(info) = self.manifest.parts.get(self.part).copied().filter(|_| held < bytes) {
+        self.merge()?;
+        let (manifest, mut parts, mut held) = (&self.manifests[0], Vec::new(), 0);
+        while let Some(info) = manifest.parts.get(self.part).copied().filter(|_| held < bytes) {
             if self.chunk == info.chunks {
                 (self.part, self.chunk) = (self.part + 1, 0);
                 continue;
             }
-            let chunk = self.store.0.chunk(&self.manifest, info, self.chunk)?;
+            let chunk = self.store.0.chunk(manifest, info, self.chunk)?;
             self.chunk += 1;
             held += chunk.len();
             push(&mut parts, info, chunk);
         }
-        self.ended = self.part == self.manifest.parts.len();
+        self.ended = self.part == manifest.parts.len();
         self.number += 1;
         Ok(Some(Piece {
             mark: self.mark(),
             base: self.base,
             after: self.after,
-            ring_pairs: self.manifest.ring_pairs,
-            bytes: self.manifest.bytes(),
+            ring_pairs: manifest.ring_pairs,
+            bytes: manifest.bytes(),
             number: self.number - 1,
             last: self.ended,
             parts,
@@ -209,20 +228,11 @@ impl Checkpoints {
             };
             let mut chain: Vec<Arc<Manifest>> = pending.cloned().into_iter().collect();
             if let Some(epoch) = below {
-                chain.extend(catalog.chain(device, epoch)?);
+                chain.extend(catalog.chain_until(device, epoch, has)?);
             }
             chain
         };
         Ok(self.sendings_after(&chain, has))
-    }
-
-    /// Returns whether a copy whose newest checkpoint is `has` catches up sooner if the device's chain is compacted first.
-    pub fn is_far_behind(&self, device: &str, has: Option<Mark>) -> bool {
-        let Ok(all) = self.lacks(device, None) else { return false };
-        let lacks = all.iter().rev().take_while(|sending| Some(sending.mark()) != has);
-        let one_by_one: u64 = lacks.clone().map(|sending| sending.bytes() + SENDING_COST_BYTES).sum();
-        // The chain is read and written once, and then sent.
-        lacks.count() > FAR_BEHIND_MIN && one_by_one > 2 * all.iter().map(Sending::bytes).sum::<u64>()
     }
 
     /// Returns the checkpoints of `chain` that follow `has`, or all if it is not among them, in the order to send.
@@ -239,13 +249,19 @@ impl Checkpoints {
         mut base: Option<Mark>,
         mut after: Option<Mark>,
     ) -> Vec<Sending> {
-        let mut sendings = Vec::new();
-        for manifest in chain.iter().rev() {
-            let mark = Mark::of(manifest);
-            let base_of = if manifest.base.is_some() { base } else { None };
-            let (store, manifest) = (self.clone(), manifest.clone());
+        let (mut sendings, mut rest) = (Vec::new(), chain);
+        while let Some(oldest) = rest.last() {
+            let mut bytes = 0;
+            let fitting = rest.iter().rev().take_while(|manifest| {
+                bytes += manifest.bytes();
+                manifest.base.is_some() && bytes <= MERGED_BYTES_MAX
+            });
+            let (newer, manifests) = rest.split_at(rest.len() - fitting.count().max(1));
+            let (mark, base_of) = (Mark::of(&manifests[0]), base.filter(|_| oldest.base.is_some()));
+            let (store, manifests) = (self.clone(), manifests.to_vec());
             let (part, chunk, number, ended) = Default::default();
-            sendings.push(Sending { store, manifest, base: base_of, after, part, chunk, number, ended });
+            sendings.push(Sending { store, manifests, base: base_of, after, part, chunk, number, ended });
+            rest = newer;
             (base, after) = (Some(mark), Some(mark));
         }
         sendings
@@ -260,7 +276,7 @@ impl Checkpoints {
     pub fn forget_replica(&self, device: u16) -> Result<(), Error> {
         let name = replica_name(device);
         let store = &*self.0;
-        store.remove_manifests(&name)?;
+        store.remove_after(&name, None)?;
         store.blocks.remove(&term_key(&name))?;
         self.forget_adoptions(&name, u64::MAX)?;
         store.blocks.sync()?;

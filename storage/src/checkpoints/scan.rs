@@ -145,8 +145,6 @@ pub(super) struct Records {
     manifest: usize,
     part: usize,
     chunk: u32,
-    /// The bytes of the part so far.
-    bytes: u64,
     splitter: Splitter,
     /// Of the type in this manifest, once it has been looked up.
     layout_hash: Option<u64>,
@@ -155,7 +153,7 @@ pub(super) struct Records {
 impl Records {
     pub(super) fn new(chain: Chain, type_id: TypeId) -> Records {
         let splitter = Splitter::default();
-        Records { chain, type_id, manifest: 0, part: 0, chunk: 0, bytes: 0, splitter, layout_hash: None }
+        Records { chain, type_id, manifest: 0, part: 0, chunk: 0, splitter, layout_hash: None }
     }
 
     /// As [`Scan::step`]. `each` also learns whether the record is of an increment.
@@ -187,14 +185,11 @@ impl Records {
             }
             if self.chunk == part.chunks {
                 std::mem::take(&mut self.splitter).finish().map_err(|error| damage(error.to_string()))?;
-                if self.bytes != part.bytes {
-                    return Err(damage(format!("a part has {} bytes and not {}", self.bytes, part.bytes)));
-                }
-                (self.part, self.chunk, self.bytes) = (self.part + 1, 0, 0);
+                (self.part, self.chunk) = (self.part + 1, 0);
                 continue;
             }
             let chunk = store.chunk(manifest, part, self.chunk)?;
-            (self.chunk, self.bytes) = (self.chunk + 1, self.bytes + chunk.len() as u64);
+            self.chunk += 1;
             let fed = self.splitter.feed(&chunk, |record, _| {
                 match record {
                     Record::Actor { id, handled, faults, state } if id.type_id == self.type_id => {

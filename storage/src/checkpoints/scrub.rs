@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 
 use super::catalog::Stored;
-use super::layout::{FORMAT_KEY, chunk_key, manifest_key, seal};
+use super::layout::{FORMAT_KEY, Place, chunk_key, format_value};
 use super::{Checkpoints, Damage, Error, FORMAT, Manifest, Store, replica_of};
 use crate::blocks::{self, Reopening, hold};
+use crate::commit_log::{self, Window};
 use crate::scrub::Files;
 
 /// How much one step reads.
@@ -22,6 +24,7 @@ pub struct ChainCheck {
     /// The index of the next part of that checkpoint, and the next chunk of the part.
     part: usize,
     chunk: u32,
+    window: Window,
     findings: Findings,
 }
 
@@ -70,7 +73,9 @@ impl ChainCheck {
     /// Checks the values that belong to no checkpoint, and returns all findings.
     pub fn finish(mut self) -> Result<Findings, Error> {
         let (store, name) = (&*self.store.0, self.findings.name.clone());
-        if !store.has_value(FORMAT_KEY, &format_value())? {
+        // The number in memory is raised after the one on the disk.
+        let has_format = |format| store.has_value(FORMAT_KEY, &format_value(format));
+        if !has_format(store.format.load(SeqCst))? && !has_format(FORMAT)? {
             self.findings.metadata.push("the format number of the checkpoints is damaged".into());
         }
         self.findings.adoptions = store.damaged_adoptions(&name)?.iter().map(|(_, why)| why.to_string()).collect();
@@ -88,6 +93,15 @@ impl ChainCheck {
     /// Reads the next chunk of a checkpoint, or its manifest after the last chunk.
     fn read_next(&mut self, manifest: &Manifest) -> Result<u64, Error> {
         let store = &*self.store.0;
+        if let Place::Log(location) = &manifest.place {
+            if !commit_log::check(&*store.log_files, location, &mut self.window)? {
+                let (device, epoch) = (manifest.device.clone(), manifest.epoch);
+                let what = "its record in the commit log is damaged or missing".into();
+                self.findings.checkpoints.push((Some(manifest.set), Damage { device, epoch, what }));
+            }
+            self.remaining.pop();
+            return Ok(manifest.bytes());
+        }
         while manifest.parts.get(self.part).is_some_and(|part| self.chunk == part.chunks) {
             (self.part, self.chunk) = (self.part + 1, 0);
         }
@@ -139,7 +153,7 @@ impl Checkpoints {
             }
         }
         remaining.reverse();
-        ChainCheck { store: self.clone(), remaining, part: 0, chunk: 0, findings }
+        ChainCheck { store: self.clone(), remaining, part: 0, chunk: 0, window: Window::default(), findings }
     }
 
     /// Repairs what needs no other copy, and returns whether the newest checkpoint is intact. If it is, the damaged ones are
@@ -148,7 +162,9 @@ impl Checkpoints {
         let (store, name) = (&*self.0, findings.name.as_str());
         let manifests = hold(&store.manifests);
         for (set, damage) in &findings.checkpoints {
-            if store.is_kept(name, damage.epoch, *set) {
+            // Marking takes time in proportion to the chain, and also marks everything that depends on the checkpoint.
+            let is_marked = || hold(&store.catalog).manifest(name, damage.epoch).is_err();
+            if store.is_kept(name, damage.epoch, *set) && !is_marked() {
                 hold(&store.catalog).mark_damaged(damage);
             }
         }
@@ -166,10 +182,7 @@ impl Checkpoints {
             (newest_first().next().is_none_or(|(_, stored)| stored.damage.is_none()), damaged.collect::<Vec<u64>>())
         };
         if is_intact {
-            for epoch in damaged {
-                store.blocks.remove(&manifest_key(name, epoch))?;
-                hold(&store.catalog).remove(name, epoch);
-            }
+            store.remove(name, &damaged)?;
         }
         drop(manifests);
         store.blocks.sync()?;
@@ -204,7 +217,7 @@ impl Checkpoints {
     /// Returns keys at which a scan can continue after an unreadable value.
     fn landmarks(&self) -> BTreeSet<Vec<u8>> {
         let mut keys: BTreeSet<Vec<u8>> = (0..=u8::MAX).map(|kind| vec![kind]).collect();
-        for manifest in self.manifests() {
+        for manifest in self.manifests().iter().filter(|manifest| manifest.is_in_blocks()) {
             for part in &manifest.parts {
                 keys.extend((0..part.chunks).map(|number| chunk_key(manifest.set, part.number, number).to_vec()));
             }
@@ -218,8 +231,7 @@ impl Store {
     /// Returns whether the checkpoint of this epoch is still the one with this set of chunks.
     fn is_kept(&self, name: &str, epoch: u64, set: Option<u64>) -> bool {
         let catalog = hold(&self.catalog);
-        let stored = catalog.checkpoints(name).find(|(kept, _)| **kept == epoch);
-        stored.is_some_and(|(_, stored)| stored.manifest.as_ref().map(|manifest| manifest.set) == set)
+        catalog.stored(name, epoch).is_some_and(|stored| stored.manifest.as_ref().map(|manifest| manifest.set) == set)
     }
 
     /// Returns whether a checkpoint is kept although its manifest on the disk is wrong or missing.
@@ -238,8 +250,9 @@ impl Store {
         let catalog = hold(&self.catalog);
         let stored = names.iter().flat_map(|name| catalog.checkpoints(name));
         let manifests = stored.filter_map(|(_, stored)| stored.manifest.as_ref());
-        let values = manifests.map(|manifest| (manifest.key(), manifest.to_value()));
-        values.chain([(FORMAT_KEY.to_vec(), format_value())]).collect()
+        let values =
+            manifests.filter(|manifest| manifest.is_in_blocks()).map(|manifest| (manifest.key(), manifest.to_value()));
+        values.chain([(FORMAT_KEY.to_vec(), format_value(FORMAT))]).collect()
     }
 
     fn has_value(&self, key: &[u8], expected: &[u8]) -> Result<bool, Error> {
@@ -265,10 +278,4 @@ impl Store {
         }
         Ok(damaged)
     }
-}
-
-fn format_value() -> Vec<u8> {
-    let mut value = [[0; 4], FORMAT.to_le_bytes()].concat();
-    seal(FORMAT_KEY, &mut value);
-    value
 }

@@ -26,10 +26,12 @@ pub struct Found {
 impl Found {
     /// Describes in sentences what recovering from this checkpoint loses. Returns `None` if it loses nothing.
     pub fn cost(&self) -> Option<String> {
-        let mut cost: Vec<String> = self.passed_over.iter().map(|damage| format!("{damage}.")).collect();
+        // The newest and the oldest are enough: those between them depend on the same damage.
+        let named = self.passed_over.first().into_iter().chain(self.passed_over.iter().skip(1).next_back());
+        let mut cost: Vec<String> = named.map(|damage| format!("{damage}.")).collect();
         if self.lost_syncs > 0 {
             cost.push(format!(
-                "The store has lost the last {} of its syncs, two for each checkpoint of any device: the newest \
+                "The store has lost the last {} of its syncs, two for each snapshot of any device: the newest \
                  checkpoints may be gone without a trace.",
                 self.lost_syncs
             ));
@@ -108,20 +110,20 @@ impl Checkpoints {
     ///
     /// `progress` receives the bytes done, out of the total of all manifests.
     pub fn verify(&self, progress: &mut dyn FnMut(u64)) -> Result<Vec<Looked>, Error> {
-        let (mut checked, mut done) = (HashMap::new(), 0);
-        let mut looked = self.looked();
-        for Looked { device, epoch, damage, .. } in &mut looked {
+        let mut done = 0;
+        // Oldest first, so damage has been passed on to a checkpoint before its turn comes.
+        for Looked { device, epoch, .. } in self.looked() {
+            let Ok(manifest) = self.manifest(&device, epoch) else { continue };
             let mut read = |bytes| {
                 done += bytes;
                 progress(done);
             };
-            *damage = match self.0.check_chain(device, *epoch, &mut checked, &mut read) {
-                Ok(_) => None,
-                Err(Error::Damaged(damage)) => Some(damage),
-                Err(error) => return Err(error),
-            };
+            match self.0.check(&manifest, &mut read) {
+                Err(Error::Damaged(damage)) => hold(&self.0.catalog).mark_damaged(&damage),
+                checked => checked?,
+            }
         }
-        Ok(looked)
+        Ok(self.looked())
     }
 }
 

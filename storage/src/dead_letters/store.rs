@@ -317,7 +317,7 @@ impl State {
 }
 
 fn open(path: &Path) -> Result<sled::Db, Error> {
-    let config = sled::Config::new().path(path).cache_capacity(CACHE_BYTES);
+    let config = sled::Config::new().path(path).cache_capacity(CACHE_BYTES).flush_every_ms(None);
     match catch_unwind(AssertUnwindSafe(|| open_patiently(&config))) {
         Ok(opened) => opened.map_err(store("opened", path)),
         Err(panic) => Err(match Shortage::in_panic(&*panic) {

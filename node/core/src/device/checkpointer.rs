@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::switch::Switch;
 use super::{Device, Outlet};
-use crate::membership::chain::compact;
+use crate::membership::chain::Compactor;
 use crate::membership::shards::ShardSet;
 use crate::membership::{NotReplicated, Replicator};
 
@@ -65,8 +65,9 @@ pub(crate) struct Checkpointer {
     pub(super) stored_as: String,
     /// There may be more of a cut to collect.
     pub staged: Notify,
-    /// A checkpoint should not wait for the interval.
+    /// A checkpoint may be needed before the interval is over: the gateway has wanted one, or `is_requested` was set.
     pub early: Notify,
+    pub is_requested: AtomicBool,
     pub figures: Mutex<Figures>,
     /// Since when the disk has taken no checkpoint, if the last attempt failed for that.
     pub(super) refused: Mutex<Option<Instant>>,
@@ -86,7 +87,7 @@ pub(crate) struct Checkpointer {
     /// The last checkpoint contains actors of shards that belong to another device by now, or lacks some that the host started
     /// with: the next one is a full one.
     pub(super) stale: Arc<AtomicBool>,
-    compacting: Arc<AtomicBool>,
+    compactor: Arc<Compactor>,
     /// Held while chunks of older checkpoints are removed.
     sweeping: Arc<tokio::sync::Mutex<()>>,
 }
@@ -140,11 +141,15 @@ impl Checkpointer {
             stale: Arc::new(AtomicBool::new(stale)),
             one: Arc::default(),
             next_epoch: AtomicU64::new(options.newest + 1),
-            compacting: options.copies.as_ref().map(|copies| copies.compacting.clone()).unwrap_or_default(),
+            compactor: options.copies.as_ref().map_or_else(
+                || Compactor::new(options.store.clone(), options.jobs.clone(), &stored_as),
+                |copies| copies.compactor.clone(),
+            ),
             options,
             stored_as,
             staged: Notify::new(),
             early: Notify::new(),
+            is_requested: AtomicBool::new(false),
             figures: Mutex::default(),
             refused: Mutex::default(),
             awaited: Mutex::default(),
@@ -156,10 +161,10 @@ impl Checkpointer {
         }
     }
 
-    /// Starts to remove a part of what older checkpoints left, while the next one is made. Waits first until the previous removal is
-    /// over.
+    /// After a snapshot, starts to remove a part of what older checkpoints left, while the next one is made. Waits first until the
+    /// previous removal is over. A commit to the log leaves nothing to remove, and never waits here.
     async fn sweep(&self, committed: Option<Arc<Manifest>>) {
-        let Some(committed) = committed else { return };
+        let Some(committed) = committed.filter(|committed| committed.is_in_blocks()) else { return };
         let sweeping = self.sweeping.clone().lock_owned().await;
         let Options { store, jobs, .. } = self.options.clone();
         tokio::spawn(async move {
@@ -170,10 +175,10 @@ impl Checkpointer {
 
     /// Keeps the chain short after a commit: by a full checkpoint next time, or by a compaction if one is due.
     pub(super) fn shorten_chain(&self) {
-        let Options { store, jobs, .. } = &self.options;
-        match store.changes_most(&self.stored_as) {
-            true => *self.whole_next.lock() = true,
-            false => compact(store, jobs, &self.stored_as, &self.compacting),
+        if self.options.store.changes_most(&self.stored_as) {
+            *self.whole_next.lock() = true;
+        } else {
+            self.compactor.compact_if_due();
         }
     }
 
@@ -212,11 +217,8 @@ impl Device {
         let Some(checkpointer) = self.checkpointing.get() else { return };
         let (mut last, mut took) = (None, Duration::ZERO);
         loop {
-            tokio::select! {
-                biased;
-                () = checkpointer.early.notified() => {}
-                () = sleep(rest(checkpointer.options.interval, took)) => {}
-            }
+            let _ =
+                timeout(rest(checkpointer.options.interval, took), self.until_checkpoint_is_needed(checkpointer)).await;
             // The node is stopping, and the last checkpoint is made elsewhere.
             if self.is_retired() || self.gateway.lock().journal.holds_to_end() {
                 return;
@@ -251,6 +253,16 @@ impl Device {
             }
             if self.gateway.lock().wants_checkpoint() {
                 checkpointer.early.notify_one();
+            }
+        }
+    }
+
+    async fn until_checkpoint_is_needed(&self, checkpointer: &Checkpointer) {
+        loop {
+            checkpointer.early.notified().await;
+            // The last checkpoint may have covered the output for which the gateway wanted one.
+            if checkpointer.is_requested.swap(false, SeqCst) || self.gateway.lock().wants_checkpoint() {
+                return;
             }
         }
     }

@@ -77,14 +77,15 @@ impl Checkpointing {
     /// Requests a checkpoint now, because something waits for it.
     pub fn hurry(&self) {
         if let Some(checkpointer) = self.get() {
+            checkpointer.is_requested.store(true, SeqCst);
             checkpointer.early.notify_one();
         }
     }
 
     /// Requests a checkpoint now if the gateway says that one should not wait.
     pub fn hurry_if_wanted(&self, gateway: &DeviceGateway) {
-        if gateway.wants_checkpoint() {
-            self.hurry();
+        if let Some(checkpointer) = self.get().filter(|_| gateway.wants_checkpoint()) {
+            checkpointer.early.notify_one();
         }
     }
 

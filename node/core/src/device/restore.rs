@@ -75,7 +75,7 @@ fn read(
     };
     let (mut actors, mut hlc, mut stale) = (0, 0, false);
     if epoch > 0 {
-        let made_us = store.chain(device, epoch)?.first().map_or(0, |manifest| manifest.at_us);
+        let made_us = store.manifest(device, epoch)?.at_us;
         let mut each = |record: &Record<'_>, bytes: &[u8]| {
             let record = *record;
             match record {
@@ -181,9 +181,7 @@ pub(super) fn restore_gateway(
     let (mut out, mut latest, mut stale) = (Outcome::default(), Hlc::default(), false);
     let store = &options.store;
     store.check_types(device, epoch, registry)?;
-    if let Some(manifest) = store.chain(device, epoch)?.first() {
-        gateway.adoptions.restore(adopted(&store.about(manifest)?));
-    }
+    gateway.adoptions.restore(adopted(&store.about(&*store.manifest(device, epoch)?)?));
     let former = Conversion::of(store, device, epoch, registry, now_us)?;
     store.visit(device, epoch, |_, record, bytes| {
         if let Record::Cut(cut) = &record {

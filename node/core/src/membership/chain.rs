@@ -1,14 +1,17 @@
 //! What chains of checkpoints have in common, whether of the node's own devices or replicas.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
 
 use ringhold_cluster::jobs::Jobs;
 use ringhold_storage::checkpoints::{About, Checkpoints};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 /// How much of a chain is compacted before the disk is left to other jobs for a while.
 const COMPACT_BYTES: u64 = 1 << 20;
+/// The pause between two compactions of a chain. Without it, a small state would be rewritten many times a second.
+const COMPACTION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the number of the last adoption that a checkpoint covers, or 0 if it was written by an older build, which did not
 /// record it.
@@ -16,36 +19,66 @@ pub fn adopted(about: &About) -> u64 {
     about.node.first_chunk().map_or(0, |number| u64::from_le_bytes(*number))
 }
 
-/// Compacts a long chain of checkpoints into one, in the background, unless that is already running.
-pub(crate) fn compact(store: &Checkpoints, jobs: &Arc<dyn Jobs>, device: &str, compacting: &Arc<AtomicBool>) {
-    if store.is_due(device) {
-        start_compaction(store, jobs, device, compacting);
+/// Compacts the chain of one device or replica into a snapshot, in the background and at a bounded rate.
+pub struct Compactor {
+    store: Checkpoints,
+    jobs: Arc<dyn Jobs>,
+    name: String,
+    is_running: AtomicBool,
+    postponements: AtomicUsize,
+}
+
+/// While this exists, a chain is compacted only if that is overdue.
+pub struct Postponement<'a>(&'a Compactor);
+
+impl Compactor {
+    pub fn new(store: Checkpoints, jobs: Arc<dyn Jobs>, name: &str) -> Arc<Compactor> {
+        let (is_running, postponements) = Default::default();
+        Arc::new(Compactor { store, jobs, name: name.into(), is_running, postponements })
+    }
+
+    pub fn postpone(&self) -> Postponement<'_> {
+        self.postponements.fetch_add(1, SeqCst);
+        Postponement(self)
+    }
+
+    /// Starts a compaction if one is due and none is running.
+    pub fn compact_if_due(self: &Arc<Compactor>) {
+        let is_postponed = self.postponements.load(SeqCst) > 0;
+        let is_due = if is_postponed { self.store.is_overdue(&self.name) } else { self.store.is_due(&self.name) };
+        if !is_due || self.is_running.swap(true, SeqCst) {
+            return;
+        }
+        // The pause must not keep the store of a stopped node open.
+        let (compactor, weak) = (self.clone(), Arc::downgrade(self));
+        let compaction = self.jobs.run(Box::new(move || compactor.compact()));
+        tokio::spawn(async move {
+            compaction.await;
+            sleep(COMPACTION_INTERVAL).await;
+            if let Some(compactor) = weak.upgrade() {
+                compactor.is_running.store(false, SeqCst);
+                compactor.compact_if_due();
+            }
+        });
+    }
+
+    fn compact(&self) {
+        // Half of the time is left to commits.
+        let (mut rested, mut began) = (0, Instant::now());
+        let mut progress = |done: u64| {
+            if done - rested >= COMPACT_BYTES {
+                self.jobs.rest(began.elapsed());
+                (rested, began) = (done, Instant::now());
+            }
+        };
+        if let Err(e) = self.store.compact(&self.name, &mut progress) {
+            tracing::error!(device = self.name, "the checkpoints could not be compacted: {e}");
+        }
     }
 }
 
-/// Does the same for a chain of any length. `compacting` is set until the compaction has ended.
-pub(crate) fn start_compaction(store: &Checkpoints, jobs: &Arc<dyn Jobs>, device: &str, compacting: &Arc<AtomicBool>) {
-    if compacting.swap(true, SeqCst) {
-        return;
+impl Drop for Postponement<'_> {
+    fn drop(&mut self) {
+        self.0.postponements.fetch_sub(1, SeqCst);
     }
-    let (store, device) = (store.clone(), device.to_string());
-    let (compacting, jobs) = (compacting.clone(), jobs.clone());
-    tokio::spawn(async move {
-        let rests = jobs.clone();
-        let job = move || {
-            // Half of the time is left to commits.
-            let (mut rested, mut began) = (0, Instant::now());
-            let mut progress = |done: u64| {
-                if done - rested >= COMPACT_BYTES {
-                    rests.rest(began.elapsed());
-                    (rested, began) = (done, Instant::now());
-                }
-            };
-            if let Err(e) = store.compact(&device, &mut progress) {
-                tracing::error!(device, "the checkpoints could not be compacted: {e}");
-            }
-        };
-        jobs.run(Box::new(job)).await;
-        compacting.store(false, SeqCst);
-    });
 }

@@ -127,7 +127,7 @@ impl Sled {
 }
 
 /// Describes a failed read as damage, if the file or the disk caused it. Returns other failures as errors.
-fn unreadable(path: &Path, error: io::Error) -> Result<String, Error> {
+pub(crate) fn unreadable(path: &Path, error: io::Error) -> Result<String, Error> {
     match Errno::from_io_error(&error) {
         Some(Errno::IO | Errno::NOENT | Errno::BADMSG) => Ok(format!("cannot read {}: {error}", path.display())),
         _ => Err(io_at("check", path)(error)),
@@ -136,7 +136,7 @@ fn unreadable(path: &Path, error: io::Error) -> Result<String, Error> {
 
 /// Reads up to `length` bytes from the disk. Where the file system allows it, the page cache stays as it is: it may hold the
 /// last good copy.
-fn read_uncached(path: &Path, start: u64, length: usize) -> io::Result<Vec<u8>> {
+pub(crate) fn read_uncached(path: &Path, start: u64, length: usize) -> io::Result<Vec<u8>> {
     let direct = rustix::fs::open(path, OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty());
     match direct.map_err(io::Error::from).and_then(|file| read_aligned(&file.into(), start, length)) {
         Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => {
@@ -152,6 +152,8 @@ fn read_aligned(file: &File, start: u64, length: usize) -> io::Result<Vec<u8>> {
     let mut buffer = vec![0; READ_BYTES + ALIGNMENT_BYTES];
     let skipped = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT_BYTES;
     let buffer = &mut buffer[skipped..][..READ_BYTES];
+    let before = start as usize % ALIGNMENT_BYTES;
+    let (start, length) = (start - before as u64, before + length);
     let mut bytes = Vec::with_capacity(length);
     while bytes.len() < length {
         let read = file.read_at(buffer, start + bytes.len() as u64)?;
@@ -160,5 +162,6 @@ fn read_aligned(file: &File, start: u64, length: usize) -> io::Result<Vec<u8>> {
             break;
         }
     }
+    bytes.drain(..before.min(bytes.len()));
     Ok(bytes)
 }

@@ -98,6 +98,7 @@ impl Checkpointer {
         let switches = device.serving.lock().switches;
         let leaving = switch.as_mut().and_then(|switch| switch.leaving.take());
         let whole = *self.whole_next.lock() || self.stale.load(SeqCst) || (leaving.is_some() && !switches);
+        let may_amend = self.options.copies.as_ref().is_none_or(|copies| copies.all_read_amendments());
         let cut_us = device.network.steady_us();
         let (epoch, base, ring_pairs, mut down) = {
             let mut gateway = device.gateway.lock();
@@ -121,11 +122,11 @@ impl Checkpointer {
             *self.open.lock() = Some((gateway.link().term(), epoch));
             *self.whole_next.lock() = true;
             gateway.journal.expect_checkpoint(began, self.figures.lock().took);
+            gateway.clients().begin_checkpoint((may_amend && !whole).then_some(base));
             (epoch, (!whole).then_some(base), gateway.link().ring_pairs(), down)
         };
         let mut parts: Vec<Collecting> = (0..ring_pairs).map(|_| Collecting::default()).collect();
-        let (store, name) = (self.options.store.clone(), self.stored_as.clone());
-        let mut draft = self.run(move || store.begin(&name, epoch, base)).await;
+        let mut draft = self.options.store.begin(&self.stored_as, epoch, base);
         let (mut bytes, mut noted) = (0u64, None);
         let awaiting = Awaiting(&self.awaited);
         while parts.iter().any(|part| !part.whole) {
@@ -169,13 +170,14 @@ impl Checkpointer {
             let mut taken: Vec<Vec<u8>> = parts.iter_mut().map(|part| std::mem::take(&mut part.bytes)).collect();
             draft = match draft {
                 Ok(mut draft) => {
+                    let is_quick = draft.is_quick(collected);
                     let append = move || {
                         for (ring_pair, bytes) in taken.drain(..).enumerate().filter(|(_, bytes)| !bytes.is_empty()) {
                             draft.append(Part::RingPair(ring_pair as u32), &bytes)?;
                         }
                         Ok::<Draft, checkpoints::Error>(draft)
                     };
-                    self.run(append).await
+                    if is_quick { append() } else { self.run(append).await }
                 }
                 // What leaves exists nowhere else: the whole cut is collected, though there will be no checkpoint of it.
                 Err(e) if switch.is_some() => Err(e),
@@ -235,11 +237,13 @@ impl Checkpointer {
             ring_pairs: ring_pairs as u32,
             node: adopted.to_le_bytes().into(),
         };
+        let is_quick = draft.is_quick(part.len());
         let finish = move || {
             draft.append(Part::Node, &part)?;
             draft.finish(about)
         };
-        let committed = match self.run(finish).await {
+        let finished = if is_quick { finish() } else { self.run(finish).await };
+        let committed = match finished {
             Ok(written) => {
                 // After a failure the next one is likely, and replicas need nothing that never becomes durable here.
                 if let Some(copies) = &self.options.copies

@@ -179,7 +179,7 @@ impl Edit {
         epoch: u64,
     ) -> Result<(), checkpoints::Error> {
         // With the time of the cut, from which its timers count.
-        let about = store.about(&store.chain(device, plan.base)?[0])?;
+        let about = store.about(&*store.manifest(device, plan.base)?)?;
         let (mut draft, mut records) = (store.begin(device, epoch, Some(plan.base))?, Vec::new());
         for key in &plan.changed {
             let id = ActorId::new(self.type_id, *key);

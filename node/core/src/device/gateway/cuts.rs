@@ -172,7 +172,7 @@ impl DeviceGateway {
         for (header, payload) in outputs {
             self.pending.hand_on(&header, &payload, out);
         }
-        self.pending.clients.commit();
+        self.pending.clients.commit(self.journal.epoch());
         self.lanes.commit(numbered.iter());
         out.numbered.extend(numbered);
         self.annotate_poison(out, first);

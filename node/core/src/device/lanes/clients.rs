@@ -1,18 +1,21 @@
 //! Lanes from clients.
 
+mod records;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringhold_cluster::failpoint;
 use ringhold_kernels::id::Key;
-use ringhold_kernels::message::{Header, append, split_first};
-use ringhold_kernels::outbox::{SHARDS, shard_of};
+use ringhold_kernels::message::Header;
+use ringhold_kernels::outbox::shard_of;
 use ringhold_wire::frame::{session_and_number, whole_number};
 use ringhold_wire::wire;
 
+use super::Mark;
 use super::by_client::ByClient;
-use super::{Mark, NotWhole, record, u64_at};
 use crate::membership::shards::ShardSet;
 use crate::runtime::failpoint::Failpoint;
+use records::{Recording, Unrecorded};
 
 /// The most answers that are retained for one client: as many as it can wait for. It reads them in the order in which they were
 /// given, so what it has not read is among these.
@@ -49,6 +52,7 @@ pub struct ClientLanes {
     forgotten: u64,
     /// Grows with every change that a checkpoint should contain.
     moved: u64,
+    recording: Recording,
 }
 
 /// A client's messages come in order, so as long as a node lives, one mark would do for all its devices: what is at or below the
@@ -84,6 +88,7 @@ pub(super) struct ClientLane {
     answers: BTreeMap<u64, (Header, Vec<u8>)>,
     given: VecDeque<u64>,
     answer_bytes: usize,
+    unrecorded: Unrecorded,
 }
 
 impl ClientLane {
@@ -102,6 +107,7 @@ impl ClientLane {
             answers: BTreeMap::new(),
             given: VecDeque::new(),
             answer_bytes: 0,
+            unrecorded: Unrecorded::default(),
         }
     }
 
@@ -207,21 +213,19 @@ impl ClientLane {
     fn keep(&mut self, number: u64, header: &Header, payload: &[u8]) {
         self.answer_bytes += payload.len();
         match self.answers.insert(number, (*header, payload.to_vec())) {
-            Some((_, before)) => self.answer_bytes -= before.len(),
-            None => self.given.push_back(number),
+            Some((_, before)) => {
+                self.answer_bytes -= before.len();
+                self.unrecorded.given = self.given.len();
+            }
+            None => {
+                self.given.push_back(number);
+                self.unrecorded.given += 1;
+            }
         }
         while self.answers.len() > ANSWERS_MAX || self.answer_bytes > ANSWER_BYTES_MAX {
             let oldest = self.given.pop_front().expect("each that is kept was given");
             self.let_go(oldest);
-        }
-    }
-
-    /// Writes the retained answers to messages up to this one, one after the other, in the order in which they were given.
-    fn each_answer(&self, until: u64, body: &mut Vec<u8>, mut written: impl FnMut(&Header, &[u8])) {
-        for number in self.given.iter().filter(|number| **number <= until) {
-            let Some((header, payload)) = self.answers.get(number) else { continue };
-            push_answer(body, *number, header, payload);
-            written(header, body);
+            self.unrecorded.evicted += 1;
         }
     }
 
@@ -302,6 +306,7 @@ impl ClientLanes {
     pub fn forget(&mut self, number: u32, for_good: bool) {
         if let Some(lane) = self.lanes.remove(number) {
             self.moved += 1;
+            self.recording.forget(number);
             if !for_good {
                 self.forgotten = self.forgotten.max(lane.client.born);
             }
@@ -355,6 +360,7 @@ impl ClientLanes {
         {
             let first = *first;
             lane.let_go(first);
+            lane.unrecorded.released = lane.unrecorded.released.max(first);
         }
         // Numbers behind one whose answer is retained go later: there are no more of them than asks that wait.
         while lane.given.front().is_some_and(|number| !lane.answers.contains_key(number)) {
@@ -424,157 +430,6 @@ impl ClientLanes {
     pub fn let_go_of(&mut self, shards: &ShardSet) {
         self.lanes.values_mut().for_each(|lane| lane.let_go_of(shards));
     }
-
-    /// Writes what another device must know of these shards, for [`ClientLanes::take_up`]: marks, and answers that clients may
-    /// not have.
-    pub fn write_leaving(&self, shards: &ShardSet, mut record: impl FnMut(u8, &[u8])) {
-        let mut body = Vec::new();
-        for lane in self.lanes.values() {
-            for (shards, taken, _) in lane.marks_of(shards) {
-                push_apart(&mut body, &lane.client, taken, &shards);
-                record(record::APART, &body);
-            }
-            lane.each_answer(u64::MAX, &mut body, |header, body| {
-                if shards.has(header.from().key) {
-                    record(record::ANSWER, body);
-                }
-            });
-        }
-    }
-
-    /// Writes an answer that has yet to be given, if its client is known here.
-    pub fn write_leaving_answer(&self, header: &Header, payload: &[u8], mut record: impl FnMut(u8, &[u8])) {
-        let (client, low) = session_and_number(header.to());
-        if let Some(lane) = self.lanes.get(client) {
-            let mut body = Vec::new();
-            push_answer(&mut body, whole_number(lane.newest, low), header, payload);
-            record(record::ANSWER, &body);
-        }
-    }
-
-    /// Writes how far its lanes have got at this moment, record by record. A checkpoint of this moment needs
-    /// [`ClientLanes::write_answers`] too.
-    pub fn note(&mut self, mut record: impl FnMut(u8, &[u8])) {
-        let mut body = Vec::new();
-        for lane in self.lanes.values_mut() {
-            push_client(&mut body, &lane.client, lane.mark.close());
-            record(record::CLIENT, &body);
-            for mark in lane.alone.values_mut() {
-                mark.close();
-            }
-            for (shards, taken) in lane.each_apart() {
-                push_apart(&mut body, &lane.client, taken, &shards);
-                record(record::APART, &body);
-            }
-            lane.noted = Some(lane.newest);
-        }
-        if self.forgotten > 0 {
-            record(record::FORGOTTEN, &self.forgotten.to_le_bytes());
-        }
-    }
-
-    /// Writes the answers that clients may not have, to what had come when the lanes were noted.
-    pub fn write_answers(&self, mut record: impl FnMut(u8, &[u8])) {
-        let mut body = Vec::new();
-        for lane in self.lanes.values() {
-            if let Some(noted) = lane.noted {
-                lane.each_answer(noted, &mut body, |_, body| record(record::ANSWER, body));
-            }
-        }
-    }
-
-    /// Records that the checkpoint is durable.
-    pub fn commit(&mut self) {
-        self.lanes.values_mut().flat_map(ClientLane::marks_mut).for_each(Mark::commit);
-    }
-
-    /// Records that the checkpoint failed.
-    pub fn give_back(&mut self) {
-        self.lanes.values_mut().flat_map(ClientLane::marks_mut).for_each(Mark::give_back);
-    }
-
-    /// Restores a record of a checkpoint. Fails if the record is not of this kind, or not whole.
-    pub fn take_up(&mut self, kind: u8, body: &[u8]) -> Result<(), NotWhole> {
-        self.read(kind, body).ok_or(NotWhole)
-    }
-
-    fn read(&mut self, kind: u8, body: &[u8]) -> Option<()> {
-        match kind {
-            record::CLIENT | record::APART => {
-                let number = u32::try_from(u64_at(body, 0)?).ok()?;
-                let client = Client {
-                    number,
-                    id: *body.get(32..)?.first_chunk()?,
-                    born: u64_at(body, 16)?,
-                    seen_us: u64_at(body, 24)?,
-                };
-                let taken = u64_at(body, 8)?;
-                if kind == record::CLIENT {
-                    *self.lanes.of(number, || ClientLane::new(client, Mark::default())) =
-                        ClientLane::new(client, Mark::durable(taken));
-                    return Some(());
-                }
-                let shards = read_shards(body.get(48..)?)?;
-                // Nothing will come any more from a client that has been forgotten since.
-                if self.lanes.get(number).is_some() || client.born > self.forgotten {
-                    let lane = self.lanes.of(number, || ClientLane::new(client, Mark::default()));
-                    lane.set_apart(shards, taken, lane.connection);
-                }
-            }
-            record::ANSWER => {
-                let number = u64_at(body, 0)?;
-                let (header, payload, _) = split_first(&body[8..])?;
-                let (client, _) = session_and_number(header.to());
-                self.lanes.get_mut(client)?.keep(number, &header, payload);
-            }
-            record::FORGOTTEN => self.forgotten = u64_at(body, 0)?,
-            _ => return None,
-        }
-        Some(())
-    }
-}
-
-fn push_client(body: &mut Vec<u8>, client: &Client, taken: u64) {
-    let Client { number, id, born, seen_us } = client;
-    body.clear();
-    body.extend(u64::from(*number).to_le_bytes());
-    [taken, *born, *seen_us].iter().for_each(|word| body.extend(word.to_le_bytes()));
-    body.extend(id);
-}
-
-/// Writes a few shards by their numbers, and more as a bit for each possible shard.
-fn push_apart(body: &mut Vec<u8>, client: &Client, taken: u64, shards: &ShardSet) {
-    push_client(body, client, taken);
-    match u8::try_from(shards.len()) {
-        Ok(few) => {
-            body.extend(u16::from(few).to_le_bytes());
-            shards.iter().for_each(|shard| body.extend((shard as u16).to_le_bytes()));
-        }
-        Err(_) => {
-            body.extend(MANY.to_le_bytes());
-            body.extend(shards.to_bytes());
-        }
-    }
-}
-
-const MANY: u16 = u16::MAX;
-
-fn read_shards(body: &[u8]) -> Option<ShardSet> {
-    let (count, shards) = body.split_first_chunk()?;
-    match u16::from_le_bytes(*count) {
-        MANY => Some(ShardSet::from_bytes(shards.first_chunk()?)),
-        few => {
-            let numbers = shards.get(..2 * usize::from(few))?.chunks_exact(2);
-            let numbers = numbers.map(|number| usize::from(u16::from_le_bytes([number[0], number[1]])));
-            numbers.map(|shard| (shard < SHARDS).then_some(shard)).collect()
-        }
-    }
-}
-
-fn push_answer(body: &mut Vec<u8>, number: u64, header: &Header, payload: &[u8]) {
-    body.clear();
-    body.extend(number.to_le_bytes());
-    append(body, header, payload);
 }
 
 /// Returns the key that identifies a client's message in its device.

@@ -18,11 +18,13 @@ pub use devices::{Away, DeviceLanes};
 
 /// The kinds of records that lanes add to a checkpoint.
 pub mod record {
+    use ringhold_storage::checkpoints::clients;
+
     /// A client: its number u32, zero u32, its mark u64, born u64, seen u64 (wall time, µs since the Unix epoch), its id of 16
     /// bytes.
-    pub const CLIENT: u8 = 9;
+    pub const CLIENT: u8 = clients::CLIENT;
     /// An answer that a client may not have: the whole number of its ask u64; the answer.
-    pub const ANSWER: u8 = 10;
+    pub const ANSWER: u8 = clients::ANSWER;
     /// A message for another device that no checkpoint of that device is known to have: device u16, zeros, its number u64; the
     /// message.
     pub const AWAY: u8 = 11;
@@ -32,7 +34,7 @@ pub mod record {
     pub const FORGOTTEN: u8 = 13;
     /// A mark that some shards have apart from the others: as `CLIENT`, then the number of shards u16, and their numbers u16
     /// each; or 65535, and a bit for each possible shard.
-    pub const APART: u8 = 14;
+    pub const APART: u8 = clients::APART;
     /// Asks that may be answered later, and by other devices: each its asker's key u64, and the shard of the actor that was asked
     /// u64.
     pub const LATER: u8 = 16;

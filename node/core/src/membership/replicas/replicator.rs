@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_cluster::failpoint;
 use ringhold_cluster::jobs::Jobs;
-use ringhold_cluster::state::{Command, Device, DeviceNumber, NodeNumber, State};
+use ringhold_cluster::state::{COPIES_SINCE, Command, Device, DeviceNumber, NodeNumber, State};
 use ringhold_storage::checkpoints::{Checkpoints, Mark};
 use ringhold_wire::backoff::Backoff;
 use tokio::sync::Notify;
@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::Cluster;
+use super::super::chain::Compactor;
 use super::progress::{ReplicaProgress, ReplicaState};
 use crate::runtime::failpoint::Failpoint;
 use send::CopyError;
@@ -53,8 +54,7 @@ pub struct Replicator {
     ending: AtomicBool,
     /// Whether the device was retired.
     gone: AtomicBool,
-    /// Set while the device's chain is compacted.
-    pub compacting: Arc<AtomicBool>,
+    pub compactor: Arc<Compactor>,
 }
 
 /// Why a checkpoint is not on every in-sync replica.
@@ -79,9 +79,14 @@ impl Replicator {
         store: Checkpoints,
         jobs: Arc<dyn Jobs>,
     ) -> Arc<Replicator> {
-        let (known, made, changed, ending, gone, compacting) = Default::default();
-        let name = name.into();
-        Arc::new(Replicator { cluster, device, name, store, jobs, known, made, changed, ending, gone, compacting })
+        let (known, made, changed, ending, gone) = Default::default();
+        let (compactor, name) = (Compactor::new(store.clone(), jobs.clone(), name), name.into());
+        Arc::new(Replicator { cluster, device, name, store, jobs, known, made, changed, ending, gone, compactor })
+    }
+
+    /// Returns whether every node could start the device from checkpoints that amend the records of clients.
+    pub fn all_read_amendments(&self) -> bool {
+        self.cluster.state().version() >= Some(COPIES_SINCE)
     }
 
     /// Resolves once every in-sync replica has the device's newest checkpoint, which is already durable here. If that takes

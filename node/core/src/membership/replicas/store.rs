@@ -3,8 +3,8 @@
 mod recovery;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::position::Position;
 use super::{ReplicaRequest, ReplicaResponse};
-use crate::membership::chain;
+use crate::membership::chain::{self, Compactor};
 
 /// How often a node looks for copies that the cluster no longer wants here.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
@@ -41,7 +41,7 @@ struct StoredCopy {
     arriving: Arc<tokio::sync::Mutex<IncomingCheckpoint>>,
     /// Grows with each request of the device's node.
     heard: AtomicU64,
-    compacting: Arc<AtomicBool>,
+    compactor: OnceLock<Arc<Compactor>>,
     /// Whether there was a copy when the node started. Set at the first look, before anything is written.
     was_there: Mutex<Option<bool>>,
     confirmed: Mutex<Confirmed>,
@@ -85,6 +85,8 @@ struct IncomingCheckpoint {
     replica: Option<Replica>,
     /// The number of an adoption, and the part of it that has arrived.
     adoption: (u64, Vec<u8>),
+    /// Whether it is known that no adoption is stored, so that a commit need not look for one.
+    has_no_adoptions: bool,
     /// The rest of what the device's node fetches, and the number of the next item.
     fetched: Option<(Pinned, u64)>,
 }
@@ -177,7 +179,8 @@ impl ReplicaStore {
         });
         let answered = answered.await.map_err(|why| why.to_string())?;
         if answered == ReplicaResponse::Whole {
-            chain::compact(&self.store, &self.jobs, &replica_name(device), &copy.compacting);
+            let new = || Compactor::new(self.store.clone(), self.jobs.clone(), &replica_name(device));
+            copy.compactor.get_or_init(new).compact_if_due();
         }
         Ok(answered)
     }
@@ -249,7 +252,7 @@ impl IncomingCheckpoint {
         asked: ReplicaRequest,
         confirmed: &Mutex<Confirmed>,
     ) -> Result<ReplicaResponse, Error> {
-        let IncomingCheckpoint { replica, adoption, fetched } = self;
+        let IncomingCheckpoint { replica, adoption, has_no_adoptions, fetched } = self;
         *fetched = None;
         let replica = match replica {
             Some(replica) => replica,
@@ -277,8 +280,11 @@ impl IncomingCheckpoint {
                         if let Some(checkpoint) = confirmed.lock().checkpoint.as_mut().filter(|was| **was == newest) {
                             *checkpoint = Some(mark);
                         }
-                        let manifest = store.chain(&name, epoch)?.remove(0);
-                        store.forget_adoptions(&name, chain::adopted(&store.about(&manifest)?))?;
+                        if !*has_no_adoptions {
+                            let manifest = store.manifest(&name, epoch)?;
+                            store.forget_adoptions(&name, chain::adopted(&store.about(&manifest)?))?;
+                            *has_no_adoptions = !store.has_adoptions(&name)?;
+                        }
                     }
                     Taken::Not { .. } => tracing::debug!(device, "a piece of a checkpoint is not the next one"),
                     Taken::Some => {}
@@ -296,6 +302,7 @@ impl IncomingCheckpoint {
                 if (adoption.1.len() as u64) < total {
                     return Ok(ReplicaResponse::Some);
                 }
+                *has_no_adoptions = false;
                 store.put_adoption(&name, number, &std::mem::take(&mut adoption.1))?;
                 confirmed.lock().adoption = number;
                 Ok(ReplicaResponse::Whole)

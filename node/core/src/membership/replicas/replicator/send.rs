@@ -1,12 +1,11 @@
 //! Sends one replica the checkpoints and adoptions that it lacks.
 
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ringhold_cluster::jobs::on;
 use ringhold_cluster::state::{COPIES_SINCE, NodeNumber};
-use ringhold_storage::checkpoints::{self, Checkpoints, Mark};
-use tokio::time::{Instant, sleep};
+use ringhold_storage::checkpoints::{self, Checkpoints, Mark, Sending};
+use tokio::time::Instant;
 
 use super::super::catch_up::CatchUp;
 use super::super::{ReplicaRequest, ReplicaResponse};
@@ -17,8 +16,6 @@ use crate::membership::protocol::{Message, Reply};
 /// A replica that commits do not wait for, or cannot do without, gets twice as long after each timeout, up to this. Otherwise a
 /// replica on an overloaded machine would never catch up.
 const PATIENCE_MAX: Duration = Duration::from_secs(32);
-/// How often a replica that is far behind checks whether the chain has been compacted for it.
-const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How much of a checkpoint is sent at once, so that more urgent messages do not wait behind it for long.
 const PIECE_BYTES: usize = 1 << 20;
 
@@ -57,10 +54,9 @@ impl Replicator {
             if has_lost {
                 self.put_out(node, "it has lost checkpoints", answered).await?;
             }
-            if has != self.newest() {
-                self.compact_if_far_behind(has).await;
-            }
         }
+        // After a compaction, a replica that is catching up would have to start again with the new snapshot.
+        let _postponed = (!self.is_in(node)).then(|| self.compactor.postpone());
         loop {
             let began = Instant::now();
             if !self.has_newest(node, has) {
@@ -79,17 +75,6 @@ impl Replicator {
                 let times = self.cluster.state().times_given_up(node);
                 self.update(node, |copy| copy.awaited = Some(times));
             }
-        }
-    }
-
-    /// Compacts the device's chain if a replica lacks so many checkpoints that sending them one by one would take longer.
-    async fn compact_if_far_behind(&self, has: Option<Mark>) {
-        if !self.store.is_far_behind(&self.name, has) {
-            return;
-        }
-        chain::start_compaction(&self.store, &self.jobs, &self.name, &self.compacting);
-        while self.compacting.load(SeqCst) {
-            sleep(COMPACTION_POLL_INTERVAL).await;
         }
     }
 
@@ -113,8 +98,8 @@ impl Replicator {
         answered: &mut Option<Instant>,
     ) -> Result<(), CopyError> {
         let here = |why: checkpoints::Error| CopyError::Here(why.to_string());
-        let (store, name, before) = (self.store.clone(), self.name.clone(), *has);
-        let lacks = on(&*self.jobs, move || store.lacks(&name, before)).await.map_err(here)?;
+        let before = *has;
+        let lacks = self.store.lacks(&self.name, before).map_err(here)?;
         if lacks.first().is_some_and(|first| Some(first.mark()) <= before) {
             // It was sent a checkpoint that never became durable here. While it goes back it has less than is committed, and it
             // has deleted the adoptions that were in that checkpoint.
@@ -124,16 +109,21 @@ impl Replicator {
         for mut sending in lacks {
             let mark = sending.mark();
             loop {
-                let next = on(&*self.jobs, move || {
-                    let piece = sending.next(PIECE_BYTES).map(|piece| piece.map(|piece| piece.to_bytes()));
-                    (sending, piece)
-                });
+                let next =
+                    |sending: &mut Sending| sending.next(PIECE_BYTES).map(|piece| piece.map(|piece| piece.to_bytes()));
                 let piece;
-                (sending, piece) = next.await;
+                (piece, sending) = if sending.is_in_memory() {
+                    (next(&mut sending), sending)
+                } else {
+                    on(&*self.jobs, move || (next(&mut sending), sending)).await
+                };
                 let Some(piece) = piece.map_err(here)? else { break };
                 match self.ask(node, ReplicaRequest::Piece(piece)).await {
                     Ok(ReplicaResponse::Some) => {}
-                    Ok(ReplicaResponse::Whole) => *has = Some(mark),
+                    Ok(ReplicaResponse::Whole) => {
+                        (*has, *answered) = (Some(mark), Some(Instant::now()));
+                        break;
+                    }
                     // It has lost data, or a piece arrived late: start again from what it has.
                     Ok(ReplicaResponse::Has(_)) => {
                         let why = "it rejected a piece, and is asked again what it has".into();

@@ -1,0 +1,153 @@
+//! The node's records of its clients, which an increment may *amend* instead of repeating them.
+//!
+//! An amending checkpoint begins its node part with an empty [`AMENDMENT`] record. It then has the marks of only those clients that
+//! have changed, and only the new answers. Readers see the merged records, so they need not know about amendments.
+
+use std::sync::Arc;
+
+use ringhold_kernels::checkpoint::{self, Record};
+use ringhold_kernels::message::split_first;
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::layout::Reader;
+use super::{Error, Manifest, Part, Store};
+
+/// The marks of a client. Both begin with the client's number, u32, and together they replace that client's marks in the base.
+pub const CLIENT: u8 = 9;
+pub const APART: u8 = 14;
+/// An answer that a client may not have: the number of its ask u64, then the message. The upper half of its receiver's key is the
+/// client's number.
+pub const ANSWER: u8 = 10;
+/// Without a body, this marks an amending checkpoint. Otherwise the body is a [`Dropped`].
+pub const AMENDMENT: u8 = 17;
+
+/// The records of one client in the base that no longer count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Dropped {
+    pub client: u32,
+    /// Whether the client's marks are dropped.
+    pub marks: bool,
+    /// The answers to asks up to this number are dropped.
+    pub answers: u64,
+}
+
+impl Dropped {
+    pub fn to_bytes(self) -> [u8; 16] {
+        (u128::from(self.client) | u128::from(self.marks) << 32 | u128::from(self.answers) << 64).to_le_bytes()
+    }
+
+    fn from_bytes(bytes: &[u8]) -> Option<Dropped> {
+        let mut from = Reader(bytes);
+        Some(Dropped { client: from.u32()?, marks: from.u32()? != 0, answers: from.u64()? })
+    }
+}
+
+/// Merges the node parts of a chain, from the newest to the oldest.
+#[derive(Default)]
+struct Merging {
+    /// The drops of all parts that have been read, in the order in which their clients were first seen.
+    dropped: Vec<Dropped>,
+    dropped_at: FxHashMap<u32, usize>,
+    /// For each client, the index of the part that has its newest marks.
+    marks_in: FxHashMap<u32, usize>,
+    marks: Vec<u8>,
+    answered: FxHashSet<(u32, u64)>,
+    /// The answers that still count, for each part that has any.
+    answers: Vec<Vec<u8>>,
+    /// The other records of the newest part.
+    others: Vec<u8>,
+}
+
+/// The state of one part while it is read.
+#[derive(Default)]
+struct Reading {
+    index: usize,
+    amends: bool,
+    dropped: Vec<Dropped>,
+    answers: Vec<u8>,
+}
+
+impl Merging {
+    fn dropped(&self, client: u32) -> Option<&Dropped> {
+        self.dropped_at.get(&client).map(|at| &self.dropped[*at])
+    }
+
+    fn take(&mut self, part: &mut Reading, record: Record<'_>, bytes: &[u8]) {
+        let (kind, body) = if let Record::Node { kind, body } = record { (kind, body) } else { (0, &[][..]) };
+        match kind {
+            AMENDMENT if body.is_empty() => part.amends = true,
+            AMENDMENT => part.dropped.extend(Dropped::from_bytes(body)),
+            CLIENT | APART if let Some(client) = Reader(body).u32() => {
+                let is_dropped = self.dropped(client).is_some_and(|dropped| dropped.marks);
+                if !is_dropped && *self.marks_in.entry(client).or_insert(part.index) == part.index {
+                    self.marks.extend_from_slice(bytes);
+                }
+            }
+            ANSWER if let Some((client, number)) = answered_ask(body) => {
+                let is_dropped = self.dropped(client).is_some_and(|dropped| number <= dropped.answers);
+                if !is_dropped && self.answered.insert((client, number)) {
+                    part.answers.extend_from_slice(bytes);
+                }
+            }
+            _ if part.index == 0 => self.others.extend_from_slice(bytes),
+            _ => {}
+        }
+    }
+
+    /// Ends a part. Its drops apply only to the older parts.
+    fn end(&mut self, part: Reading) {
+        for new in part.dropped {
+            let at = *self.dropped_at.entry(new.client).or_insert_with(|| {
+                self.dropped.push(new);
+                self.dropped.len() - 1
+            });
+            let all = &mut self.dropped[at];
+            (all.marks, all.answers) = (all.marks || new.marks, all.answers.max(new.answers));
+        }
+        if !part.answers.is_empty() {
+            self.answers.push(part.answers);
+        }
+    }
+
+    fn into_records(self, amends: bool) -> Vec<u8> {
+        let mut out = Vec::new();
+        if amends {
+            checkpoint::push_node(&mut out, AMENDMENT, &[]);
+            self.dropped.iter().for_each(|dropped| checkpoint::push_node(&mut out, AMENDMENT, &dropped.to_bytes()));
+        }
+        out.extend(self.marks);
+        self.answers.iter().rev().for_each(|answers| out.extend_from_slice(answers));
+        out.extend(self.others);
+        out
+    }
+}
+
+/// Returns the client and the number of the ask that an [`ANSWER`] belongs to.
+fn answered_ask(body: &[u8]) -> Option<(u32, u64)> {
+    let (number, message) = body.split_first_chunk()?;
+    let (header, ..) = split_first(message)?;
+    Some(((header.to().key.0 >> 32) as u32, u64::from_le_bytes(*number)))
+}
+
+impl Store {
+    /// Returns the node's records of the first checkpoint in `chain`, merged with those that it amends. If every checkpoint in
+    /// `chain` is an amendment, so is the result.
+    pub(super) fn node_records(&self, chain: &[Arc<Manifest>]) -> Result<Vec<u8>, Error> {
+        let mut merging = Merging::default();
+        for (index, manifest) in chain.iter().enumerate() {
+            let mut part = Reading { index, ..Reading::default() };
+            if let Some(info) = manifest.parts.iter().find(|info| info.number == Part::Node.number()) {
+                self.records(manifest, *info, |record, bytes| {
+                    merging.take(&mut part, record, bytes);
+                    Ok::<_, Error>(())
+                })?;
+            }
+            let amends = part.amends && manifest.base.is_some();
+            merging.end(part);
+            if !amends {
+                return Ok(merging.into_records(false));
+            }
+        }
+        Ok(merging.into_records(true))
+    }
+}

@@ -1,0 +1,294 @@
+//! An append-only log of checksummed records, in which each record costs one write and one sync.
+//!
+//! Each device and each replica has its own log, which consists of numbered files. The content of a record is opaque here.
+//! `docs/internals/storage.md` has the format.
+//!
+//! A record is synced before the next one is written, so a power failure can tear only the last one. To tell that from damage,
+//! each record contains the [`Position`] of its predecessor, and the position of the last record is written to a *witness* file
+//! after the sync. A position that is mentioned but not found was durable, so it is reported as lost. The witness is not synced:
+//! after a power failure it may be out of date, and damage to the very last record then looks like a torn write.
+//!
+//! After a restart or a failed write, the log continues in a new file. So no record is ever written over a torn one.
+
+mod directory;
+mod pages;
+mod record;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::{Range, RangeInclusive};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use crate::blocks::{Error, hold};
+pub(crate) use directory::Directory;
+pub(crate) use pages::Pages;
+pub use pages::{PAGE_KEY_PREFIX, witnessed};
+use record::Position;
+
+/// How much a check of a record reads at least, so that small records do not each cost a read from the disk.
+const CHECK_BYTES_MIN: u64 = 256 << 10;
+
+/// Identifies a file of a log. The witness has the number 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct FileId {
+    pub log: u64,
+    pub number: u64,
+}
+
+/// The files of all logs of a store. All methods may be called from several threads, and all of them block.
+pub trait LogFiles: Send + Sync {
+    /// Lists the files, including the witnesses.
+    fn list(&self) -> Result<Vec<FileId>, Error>;
+
+    /// Makes a file of an earlier process durable, and returns what the disk has of it.
+    fn recover(&self, file: FileId) -> Result<Vec<u8>, Error>;
+
+    /// Reads a range. Missing bytes are returned as zeros, or left out at the end.
+    fn read(&self, file: FileId, range: Range<u64>) -> Result<Vec<u8>, Error>;
+
+    /// Like [`LogFiles::read`], but bypasses all caches.
+    fn read_uncached(&self, file: FileId, range: Range<u64>) -> Result<Vec<u8>, Error> {
+        self.read(file, range)
+    }
+
+    /// Writes at the end of a file's data, and syncs it. Offset 0 creates the file.
+    fn append(&self, file: FileId, offset: u64, bytes: &[u8]) -> Result<(), Error>;
+
+    /// Replaces the content of a witness, without a sync.
+    fn witness(&self, file: FileId, bytes: &[u8]) -> Result<(), Error>;
+
+    /// Removes a file durably, if it exists.
+    fn remove(&self, file: FileId) -> Result<(), Error>;
+
+    /// Returns the size from which a log continues in a new file.
+    fn file_bytes_max(&self) -> u64;
+}
+
+/// The log of one device or replica.
+pub(crate) struct CommitLog {
+    files: Arc<dyn LogFiles>,
+    name: String,
+    id: u64,
+    tail: Mutex<Tail>,
+    /// The existing files, oldest first. Each [`Location`] shares the reference to its file.
+    kept: Mutex<VecDeque<Arc<FileId>>>,
+    /// Held while files are removed.
+    removing: Mutex<()>,
+}
+
+#[derive(Default)]
+struct Tail {
+    last: Position,
+    /// The highest file number that has been used.
+    number: u64,
+    /// Whether the next record may follow the last one in its file.
+    is_open: bool,
+    /// The epoch of the last record, if that record is lost. The witness is the only evidence, so it must stay.
+    lost: Option<u64>,
+}
+
+/// Where a record is. Its file is not removed while this value exists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Location {
+    file: Arc<FileId>,
+    offset: u32,
+    /// The start of the content and the end of the record, as offsets in the file.
+    content: u32,
+    end: u32,
+}
+
+/// What opening a log finds, in the order in which it was written.
+pub(crate) enum Replayed<'a> {
+    Record(&'a [u8], Location),
+    /// A record with this epoch was durable, and is damaged or missing.
+    Lost(u64),
+}
+
+/// The exclusive right to append to a log.
+pub(crate) struct Writer<'a> {
+    log: &'a CommitLog,
+    tail: MutexGuard<'a, Tail>,
+}
+
+/// The bytes that the last [`check`] has read from the disk.
+#[derive(Default)]
+pub(crate) struct Window {
+    start: Option<(FileId, u64)>,
+    bytes: Vec<u8>,
+}
+
+/// Opens all logs, and passes their records to `each` with the name of their log.
+pub(crate) fn open(
+    files: &Arc<dyn LogFiles>,
+    mut each: impl FnMut(&str, Replayed<'_>),
+) -> Result<Vec<CommitLog>, Error> {
+    let mut by_log: BTreeMap<u64, Vec<FileId>> = BTreeMap::new();
+    for file in files.list()? {
+        by_log.entry(file.log).or_default().push(file);
+    }
+    let mut logs = Vec::new();
+    for mut listed in by_log.into_values() {
+        listed.sort();
+        match replay(files, &listed, &mut each)? {
+            Some(log) => logs.push(log),
+            // The first record of this log was torn.
+            None => listed.into_iter().try_for_each(|file| files.remove(file))?,
+        }
+    }
+    Ok(logs)
+}
+
+/// Reads the files of one log. Returns `None` if they contain nothing valid.
+fn replay(
+    files: &Arc<dyn LogFiles>,
+    listed: &[FileId],
+    each: &mut impl FnMut(&str, Replayed<'_>),
+) -> Result<Option<CommitLog>, Error> {
+    let (mut name, mut witnessed) = (None, Position::default());
+    let (mut tail, mut kept) = (Tail::default(), VecDeque::<Arc<FileId>>::new());
+    for file in listed {
+        let bytes = files.recover(*file)?;
+        if file.number == 0 {
+            if let Some((of, position)) = record::read_witness(&bytes).filter(|(of, _)| id_of(of) == file.log) {
+                (name, witnessed) = (Some(of.to_string()), position);
+            }
+            continue;
+        }
+        let file = Arc::new(*file);
+        kept.push_back(file.clone());
+        tail.number = file.number;
+        for found in record::records(*file, &bytes) {
+            let name = name.get_or_insert_with(|| found.name.to_string());
+            // Files before the first one were removed because they were obsolete.
+            if found.previous > tail.last && found.previous.file >= kept[0].number && found.previous.epoch > 0 {
+                each(name, Replayed::Lost(found.previous.epoch));
+            }
+            let (offset, content, end) = (found.offset as u32, found.content.start as u32, found.end as u32);
+            each(name, Replayed::Record(&bytes[found.content], Location { file: file.clone(), offset, content, end }));
+            tail.last = Position { file: file.number, end: end.into(), epoch: found.epoch };
+        }
+    }
+    let Some(name) = name.filter(|name| id_of(name) == listed[0].log) else { return Ok(None) };
+    if witnessed > tail.last {
+        (tail.last, tail.number) = (witnessed, tail.number.max(witnessed.file));
+        tail.lost = (witnessed.epoch > 0).then_some(witnessed.epoch);
+        tail.lost.into_iter().for_each(|epoch| each(&name, Replayed::Lost(epoch)));
+    }
+    Ok(Some(CommitLog { tail: Mutex::new(tail), kept: Mutex::new(kept), ..CommitLog::new(files.clone(), &name) }))
+}
+
+/// Returns the number of the log with this name. A name may be too long for a file, and may contain any character.
+fn id_of(name: &str) -> u64 {
+    let digest = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
+    u64::from_be_bytes(*digest.as_ref().first_chunk().expect("a digest has 32 bytes"))
+}
+
+impl CommitLog {
+    /// Creates an empty log. Its first record creates a file.
+    pub fn new(files: Arc<dyn LogFiles>, name: &str) -> CommitLog {
+        let (tail, kept, removing) = Default::default();
+        CommitLog { files, name: name.into(), id: id_of(name), tail, kept, removing }
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn writer(&self) -> Writer<'_> {
+        Writer { log: self, tail: hold(&self.tail) }
+    }
+
+    /// Removes the files to which no [`Location`] refers. They are removed oldest first, because a record may cancel earlier ones.
+    pub fn remove_obsolete_files(&self) -> Result<(), Error> {
+        let _removing = hold(&self.removing);
+        let oldest = || {
+            let kept = hold(&self.kept);
+            kept.front().filter(|file| Arc::strong_count(file) == 1).map(|file| (**file, kept.len() == 1))
+        };
+        while let Some((file, false)) = oldest() {
+            self.files.remove(file)?;
+            hold(&self.kept).pop_front();
+        }
+        // Only the removal of the last file has to keep records from being appended.
+        if oldest().is_none() {
+            return Ok(());
+        }
+        let mut tail = hold(&self.tail);
+        if let (Some((file, true)), None) = (oldest(), tail.lost) {
+            tail.is_open = false;
+            self.files.remove(FileId { number: 0, ..file })?;
+            self.files.remove(file)?;
+            hold(&self.kept).pop_front();
+            tail.last = Position::default();
+        }
+        Ok(())
+    }
+}
+
+impl Writer<'_> {
+    /// Returns whether the disk has no trace of any record.
+    pub fn is_empty(&self) -> bool {
+        self.tail.last == Position::default() && hold(&self.log.kept).is_empty()
+    }
+
+    /// Appends a record and makes it durable. If the record is ever lost, `epoch` is reported, unless it is 0.
+    ///
+    /// # Errors
+    /// If the disk fails. The record may then exist.
+    pub fn append(&mut self, epoch: u64, content: &[u8]) -> Result<Location, Error> {
+        let (log, tail) = (self.log, &mut *self.tail);
+        let continues = tail.is_open && tail.last.end < log.files.file_bytes_max();
+        if !continues {
+            tail.number += 1;
+            hold(&log.kept).push_back(Arc::new(FileId { log: log.id, number: tail.number }));
+        }
+        let file = hold(&log.kept).back().expect("an open log has a file").clone();
+        let offset = if continues { tail.last.end } else { 0 };
+        let (bytes, content_at) = record::encode(*file, offset, &log.name, tail.last, epoch, content);
+        tail.is_open = false;
+        if let Err(why) = log.files.append(*file, offset, &bytes) {
+            // Otherwise each attempt on a full disk would leave a file behind.
+            if !continues && log.files.remove(*file).is_ok() {
+                hold(&log.kept).pop_back();
+            }
+            return Err(why);
+        }
+        let end = offset + bytes.len() as u64;
+        (tail.last, tail.is_open, tail.lost) = (Position { file: file.number, end, epoch }, true, None);
+        // The record is durable whether or not this succeeds.
+        let _ = log.files.witness(FileId { number: 0, ..*file }, &record::encode_witness(&log.name, tail.last));
+        Ok(Location { file, offset: offset as u32, content: (offset + content_at as u64) as u32, end: end as u32 })
+    }
+
+    /// Appends a record that cancels the records with these epochs.
+    pub fn cancel(&mut self, epochs: &[RangeInclusive<u64>], content: &[u8]) -> Result<(), Error> {
+        let lost = self.tail.lost.filter(|lost| !epochs.iter().any(|epochs| epochs.contains(lost)));
+        self.append(0, content)?;
+        self.tail.lost = lost;
+        Ok(())
+    }
+}
+
+impl Location {
+    /// Reads a range of the record's content, without checking it.
+    pub fn read(&self, files: &dyn LogFiles, range: Range<u64>) -> Result<Vec<u8>, Error> {
+        let start = u64::from(self.content);
+        files.read(*self.file, start + range.start..start + range.end)
+    }
+}
+
+/// Returns whether the next start would find a record. A `window` may be reused for records that are older than the window.
+pub(crate) fn check(files: &dyn LogFiles, location: &Location, window: &mut Window) -> Result<bool, Error> {
+    let (file, offset, end) = (*location.file, u64::from(location.offset), u64::from(location.end));
+    let covers =
+        |(of, start): &(FileId, u64)| *of == file && *start <= offset && end <= start + window.bytes.len() as u64;
+    let start = match window.start.filter(covers) {
+        Some((_, start)) => start,
+        None => {
+            window.bytes = files.read_uncached(file, offset..end.max(offset + CHECK_BYTES_MIN))?;
+            window.start.insert((file, offset)).1
+        }
+    };
+    Ok(record::is_valid(file, offset, &window.bytes[(offset - start) as usize..]))
+}
