@@ -210,3 +210,43 @@ pub mod account {
         }
     }
 }
+
+/// An account with only a balance, like a counter in Redis. Every amount is one cent, and a balance may be negative.
+#[ringhold::actor]
+pub mod wallet {
+    pub struct State {
+        pub balance: i64,
+    }
+
+    pub enum Message {
+        /// Like `Deposit`, but does not reply.
+        Open,
+        Deposit,
+        /// Debits this account, and forwards the ask to the credited account.
+        Transfer {
+            to: u64,
+        },
+        Read,
+    }
+
+    pub enum Reply {
+        Balance { balance: i64 },
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        match message {
+            Message::Open => {
+                state.balance += 1;
+            }
+            Message::Deposit => {
+                state.balance += 1;
+                ctx.reply(Reply::Balance { balance: state.balance });
+            }
+            Message::Transfer { to } => {
+                state.balance -= 1;
+                ctx.forward(id(to), Message::Deposit);
+            }
+            Message::Read => ctx.reply(Reply::Balance { balance: state.balance }),
+        }
+    }
+}

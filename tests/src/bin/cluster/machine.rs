@@ -15,7 +15,7 @@ use ringhold_wire::wire::admin::{self, Migrated, Status};
 use ringhold_wire::wire::{Request, Response};
 
 use crate::Failure;
-use crate::actors::{cell, pair};
+use crate::actors::{cell, pair, wallet};
 
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -31,7 +31,7 @@ pub struct Cluster {
 #[derive(Clone)]
 pub struct Settings {
     pub lease: Duration,
-    /// Whether cells are of a committed type.
+    /// Whether cells and wallets are of committed types.
     pub committed: bool,
     /// The workers of each node's device.
     pub workers: u32,
@@ -76,11 +76,21 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Kills the only node with SIGKILL and starts it again, on a new port. Returns the time at which it was started.
+    pub async fn restart(&mut self) -> Result<Instant, Failure> {
+        assert_eq!(self.nodes.len(), 1, "other nodes would not know the new port");
+        self.nodes.clear();
+        let started = Instant::now();
+        let node = self.start_node(1).await.map_err(|e| self.with_logs(e))?;
+        self.nodes.push(node);
+        Ok(started)
+    }
+
     async fn start_node(&self, number: NodeNumber) -> Result<Node, Failure> {
         let name = format!("n{number}");
         let path = |what: &str| self.folder.path().join(format!("{name}{what}"));
         let (config, data, log) = (path(".toml"), path(""), path(".log"));
-        let committed = if self.settings.committed { "\"cell\"" } else { "" };
+        let committed = if self.settings.committed { "\"cell\", \"wallet\"" } else { "" };
         fs::write(
             &config,
             format!(
@@ -209,7 +219,8 @@ fn options(node: &Node) -> Result<Options, Failure> {
 
 /// Returns the options of an operator's client for the node with this address and data folder.
 pub fn options_at(address: &str, data: &Path) -> Result<Options, Failure> {
-    let mut options = Options::for_operator(address, data)?.with::<cell::Actor>().with::<pair::Actor>();
+    let mut options =
+        Options::for_operator(address, data)?.with::<cell::Actor>().with::<pair::Actor>().with::<wallet::Actor>();
     options.ask_deadline = PATIENCE;
     Ok(options)
 }

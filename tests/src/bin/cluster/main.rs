@@ -1,5 +1,6 @@
 //! Benchmarks a cluster: messages between nodes (compared with a bare quinn stream and other frameworks' remote actors),
-//! failover, shard migration, the cost of the control plane, and tables of actors (compared with PostgreSQL).
+//! failover, shard migration, the cost of the control plane, tables of actors (compared with PostgreSQL), and durable
+//! commits (compared with Redis and PostgreSQL).
 //!
 //! `cargo run --release -p ringhold-tests --bin cluster -- [--quick] [--only SECTION]... [--runs N] [--out FOLDER]`
 //!
@@ -8,12 +9,14 @@
 
 mod actors;
 mod bare;
+mod durable;
 mod failover;
 mod growth;
 mod machine;
 mod messages;
 mod migration;
 mod peers;
+mod postgres;
 mod redundancy;
 mod report;
 mod size;
@@ -26,6 +29,7 @@ use std::process::ExitCode;
 use clap::{Parser, ValueEnum};
 use ringhold::Registry;
 use ringhold::device::host;
+use tokio::task::block_in_place;
 
 use report::Report;
 
@@ -45,6 +49,8 @@ struct Arguments {
     /// A folder for report.md and for cluster.json, which has all raw figures.
     #[arg(long)]
     out: Option<PathBuf>,
+    #[command(flatten)]
+    durable: durable::Options,
 }
 
 /// The parts of the program.
@@ -66,6 +72,8 @@ enum Section {
     Growth,
     /// Tables of a million actors, compared with PostgreSQL; ten million; asks meanwhile; importing and deleting.
     Tables,
+    /// Durable deposits and transfers among a million accounts, compared with Redis and PostgreSQL.
+    Durable,
 }
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -98,6 +106,7 @@ fn registry() -> Registry {
     registry.register::<actors::pair::Actor>().expect("no other is called so");
     registry.register::<actors::cell::Actor>().expect("no other is called so");
     registry.register::<actors::account::Actor>().expect("no other is called so");
+    registry.register::<actors::wallet::Actor>().expect("the name is unique");
     registry
 }
 
@@ -117,6 +126,7 @@ async fn measure(arguments: &Arguments) -> Result<(), Failure> {
             Section::Size => size::run(quick, &mut report).await,
             Section::Growth => growth::run(quick, &mut report).await,
             Section::Tables => tables::run(quick, &mut report).await,
+            Section::Durable => block_in_place(|| durable::run(quick, &arguments.durable, &mut report)),
         };
         // The other sections are still worth running.
         if let Err(error) = done {

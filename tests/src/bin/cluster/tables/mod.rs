@@ -75,11 +75,11 @@ fn later(accounts: u64, committed: bool, at_once: bool) -> impl Future<Output = 
 async fn beside_postgres(cluster: &Cluster, plan: Plan, report: &mut Report) -> Result<(), Failure> {
     report.say(&format!("### {} actors, beside PostgreSQL\n\n{BESIDE_POSTGRES}\n", grouped(plan.accounts as f64, 0)));
     let start = |programs: std::path::PathBuf| block_in_place(|| Postgres::start(&programs, plan.accounts));
-    let mut peer = postgres::installed().map(start).transpose()?;
+    let mut peer = crate::postgres::installed().map(start).transpose()?;
     if peer.is_none() {
         report.say(&format!(
             "PostgreSQL is skipped: {} has no server. Debian's package is `postgresql`.\n",
-            postgres::VERSIONS
+            crate::postgres::VERSIONS
         ));
     }
     let client = cluster.client(&[0, 1, 2]).await?;
