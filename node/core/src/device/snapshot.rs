@@ -60,6 +60,8 @@ impl Device {
     }
 
     /// Pins the last checkpoint that is committed. Returns `None` if it lacks shards that have just arrived.
+    ///
+    /// This walks the whole chain, and so does dropping the result. Do both in a job.
     pub(crate) fn committed(&self, _one: &OwnedMutexGuard<()>) -> Result<Option<Committed>, Error> {
         let checkpointer = self.checkpointing.required();
         let (epoch, shards) = {
@@ -72,7 +74,8 @@ impl Device {
         Ok(Some(Committed { chain: checkpointer.options.store.chain_of(&checkpointer.stored_as, epoch)?, shards }))
     }
 
-    /// Returns the history of the device's checkpoints, which has the one that is committed.
+    /// Returns the history of the device's checkpoints, which has the one that is committed. This may walk the whole chain, so
+    /// call it from a job.
     pub(crate) fn history(&self, _one: &OwnedMutexGuard<()>, committed: &Committed) -> Result<History, Error> {
         let checkpointer = self.checkpointing.required();
         Ok(checkpointer.options.store.history(&checkpointer.stored_as, committed.chain.mark())?)

@@ -8,9 +8,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use ringhold_cluster::jobs::on;
 use ringhold_cluster::state::{DeviceNumber, State, ranges};
 use ringhold_storage::checkpoints::{Changes, Error, Mark, Scan, Seen};
 use ringhold_wire::wire::table::{Device, Page, Part, Position, Run};
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
 use super::reader::{NoPage, PAGE_BYTES, Pages, chunks_of_page};
@@ -58,11 +60,8 @@ impl Tables {
             let why = named.lacking(Vec::new(), NO_CHECKPOINTS.into());
             return Err(NoPage::Refused(format!("no changes can be read of {why}")));
         }
-        // A device that commits nothing must not seem merely quiet.
-        let nothing_new = |reader| device.commits_nothing().map_or(Ok(reader), |why| Err(NoPage::Unavailable(why)));
-        let shards_of = |runs: &[Run]| Run::unpack(runs).map(|(shard, _)| shard).collect::<ShardSet>();
         let (known, none) = (shards_of(&since.shards), ShardSet::from_iter([]));
-        let mut reader = ChangesReader {
+        let reader = ChangesReader {
             selector,
             unmatched,
             checkpoints: VecDeque::new(),
@@ -73,11 +72,28 @@ impl Tables {
             position: since,
         };
         // Migrations hold this too, so the checkpoint and the shards belong together.
-        let Ok(one) = timeout(CHECKPOINT_LIMIT, device.checkpointing.hold()).await else { return nothing_new(reader) };
+        let Ok(one) = timeout(CHECKPOINT_LIMIT, device.checkpointing.hold()).await else {
+            return nothing_new(device, reader);
+        };
+        // The job owns the guard, so the device commits nothing during the job even if this request is cancelled.
+        let (tables, device, named) = (self.clone(), device.clone(), named.clone());
+        on(&*self.jobs, move || tables.find_changes(&named, &device, one, reader, &wanted, from_now)).await
+    }
+
+    /// Adds the checkpoints after the reader's position to the reader. This walks the device's chain, so call it from a job.
+    fn find_changes(
+        &self,
+        named: &Device,
+        device: &crate::device::Device,
+        one: OwnedMutexGuard<()>,
+        mut reader: ChangesReader,
+        wanted: &[Run],
+        from_now: bool,
+    ) -> Result<ChangesReader, NoPage> {
         let unavailable = |why: crate::device::checkpointer::Error| NoPage::Unavailable(why.to_string());
         let Some(committed) = device.committed(&one).map_err(unavailable)? else {
             device.checkpointing.hurry();
-            return nothing_new(reader);
+            return nothing_new(device, reader);
         };
         let history = device.history(&one, &committed).map_err(unavailable)?;
         let state = self.router.cluster.state();
@@ -87,7 +103,7 @@ impl Tables {
         let Position { epoch, at_us, shards } = &reader.position;
         let stayed = Run::unpack(shards).filter(|(shard, then)| generation(*shard) == Some(*then));
         reader.stayed = stayed.map(|(shard, _)| shard).collect();
-        let mut new: ShardSet = shards_of(&wanted).iter().filter(|shard| generation(*shard).is_some()).collect();
+        let mut new: ShardSet = shards_of(wanted).iter().filter(|shard| generation(*shard).is_some()).collect();
         let (type_id, until) = (reader.selector.type_id, committed.chain.mark());
         match history.changes(type_id, Mark { epoch: *epoch, at_us: *at_us }, until) {
             Some(checkpoints) if !reader.known.is_empty() => {
@@ -103,8 +119,17 @@ impl Tables {
             reader.reset = Some((new, committed.chain.scan(type_id), false));
         }
         self.sessions.keep_history(named.number, history);
-        if is_same { nothing_new(reader) } else { Ok(reader) }
+        if is_same { nothing_new(device, reader) } else { Ok(reader) }
     }
+}
+
+/// Returns a reader that has no changes, or an error if the device cannot commit: such a device must not seem merely quiet.
+fn nothing_new(device: &crate::device::Device, reader: ChangesReader) -> Result<ChangesReader, NoPage> {
+    device.commits_nothing().map_or(Ok(reader), |why| Err(NoPage::Unavailable(why)))
+}
+
+fn shards_of(runs: &[Run]) -> ShardSet {
+    Run::unpack(runs).map(|(shard, _)| shard).collect()
 }
 
 /// Returns a number that changes when a shard moves, and not when its device fails over. `None` if the device does not own it.

@@ -7,8 +7,10 @@
 //! | what a node keeps for clients, and for how long | `sessions.rs` |
 //! | which actors a query selects | `selector.rs` |
 //! | reading the table of a device, and its changes, page by page | `reader.rs`, `rows.rs`, `changes.rs` |
+//! | dropping chains and readers in a job | `garbage.rs` |
 
 mod changes;
+mod garbage;
 mod participant;
 mod reader;
 mod rows;
@@ -58,6 +60,7 @@ impl Tables {
     pub fn new(router: Arc<Router>, migrator: Arc<Migrator>, jobs: Arc<dyn Jobs>) -> Tables {
         let sessions = Arc::new(TableSessions::default());
         migrator.run_with_node(sessions.clone().expire());
+        migrator.run_with_node(sessions.garbage.clone().run(jobs.clone()));
         Tables { router, migrator, jobs, sessions, attempts: Arc::default(), waiters: Arc::default() }
     }
 

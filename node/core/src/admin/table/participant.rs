@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use ringhold_cluster::jobs::on;
 use ringhold_cluster::state::{DeviceNumber, ranges};
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::task::JoinSet;
@@ -110,9 +111,13 @@ impl Tables {
                 report.send_modify(|progress| progress.failed = Some(why));
             }
             // A checkpoint that was begun must end.
-            checkpoints.join_all().await;
+            for (_, unused) in checkpoints.join_all().await {
+                tables.sessions.garbage.add(unused);
+            }
             let _ = timeout(PIN_LIMIT, asked.wait_for(|_| false)).await;
             tables.attempts.0.lock().remove(&id);
+            // If no snapshot was made of the attempt, `report` owns the last references to its pins.
+            tables.sessions.garbage.add(report);
         });
         Attempt { wanted, progress }
     }
@@ -151,11 +156,15 @@ impl Tables {
             let (number, router, uncut, mut flows) = (device.number, self.router.clone(), uncut.clone(), flows.clone());
             uncut.send_modify(|uncut| uncut.push(number));
             unpinned.push(number);
+            let jobs = self.jobs.clone();
             checkpoints.spawn(async move {
                 let is_cut = move || uncut.send_modify(|uncut| uncut.retain(|other| *other != number));
                 let flow = async move { _ = flows.changed().await };
                 let made = device.checkpoint_in_step(&one, &*router, is_cut, flow).await;
-                let pinned = made.and_then(|()| device.committed(&one));
+                let pinned = match made {
+                    Ok(()) => on(&*jobs, move || device.committed(&one)).await,
+                    Err(why) => Err(why),
+                };
                 let pinned = pinned.map_err(|why| format!("its checkpoint failed: {why}"));
                 (number, pinned.and_then(|pinned| pinned.ok_or_else(|| MOVES.into())))
             });

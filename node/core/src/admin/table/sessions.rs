@@ -12,6 +12,7 @@ use ringhold_storage::checkpoints::History;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
+use super::garbage::Garbage;
 use super::reader::Reader;
 use crate::device::snapshot::Committed;
 
@@ -50,6 +51,8 @@ impl Reading {
 pub(super) struct TableSessions {
     kept: Mutex<Kept>,
     added: Notify,
+    /// Receives everything that is removed from `kept`.
+    pub garbage: Arc<Garbage>,
 }
 
 /// Each with the time at which it was last used.
@@ -69,9 +72,9 @@ impl TableSessions {
             while is_any {
                 sleep(EXPIRE_EVERY).await;
                 let Kept { snapshots, readers, histories } = &mut *self.kept.lock();
-                snapshots.retain(|_, (used, _)| used.elapsed() < SNAPSHOT_IDLE);
-                histories.retain(|_, (used, _)| used.elapsed() < CHANGES_IDLE);
-                readers.retain(|_, (used, reading)| match reading.snapshot {
+                retain(snapshots, &self.garbage, |used, _| used.elapsed() < SNAPSHOT_IDLE);
+                retain(histories, &self.garbage, |used, _| used.elapsed() < CHANGES_IDLE);
+                retain(readers, &self.garbage, |used, reading| match reading.snapshot {
                     _ if reading.has_ended() => used.elapsed() < SNAPSHOT_IDLE,
                     Some(snapshot) => snapshots.contains_key(&snapshot),
                     None => used.elapsed() < CHANGES_IDLE,
@@ -84,7 +87,7 @@ impl TableSessions {
     /// Adds a snapshot. Returns false if its tenant has too many.
     pub fn add(&self, id: u64, tenant: u8, pins: Pins) -> bool {
         let snapshots = &mut self.kept.lock().snapshots;
-        let has_room = make_room(snapshots, |(of, _)| *of == tenant, SNAPSHOTS_MAX, SNAPSHOT_DISPLACED);
+        let has_room = make_room(snapshots, &self.garbage, |(of, _)| *of == tenant, SNAPSHOTS_MAX, SNAPSHOT_DISPLACED);
         if has_room {
             snapshots.insert(id, (Instant::now(), (tenant, pins)));
             self.added.notify_one();
@@ -100,8 +103,10 @@ impl TableSessions {
 
     pub fn close(&self, snapshot: u64) {
         let mut kept = self.kept.lock();
-        kept.snapshots.remove(&snapshot);
-        kept.readers.retain(|_, (_, reader)| reader.snapshot != Some(snapshot));
+        if let Some(closed) = kept.snapshots.remove(&snapshot) {
+            self.garbage.add(closed);
+        }
+        retain(&mut kept.readers, &self.garbage, |_, reading| reading.snapshot != Some(snapshot));
     }
 
     /// Returns the checkpoint of a device in a snapshot.
@@ -118,8 +123,10 @@ impl TableSessions {
     pub fn add_reader(&self, id: u64, tenant: u8, snapshot: Option<u64>, reader: SharedReader) -> Result<(), String> {
         let readers = &mut self.kept.lock().readers;
         let has_ended = |other: &Reading| other.tenant == tenant && other.has_ended();
-        make_room(readers, has_ended, READERS_MAX, Duration::ZERO);
-        if !make_room(readers, |other| other.tenant == tenant && !other.has_ended(), READERS_MAX, READER_DISPLACED) {
+        make_room(readers, &self.garbage, has_ended, READERS_MAX, Duration::ZERO);
+        let is_active = |other: &Reading| other.tenant == tenant && !other.has_ended();
+        if !make_room(readers, &self.garbage, is_active, READERS_MAX, READER_DISPLACED) {
+            self.garbage.add(reader);
             return Err(format!("the tenant is reading {READERS_MAX} tables of the node's devices already: try again"));
         }
         readers.insert(id, (Instant::now(), Reading { tenant, snapshot, reader }));
@@ -143,15 +150,31 @@ impl TableSessions {
         self.kept.lock().histories.values_mut().for_each(|(used, _)| *used = Instant::now());
     }
 
+    /// Keeps a device's history. Call it from a job, because it drops the history that it replaces.
     pub fn keep_history(&self, device: DeviceNumber, history: History) {
-        self.kept.lock().histories.insert(device, (Instant::now(), history));
+        // Bound to a name, so that it is dropped after the lock is released.
+        let _replaced = self.kept.lock().histories.insert(device, (Instant::now(), history));
         self.added.notify_one();
     }
 }
 
+/// Moves the entries that `keeps` rejects to the garbage. `keeps` receives an entry and the time of its last use.
+fn retain<K: Copy + Ord, T: Send + 'static>(
+    entries: &mut BTreeMap<K, (Instant, T)>,
+    garbage: &Garbage,
+    keeps: impl Fn(Instant, &T) -> bool,
+) {
+    let rejected: Vec<K> =
+        entries.iter().filter(|(_, (used, entry))| !keeps(*used, entry)).map(|(id, _)| *id).collect();
+    for id in rejected {
+        garbage.add(entries.remove(&id));
+    }
+}
+
 /// Returns whether fewer than `most` entries count, if need be after removing one that has been idle for `displaced`.
-fn make_room<T>(
+fn make_room<T: Send + 'static>(
     entries: &mut BTreeMap<u64, (Instant, T)>,
+    garbage: &Garbage,
     counts: impl Fn(&T) -> bool,
     most: usize,
     displaced: Duration,
@@ -161,7 +184,9 @@ fn make_room<T>(
         return true;
     }
     let idle = counted().min().filter(|(used, _)| used.elapsed() >= displaced);
-    idle.is_some_and(|(_, id)| entries.remove(&id).is_some())
+    let Some((_, id)) = idle else { return false };
+    garbage.add(entries.remove(&id));
+    true
 }
 
 #[cfg(test)]
