@@ -28,6 +28,8 @@ pub(super) const WAITING_REQUESTS_MAX: usize = 64;
 const REQUEST_TURN_LIMIT: Duration = Duration::from_secs(2);
 /// How long a client may take to read the answer to a request.
 const RESPONSE_DEADLINE: Duration = Duration::from_secs(60);
+/// How much of a table's page is written before other tasks get their turn.
+const PAGE_SLICE_BYTES: usize = 32 << 10;
 /// How much of an actor's key, as it was typed, the audit log keeps.
 const KEY_CHARS_MAX: usize = 256;
 
@@ -146,7 +148,7 @@ fn names(request: &Request, typed: Option<String>, catalog: &Catalog) -> Option<
 /// Sends the answer. A client that does not read it holds up nothing else, and not forever.
 async fn answer(send: &mut SendStream, response: &Response) {
     let answering = async {
-        match wire::send(send, response).await {
+        match send_response(send, response).await {
             Ok(()) => {
                 let _ = send.finish();
                 // So that a drain does not close the connection with an answer in flight.
@@ -163,4 +165,22 @@ async fn answer(send: &mut SendStream, response: &Response) {
         }
     };
     let _ = timeout(RESPONSE_DEADLINE, answering).await;
+}
+
+/// Writes a response, and a table's page in slices.
+///
+/// QUIC encrypts and sends on the threads that carry asks, and the runtime rarely polls its sockets while a connection has more to
+/// send. Yielding after each slice lets the runtime poll them, so an ask waits for one slice instead of whole pages.
+async fn send_response(send: &mut SendStream, response: &Response) -> Result<(), ControlError> {
+    if !matches!(response, Response::Table(wire::table::Response::Page(_))) {
+        return wire::send(send, response).await;
+    }
+    let bytes = wire::encode(response)?;
+    for (index, slice) in bytes.chunks(PAGE_SLICE_BYTES).enumerate() {
+        if index > 0 {
+            tokio::task::yield_now().await;
+        }
+        send.write_all(slice).await.map_err(|_| ControlError::Reset)?;
+    }
+    Ok(())
 }
