@@ -67,8 +67,10 @@ impl GatewayLedger {
     /// Tells the clients that wait for it how much of what they have sent is durable. Each device is locked once.
     pub fn cover_sessions(&self) {
         // Read first: messages taken meanwhile are not checked.
-        let sessions = self.sessions.all().into_iter().map(|session| (session.taken(), session));
-        let mut waiting: Vec<_> = sessions.filter(|(taken, session)| session.covered() < *taken).collect();
+        let mut waiting = self.sessions.uncovered();
+        if waiting.is_empty() {
+            return;
+        }
         for device in self.routes.devices() {
             let gateway = device.gateway.lock();
             for (covered, session) in &mut waiting {

@@ -119,6 +119,7 @@ async fn read(
         counters.messages_in.fetch_add(u64::from(taken) - refused, Relaxed);
         counters.asks_in.fetch_add(u64::from(checked.asks - left.as_ref().map_or(0, |left| left.asks)), Relaxed);
         session.taken.store(received, Release);
+        shared.sessions.mark_uncovered(session.number());
         session.cover(shared.services().ledger.covered(session.number(), received));
         if let Some(left) = left {
             bump(&counters.moved_on);
@@ -235,6 +236,7 @@ async fn write(
 ) -> Result<(), WriteError> {
     let mut buffer = FrameBuffer::default();
     let (mut sent, mut answers_by) = ((0, 0, 0), None);
+    let mut last_frame_had_answers = false;
     loop {
         // Read before the buffer is swapped: if no ask is pending, the buffer has all the answers there will be. A client that
         // goes to another node asks for the others when it is back.
@@ -246,7 +248,8 @@ async fn write(
         let stopping = if stops { FLAG_STOPPING } else { 0 };
         let flags = if moved { stopping | FLAG_MOVED } else { stopping };
         let now = (session.taken(), session.covered(), flags);
-        if buffer.is_empty() {
+        let has_answers = !buffer.is_empty();
+        if !has_answers {
             if now == sent {
                 if last {
                     break;
@@ -258,10 +261,13 @@ async fn write(
                 }
                 continue;
             }
+            // A commit releases its answers just before it reports them as durable. If the answers have left already, that report
+            // can travel with the answer to the client's next ask.
+            let trails_answers = last_frame_had_answers && now.0 == sent.0 && !last;
             // An answer says the same, and is about to come.
             let answers_by = *answers_by.get_or_insert_with(|| Instant::now() + ANSWER_SOON);
             if now.2 == sent.2
-                && !session.no_ask_waits()
+                && (trails_answers || !session.no_ask_waits())
                 && timeout_at(answers_by, session.writer.notified()).await.is_ok()
             {
                 continue;
@@ -275,6 +281,7 @@ async fn write(
         buffer.seal_answers(now.0, now.1, now.2);
         send.write_all(buffer.bytes()).await?;
         sent = now;
+        last_frame_had_answers = has_answers;
         buffer.clear();
         // Answers that waited to be written may have held the reader back.
         if session.held_back.load(SeqCst) {

@@ -1,7 +1,8 @@
 //! All sessions of a node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::{Mutex, RwLock};
@@ -16,11 +17,18 @@ use crate::messaging::clients::{Client, Clients, Gone};
 use crate::messaging::observed::Observed;
 use crate::messaging::tenants::Tenants;
 
+/// The least time between two searches for clients that have been away for too long.
+const EXPIRY_INTERVAL_US: u64 = 1_000_000;
+
 /// All sessions of a node by number, through which answers find their clients.
 #[derive(Default)]
 pub struct Sessions {
     by_number: RwLock<BTreeMap<u32, Arc<Session>>>,
+    /// The numbers of the sessions that may have messages that are not durable yet. Locked before `by_number`.
+    uncovered: Mutex<BTreeSet<u32>>,
     pub(crate) clients: Mutex<Clients>,
+    /// The steady time before which [`Sessions::forget_old`] does nothing.
+    next_expiry_us: AtomicU64,
     counters: Arc<Counters>,
     observed: Arc<Observed>,
     tenants: Arc<Tenants>,
@@ -97,16 +105,44 @@ impl Sessions {
         self.by_number.read().values().cloned().collect()
     }
 
+    /// Records that a session may have messages that are not durable yet. Call it after raising [`Session::taken`], and before
+    /// asking the gateways how much is durable: a concurrent commit then either finds the session, or is seen by the caller.
+    pub(crate) fn mark_uncovered(&self, number: u32) {
+        self.uncovered.lock().insert(number);
+    }
+
+    /// Returns the sessions that have messages that are not known to be durable, each with the last message taken from it. Idle
+    /// sessions are not visited.
+    pub(crate) fn uncovered(&self) -> Vec<(u64, Arc<Session>)> {
+        let mut found = Vec::new();
+        self.uncovered.lock().retain(|number| {
+            let Some(session) = self.get(*number) else { return false };
+            let taken = session.taken();
+            let is_uncovered = session.covered() < taken;
+            if is_uncovered {
+                found.push((taken, session));
+            }
+            is_uncovered
+        });
+        found
+    }
+
     /// Adds a session, and returns the previous one of the same client.
     pub(crate) fn insert(&self, session: Arc<Session>) -> Option<Arc<Session>> {
-        self.by_number.write().insert(session.number(), session)
+        let number = session.number();
+        let previous = self.by_number.write().insert(number, session);
+        // A client that reconnects starts with the messages that were taken from its earlier connections.
+        self.mark_uncovered(number);
+        previous
     }
 
     /// Removes a session, unless a newer one has replaced it.
     pub(crate) fn remove(&self, session: &Arc<Session>) {
+        let mut uncovered = self.uncovered.lock();
         let mut sessions = self.by_number.write();
         if sessions.get(&session.number()).is_some_and(|present| Arc::ptr_eq(present, session)) {
             sessions.remove(&session.number());
+            uncovered.remove(&session.number());
         }
     }
 
@@ -115,8 +151,12 @@ impl Sessions {
         self.clients.lock().remember(clients, forgotten, now_us);
     }
 
-    /// Forgets clients that have been away for too long.
+    /// Forgets clients that have been away for too long. This visits every known client, so it does so at most once a second.
     pub fn forget_old(&self, now_us: u64) -> Vec<Gone> {
+        if now_us < self.next_expiry_us.load(Relaxed) {
+            return Vec::new();
+        }
+        self.next_expiry_us.store(now_us.saturating_add(EXPIRY_INTERVAL_US), Relaxed);
         self.clients.lock().forget_old(now_us)
     }
 
