@@ -59,6 +59,8 @@ pub enum Plant {
     Node(Failpoint),
     /// The manifest of a checkpoint is durable before its chunks are.
     ManifestsFirst,
+    /// A record of the commit log counts as durable without a sync.
+    LogNotSynced,
     /// Every look at an actor returns what the first look saw.
     LooksBack,
 }
@@ -124,6 +126,8 @@ async fn simulate(seed: u64, options: Options) -> Report<Figures> {
     let _logs = trace.take_logs();
     let mut plan = Plan::new(seed);
     plan.disk.manifests_first = options.plant == Some(Plant::ManifestsFirst);
+    plan.disk.forgets =
+        (options.plant == Some(Plant::LogNotSynced)).then_some(ringhold_storage::commit_log::PAGE_KEY_PREFIX);
     trace.event(format_args!("plan {plan:?}"));
     observed::begin(&trace, None);
     let net = Net::start(seed, plan.weather, trace.clone());

@@ -68,6 +68,7 @@ fn planted_mistakes_are_noticed() {
         (Plant::Node(Failpoint::ForgetsAdoptions), "is not there"),
         (Plant::Node(Failpoint::LeavesHeld), "was done by half"),
         (Plant::ManifestsFirst, "was durable"),
+        (Plant::LogNotSynced, "was durable"),
         (Plant::LooksBack, "is no one story"),
     ];
     for (plant, says) in plants {

@@ -6,7 +6,9 @@ use ringhold_kernels::checkpoint::{self, Record};
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::blocks::{Blocks, InMemory};
-use ringhold_storage::checkpoints::{Checkpoints, Compacted, Error, Options, PARTS_MAX, Part, Type};
+use ringhold_storage::checkpoints::{
+    Checkpoints, Compacted, Error, Options, PARTS_MAX, Part, Replica, Taken, Type, replica_name,
+};
 
 use crate::model::{Content, Device, NAME, RING_PAIRS, Random, about, read};
 
@@ -80,40 +82,38 @@ fn a_long_chain_is_due_and_shrinks_to_what_it_stands_for() {
 }
 
 #[test]
-fn a_commit_removes_only_a_small_part_of_an_old_chain() {
-    let (_, store) = store();
+fn an_old_chain_is_removed_by_a_snapshot_and_stays_removed() {
+    let (disk, store) = store();
     let mut device = Device::default();
     commit(&store, &mut device, None);
     for base in 1..300 {
         commit(&store, &mut device, Some(base));
     }
     commit(&store, &mut device, None);
+    commit(&store, &mut device, Some(301));
     commit(&store, &mut device, None);
-    assert_eq!(store.manifests().len(), 302 - 64, "two restore points are kept, and the long chain is not one of them");
-    for _ in 0..4 {
-        let base = device.epoch;
-        commit(&store, &mut device, Some(base));
-    }
-    let epochs: Vec<u64> = store.manifests().iter().map(|manifest| manifest.epoch).collect();
-    assert_eq!(epochs, Vec::from_iter(301..=306));
+    assert_eq!(epochs(&store), [301, 302, 303]);
+    drop(store);
+    assert_eq!(epochs(&Checkpoints::open(disk, Options { kept: 9 }).unwrap()), [301, 302, 303]);
 }
 
 #[test]
-fn a_replica_that_lacks_many_checkpoints_is_far_behind_until_they_are_compacted() {
-    let (_, store) = store();
-    let mut device = Device::default();
+fn a_replica_that_lacks_many_increments_receives_them_as_one() {
+    let (store, copy) = (store().1, store().1);
+    let (mut device, mut replica) = (Device::default(), Replica::open(&copy, 1).unwrap());
     commit(&store, &mut device, None);
-    let first = store.newest("cpu0");
-    for base in 1..40 {
-        commit(&store, &mut device, Some(base));
+    for round in 0..20 {
+        let lacks = store.lacks("cpu0", replica.hear(1).unwrap()).unwrap();
+        assert_eq!(lacks.len(), 1);
+        for mut sending in lacks {
+            assert_eq!(replica.take(1, sending.next(1 << 20).unwrap().unwrap()).unwrap(), Taken::Whole);
+        }
+        assert_eq!(read(&copy, &replica_name(1), device.epoch).unwrap(), device.content);
+        for _ in 0..2 + round {
+            let base = device.epoch;
+            commit(&store, &mut device, Some(base));
+        }
     }
-    let recent = store.newest("cpu0");
-    commit(&store, &mut device, Some(40));
-    assert!(store.is_far_behind("cpu0", None) && store.is_far_behind("cpu0", first));
-    assert!(!store.is_far_behind("cpu0", recent));
-    store.compact("cpu0", &mut |_| ()).unwrap();
-    assert!(!store.is_far_behind("cpu0", first));
-    assert_eq!(store.lacks("cpu0", first).unwrap().len(), 1);
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Lanes from clients.
 
 mod records;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -106,7 +106,7 @@ fn a_client_that_sends_again_what_is_not_durable_is_heard_once() {
                 6 => {
                     if let Some(closing) = device.closing.take() {
                         device.durable = closing;
-                        device.lanes.commit();
+                        device.lanes.commit(1);
                     }
                 }
                 7 => {
@@ -137,7 +137,7 @@ fn a_client_that_sends_again_what_is_not_durable_is_heard_once() {
             assert_eq!(device.did, sent, "seed {seed}");
         }
         device.close();
-        device.lanes.commit();
+        device.lanes.commit(1);
         assert_eq!(device.lanes.uncovered(CLIENT.number), None);
         device.lanes.release(CLIENT.number, next);
         let mut records = 0;
