@@ -287,7 +287,8 @@ pub(super) fn empty_chunk() -> Vec<u8> {
 /// Returns the value that stores a chunk under a name. It is compressed with LZ4, unless that saves nothing.
 pub(super) fn pack(name: &[u8], chunk: &[u8]) -> Vec<u8> {
     let compressed = lz4_flex::block::compress(chunk);
-    let mut value = [&[0; CRC_BYTES], if compressed.len() < chunk.len() { &compressed[..] } else { chunk }].concat();
+    let mut value =
+        [&[0; CRC_BYTES][..], if compressed.len() < chunk.len() { &compressed[..] } else { chunk }].concat();
     seal(name, &mut value);
     value
 }
