@@ -13,7 +13,7 @@ import pytest
 from playwright.sync_api import expect, sync_playwright
 
 LIMIT_S = 120
-SOURCES = Path(__file__).parents[2] / "node/console"
+SOURCES = Path(__file__).parents[2] / "node/http/console"
 QUIET = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"]
 PHONE = {"width": 360, "height": 740}
 # A table may scroll within its card, but the page must not.
@@ -27,7 +27,7 @@ def pytest_addoption(parser):
     parser.addoption("--axe", type=Path, help="axe-core's axe.min.js; without it, accessibility is not checked")
     parser.addoption("--screenshots", type=Path, help="a folder for pictures of each page")
     parser.addoption("--picture", type=Path, help="where to write the picture for the README")
-    parser.addoption("--sources", action="store_true", help="take scripts and styles from node/console, not the binary")
+    parser.addoption("--sources", action="store_true", help="load scripts and styles from the sources, not the binary")
 
 
 class Program:

@@ -58,7 +58,7 @@ fn a_node_is_shown_and_operated() {
 }
 
 fn page(http: &Http) {
-    let (folder, mut bytes) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("console"), 0);
+    let (folder, mut bytes) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("http/console"), 0);
     for name in in_folder(&folder) {
         let answer = http.get(&format!("/console/{name}"));
         let expected = name.rsplit('.').next().unwrap().replace("js", "javascript");

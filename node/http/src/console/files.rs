@@ -1,4 +1,4 @@
-//! The files of the page, which are compiled into the binary from `node/console`.
+//! The files of the page, which are compiled into the binary from `node/http/console`.
 
 use hyper::header::{ACCEPT, CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY};
 
@@ -11,7 +11,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 
 macro_rules! files {
     ($($name:literal)*) => {
-        &[$(($name, include_str!(concat!("../../../../console/", $name))),)*]
+        &[$(($name, include_str!(concat!("../../console/", $name))),)*]
     };
 }
 
