@@ -4,7 +4,7 @@
 //! because the code that [`actor`] generates uses it:
 //!
 //! ```toml
-//! ringhold = { package = "ringhold-client", version = "0.1" }
+//! ringhold = { package = "ringhold-client", version = "0.2" }
 //! ```
 //!
 //! Read [`client::Client`] first.

@@ -62,6 +62,14 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
         place.binary.clone_from(&new);
         *node = place.start(name, &[]);
         node.until("it votes, and a copy is in sync", |status| in_sync(status).len() == 2 && three_voters(status));
+        // The list of nodes shows how far the upgrade is.
+        let upgraded = |status: &Value| {
+            let nodes = status["nodes"].as_array().unwrap();
+            nodes.iter().filter(|node| node["release"] == env!("CARGO_PKG_VERSION")).count()
+        };
+        node.until("listed with the new release", |status| upgraded(status) == at + 1);
+        let (_, listed, _) = node.run(&["cluster", "nodes"]);
+        assert_eq!(listed.lines().filter(|line| line.ends_with(env!("CARGO_PKG_VERSION"))).count(), at + 1, "{listed}");
     }
     asked_by_both([&nodes[0].1, &nodes[1].1, &nodes[2].1]);
 
