@@ -8,11 +8,11 @@ use openraft::ChangeMembers;
 use openraft::errors::{ClientWriteError, RaftError};
 use parking_lot::Mutex;
 use ringhold_wire::network::BoxFuture;
+use ringhold_wire::voters::{self, Candidate, Presence};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::network::{Answer, Request};
 use super::types::{Peer, Types};
-use super::voters::{self, Candidate, Presence};
 use super::{Control, Error, Members, replicas};
 use crate::state::{Command, NodeNumber, State};
 

@@ -5,7 +5,7 @@
 //!
 //! | where | what |
 //! |---|---|
-//! | `voters.rs` | which nodes vote: a pure decision; `members.rs` carries it out |
+//! | [`ringhold_wire::voters`] | which nodes vote: a pure decision; `members.rs` carries it out |
 //! | `failover.rs` | where the devices of a failed node restart: a pure decision; `lease_manager.rs` carries it out |
 //! | `replicas.rs` | which nodes replicate a device's checkpoints: a pure decision; `members.rs` carries it out |
 //! | `store.rs`, `machine.rs` | openraft's log and state machine, over [`RaftLog`]; `disk.rs` runs the blocking calls |
@@ -57,7 +57,6 @@ mod search;
 mod store;
 mod tasks;
 mod types;
-pub mod voters;
 mod whereabouts;
 
 use std::collections::{BTreeMap, BTreeSet};

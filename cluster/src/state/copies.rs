@@ -1,13 +1,15 @@
 //! The setting `min_copies`: how many disks must have a commit before it is acknowledged.
 //!
-//! The setting is stored among the [tokens](State::tokens), so that [`Settings`](super::Settings) is encoded as in earlier versions.
+//! The setting is stored among the [tokens](State::tokens), so that [`Settings`] is encoded as in earlier versions.
 //!
 //! A cluster that grows does not have its replicas at once, and a node that has joined may never come up. Commits must not stop
 //! for that. So the state also records how many copies the cluster has *reached*: the number that all devices with shards have had
 //! at one time. The minimum in force is never higher. A failure does not lower it; only a setting or a smaller membership does.
 
+use ringhold_wire::settings::MIN_COPIES;
+
 use super::tokens::FACT;
-use super::{Outcome, REPLICATION_FACTOR_MAX, Refused, Setting, State};
+use super::{Outcome, Refused, Settings, State};
 
 /// The first version that has the setting, and in which nodes compare their copies of a device.
 pub const COPIES_SINCE: u16 = 4;
@@ -19,20 +21,9 @@ const REACHED_KEY: [u8; 2] = [FACT, 2];
 const NEW_REPLICATION_FACTOR: u32 = 3;
 const NEW_MIN_COPIES: usize = 2;
 
-pub const MIN_COPIES: Setting = Setting {
-    name: "min_copies",
-    about: "How many disks must have a change of a `committed` actor before it is answered, limited by `replication_factor` and \
-            by the number of nodes. While fewer copies are in sync, commits wait.",
-    rule: "1, 2 or 3",
-};
-
 pub(super) fn parse(value: &str) -> Result<usize, Refused> {
-    let allowed = 1..=REPLICATION_FACTOR_MAX as usize;
-    value.parse().ok().filter(|copies| allowed.contains(copies)).ok_or_else(|| Refused::BadSetting {
-        name: MIN_COPIES.name.into(),
-        value: value.into(),
-        rule: MIN_COPIES.rule.into(),
-    })
+    Settings::check(MIN_COPIES.name, value)?;
+    Ok(value.parse().expect("a valid value is a number"))
 }
 
 impl State {

@@ -10,13 +10,14 @@
 //! | the commands, and why one is refused | `command.rs`, `refused.rs` |
 //! | nodes and their actor types; how a node is admitted | `members.rs`, `admission.rs` |
 //! | devices, replicas and failover; the owners of shards | `devices.rs`, `shards.rs` |
-//! | settings | `settings.rs`, `placement.rs`, `rebalance.rs`, `copies.rs` |
+//! | settings | [`ringhold_wire::settings`], `rebalance.rs`, `copies.rs` |
 //! | join tokens and revoked certificates; tenants | `tokens.rs`, `tenants.rs` |
 //! | scheduled backups | `backups.rs` |
 //! | founding a cluster from the state of another | `restored.rs` |
 
 use std::collections::BTreeMap;
 
+use ringhold_wire::settings::{MIN_COPIES, REBALANCE};
 use serde::{Deserialize, Serialize};
 
 mod admission;
@@ -25,11 +26,9 @@ mod command;
 mod copies;
 mod devices;
 mod members;
-pub mod placement;
 mod rebalance;
 mod refused;
 mod restored;
-mod settings;
 mod shards;
 mod tenants;
 mod tokens;
@@ -43,9 +42,9 @@ pub use members::{Member, former_type};
 pub use rebalance::{REBALANCES_SINCE, Rebalance};
 pub use refused::{Layout, Refused};
 pub use restored::Unreadable;
-pub use ringhold_wire::numbers::{DeviceNumber, NodeNumber, Ranges, ranges};
+pub use ringhold_wire::numbers::{DeviceNumber, NodeNumber, Ranges, id_text, ranges};
+pub use ringhold_wire::settings::{REPLICATION_FACTOR_MAX, SETTINGS, Setting, Settings, placement};
 pub use ringhold_wire::wire::admin::Quota;
-pub use settings::{SETTINGS, Setting, Settings};
 pub use shards::Shard;
 pub use tenants::{REMOVES_TENANTS_SINCE, TENANTS_SINCE, Tenant};
 pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
@@ -67,9 +66,6 @@ pub const VERSION: u16 = 4;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all nodes read a
 /// newer one, so a build reads every version before its own.
 pub const VERSION_MIN: u16 = 1;
-
-/// The highest replication factor that operators may set. The device's own node counts.
-pub const REPLICATION_FACTOR_MAX: u32 = 3;
 
 /// What the cluster has agreed on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,12 +96,6 @@ pub struct Cluster {
     pub name: String,
 }
 
-/// Formats the id of a node or cluster for people, as a UUID.
-pub fn id_text(id: &[u8; 16]) -> String {
-    let hex: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
-    [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
-}
-
 impl State {
     /// Applies a command, or returns why it is refused and changes nothing.
     pub fn apply(&mut self, command: Command) -> Result<Outcome, Refused> {
@@ -132,9 +122,9 @@ impl State {
                 }
                 self.move_shards(&shards, from, to, at_s)
             }
-            Command::Set { name, value } if name == rebalance::REBALANCE.name => self.set_rebalance(&value),
-            Command::Set { name, value } if name == copies::MIN_COPIES.name => self.set_min_copies(&value),
-            Command::Set { name, value } => self.settings.set(&name, &value).map(|()| Outcome::Done),
+            Command::Set { name, value } if name == REBALANCE.name => self.set_rebalance(&value),
+            Command::Set { name, value } if name == MIN_COPIES.name => self.set_min_copies(&value),
+            Command::Set { name, value } => Ok(self.settings.set(&name, &value).map(|()| Outcome::Done)?),
             Command::Replicate { device, replicas } => self.replicate(device, replicas),
             Command::InSync { device, term, changes, node, in_sync } => {
                 self.in_sync(device, (term, changes), node, in_sync)
@@ -163,8 +153,8 @@ impl State {
     /// Returns the value of a setting as text; `None` if there is no such setting.
     pub fn setting(&self, name: &str) -> Option<String> {
         match name {
-            _ if name == rebalance::REBALANCE.name => Some(self.rebalance().to_string()),
-            _ if name == copies::MIN_COPIES.name => Some(self.min_copies_setting().to_string()),
+            _ if name == REBALANCE.name => Some(self.rebalance().to_string()),
+            _ if name == MIN_COPIES.name => Some(self.min_copies_setting().to_string()),
             _ => self.settings.get(name),
         }
     }

@@ -4,8 +4,10 @@
 
 use std::fmt;
 
+use ringhold_wire::settings::REBALANCE;
+
 use super::tokens::FACT;
-use super::{Outcome, Refused, Setting, State};
+use super::{Outcome, Refused, Settings, State};
 
 /// The first version in which a cluster has the setting. Earlier releases know none of that name.
 pub const REBALANCES_SINCE: u16 = 3;
@@ -22,17 +24,10 @@ pub enum Rebalance {
     Auto,
 }
 
-pub const REBALANCE: Setting = Setting {
-    name: "rebalance",
-    about: "Whether shards move by themselves to devices that have less than their share, or only when an operator asks for it.",
-    rule: "`auto` or `manual`",
-};
-
 impl Rebalance {
     pub(super) fn parse(value: &str) -> Result<Rebalance, Refused> {
-        [Rebalance::Manual, Rebalance::Auto].into_iter().find(|each| each.to_string() == value).ok_or_else(|| {
-            Refused::BadSetting { name: REBALANCE.name.into(), value: value.into(), rule: REBALANCE.rule.into() }
-        })
+        Settings::check(REBALANCE.name, value)?;
+        Ok(if value == "auto" { Rebalance::Auto } else { Rebalance::Manual })
     }
 }
 

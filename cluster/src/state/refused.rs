@@ -1,5 +1,6 @@
 //! Why a command was refused.
 
+use ringhold_wire::settings::InvalidSetting;
 use serde::{Deserialize, Serialize};
 
 use super::{DeviceNumber, NAME_BYTES_MAX, NodeNumber};
@@ -85,9 +86,9 @@ pub enum Refused {
     CannotRetire { device: DeviceNumber, why: String },
     #[error("node {node} was given up {now} times, and the request is from when that number was {times}")]
     GivenUp { node: NodeNumber, times: u64, now: u64 },
-    #[error("there is no setting `{0}`: `ringhold cluster settings` lists them")]
+    #[error("{}", InvalidSetting::Unknown(.0.clone()))]
     NoSuchSetting(String),
-    #[error("setting `{name}` cannot be `{value}`: it must be {rule}")]
+    #[error("{}", InvalidSetting::Value { name: name.clone(), value: value.clone(), rule: rule.clone() })]
     BadSetting { name: String, value: String, rule: String },
     #[error(
         "the node's lease is {} ms, and node {other} has {} ms: give it the same (`node.lease` in its configuration)", .leases.0, .leases.1
@@ -151,4 +152,13 @@ fn layouts(all: &[Layout]) -> String {
          and convert there what has not kept its name (`pub fn state(old: State) -> super::State`)",
         each.join("; ")
     )
+}
+
+impl From<InvalidSetting> for Refused {
+    fn from(invalid: InvalidSetting) -> Refused {
+        match invalid {
+            InvalidSetting::Unknown(name) => Refused::NoSuchSetting(name),
+            InvalidSetting::Value { name, value, rule } => Refused::BadSetting { name, value, rule },
+        }
+    }
 }

@@ -299,20 +299,6 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_a_date_and_a_time_of_day() {
-        let times = [0, 951_782_399, 951_782_400, 1_795_608_005, 4_107_542_400]
-            .map(|s| crate::runtime::time::utc(s * 1_000_000));
-        let expected = [
-            "1970-01-01 00:00:00",
-            "2000-02-28 23:59:59",
-            "2000-02-29 00:00:00",
-            "2026-11-25 12:00:05",
-            "2100-03-01 00:00:00",
-        ];
-        assert_eq!(times, expected);
-    }
-
-    #[test]
     fn numbers_and_spans_read_well() {
         assert_eq!([0, 999, 1_000, 336_776].map(number), ["0", "999", "1,000", "336,776"]);
         assert_eq!([0, 1, 2_000].map(|n| counted(n, "lane")), ["0 lanes", "1 lane", "2,000 lanes"]);

@@ -8,7 +8,6 @@ use std::time::Duration;
 use base64::Engine;
 use base64::alphabet::URL_SAFE;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
-use rcgen::date_time_ymd;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use serde::{Deserialize, Serialize};
 
@@ -175,11 +174,9 @@ pub fn span(seconds: u64) -> String {
 
 /// Formats a time, in seconds since the Unix epoch, for people.
 pub fn utc(seconds: u64) -> String {
-    // The last second that the calendar type can represent.
+    // The last second of the year 9999.
     const LAST: u64 = 253_402_300_799;
-    let t = date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds.min(LAST));
-    let (month, day) = (u8::from(t.month()), t.day());
-    format!("{}-{month:02}-{day:02} {:02}:{:02}:{:02} UTC", t.year(), t.hour(), t.minute(), t.second())
+    format!("{} UTC", crate::time::utc(seconds.min(LAST) * 1_000_000))
 }
 
 #[cfg(test)]

@@ -39,10 +39,14 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, ControlError> {
     Ok(bytes)
 }
 
+/// Decodes a value from the start of the bytes. Also returns how many bytes it takes.
+pub(super) fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), ControlError> {
+    bincode::serde::decode_from_slice(bytes, bincode_config()).map_err(|e| ControlError::Decode(e.to_string()))
+}
+
 /// Decodes a control value from its bytes without the length. Fails if any bytes are left over.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ControlError> {
-    let (value, used) =
-        bincode::serde::decode_from_slice(bytes, bincode_config()).map_err(|e| ControlError::Decode(e.to_string()))?;
+    let (value, used) = decode_prefix(bytes)?;
     if used != bytes.len() {
         return Err(ControlError::Decode(format!("{} bytes are left over", bytes.len() - used)));
     }

@@ -49,6 +49,7 @@
 //! The replicated state of the cluster outlives connections, and has versions of its own: see `ringhold_cluster::state::VERSION`.
 
 pub mod admin;
+pub mod agreed;
 mod authorize;
 mod close;
 mod control;

@@ -14,7 +14,6 @@ mod read;
 #[doc(hidden)]
 pub mod rule;
 #[doc(hidden)]
-pub mod secret;
 mod source;
 mod typed;
 
@@ -27,6 +26,7 @@ use std::time::Duration;
 pub use crate::runtime::logs::{Format, Level, Log};
 pub use cores::{CoreList, Cores};
 pub use location::{Location, S3Url};
+pub use ringhold_wire::secret;
 #[doc(hidden)]
 pub use source::Source;
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ringhold_kernels::suggest;
+pub use ringhold_wire::time::{span_ms, span_text};
 use toml::de::DeValue;
 
 use super::typed;
@@ -148,23 +149,6 @@ impl Span {
     pub const fn new(min_ms: u64, max_ms: u64) -> Span {
         Span { min_ms, max_ms }
     }
-}
-
-const UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
-
-/// Writes a length of time in the largest unit of which it is a whole number.
-pub fn span_text(ms: u64) -> String {
-    let (unit, unit_ms) =
-        UNITS.into_iter().find(|(_, unit_ms)| ms >= *unit_ms && ms.is_multiple_of(*unit_ms)).unwrap_or(("s", 1));
-    format!("{}{unit}", ms / unit_ms)
-}
-
-/// Reads `250ms`, `30s`, `5m`, `1h`.
-pub fn span_ms(text: &str) -> Option<u64> {
-    let digits = text.find(|c: char| !c.is_ascii_digit())?;
-    let (number, unit) = text.split_at(digits);
-    let (_, unit_ms) = UNITS.into_iter().find(|(name, _)| *name == unit)?;
-    number.parse::<u64>().ok()?.checked_mul(unit_ms)
 }
 
 impl Rule<Duration> for Span {

@@ -6,5 +6,6 @@ pub mod logs;
 pub mod memory;
 pub mod program;
 pub mod signal;
-pub mod time;
 pub mod tracer;
+
+pub use ringhold_wire::time;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ringhold_cluster::control::voters::{self, Candidate, Presence};
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, Refused};
+use ringhold_wire::voters::{self, Candidate, Presence};
 use ringhold_wire::wire::admin::{Device, Node, Request, Role, Status};
 use serde_json::{Value, json};
 

@@ -7,7 +7,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{DeviceNumber, Ranges, Setting};
+use super::Setting;
+use crate::numbers::{DeviceNumber, Ranges};
 
 /// The longest text of a setting, in bytes.
 const TEXT_BYTES_MAX: usize = 65_536;

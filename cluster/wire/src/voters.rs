@@ -1,4 +1,4 @@
-//! Which nodes vote: a pure decision.
+//! Which nodes vote: a pure decision. The leader applies it, and clients use it to predict the effect of a drain or a removal.
 //!
 //! The number of voters is odd, since an even number survives no more losses than the odd one below it and needs one more vote
 //! for each decision. Voters stay the same as long as they serve: during each change of voters the cluster tolerates fewer

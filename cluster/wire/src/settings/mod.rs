@@ -1,10 +1,20 @@
-//! The settings of the cluster.
+//! The settings of a cluster, and the values that each accepts. Nodes apply these rules, and clients check them first.
+
+pub mod placement;
 
 use serde::{Deserialize, Serialize};
 
-use super::copies::{self, MIN_COPIES};
-use super::rebalance::REBALANCE;
-use super::{REPLICATION_FACTOR_MAX, Rebalance, Refused, placement};
+/// The highest replication factor that operators may set. The device's own node counts.
+pub const REPLICATION_FACTOR_MAX: u32 = 3;
+
+/// Why a setting cannot be changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidSetting {
+    #[error("there is no setting `{0}`: `ringhold cluster settings` lists them")]
+    Unknown(String),
+    #[error("setting `{name}` cannot be `{value}`: it must be {rule}")]
+    Value { name: String, value: String, rule: String },
+}
 
 /// The settings of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +41,19 @@ pub struct Setting {
     pub rule: &'static str,
 }
 
+pub const MIN_COPIES: Setting = Setting {
+    name: "min_copies",
+    about: "How many disks must have a change of a `committed` actor before it is answered, limited by `replication_factor` and \
+            by the number of nodes. While fewer copies are in sync, commits wait.",
+    rule: "1, 2 or 3",
+};
+
+pub const REBALANCE: Setting = Setting {
+    name: "rebalance",
+    about: "Whether shards move by themselves to devices that have less than their share, or only when an operator asks for it.",
+    rule: "`auto` or `manual`",
+};
+
 /// All settings.
 pub const SETTINGS: &[Setting] = &[
     Setting {
@@ -56,8 +79,8 @@ pub const SETTINGS: &[Setting] = &[
 ];
 
 impl Settings {
-    /// Returns the value of a setting as text; `None` if it is not among these: see [`State::setting`](super::State::setting).
-    pub(super) fn get(&self, name: &str) -> Option<String> {
+    /// Returns the value of a setting as text; `None` for settings that the agreed state stores elsewhere.
+    pub fn get(&self, name: &str) -> Option<String> {
         match name {
             "voters_max" => Some(self.voters_max.to_string()),
             "replication_factor" => Some(self.replication_factor.to_string()),
@@ -66,29 +89,32 @@ impl Settings {
     }
 
     /// Checks that a setting accepts this value.
-    pub fn check(name: &str, value: &str) -> Result<(), Refused> {
+    pub fn check(name: &str, value: &str) -> Result<(), InvalidSetting> {
         match name {
-            _ if name == REBALANCE.name => Rebalance::parse(value).map(|_| ()),
-            _ if name == MIN_COPIES.name => copies::parse(value).map(|_| ()),
+            "rebalance" if ["auto", "manual"].contains(&value) => Ok(()),
+            "min_copies" if copies(value).is_some() => Ok(()),
             _ => Settings::default().set(name, value),
         }
     }
 
-    pub(super) fn set(&mut self, name: &str, value: &str) -> Result<(), Refused> {
+    /// Changes a setting that this struct stores. All values of other settings are refused.
+    pub fn set(&mut self, name: &str, value: &str) -> Result<(), InvalidSetting> {
         let Some(setting) = SETTINGS.iter().find(|setting| setting.name == name) else {
-            return Err(Refused::NoSuchSetting(name.into()));
+            return Err(InvalidSetting::Unknown(name.into()));
         };
-        let bad = || Refused::BadSetting { name: name.into(), value: value.into(), rule: setting.rule.into() };
+        let bad = || InvalidSetting::Value { name: name.into(), value: value.into(), rule: setting.rule.into() };
         match name {
             "voters_max" => {
                 self.voters_max = value.parse().ok().filter(|n| [1, 3, 5, 7].contains(n)).ok_or_else(bad)?;
             }
-            "replication_factor" => {
-                let factors = 1..=REPLICATION_FACTOR_MAX;
-                self.replication_factor = value.parse().ok().filter(|n| factors.contains(n)).ok_or_else(bad)?;
-            }
+            "replication_factor" => self.replication_factor = copies(value).ok_or_else(bad)?,
             _ => self.placement.set(name, value).ok_or_else(bad)?,
         }
         Ok(())
     }
+}
+
+/// Parses a number of replicas.
+fn copies(value: &str) -> Option<u32> {
+    value.parse().ok().filter(|copies| (1..=REPLICATION_FACTOR_MAX).contains(copies))
 }

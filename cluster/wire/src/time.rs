@@ -1,0 +1,50 @@
+//! Times and durations as text.
+
+const UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+
+/// Formats a duration in the largest unit that divides it.
+pub fn span_text(ms: u64) -> String {
+    let (unit, unit_ms) =
+        UNITS.into_iter().find(|(_, unit_ms)| ms >= *unit_ms && ms.is_multiple_of(*unit_ms)).unwrap_or(("s", 1));
+    format!("{}{unit}", ms / unit_ms)
+}
+
+/// Parses a duration such as `250ms`, `30s`, `5m` or `1h` into milliseconds.
+pub fn span_ms(text: &str) -> Option<u64> {
+    let digits = text.find(|c: char| !c.is_ascii_digit())?;
+    let (number, unit) = text.split_at(digits);
+    let (_, unit_ms) = UNITS.into_iter().find(|(name, _)| *name == unit)?;
+    number.parse::<u64>().ok()?.checked_mul(unit_ms)
+}
+
+/// Formats microseconds since the Unix epoch as `2026-11-25 12:00:05`. The calendar is Howard Hinnant's `civil_from_days`:
+/// <https://howardhinnant.github.io/date_algorithms.html>.
+pub fn utc(us: u64) -> String {
+    let s = us / 1_000_000;
+    let days = s / 86_400 + 719_468;
+    let (era, day) = (days / 146_097, days % 146_097);
+    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
+    let day = day - (365 * year + year / 4 - year / 100);
+    let month = (5 * day + 2) / 153;
+    let (day, month) = (day - (153 * month + 2) / 5 + 1, if month < 10 { month + 3 } else { month - 9 });
+    let year = year + era * 400 + (month <= 2) as u64;
+    format!("{year:04}-{month:02}-{day:02} {:02}:{:02}:{:02}", s / 3_600 % 24, s / 60 % 60, s % 60)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_a_date_and_a_time_of_day() {
+        let times = [0, 951_782_399, 951_782_400, 1_795_608_005, 4_107_542_400].map(|s| utc(s * 1_000_000));
+        let expected = [
+            "1970-01-01 00:00:00",
+            "2000-02-28 23:59:59",
+            "2000-02-29 00:00:00",
+            "2026-11-25 12:00:05",
+            "2100-03-01 00:00:00",
+        ];
+        assert_eq!(times, expected);
+    }
+}
