@@ -292,6 +292,7 @@ impl Lost {
                     CERTIFICATE_REQUIRED => Lost::CertificateRequired,
                     NO_APPLICATION_PROTOCOL => Lost::Protocol,
                     CERTIFICATE_EXPIRED => Lost::PeerCertificate(in_words(&e.reason)),
+                    UNKNOWN_CA => Lost::PeerCertificate("another authority signed it".into()),
                     _ if certificate_alert(code).is_some() => Lost::PeerCertificate(
                         e.reason.trim_start_matches("invalid peer certificate: ").trim_end_matches('.').to_owned(),
                     ),

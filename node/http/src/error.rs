@@ -2,14 +2,13 @@
 
 use hyper::StatusCode;
 use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER};
-use ringhold_wire::wire::Refused;
 use serde_json::{Value, json};
 
 use super::body::{self, Response};
 use crate::cli::connect;
 use crate::cli::exit::Failure;
 use crate::cli::tables::lacking_json;
-use crate::client::{self, AskError, Reason, TableError};
+use crate::client::{self, AskError, Code, TableError};
 use crate::config::secret::redacted;
 
 /// Declares [`Kind`] from a table of words, statuses and meanings, which the OpenAPI document lists too.
@@ -22,6 +21,13 @@ macro_rules! kinds {
 
         /// The word, status and meaning of each [`Kind`], in its order.
         pub const KINDS: &[(&str, StatusCode, &str)] = &[$(($word, StatusCode::$status, $meaning),)*];
+
+        impl Kind {
+            fn of(code: Code) -> Kind {
+                let mut kinds = [$(($word, Kind::$kind),)*].into_iter();
+                kinds.find(|(word, _)| *word == code.http_kind()).map_or(Kind::Failed, |(_, kind)| kind)
+            }
+        }
     };
 }
 
@@ -55,6 +61,11 @@ pub struct Error {
 impl Error {
     pub fn new(kind: Kind, message: impl Into<String>) -> Error {
         Error { kind, message: message.into(), details: Vec::new() }
+    }
+
+    /// Creates the error that the table of [`Code`]s prescribes.
+    pub fn coded(code: Code, message: impl Into<String>) -> Error {
+        Error::new(Kind::of(code), message).with("code", code.name()).with("retry_safe", code.is_retry_safe())
     }
 
     pub fn invalid(message: impl Into<String>) -> Error {
@@ -100,31 +111,13 @@ impl Error {
 
 impl From<client::Error> for Error {
     fn from(error: client::Error) -> Error {
-        use client::Error::{Closed, Failed, Timeout, TooLarge, UnknownType};
-        let kind = match &error {
-            Failed(failed) => failed.reason().map_or_else(|| kind_of_refusal(&failed.text), kind_of_reason),
-            UnknownType { .. } => Kind::UnknownType,
-            TooLarge { .. } => Kind::Invalid,
-            Timeout { .. } => Kind::Deadline,
-            // The next session will have the node's layouts.
-            client::Error::Refused { refused: Refused::Layout(_), .. } => Kind::Unreachable,
-            error if error.is_final() && !matches!(error, Closed) => Kind::Failed,
-            _ => Kind::Unreachable,
-        };
-        Error::of(kind, connect::failure(error))
+        Error::coded(error.code(), connect::failure(error).message)
     }
 }
 
 impl From<AskError> for Error {
     fn from(error: AskError) -> Error {
-        match (error.reason(), error) {
-            (_, AskError::NotSent(error)) => error.into(),
-            // A device that stops also fails asks that it has admitted, and its next start may handle them.
-            (Some(Reason::Stopping | Reason::NoDevice | Reason::Unreachable), error) => {
-                Error::of(Kind::Lost, connect::ask_failure(error))
-            }
-            (reason, error) => Error::of(reason.map_or(Kind::Failed, kind_of_reason), connect::ask_failure(error)),
-        }
+        Error::coded(error.code(), connect::ask_failure(error).message)
     }
 }
 
@@ -132,11 +125,9 @@ impl From<TableError> for Error {
     fn from(error: TableError) -> Error {
         match &error {
             TableError::Client(error) => error.clone().into(),
-            TableError::Query(_) | TableError::Cursor(_) => Error::invalid(error.to_string()),
+            TableError::Query(_) | TableError::Cursor(_) => Error::coded(error.code(), error.to_string()),
             TableError::Incomplete(lacking) => {
-                let lasts = lacking.iter().any(|lacks| lacks.why.contains("makes no checkpoints"));
-                let kind = if lasts { Kind::Conflict } else { Kind::Unreachable };
-                Error::new(kind, error.to_string()).with("lacking", lacking_json(lacking))
+                Error::coded(error.code(), error.to_string()).with("lacking", lacking_json(lacking))
             }
         }
     }
@@ -144,42 +135,23 @@ impl From<TableError> for Error {
 
 /// Returns whether a node's refusal is about the role or the tenant of the certificate.
 pub fn is_denial(text: &str) -> bool {
-    text.contains("needs the role `") || text.contains("only clients of the tenant `")
+    ringhold_wire::wire::Failed::text(text).code() == Code::Denied
 }
 
-/// Classifies a refusal for which the protocol has only a text.
-fn kind_of_refusal(text: &str) -> Kind {
-    if is_denial(text) {
-        Kind::Denied
-    } else if !text.starts_with("no snapshot was taken") {
-        Kind::Conflict
-    } else if text.contains("open already") {
-        Kind::Overloaded
-    } else {
-        Kind::Unreachable
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn kind_of_reason(reason: Reason) -> Kind {
-    match reason {
-        Reason::UnknownType => Kind::UnknownType,
-        Reason::NoActor => Kind::NoActor,
-        Reason::Malformed | Reason::TooLarge | Reason::WrongType => Kind::Invalid,
-        Reason::FaultDivisionByZero
-        | Reason::FaultIndexOutOfBounds
-        | Reason::FaultClampBounds
-        | Reason::NoReply
-        | Reason::StateLost
-        | Reason::Poison
-        | Reason::Stopped => Kind::Fault,
-        Reason::Rejected
-        | Reason::DroppedOldest
-        | Reason::DroppedNewest
-        | Reason::OutOfMemory
-        | Reason::Overloaded
-        | Reason::OverQuota => Kind::Overloaded,
-        Reason::Stopping | Reason::NoDevice | Reason::Unreachable => Kind::Unreachable,
-        Reason::DeadlineExceeded => Kind::Deadline,
-        Reason::ConnectionLost => Kind::Lost,
+    #[test]
+    fn every_code_has_the_status_and_kind_of_its_table() {
+        for &code in Code::ALL {
+            let error = Error::coded(code, "why");
+            let expected = json!({
+                "kind": code.http_kind(), "status": code.http_status(), "message": "why",
+                "code": code.name(), "retry_safe": code.is_retry_safe(),
+            });
+            assert_eq!(error.to_json(), expected);
+            assert_eq!(error.into_response().status().as_u16(), code.http_status());
+        }
     }
 }

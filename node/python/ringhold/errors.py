@@ -1,4 +1,4 @@
-"""What can go wrong. Each message says why, and what to do."""
+"""Ringhold's exceptions. Messages are for people: programs use the class, `code` and `retry_safe`."""
 
 __all__ = [
     "Deadline",
@@ -16,6 +16,12 @@ __all__ = [
 class Error(Exception):
     """The base of Ringhold's errors."""
 
+    code: str | None = None
+    """The cause, as the manual's table of error codes names it. `None` for errors of the package itself."""
+
+    retry_safe: bool = False
+    """Whether a retry cannot apply the operation twice, and may succeed after a pause."""
+
     sent: int = 0
     """If a batch has ended early, the number of its rows that were sent."""
 
@@ -23,12 +29,16 @@ class Error(Exception):
 class UnknownType(Error, LookupError):
     """The cluster has no actor type of this name."""
 
+    code: str | None = "unknown_type"
+
 
 class MessageError(Error, ValueError):
     """A key, a message, a field or a value does not fit the schema. Nothing was sent.
 
     `path` says where (`Deposit.cents`), `row` in which row of a batch, and `expected` what would fit.
     """
+
+    code: str | None = "invalid_argument"
 
     def __init__(self, text: str, path: str = "", row: int | None = None, expected: str = "") -> None:
         super().__init__(text)
@@ -38,7 +48,7 @@ class MessageError(Error, ValueError):
 
 
 class Denied(Error):
-    """The certificate is not accepted, or its role is too low."""
+    """The certificate is not accepted, or its role or tenant does not allow the request."""
 
 
 class Fault(Error):
@@ -54,8 +64,10 @@ class Overloaded(Error):
 
 
 class Unreachable(Error, ConnectionError):
-    """No node answers, or the connection was lost."""
+    """No node answers, the connection was lost, or a table cannot be read now."""
 
 
 class Deadline(Error, TimeoutError):
     """No answer came in time. A message may still be handled."""
+
+    code: str | None = "deadline_exceeded"

@@ -49,15 +49,13 @@ async fn a_client_does_what_its_role_allows_and_is_told_what_the_rest_needs() {
         let why = client.request(drain(), PATIENCE).await.unwrap_err().to_string();
         match role {
             Permission::Operate => assert!(why.contains("this node has nothing of the kind"), "{why}"),
-            _ => assert!(
-                why.contains(&format!("needs the role `operate`, and the certificate that was shown has `{role}`"))
-            ),
+            _ => assert!(why.contains(&format!("needs the role `operate`, but your certificate has `{role}`"))),
         }
         let asked = client.ask(Key(1), Number(7)).await;
         match role {
             Permission::Observe => {
                 let Err(AskError::NotSent(Error::Failed(why))) = &asked else { panic!("{asked:?}") };
-                assert!(why.text.contains("to send messages to actors needs the role `use`"), "{why}");
+                assert!(why.text.contains("to send messages to actors, a client needs the role `use`"), "{why}");
             }
             _ => assert_eq!(asked.unwrap().0, 7),
         }
@@ -73,7 +71,7 @@ async fn a_message_that_a_role_does_not_allow_ends_the_connection() {
     raw.lane.write_all(&frame(0, &[tell(1)])).await.unwrap();
     let (code, why) = raw.closed().await;
     assert_eq!(code, Close::Refused as u64);
-    assert!(why.contains("to send messages to actors needs the role `use`"), "{why}");
+    assert!(why.contains("to send messages to actors, a client needs the role `use`"), "{why}");
     assert_eq!(node.ingress.count.load(SeqCst), 0);
 }
 

@@ -1,10 +1,10 @@
 //! Applies the table in `rules.rs` to a client's request: its role, its tenant, and the actors that it names.
 
 use ringhold_kernels::id::TypeId;
-use ringhold_kernels::message::Reason;
 use ringhold_kernels::tenant::Tenant;
 
-use super::{EditRequest, Failed, OTHER_TENANTS, Reach, Request, table};
+use super::compat::ONLY_TENANT;
+use super::{Code, EditRequest, Failed, OTHER_TENANTS, Reach, Request, table};
 use crate::tls::{DEFAULT_TENANT, Principal};
 
 /// A node's view of tenants and actor types.
@@ -28,17 +28,17 @@ impl Request {
     /// Why the client may not make it.
     pub fn authorize(self, client: &Principal, own: Tenant, tenants: &impl Tenants) -> Result<Request, Failed> {
         let rule = self.rule();
-        rule.allows(client).map_err(|denied| Failed::text(denied.to_string()))?;
-        let tenant = self.meant_tenant(client, own, tenants).map_err(Failed::text)?;
+        rule.allows(client)?;
+        let tenant = self.target_tenant(client, own, tenants)?;
         let mut request = match self {
             Request::OfActor { actor, request } => actor.by_id(request),
             request => request,
         };
         match rule.reach {
-            Reach::Nodes => return Err(Failed::text(format!("permission denied: only nodes may {}", rule.what))),
+            Reach::Nodes => return Err(denied(format!("only nodes may {}", rule.what))),
             Reach::DefaultTenant if tenant != Tenant::DEFAULT => {
-                return Err(Failed::text(format!(
-                    "only clients of the tenant `{DEFAULT_TENANT}` may {}, and the certificate that was shown is of `{}`",
+                return Err(denied(format!(
+                    "{ONLY_TENANT}{DEFAULT_TENANT}` may {}, but your certificate belongs to `{}`",
                     rule.what, client.grant.tenant
                 )));
             }
@@ -52,14 +52,14 @@ impl Request {
         let Some(type_id) = type_id else { return Ok(request) };
         *type_id = tenants.id_for(tenant, *type_id);
         match tenants.owner(*type_id) {
-            // Another node may know the type, and would take the id for that of another tenant's actors.
+            // Another node may know the type, and would interpret the id as belonging to another tenant.
             None if tenant != Tenant::DEFAULT => Err(Failed::new(
-                Reason::UnknownType,
+                Code::UnknownType,
                 "the node has no such actor type: `ringhold actor types` lists its types",
             )),
-            Some((name, owner)) if owner != tenant && rule.reach == Reach::Own => Err(Failed::text(format!(
-                "permission denied: all tenants share the actors of `{name}` (actors.shared), so only clients of the tenant \
-                 `{DEFAULT_TENANT}` may {}, and without naming another tenant",
+            Some((name, owner)) if owner != tenant && rule.reach == Reach::Own => Err(denied(format!(
+                "all tenants share the actors of `{name}` (actors.shared), so {ONLY_TENANT}{DEFAULT_TENANT}` may {}, and \
+                 without naming another tenant",
                 rule.what
             ))),
             _ => Ok(request),
@@ -67,7 +67,7 @@ impl Request {
     }
 
     /// Returns the tenant whose actors the request is about: the one that it names, or else the client's.
-    fn meant_tenant(&self, client: &Principal, own: Tenant, tenants: &impl Tenants) -> Result<Tenant, String> {
+    fn target_tenant(&self, client: &Principal, own: Tenant, tenants: &impl Tenants) -> Result<Tenant, Failed> {
         let (named, is_table) = match self {
             Request::OfActor { actor, .. } => (&actor.tenant, false),
             Request::Table(table::Request::Read { query, .. }) => (&query.tenant, true),
@@ -76,16 +76,17 @@ impl Request {
         };
         let Some(named) = named.as_ref().filter(|named| **named != client.grant.tenant) else { return Ok(own) };
         if is_table {
-            OTHER_TENANTS.allows(client).map_err(|denied| denied.to_string())?;
+            OTHER_TENANTS.allows(client)?;
         }
         if own != Tenant::DEFAULT {
-            return Err(format!("only clients of the tenant `{DEFAULT_TENANT}` may name actors of another tenant"));
+            return Err(denied(format!("{ONLY_TENANT}{DEFAULT_TENANT}` may name actors of another tenant")));
         }
-        match tenants.tenant(named)? {
-            // Every certificate's tenant counts as the default one there, but a name that was typed is a mistake.
-            Tenant::DEFAULT if named != DEFAULT_TENANT => {
-                Err(format!("there is no tenant `{named}`: the clients of this cluster share all actors"))
-            }
+        match tenants.tenant(named).map_err(|why| Failed::new(Code::NotFound, why))? {
+            // A cluster without tenants maps every certificate to the default tenant, but an explicit name is a mistake.
+            Tenant::DEFAULT if named != DEFAULT_TENANT => Err(Failed::new(
+                Code::NotFound,
+                format!("there is no tenant `{named}`: the clients of this cluster share all actors"),
+            )),
             tenant => Ok(tenant),
         }
     }
@@ -102,6 +103,10 @@ impl Request {
             _ => (None, None),
         }
     }
+}
+
+fn denied(why: String) -> Failed {
+    Failed::new(Code::Denied, format!("permission denied: {why}"))
 }
 
 #[cfg(test)]
@@ -179,6 +184,23 @@ mod tests {
                 "{text}"
             );
         }
+    }
+
+    #[test]
+    fn clients_of_the_previous_release_recognise_every_denial_by_its_text() {
+        let mut denials = 0;
+        for role in [Permission::Observe, Permission::Operate] {
+            let grant = Grant { tenant: "shop".into(), role };
+            let client = Principal { subject: String::new(), grant, is_unnamed: false, serial: Vec::new() };
+            // No client sends the requests that are reserved for nodes.
+            for request in every_request().into_iter().filter(|request| request.rule().reach != Reach::Nodes) {
+                let Err(Failed { reason, text }) = request.authorize(&client, SHOP, &Type::Shared) else { continue };
+                assert_eq!(reason, Some(Code::Denied as u8), "{text}");
+                assert!(text.contains(" needs the role `") || text.contains("only clients of the tenant `"), "{text}");
+                denials += 1;
+            }
+        }
+        assert!(denials > 0);
     }
 
     #[test]

@@ -2,10 +2,6 @@
 
 use quinn::VarInt;
 
-/// The reason beside [`Close::Again`] if a client's certificate was just revoked, or its tenant just added. Clients look for this
-/// text.
-pub const RIGHTS_CHANGED: &str = "what the client's certificate allows has just changed";
-
 /// Why a connection was closed: QUIC's application error code. The reason text beside it is for people.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]

@@ -10,7 +10,7 @@ use ringhold_kernels::id::TypeId;
 use ringhold_kernels::schema::Schema;
 use serde::{Deserialize, Serialize};
 
-use super::{Key64, REQUEST_BYTES_MAX};
+use super::{Code, Failed, Key64, REQUEST_BYTES_MAX};
 
 /// Bytes of a row to import before its state: key u64, handled u64, faults u32, all little-endian.
 pub const IMPORT_HEAD_BYTES: usize = 20;
@@ -142,4 +142,14 @@ pub enum EditFailure {
     /// It fails until something is changed, such as a quota.
     #[error("{0}")]
     Refused(String),
+}
+
+impl From<EditFailure> for Failed {
+    fn from(failure: EditFailure) -> Failed {
+        match failure {
+            // Some devices may have been edited.
+            EditFailure::NotNow(why) => Failed::new(Code::OutcomeUnknown, why),
+            EditFailure::Refused(why) => Failed::new(Code::Conflict, why),
+        }
+    }
 }

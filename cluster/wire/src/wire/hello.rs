@@ -4,7 +4,7 @@ use quinn::RecvStream;
 use ringhold_kernels::schema::Schema;
 use serde::{Deserialize, Serialize};
 
-use super::{ControlError, HELLO_BYTES_MAX, VERSION, VERSION_MIN, decode, decode_beginning, receive_bytes};
+use super::{Code, ControlError, HELLO_BYTES_MAX, VERSION, VERSION_MIN, decode, decode_beginning, receive_bytes};
 
 #[cfg(doc)]
 use super::{ADMIN_SESSIONS_MAX, ASKS_MAX};
@@ -233,6 +233,28 @@ pub enum Refused {
     /// The reason for the refusal. Sent only to clients that speak version 7.
     #[error("the client's certificate is not accepted: {0}")]
     Certificate(String),
+    /// The client detects this from the node's [`Welcome::home`]. Nodes never send it.
+    #[error(
+        "its cluster {cluster} was replaced by cluster {by} (`ringhold cluster recover`), which this client has already used, \
+         and lacks the writes made there. Stop that node, and check that the recovered cluster is running"
+    )]
+    ReplacedCluster { cluster: String, by: String },
+}
+
+impl Refused {
+    /// Returns the cause, for programs.
+    pub fn code(&self) -> Code {
+        match self {
+            Refused::Version { .. } | Refused::Cluster { .. } | Refused::Hello(_) | Refused::NumberTaken(_) => {
+                Code::Incompatible
+            }
+            Refused::Layout(_) => Code::ClientLayout,
+            Refused::TooManySessions { .. } | Refused::Overloaded(_) => Code::TooManySessions,
+            Refused::Stopping | Refused::Starting(_) | Refused::OtherNode { .. } => Code::NoConnection,
+            Refused::Token | Refused::Certificate(_) => Code::Certificate,
+            Refused::ReplacedCluster { .. } => Code::ReplacedCluster,
+        }
+    }
 }
 
 /// An actor type for which client and node were built from different sources.

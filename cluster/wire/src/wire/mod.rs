@@ -27,6 +27,7 @@
 //! | stream preambles and close codes | `preamble.rs`, `close.rs` |
 //! | the handshake with clients | `hello.rs` |
 //! | requests and responses | `request.rs`, `status.rs`, `letters.rs` |
+//! | error codes, and how they travel; errors of the previous release | `code.rs`, `failed.rs`; `compat.rs` |
 //! | operators' requests about the cluster; plans for moving shards | `admin.rs`, `plan.rs` |
 //! | tables of actors, and their changes | `table.rs` |
 //! | importing and deleting actors | `edit.rs` |
@@ -52,8 +53,11 @@ pub mod admin;
 pub mod agreed;
 mod authorize;
 mod close;
+mod code;
+pub mod compat;
 mod control;
 mod edit;
+mod failed;
 mod hello;
 mod letters;
 mod limits;
@@ -67,8 +71,11 @@ pub mod table;
 
 pub use authorize::*;
 pub use close::*;
+pub use code::*;
+pub use compat::RIGHTS_CHANGED;
 pub use control::*;
 pub use edit::*;
+pub use failed::*;
 pub use hello::*;
 pub use letters::*;
 pub use limits::*;

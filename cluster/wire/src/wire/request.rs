@@ -1,13 +1,12 @@
 //! Requests from clients to nodes, and the responses other than status.
 
 use ringhold_kernels::id::{Key, TypeId};
-use ringhold_kernels::message::Reason;
 use ringhold_kernels::schema::Schema;
 use serde::{Deserialize, Serialize};
 
 #[cfg(doc)]
 use super::Close;
-use super::{DeadLetters, DeviceStatus, Health, LetterFilter, LettersDone, Owners, Status, VERSION_MIN, admin};
+use super::{DeadLetters, DeviceStatus, Failed, Health, LetterFilter, LettersDone, Owners, Status, VERSION_MIN, admin};
 
 /// A request from a client to a node, one per stream. New variants are appended and get their version in [`Request::since`],
 /// because a node of the previous release would close the connection on them.
@@ -320,30 +319,6 @@ pub struct StoppedActor {
     pub device: String,
     /// The number of its messages and timers to itself, which are now dead letters.
     pub not_run: u64,
-}
-
-/// Why a request failed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("{text}")]
-pub struct Failed {
-    /// The [`Reason`] as a number, where there is one.
-    pub reason: Option<u8>,
-    /// For people: what was requested, what went wrong and what to do.
-    pub text: String,
-}
-
-impl Failed {
-    pub fn new(reason: Reason, text: impl Into<String>) -> Failed {
-        Failed { reason: Some(reason as u8), text: text.into() }
-    }
-
-    pub fn text(text: impl Into<String>) -> Failed {
-        Failed { reason: None, text: text.into() }
-    }
-
-    pub fn reason(&self) -> Option<Reason> {
-        self.reason.and_then(Reason::from_u8)
-    }
 }
 
 /// An actor type on a node.

@@ -6,7 +6,10 @@
 
 use std::fmt;
 
-use super::{ActorRequest, EditRequest, EditScope, EditStep, LetterRequest, Request, admin, recent, table};
+use super::compat::NEEDS_ROLE;
+use super::{
+    ActorRequest, Code, EditRequest, EditScope, EditStep, Failed, LetterRequest, Request, admin, recent, table,
+};
 use crate::tls::{Permission, Principal};
 
 /// What a request does, and the role that it needs.
@@ -66,10 +69,10 @@ impl Rule {
     /// # Errors
     /// The role that is missing, and what to do.
     pub fn allows(self, principal: &Principal) -> Result<(), Denied> {
-        match principal.grant.role >= self.needs {
-            true => Ok(()),
-            false => Err(Denied { rule: self, has: principal.grant.role, is_unnamed: principal.is_unnamed }),
+        if principal.grant.role < self.needs {
+            return Err(Denied { rule: self, has: principal.grant.role, is_unnamed: principal.is_unnamed });
         }
+        Ok(())
     }
 }
 
@@ -84,21 +87,25 @@ pub struct Denied {
 impl fmt::Display for Denied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Denied { rule: Rule { what, needs, .. }, has, is_unnamed } = self;
-        let as_which = if *is_unnamed { "names no role, and so has" } else { "has" };
-        write!(f, "to {what} needs the role `{needs}`, and the certificate that was shown {as_which} `{has}`. ")?;
+        let verb = if *is_unnamed { "names no role, and so has" } else { "has" };
+        write!(f, "permission denied: to {what}, a client{NEEDS_ROLE}{needs}`, but your certificate {verb} `{has}`. ")?;
         match needs {
-            Permission::Operate => {
-                write!(
-                    f,
-                    "`operator.pem` and `operator.key` in the folder `tls` of a node's data folder have it. If all of these are lost, make \
-                     another on a machine that has the authority's key (`ca.key`), without a node: `ringhold cluster certificate --role \
-                     {needs} --authority DATA/tls --out DATA/tls`"
-                )
-            }
+            Permission::Operate => write!(
+                f,
+                "Use `operator.pem` and `operator.key` from `tls` in a node's data directory. If they are lost, issue new ones \
+                 on a machine that stores the authority's key (`ca.key`): `ringhold cluster certificate --role {needs} \
+                 --authority DATA/tls --out DATA/tls`"
+            ),
             Permission::Observe | Permission::Use => {
-                write!(f, "An operator makes one that has it: `ringhold cluster certificate --role {needs}`")
+                write!(f, "An operator can issue one with `ringhold cluster certificate --role {needs}`")
             }
         }
+    }
+}
+
+impl From<Denied> for Failed {
+    fn from(denied: Denied) -> Failed {
+        Failed::new(Code::Denied, denied.to_string())
     }
 }
 
@@ -272,9 +279,9 @@ mod tests {
         let drain = Request::Cluster(admin::Request::Drain { node: 1, draining: true }).rule();
         assert_eq!(drain.allows(&of(Permission::Operate, false)), Ok(()));
         let why = drain.allows(&of(Permission::Use, false)).unwrap_err().to_string();
-        assert!(
-            why.starts_with("to drain a node needs the role `operate`, and the certificate that was shown has `use`")
-        );
+        assert!(why.starts_with(
+            "permission denied: to drain a node, a client needs the role `operate`, but your certificate has `use`"
+        ));
         let why = drain.allows(&of(Permission::Use, true)).unwrap_err().to_string();
         assert!(why.contains("names no role, and so has `use`") && why.contains("--role operate"), "{why}");
         assert!(MESSAGES.allows(&of(Permission::Observe, false)).is_err());

@@ -13,6 +13,7 @@ use ringhold_kernels::id::{TypeId, fnv1a};
 use ringhold_kernels::outbox::SHARDS;
 use serde::{Deserialize, Serialize};
 
+use super::{Code, Failed, Tagged};
 use crate::numbers::{DeviceNumber, NodeNumber, Ranges};
 
 /// A request about tables, which may be repeated if its answer was lost. Snapshots and readers have random numbers, which only their client knows.
@@ -73,20 +74,39 @@ pub struct Lacking {
     pub device: String,
     pub node: String,
     pub shards: Vec<Range<u32>>,
+    /// For people. Programs use [`Lacking::code`].
     pub why: String,
 }
 
 impl Device {
-    /// Says that these shards of the device cannot be read.
+    /// Reports that these shards of the device cannot be read for now.
     pub fn lacking(&self, shards: Vec<Range<u32>>, why: String) -> Lacking {
         Lacking { device: self.name.clone(), node: self.node_name.clone(), shards, why }
+    }
+
+    /// Reports that these shards are missing from a snapshot because of this failure.
+    pub fn left_out(&self, shards: Vec<Range<u32>>, cause: Failed) -> Lacking {
+        // `Lacking::code` assumes a temporary cause, so only the permanent one needs a tag.
+        let why = if cause.code() == Code::NoCheckpoints { Tagged(cause).into() } else { cause.text };
+        self.lacking(shards, why)
+    }
+}
+
+impl Lacking {
+    /// Returns [`Code::NoCheckpoints`] if the device can never be read as it is configured, and otherwise [`Code::Incomplete`].
+    pub fn code(&self) -> Code {
+        if self.cause().code() == Code::NoCheckpoints { Code::NoCheckpoints } else { Code::Incomplete }
+    }
+
+    fn cause(&self) -> Failed {
+        Tagged::from(self.why.clone()).0
     }
 }
 
 impl fmt::Display for Lacking {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SHOWN_MAX: usize = 4;
-        let Lacking { device, node, shards, why } = self;
+        let Lacking { device, node, shards, .. } = self;
         write!(f, "device `{device}` of node `{node}`")?;
         if !shards.is_empty() {
             let count: usize = shards.iter().map(Range::len).sum();
@@ -94,7 +114,7 @@ impl fmt::Display for Lacking {
             let more = if shards.len() > SHOWN_MAX { ",…" } else { "" };
             write!(f, " ({count} of {SHARDS} shards: {shown}{more})")?;
         }
-        write!(f, ": {why}")
+        write!(f, ": {}", self.cause())
     }
 }
 
@@ -236,6 +256,18 @@ impl FromStr for Cursor {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_disabled_checkpoints_make_a_missing_device_permanent() {
+        let device = Device { number: 0, name: "cpu0".into(), node: 1, node_name: "a".into() };
+        let permanent = device.left_out(Vec::new(), Failed::new(Code::NoCheckpoints, "off"));
+        assert_eq!(permanent.code(), Code::NoCheckpoints);
+        assert_eq!(permanent.to_string(), "device `cpu0` of node `a`: off");
+        let temporary = device.left_out(Vec::new(), Failed::new(Code::Storage, "it makes no checkpoints now: full"));
+        assert_eq!((temporary.code(), &*temporary.why), (Code::Incomplete, "it makes no checkpoints now: full"));
+        let of_earlier_release = device.lacking(Vec::new(), crate::wire::compat::NO_CHECKPOINTS.into());
+        assert_eq!(of_earlier_release.code(), Code::NoCheckpoints);
+    }
 
     #[test]
     fn a_cursor_is_short_and_comes_back_whole_or_not_at_all() {

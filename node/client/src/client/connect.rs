@@ -44,9 +44,9 @@ pub(super) struct NoneWould {
 }
 
 impl NoneWould {
-    /// Whether a node has ended the session because what the client's certificate allows has just changed.
+    /// Whether a node has asked the client to reconnect, as it does when the rights of the client's certificate have just changed.
     pub fn has_changed(&self) -> bool {
-        matches!(&self.error, Error::Unreachable { detail, .. } if detail.ends_with(wire::RIGHTS_CHANGED))
+        matches!(&self.error, Error::ConnectionLost { lost: Lost::Closed { close: Some(Close::Again), .. }, .. })
     }
 
     fn add(&mut self, error: Error) {
@@ -64,9 +64,7 @@ impl NoneWould {
     /// If several addresses were tried and none answered, reports all of them: no single one is more informative.
     fn with_all_silent(mut self, addresses: &[String]) -> NoneWould {
         match self.error {
-            Error::Unreachable { .. } | Error::Resolve { .. }
-                if self.silent.len() > 1 && !self.error.is_replaced_cluster() =>
-            {
+            Error::Unreachable { .. } | Error::Resolve { .. } if self.silent.len() > 1 => {
                 self.silent.sort_by_key(|(address, _)| addresses.iter().position(|tried| tried == address));
                 NoneWould { error: Error::NoneAnswers { tried: self.silent.clone() }, ..self }
             }
@@ -81,7 +79,7 @@ fn telling(error: &Error) -> u8 {
         Error::NoAddress => 0,
         // That an address belongs to another node says nothing about the node that is meant.
         Error::Refused { refused: Refused::OtherNode { .. }, .. } => 1,
-        Error::Unreachable { .. } | Error::Resolve { .. } if !error.is_replaced_cluster() => 2,
+        Error::Unreachable { .. } | Error::Resolve { .. } => 2,
         error if !error.is_final() => 3,
         _ => 4,
     }
@@ -336,13 +334,13 @@ fn connect_error(options: &Options, address: &str, lost: &Lost) -> Error {
             let certificate = files.own.as_ref().map_or_else(Default::default, |(certificate, _)| certificate.clone());
             Error::CertificateRefused { address, certificate, why }
         }
-        Lost::PeerCertificate(why) => {
-            let why = if why.contains("UnknownIssuer") { "another authority signed it".into() } else { why.clone() };
-            Error::ForeignNode { address, ca: files.ca.clone(), why }
-        }
+        Lost::PeerCertificate(why) => Error::ForeignNode { address, ca: files.ca.clone(), why: why.clone() },
         Lost::Protocol => Error::NotRinghold { address },
         Lost::Closed { close: Some(Close::Stopping), .. } => {
             Error::Refused { address, refused: wire::Refused::Stopping }
+        }
+        Lost::Closed { close: Some(Close::Again), .. } => {
+            Error::ConnectionLost { address, doing: "its greeting", lost: lost.clone(), unconfirmed: 0 }
         }
         lost if lost.is_final() => Error::Protocol { address, detail: lost.to_string() },
         lost => Error::Unreachable { address, detail: lost.to_string() },

@@ -10,8 +10,8 @@ use ringhold_kernels::carry::differences;
 use ringhold_kernels::schema::Schema;
 use ringhold_table::{Filter, Row, state_hash};
 use ringhold_wire::wire::{
-    EDIT_WORK_LIMIT, EditOutcome, EditRequest, EditResponse, EditScope, EditStep, Failed, IMPORT_PIECE_BYTES, Request,
-    Response,
+    Code, EDIT_WORK_LIMIT, EditOutcome, EditRequest, EditResponse, EditScope, EditStep, Failed, IMPORT_PIECE_BYTES,
+    Request, Response,
 };
 pub use ringhold_wire::wire::{Edited, Existing};
 use tokio::task::JoinSet;
@@ -54,6 +54,13 @@ pub struct EditError {
     /// What is known to be done, and durable. A node that did not answer may have done more.
     pub done: Edited,
     pub cause: TableError,
+}
+
+impl EditError {
+    /// Returns the cause, for programs. [`EditError::done`] may be nonzero whatever the code.
+    pub fn code(&self) -> Code {
+        self.cause.code()
+    }
 }
 
 impl fmt::Display for EditError {
@@ -165,9 +172,10 @@ impl Import {
     async fn try_push(&mut self, Row { key, handled, faults, state }: Row<'_>) -> Result<(), Error> {
         if state.len() != self.state_bytes {
             let (name, has, wanted) = (&self.editor.schema.name, state.len(), self.state_bytes);
-            return Err(failed(format!(
-                "the row of {name} {key} has a state of {has} bytes, and its schema has {wanted}"
-            )));
+            return Err(failed(
+                Code::InvalidRequest,
+                format!("the row of {name} {key} has a state of {has} bytes, and its schema has {wanted}"),
+            ));
         }
         let rows_max = match self.rows_max {
             Some(rows_max) => rows_max,
@@ -239,7 +247,7 @@ impl Editor {
             return Err(unexpected());
         };
         self.done += edited;
-        failure.map_or(Ok(()), |why| Err(failed(why.to_string())))
+        failure.map_or(Ok(()), |why| Err(Error::Failed(why.into())))
     }
 
     /// Repeats a step until a node has answered it, or the limit has passed since the first setback.
@@ -264,15 +272,18 @@ impl Editor {
         match self.send(step).await? {
             EditResponse::OtherLayout { schema, advice } => {
                 let (name, differences) = (&schema.name, differences(&self.schema, &schema).join("; "));
-                Err(Setback::Final(failed(match is_delete {
-                    true => format!(
-                        "the node has another layout of `{name}` ({differences}): use the node's version of the type"
-                    ),
-                    false => format!(
-                        "the rows have a layout of `{name}` that the node does not know ({differences}). For a node that converts \
+                Err(Setback::Final(failed(
+                    Code::StateLayout,
+                    match is_delete {
+                        true => format!(
+                            "the node has another layout of `{name}` ({differences}): use the node's version of the type"
+                        ),
+                        false => format!(
+                            "the rows have a layout of `{name}` that the node does not know ({differences}). For a node that converts \
                          them, {advice}"
-                    ),
-                })))
+                        ),
+                    },
+                )))
             }
             response => Ok(response),
         }
@@ -303,7 +314,9 @@ impl Editor {
         let (client, request) = (self.client.clone(), Request::Edit(EditRequest { step, ..self.request.clone() }));
         async move {
             match client.request(request, limit).await {
-                Ok(Response::Edit(EditResponse::NotStaged(why))) => Err(Setback::Passing(failed(why))),
+                Ok(Response::Edit(EditResponse::NotStaged(why))) => {
+                    Err(Setback::Passing(failed(Code::Unavailable, why)))
+                }
                 Ok(Response::Edit(response)) => Ok(response),
                 Ok(_) => Err(Setback::Final(unexpected())),
                 Err(lost @ Error::ConnectionLost { .. }) => Err(Setback::Passing(lost)),
@@ -313,10 +326,10 @@ impl Editor {
     }
 }
 
-fn failed(text: String) -> Error {
-    Error::Failed(Failed::text(text))
+fn failed(code: Code, text: String) -> Error {
+    Error::Failed(Failed::new(code, text))
 }
 
 fn unexpected() -> Error {
-    failed("unexpected response from the node: use a client and a node of the same release".into())
+    failed(Code::Internal, "unexpected response from the node: use a client and a node of the same release".into())
 }

@@ -1,4 +1,4 @@
-//! What can go wrong for a client, and what to do about it.
+//! The client's errors. Each has a [`Code`], by which programs classify it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,9 +7,9 @@ use std::time::Duration;
 use ringhold_kernels::message::Reason;
 use ringhold_wire::tls;
 use ringhold_wire::transport::{self, Lost};
-use ringhold_wire::wire::{Failed, Refused};
+use ringhold_wire::wire::{Code, Failed, Refused};
 
-/// Why a client operation failed. Each message says what was being done, to what, what went wrong and what to do.
+/// Why a client operation failed. The message is for people: programs use [`Error::code`].
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     #[error("no address to connect to was given: name a node as HOST:PORT")]
@@ -18,10 +18,10 @@ pub enum Error {
     Resolve { address: String, detail: String },
     #[error("cannot set up a connection: {0}")]
     Setup(String),
-    #[error("cannot reach a node at {address}: {detail}{}", unreachable_advice(detail))]
+    #[error("cannot reach a node at {address}: {detail}. Is it running there, and is UDP allowed?")]
     Unreachable { address: String, detail: String },
     /// The addresses that were tried, and why each failed.
-    #[error("cannot reach a node at any of {} addresses: {}. Is one running there, and is UDP let through?", tried.len(), each(tried))]
+    #[error("cannot reach a node at any of {} addresses: {}. Is one running there, and is UDP allowed?", tried.len(), each(tried))]
     NoneAnswers { tried: Vec<(String, String)> },
     #[error(
         "the node at {address} requires a certificate signed by its authority, and this client presents none. \
@@ -73,17 +73,10 @@ pub enum Error {
     Protocol { address: String, detail: String },
 }
 
-/// The end of the detail of an error for a node of a replaced cluster.
-const REPLACED: &str = "which this client has already used, and lacks the writes made there. Stop that node, and check that the \
-                        recovered cluster is running";
-
-fn unreachable_advice(detail: &str) -> &'static str {
-    if detail.ends_with(REPLACED) { "" } else { ". Is it running there, and is UDP let through?" }
-}
-
 fn refused_text(address: &str, refused: &Refused) -> String {
     match refused {
         Refused::Starting(_) => format!("no client can use the node at {address} yet: {refused}"),
+        Refused::ReplacedCluster { .. } => format!("cannot use the node at {address}: {refused}"),
         _ => format!("the node at {address} refused this client: {refused}"),
     }
 }
@@ -117,17 +110,33 @@ fn unacceptable(address: &str, ca: &Path, why: &str) -> String {
 }
 
 impl Error {
-    /// Returns whether retrying without a change is pointless.
+    /// Returns the cause, for programs. It also determines the Python exception, the HTTP status and the exit code.
+    pub fn code(&self) -> Code {
+        match self {
+            Error::NoAddress | Error::NotRegistered { .. } => Code::ClientOptions,
+            Error::Resolve { .. } => Code::UnknownAddress,
+            Error::Setup(_) => Code::ClientSetup,
+            Error::Unreachable { .. } | Error::NoneAnswers { .. } => Code::NoConnection,
+            Error::CertificateRequired { .. } | Error::CertificateRefused { .. } | Error::ForeignNode { .. } => {
+                Code::Certificate
+            }
+            Error::NotRinghold { .. } => Code::Incompatible,
+            Error::Refused { refused, .. } => refused.code(),
+            Error::ConnectionLost { .. } | Error::Stuck { .. } => Code::Interrupted,
+            Error::Closed => Code::ClientClosed,
+            Error::UnknownType { .. } => Code::UnknownType,
+            Error::TooLarge { .. } => Code::TooLarge,
+            Error::Failed(failed) => failed.code(),
+            Error::Timeout { .. } => Code::DeadlineExceeded,
+            Error::Protocol { .. } => Code::Protocol,
+        }
+    }
+
+    /// Returns whether reconnecting or waiting for the connection cannot help. This is true of every [`Error::Failed`], because
+    /// the node has answered: [`Code::retry`] tells whether such a request may be repeated.
     pub fn is_final(&self) -> bool {
         match self {
-            Error::Refused { refused, .. } => !matches!(
-                refused,
-                Refused::TooManySessions { .. }
-                    | Refused::Overloaded(_)
-                    | Refused::Stopping
-                    | Refused::Starting(_)
-                    | Refused::OtherNode { .. }
-            ),
+            Error::Refused { refused, .. } => !refused.code().is_retry_safe(),
             Error::CertificateRequired { .. }
             | Error::CertificateRefused { .. }
             | Error::ForeignNode { .. }
@@ -149,16 +158,15 @@ impl Error {
         }
     }
 
-    /// Returns whether this is an [`Error::Unreachable`] for a node of a cluster that `cluster recover` has replaced. The client
-    /// keeps trying its other addresses.
+    /// Returns whether the node belongs to a cluster that `cluster recover` has replaced. The client keeps trying its other
+    /// addresses.
     pub fn is_replaced_cluster(&self) -> bool {
-        matches!(self, Error::Unreachable { detail, .. } if detail.ends_with(REPLACED))
+        self.code() == Code::ReplacedCluster
     }
 
     pub(super) fn replaced_cluster(address: &str, cluster: &str, by: &str) -> Error {
-        let detail =
-            format!("its cluster {cluster} was replaced by cluster {by} (`ringhold cluster recover`), {REPLACED}");
-        Error::Unreachable { address: address.into(), detail }
+        let refused = Refused::ReplacedCluster { cluster: cluster.into(), by: by.into() };
+        Error::Refused { address: address.into(), refused }
     }
 
     pub(super) fn resolve(address: &str, error: &io::Error) -> Error {
@@ -205,6 +213,20 @@ fn detail(text: &str) -> String {
 }
 
 impl AskError {
+    /// Returns the cause, for programs.
+    pub fn code(&self) -> Code {
+        match self {
+            // A device that stops also fails asks that it has admitted, and may handle them after its next start.
+            AskError::NotHandled { reason: Reason::Stopping | Reason::Unreachable, .. } => Code::ConnectionLost,
+            AskError::NotHandled { reason: Reason::NoDevice, .. } => Code::DeviceStopped,
+            AskError::NotHandled { reason, .. } => Code::from(*reason),
+            AskError::Deadline { .. } => Code::DeadlineExceeded,
+            AskError::ConnectionLost { .. } => Code::ConnectionLost,
+            AskError::Reply { .. } => Code::Protocol,
+            AskError::NotSent(error) => error.code(),
+        }
+    }
+
     /// Returns the reason code that devices and nodes use, if there is one.
     pub fn reason(&self) -> Option<Reason> {
         match self {
@@ -219,6 +241,23 @@ impl AskError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_ask_that_a_stopping_device_fails_is_not_safe_to_retry() {
+        for reason in [Reason::Stopping, Reason::NoDevice, Reason::Unreachable] {
+            let ask = AskError::NotHandled { actor: "a".into(), reason, text: String::new() };
+            assert!(!ask.code().is_retry_safe() && ask.code().http_status() == 504, "{reason:?}");
+            assert_eq!(ask.code().exit_code(), Code::from(reason).exit_code());
+            assert!(Error::Failed(Failed::new(reason, "")).code().is_retry_safe(), "{reason:?}");
+        }
+    }
+
+    #[test]
+    fn a_replaced_cluster_is_recognised_by_its_code_and_not_by_its_text() {
+        let replaced = Error::replaced_cluster("a:1", "old", "new");
+        assert!(replaced.is_replaced_cluster() && !replaced.is_final());
+        assert!(!Error::Unreachable { address: "a:1".into(), detail: replaced.to_string() }.is_replaced_cluster());
+    }
 
     #[test]
     fn an_expired_certificate_is_not_called_that_of_another_cluster() {

@@ -72,7 +72,7 @@ pub use error::{AskError, Error};
 pub use many::{ManyError, WINDOW};
 pub use ringhold_kernels::message::Reason;
 pub use ringhold_table::{ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive, Row, Rows, Selection};
-pub use ringhold_wire::wire::Settled;
+pub use ringhold_wire::wire::{Code, Failed, Retry, Settled};
 use shared::{Pushed, Shared};
 pub use streams::{Asks, Tells};
 pub use table::{

@@ -218,7 +218,7 @@ impl Outbox {
             return Err(Error::Closed);
         }
         if let Some(denied) = &out.denied {
-            return Err(Error::Failed(Failed::text(denied.to_string())));
+            return Err(Error::Failed(Failed::from(*denied)));
         }
         if let Some((_, name)) = out.unknown.iter().find(|(id, _)| *id == to.type_id) {
             return Err(Error::UnknownType { name: name.clone(), known: out.known.clone() });

@@ -239,9 +239,7 @@ fn a_client_never_returns_to_the_replaced_cluster_whose_nodes_stop_for_good() {
     let old = start_old_quorum(&place);
     let error = testkit::until("the client to find the old cluster", || match read(&runtime, &client) {
         Ok(count) => panic!("the old cluster answered {count}"),
-        Err(AskError::NotSent(error @ Error::Unreachable { .. })) if error.is_replaced_cluster() => {
-            Some(error.to_string())
-        }
+        Err(AskError::NotSent(error @ Error::Refused { .. })) if error.is_replaced_cluster() => Some(error.to_string()),
         Err(_) => None,
     });
     for id in ["id", "before"] {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quinn::Connection;
 use ringhold_wire::transport::Lost;
-use ringhold_wire::wire::{self, ControlError, Failed, Preamble, Request, Response, StreamKind};
+use ringhold_wire::wire::{self, Code, ControlError, Failed, Preamble, Request, Response, StreamKind};
 
 use super::Link;
 use crate::client::connect::open;
@@ -54,9 +54,12 @@ pub(in crate::client) async fn request_at(link: &Link, request: &Request) -> Res
         return Err(Error::ConnectionLost { address, doing, lost: Lost::Here, unconfirmed: 0 });
     };
     if version < request.since() {
-        return Err(Error::Failed(Failed::text(format!(
-            "the node at {address} runs an earlier release, which has no requests for {doing}: upgrade it first"
-        ))));
+        return Err(Error::Failed(Failed::new(
+            Code::UpgradeRequired,
+            format!(
+                "the node at {address} runs an earlier release, which has no requests for {doing}: upgrade it first"
+            ),
+        )));
     }
     exchange(&connection, version, request).await.map_err(|e| match (e, connection.close_reason()) {
         (ControlError::Connection(e), _) | (_, Some(e)) => {

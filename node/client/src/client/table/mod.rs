@@ -18,7 +18,7 @@ use ringhold_kernels::plain::Plain;
 use ringhold_kernels::schema::Schema;
 use ringhold_table::{Filter, Rows, Selection, state_hash};
 use ringhold_wire::wire::table::{self, Device, Page, Read};
-use ringhold_wire::wire::{self, Failed};
+use ringhold_wire::wire::{self, Code, Failed};
 use tokio::time::{Instant, sleep};
 
 use super::{BACKOFF_MIN, Client, Error, Reason};
@@ -43,6 +43,20 @@ pub enum TableError {
     Incomplete(Vec<Lacking>),
     #[error("{0}")]
     Cursor(String),
+}
+
+impl TableError {
+    /// Returns the cause, for programs.
+    pub fn code(&self) -> Code {
+        match self {
+            TableError::Client(error) => error.code(),
+            TableError::Query(_) | TableError::Cursor(_) => Code::InvalidArgument,
+            TableError::Incomplete(lacking) if lacking.iter().any(|one| one.code() == Code::NoCheckpoints) => {
+                Code::NoCheckpoints
+            }
+            TableError::Incomplete(_) => Code::Incomplete,
+        }
+    }
 }
 
 /// An actor type that is known only by its schema.
@@ -195,12 +209,15 @@ fn is_overloaded(error: &Error) -> bool {
 
 /// Converts whole rows to the actor's own type.
 fn typed<A: Actor>(rows: &Rows) -> Result<Vec<ActorRow<A>>, TableError> {
-    let failed = |text: String| TableError::from(Error::Failed(Failed::text(text)));
+    let failed = |code: Code, text: String| TableError::from(Error::Failed(Failed::new(code, text)));
     let each = |at| {
-        let row = rows.row(at).ok_or_else(|| failed("typed rows need all columns: leave out `columns`".into()))?;
+        let row = rows
+            .row(at)
+            .ok_or_else(|| failed(Code::InvalidRequest, "typed rows need all columns: leave out `columns`".into()))?;
         let state = A::State::boxed(row.state);
-        let state =
-            state.ok_or_else(|| failed(format!("the state of `{}` {} is not one of its type", A::NAME, row.key)))?;
+        let state = state.ok_or_else(|| {
+            failed(Code::StateLayout, format!("the state of `{}` {} is not one of its type", A::NAME, row.key))
+        })?;
         Ok(ActorRow { key: row.key, handled: row.handled, faults: row.faults, state })
     };
     (0..rows.len()).map(each).collect()
