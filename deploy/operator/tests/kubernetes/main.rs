@@ -4,7 +4,7 @@
 //!
 //! | variable | names |
 //! |---|---|
-//! | `RINGHOLD_KUBERNETES` | a folder with `kube-apiserver`, `kube-controller-manager` and `kube-scheduler`, of any release from 1.20 on |
+//! | `RINGHOLD_KUBERNETES` | a folder with `kube-apiserver`, `kube-controller-manager` and `kube-scheduler`, of any release from 1.21 on |
 //! | `RINGHOLD` | the `ringhold` program |
 
 mod control_plane;
@@ -96,7 +96,7 @@ async fn clusters_are_run(programs: &Path, ringhold: &Path) {
         ringhold: ringhold.into(),
         folder: folder.path().into(),
     };
-    tokio::spawn(Kubelet::new(client.clone(), folder.path(), ringhold).serve());
+    let kubelet = tokio::spawn(Kubelet::new(client.clone(), folder.path(), ringhold).serve());
     let start = |log: &str| {
         let log = std::fs::File::create(folder.path().join(log)).unwrap();
         let mut process = Command::new(operator);
@@ -106,6 +106,9 @@ async fn clusters_are_run(programs: &Path, ringhold: &Path) {
     let tried = world.clone().tries_all(second);
     let result = LocalSet::new().run_until(async { spawn_local(tried).await }).await;
     let _ = process.kill().and_then(|()| process.wait());
+    // The kubelet writes into the temporary directory, which is removed next.
+    kubelet.abort();
+    let _ = kubelet.await;
     if result.is_err() {
         world.show_logs();
         std::process::exit(1);
@@ -344,8 +347,7 @@ impl World {
             ("policy", "PodDisruptionBudget"),
         ];
         for (group, kind) in kinds {
-            let version = if group == "policy" { "v1beta1" } else { "v1" };
-            let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
+            let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, "v1", kind));
             let api: Api<DynamicObject> = Api::default_namespaced_with(self.client.clone(), &resource);
             let ours = ListParams::default().labels("app.kubernetes.io/instance=demo");
             for object in api.list(&ours).await.unwrap() {
