@@ -36,6 +36,8 @@ use crate::testkit::{self, Node, PATIENCE, ringhold};
 
 /// How a command ends to which no reply came in time.
 const DEADLINE: i32 = 6;
+/// Each poll starts a process, so polling without a pause would occupy a core.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A place for the nodes of a test.
 struct Place {
@@ -162,6 +164,7 @@ impl Node {
                 return status;
             }
             assert!(since.elapsed() < PATIENCE, "not yet {what}: {status:#}{stderr}\n{}", self.log());
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -175,6 +178,7 @@ impl Node {
                 return;
             }
             assert!(since.elapsed() < PATIENCE, "not yet {what}: {stdout}{stderr}\n{}", self.log());
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -188,6 +192,7 @@ impl Node {
                 return;
             }
             assert!(since.elapsed() < PATIENCE, "not yet {what}: {stdout}{stderr}\n{}", self.log());
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
