@@ -126,7 +126,9 @@ fn handle<A: Actor>(state: &mut A::State, payload: &[u8], delivery: Delivery) ->
 /// output of a test that passes.
 pub fn skipped(why: impl Display) {
     let thread = std::thread::current();
-    let _ = writeln!(std::io::stderr(), "skipped: {}: {why}", thread.name().unwrap_or("a test"));
+    // One write, so that the output of other tests cannot split the line.
+    let line = format!("skipped: {}: {why}\n", thread.name().unwrap_or("a test"));
+    let _ = std::io::stderr().write_all(line.as_bytes());
 }
 
 /// Collects the outbox's queues into one record. Every send took a stamp, so the stamps give their order.

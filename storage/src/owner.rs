@@ -65,6 +65,8 @@ impl Drop for Handover {
 mod tests {
     use std::os::unix::fs::{chown, symlink};
 
+    use ringhold_kernels::trial::skipped;
+
     use super::*;
 
     const USER: u32 = 61_234;
@@ -76,7 +78,7 @@ mod tests {
         fs::create_dir(&folder).unwrap();
         if !rustix::process::geteuid().is_root() {
             assert!(Handover::to_owner_of(&folder).is_none());
-            return eprintln!("skipped: what_root_leaves_in_a_folder: needs root");
+            return skipped("only root can create files for another user");
         }
         assert!(Handover::to_owner_of(&folder).is_none(), "it is root's");
         chown(&folder, Some(USER), Some(USER)).unwrap();

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use ringhold_kernels::trial::skipped;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -127,8 +128,7 @@ impl Drop for Container {
 #[test]
 fn the_containers_are_a_cluster_which_its_clients_find_and_are_one_again_after_all_were_stopped() {
     let Some(composed) = Composed::new() else {
-        println!("skipped: there is no python3 here that reads YAML");
-        return;
+        return skipped("there is no python3 here that reads YAML");
     };
     for cents in [5, 10] {
         let tokens = composed.start("tokens");

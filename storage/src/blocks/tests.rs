@@ -6,6 +6,7 @@ use std::path::Path;
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
+use ringhold_kernels::trial::skipped;
 
 use super::reopening::drop_page_cache;
 use super::*;
@@ -121,8 +122,7 @@ fn a_store_whose_disk_has_failed_is_read_from_the_disk_again() {
     let log = scratch.path().join("sled/db");
     fs::read(&log).unwrap();
     if is_cached(&log) != Some(true) {
-        println!("skipped: the file system of {} does not tell what is cached", scratch.path().display());
-        return;
+        return skipped(format!("the file system of {} does not report cached pages", scratch.path().display()));
     }
     // The query makes the kernel start to read the page. On a busy machine, the page can arrive before the answer.
     let dropped = (0..100).any(|_| {

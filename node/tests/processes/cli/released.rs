@@ -7,6 +7,7 @@ use std::sync::RwLock;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
 
+use ringhold_kernels::trial::skipped;
 use serde_json::{Value, json};
 
 use super::{Ran, run, scratch};
@@ -118,7 +119,7 @@ impl Member {
 #[test]
 fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_its_clients_go_on() {
     let Some(released) = std::env::var_os("RINGHOLD_RELEASED") else {
-        return eprintln!("skipped: RINGHOLD_RELEASED does not name the last release's binary");
+        return skipped("RINGHOLD_RELEASED does not name the last release's binary");
     };
     let (released, folder) = (|| Command::new(&released), scratch());
     let member =

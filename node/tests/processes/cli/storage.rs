@@ -14,6 +14,7 @@ use ringhold_kernels::checkpoint::{self, Cut, Kind};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{self, Header};
 use ringhold_kernels::plain::Plain;
+use ringhold_kernels::trial::skipped;
 use ringhold_storage::blocks::{Blocks, Sled};
 use ringhold_storage::checkpoints::{About, Checkpoints, Options, Part, Type};
 use ringhold_storage::folder::DataFolder;
@@ -299,7 +300,7 @@ fn an_export_that_leaves_something_out_says_so_and_so_does_its_import() {
 fn as_user(scratch: &Scratch, limit: u32, args: &[&str]) -> Option<Ran> {
     const USER: &str = "61235";
     if !rustix::process::geteuid().is_root() {
-        eprintln!("skipped: it needs root to become another user");
+        skipped("only root can become another user");
         return None;
     }
     let binary = scratch.path("ringhold");
@@ -325,7 +326,7 @@ fn as_user(scratch: &Scratch, limit: u32, args: &[&str]) -> Option<Ran> {
         .args(args)
         .current_dir(scratch.0.path());
     if command.output().is_err_and(|why| why.kind() == ErrorKind::NotFound) {
-        eprintln!("skipped: it needs prlimit and setpriv of util-linux");
+        skipped("it needs prlimit and setpriv of util-linux");
         return None;
     }
     Some(Ran::of(&mut command, args))
