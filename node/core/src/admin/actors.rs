@@ -1,13 +1,12 @@
-//! What the node itself asks of actors: to report their state, to show which are the busiest, and to stop.
+//! Inspects actors, finds the busiest ones, and stops them.
 //!
-//! The node asks an actor with a message of its own, which takes the same path as all others. The answer therefore
-//! covers everything handled before it, and the message is sent again after a recovery. Workers accept it even if their
-//! queues are above the high-water mark.
+//! The node sends the actor an internal message, which takes the same path as every other message. The answer therefore
+//! reflects all earlier messages, and the message is resent after a recovery. Workers accept it even if their queues are
+//! above the high-water mark.
 //!
-//! **The busiest actors.** Nothing is counted until a request arrives. The node then samples, about once a millisecond
-//! for half a second, which actor each worker is running. It asks the actors that were seen most often twice for the
-//! number of messages they have handled. The figures are therefore exact, and an actor is missed only if it takes
-//! hardly any of its worker's time.
+//! **The busiest actors.** Nothing is counted until a request arrives. For half a second, the node then samples each
+//! worker's current actor about once a millisecond. It reads the message counters of the most frequently seen actors twice.
+//! The rates are therefore exact, and an actor is missed only if it uses hardly any of its worker's time.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,12 +20,13 @@ use ringhold_kernels::outbox::shard_of;
 use ringhold_kernels::segment::Segment;
 use ringhold_wire::frame::client_id;
 use ringhold_wire::wire::{
-    ActorState, Busy, BusyActor, BusyOfTenants, Failed, Request, Response, SilentNode, StoppedActor,
+    ActorState, Busy, BusyActor, BusyOfTenants, Code, Failed, Request, Response, SilentNode, StoppedActor,
 };
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::peers::{self, unexpected};
 use crate::device::Device;
 use crate::device::checkpointer;
 use crate::device::gateway::Admitted;
@@ -41,14 +41,14 @@ const INSPECT_TRIES: usize = 20;
 /// How long workers are sampled for the busiest actors, and at what interval.
 const WATCHED_FOR: Duration = Duration::from_millis(500);
 const WATCH_EVERY: Duration = Duration::from_millis(1);
-/// How many of the newest spans are searched for them too.
+/// How many of the newest spans are also searched for busy actors.
 const TRACED_MAX: usize = 512;
 /// The time between the two counts of an actor's messages.
 const COUNTED_FOR: Duration = Duration::from_millis(500);
-/// The most actors that a node reports; it counts the messages of this many times as many.
+/// The most actors that a node reports, and how many candidates it measures for each of them.
 const BUSY_MAX: usize = 100;
 const COUNTED_OF_EACH: usize = 3;
-/// The first version of what nodes agree on whose nodes all know [`Request::BusyOfTenants`].
+/// The first state version in which all nodes know [`Request::BusyOfTenants`].
 const TENANTS_NAMED_SINCE: u16 = 3;
 /// How long another node has to report its busiest actors.
 const BUSY_LIMIT: Duration = Duration::from_secs(3);
@@ -59,7 +59,7 @@ pub(super) struct Actors {
     pub router: Arc<Router>,
 }
 
-/// An ask of the node's own, which is open for as long as this value lives.
+/// An internal ask, which stays open until this value is dropped.
 struct Awaited<'a> {
     asks: &'a OwnAsks,
     ticket: u32,
@@ -90,7 +90,7 @@ impl Actors {
             let request = Request::Inspect { type_id: id.type_id, key: id.key.into() };
             return match self.ask_elsewhere(id, request).await? {
                 Response::Inspected(state) => Ok(state),
-                _ => Err(other_answer()),
+                _ => Err(unexpected()),
             };
         };
         for _ in 0..INSPECT_TRIES {
@@ -115,15 +115,15 @@ impl Actors {
                 }
             }
         }
-        Err(Failed::text(
-            "the actor is too busy to be inspected: its state is larger than a slot and changes all the time",
+        Err(Failed::new(
+            Code::Unavailable,
+            "cannot inspect the actor: it is too busy, and its state is larger than a slot and changes constantly",
         ))
     }
 
     async fn inspect_part(&self, id: ActorId, offset: u32) -> Result<(Inspected, Vec<u8>), Failed> {
         let (_, payload) = self.ask_actor(id, None, offset).await?;
-        let (about, bytes) =
-            Inspected::split(&payload).ok_or_else(|| Failed::text("the device's answer is too short"))?;
+        let (about, bytes) = Inspected::split(&payload).ok_or_else(truncated_answer)?;
         Ok((about, bytes.to_vec()))
     }
 
@@ -176,7 +176,9 @@ impl Actors {
             }
         };
         if timeout_at(deadline, held).await.is_err() {
-            return Err(Failed::text(
+            return Err(Failed::new(
+                // An order has been executed here, but may be lost with the lease.
+                if order.is_some() { Code::OutcomeUnknown } else { Code::Unavailable },
                 "the node does not hold its lease, and another node may own its actors by now: try again",
             ));
         }
@@ -203,24 +205,27 @@ impl Actors {
             let request = Request::StopActor { type_id: id.type_id, key: id.key.into(), frees };
             return match self.ask_elsewhere(id, request).await? {
                 Response::StoppedActor(stopped) => Ok(stopped),
-                _ => Err(other_answer()),
+                _ => Err(unexpected()),
             };
         };
         let (_, payload) = self.ask_actor(id, Some(Reason::Stopped), u32::from(frees)).await?;
-        let count = payload.first_chunk().ok_or_else(|| Failed::text("the device's answer is too short"))?;
+        let count = payload.first_chunk().ok_or_else(truncated_answer)?;
         let not_run = u64::from_le_bytes(*count);
         tracing::info!(
             actor = device.name_of(&id),
             not_run,
             frees,
-            "an operator has stopped an actor: the messages it had sent itself are kept as dead letters"
+            "an operator has stopped an actor: its messages to itself are kept as dead letters"
         );
         if device.checkpointing.is_on()
             && let Err(why) = self.make_checkpoint(device).await
         {
-            return Err(Failed::text(format!(
-                "the actor has stopped, but no checkpoint includes that yet ({why}): if the node fails now, it resumes"
-            )));
+            return Err(Failed::new(
+                Code::OutcomeUnknown,
+                format!(
+                    "the actor has stopped, but no checkpoint includes that yet ({why}): the actor resumes if the node fails now"
+                ),
+            ));
         }
         Ok(StoppedActor { device: device.name.clone(), not_run })
     }
@@ -230,17 +235,16 @@ impl Actors {
         let made = async {
             loop {
                 let (router, device) = (router.clone(), device.clone());
-                // Run it in its own task: a checkpoint that was begun must end even if the client is gone or the time
-                // is up.
+                // A separate task, because a started checkpoint must complete even if this request is cancelled.
                 let one = tokio::spawn(async move { device.checkpoint(&*router).await });
                 match one.await.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic())) {
-                    // The next host receives everything that this one did.
+                    // The next host replays the stop.
                     Err(checkpointer::Error::HostEnded) => sleep(SETTLE_EVERY).await,
                     made => return made.map_err(|why| why.to_string()),
                 }
             }
         };
-        let late = |_| Err(format!("none could be made within {} s", ANSWER_LIMIT.as_secs()));
+        let late = |_| Err(format!("the checkpoint did not complete within {} s", ANSWER_LIMIT.as_secs()));
         timeout(ANSWER_LIMIT, made).await.unwrap_or_else(late)
     }
 
@@ -251,25 +255,17 @@ impl Actors {
             let cluster = &self.router.cluster;
             let state = cluster.state();
             let here = Busy { type_id, limit, all_nodes: false };
-            let request = match state.version() >= Some(TENANTS_NAMED_SINCE) {
-                true => Request::BusyOfTenants(here),
-                false => Request::Busy(here),
-            };
+            let names_tenants = state.version() >= Some(TENANTS_NAMED_SINCE);
+            let request = if names_tenants { Request::BusyOfTenants(here) } else { Request::Busy(here) };
             for (number, member) in state.nodes.iter().filter(|(number, _)| **number != cluster.number()) {
                 let (number, node, cluster) = (*number, member.name.clone(), cluster.clone());
                 let request = request.clone();
                 asked.spawn(async move {
-                    match timeout(BUSY_LIMIT, cluster.ask_node(number, request)).await {
-                        Ok(Ok(Response::BusyOfTenants(busy))) => Ok(busy.actors),
-                        Ok(Ok(Response::Busy(busy))) => {
-                            Ok(busy.actors.into_iter().map(|actor| (actor, None)).collect())
-                        }
-                        Ok(Ok(Response::Failed(failed)) | Err(failed)) => Err(SilentNode { node, why: failed.text }),
-                        Ok(Ok(_)) => Err(SilentNode { node, why: other_answer().text }),
-                        Err(_) => {
-                            let why = format!("it did not answer within {} s", BUSY_LIMIT.as_secs());
-                            Err(SilentNode { node, why })
-                        }
+                    match peers::query(&cluster, number, request, BUSY_LIMIT).await {
+                        Ok(Response::BusyOfTenants(busy)) => Ok(busy.actors),
+                        Ok(Response::Busy(busy)) => Ok(busy.actors.into_iter().map(|actor| (actor, None)).collect()),
+                        Ok(_) => Err(SilentNode { node, why: unexpected().text }),
+                        Err(failed) => Err(SilentNode { node, why: failed.text }),
                     }
                 });
             }
@@ -379,6 +375,6 @@ fn unknown_type(id: ActorId) -> Failed {
     Failed::new(Reason::UnknownType, format!("no actor type {:?} is registered here", id.type_id))
 }
 
-fn other_answer() -> Failed {
-    Failed::text("unexpected response from the node that was asked: does it run another release?")
+fn truncated_answer() -> Failed {
+    Failed::new(Code::Internal, "the device's answer is truncated")
 }

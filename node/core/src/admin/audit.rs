@@ -1,6 +1,6 @@
-//! The audit log: what operators have changed, one JSON object per line, in `audit.log` in the data folder.
+//! The audit log: operators' changes, one JSON object per line, in `audit.log` in the data directory.
 //!
-//! A separate thread writes it, so that neither a full disk nor one that does not answer holds up the node. Lines that
+//! A separate thread writes it, so that a full or unresponsive disk cannot block the node. Lines that
 //! could not be written are counted and logged. Each line is also an event in the node's log, with the target
 //! `ringhold::audit`.
 
@@ -31,7 +31,7 @@ const WAITING_MAX: usize = 1_024;
 /// How long a stopping node waits for the last lines.
 const END_LIMIT: Duration = Duration::from_secs(1);
 /// How often the log reports that lines cannot be written.
-const SAY_EVERY: Duration = Duration::from_secs(60);
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// An audit log that is being written.
 pub struct Audit {
@@ -40,11 +40,11 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// Opens the audit log of a data folder, and appends to it.
+    /// Opens the audit log of a data directory, and appends to it.
     pub fn open(data_dir: &Path) -> Audit {
         let (lines, waiting) = sync_channel(WAITING_MAX);
         let (end, ended) = channel();
-        let mut files = Files { path: data_dir.join(FILE), open: None, lost: 0, said: None };
+        let mut files = Files { path: data_dir.join(FILE), open: None, lost: 0, reported: None };
         let work = move || {
             while let Ok(line) = waiting.recv() {
                 files.add(line);
@@ -53,7 +53,7 @@ impl Audit {
         };
         let made = thread::Builder::new().name("audit".into()).spawn(work);
         if let Err(why) = &made {
-            tracing::error!("the audit log is not written: {why}");
+            tracing::error!("cannot start the audit log's thread: {why}");
         }
         Audit { lines: made.is_ok().then_some(lines), ended: Mutex::new(ended) }
     }
@@ -82,7 +82,7 @@ struct Files {
     open: Option<(File, u64)>,
     /// Lines that could not be written.
     lost: u64,
-    said: Option<Instant>,
+    reported: Option<Instant>,
 }
 
 impl Files {
@@ -91,8 +91,8 @@ impl Files {
         // Open it again for the next line, which may succeed.
         self.open = None;
         self.lost += 1;
-        if self.said.is_none_or(|said| said.elapsed() >= SAY_EVERY) {
-            self.said = Some(Instant::now());
+        if self.reported.is_none_or(|reported| reported.elapsed() >= REPORT_INTERVAL) {
+            self.reported = Some(Instant::now());
             let (path, lost) = (self.path.display(), self.lost);
             tracing::error!(
                 lost,
@@ -166,7 +166,7 @@ pub enum By<'a> {
         serial: Option<&'a str>,
         from: &'a str,
     },
-    /// A command run on a data folder, without a node.
+    /// A command run on a data directory, without a node.
     Here,
 }
 
@@ -180,7 +180,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Begins the line of a change. `what` is the request with its arguments.
+    /// Begins the line of a change. The last parameter describes the request with its arguments.
     pub fn begin(audit: Option<Arc<Audit>>, now_us: u64, by: &By, what: Value) -> Change {
         let mut line = Map::new();
         let mut add = |name: &str, value: Value| drop(line.insert(name.into(), value));
@@ -247,9 +247,10 @@ impl Drop for Change {
 fn printable(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
     for c in json.chars() {
-        match c.is_control() {
-            true => text.push_str(&format!("\\u{:04x}", u32::from(c))),
-            false => text.push(c),
+        if c.is_control() {
+            text.push_str(&format!("\\u{:04x}", u32::from(c)));
+        } else {
+            text.push(c);
         }
     }
     text
@@ -298,7 +299,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(FILE);
         fs::write(&path, "{\"cut\":").unwrap();
-        let mut files = Files { path: path.clone(), open: None, lost: 0, said: None };
+        let mut files = Files { path: path.clone(), open: None, lost: 0, reported: None };
         files.add("{}\n".into());
         assert_eq!(fs::read_to_string(&path).unwrap(), "{\"cut\":\n{}\n");
         fs::remove_file(&path).unwrap();
@@ -310,7 +311,7 @@ mod tests {
         assert!(fs::read_dir(folder.path()).unwrap().all(|e| e.unwrap().metadata().unwrap().len() <= FILE_BYTES_MAX));
 
         // Every write to this device fails for lack of space.
-        let mut full = Files { path: "/dev/full".into(), open: None, lost: 0, said: None };
+        let mut full = Files { path: "/dev/full".into(), open: None, lost: 0, reported: None };
         full.add("{}\n".into());
         assert_eq!(full.lost, 1);
     }

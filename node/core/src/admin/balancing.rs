@@ -1,4 +1,4 @@
-//! Moves shards without being asked, while this node leads its cluster: [`ringhold_cluster::balancer`] decides, and this does it.
+//! Rebalances shards automatically while this node is the leader, by executing the decisions of [`ringhold_cluster::balancer`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,28 +7,29 @@ use std::time::Duration;
 use ringhold_cluster::balancer::{Balancer, Next, Seen, shares};
 use ringhold_cluster::placement::{self, Move};
 use ringhold_cluster::state::{NodeNumber, Rebalance, State};
-use ringhold_wire::wire::Failed;
 use ringhold_wire::wire::admin::{self, Balance};
+use ringhold_wire::wire::{Code, Failed};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Admin;
+use super::peers::unexpected;
 use super::placing::Survey;
 use crate::membership::Cluster;
 
-/// How often the balancer is asked.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A node that the leader has not heard from for so long, and for its lease, counts as silent.
+/// How often the balancer is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A node counts as silent once the leader has not heard from it for this long, or for its lease if that is longer.
 const SILENT: Duration = Duration::from_secs(2);
-/// How long the leader may take to say what it does.
+/// How long the leader may take to report the balancer's state.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
 impl Admin {
-    /// Asks the balancer again and again, and does what it says, while this node leads. Never returns.
+    /// Polls the balancer and executes its decisions while this node is the leader. Never returns.
     pub async fn balance(self: Arc<Admin>) {
         let (cluster, began) = (self.router.cluster.clone(), Instant::now());
         let mut balancer = Balancer::default();
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             let (state, leads) = (cluster.state(), cluster.leads());
             let silent = leads.then(|| silent(&cluster, &state));
             cluster.spread.lock().update(began.elapsed(), &state, cluster.number(), silent.as_ref());
@@ -51,7 +52,7 @@ impl Admin {
             show(&balancer);
             match next {
                 Next::Nothing => {}
-                // Without a majority there is no plan.
+                // Without a quorum there is no plan.
                 Next::Plan => {
                     if let Ok(Survey { state, view, silent }) = self.survey(&cluster).await {
                         let (plan, mute) = (placement::plan(&state, &view), silent.into_keys().collect::<Vec<_>>());
@@ -61,9 +62,9 @@ impl Admin {
                 }
                 Next::Move(each) => {
                     tracing::info!("the cluster rebalances: {each}");
-                    let moved = self.make(each).await;
+                    let moved = self.execute(each).await.map_err(|failed| failed.text);
                     if let Err(why) = &moved {
-                        tracing::warn!("shards were not moved, which is tried again: {why}");
+                        tracing::warn!("cannot move shards, and will retry: {why}");
                     }
                     balancer.ended(began.elapsed(), &cluster.state(), moved);
                     show(&balancer);
@@ -72,25 +73,26 @@ impl Admin {
         }
     }
 
-    /// Makes a move as an operator's `ringhold cluster rebalance` does. Returns how many shards have moved.
-    async fn make(&self, Move { shards, to, .. }: Move) -> Result<u32, String> {
-        match self.about_cluster(admin::Request::Migrate { shards, to }).await {
-            Ok(admin::Response::Migrated(moved)) => Ok(moved.shards),
-            Ok(_) => Err("unexpected response".into()),
-            Err(failed) => Err(failed.text),
+    /// Executes a move as `ringhold cluster rebalance` does. Returns the number of moved shards.
+    async fn execute(&self, Move { shards, to, .. }: Move) -> Result<u32, Failed> {
+        match self.about_cluster(admin::Request::Migrate { shards, to }).await? {
+            admin::Response::Migrated(moved) => Ok(moved.shards),
+            _ => Err(unexpected()),
         }
     }
 
-    /// Says how the shards are spread, and what the leader does about it.
+    /// Reports the distribution of the shards, and the state of the leader's balancer.
     pub(super) async fn balancing(&self, cluster: &Arc<Cluster>) -> Result<admin::Response, Failed> {
         let leader = cluster.control().leader().map(|leader| leader as NodeNumber);
-        // While there are nodes of an earlier release, no shards move by themselves, and the leader may be one of them.
+        // Automatic rebalancing is off while nodes of an earlier release remain, and such a leader does not know this request.
         let asks = cluster.state().rebalance() == Rebalance::Auto;
         match leader.filter(|leader| asks && *leader != cluster.number()) {
             Some(leader) => {
                 match timeout(ANSWER_LIMIT, self.ask_other(cluster, leader, admin::Request::Balancing)).await {
                     Ok(answer) => answer,
-                    Err(_) => Err(Failed::text(format!("the leader, node {leader}, does not answer"))),
+                    Err(_) => {
+                        Err(Failed::new(Code::Unavailable, format!("the leader, node {leader}, does not answer")))
+                    }
                 }
             }
             None => {
@@ -102,7 +104,7 @@ impl Admin {
     }
 }
 
-/// Returns the nodes that the leader, which is this one, has not heard from.
+/// Returns the nodes that this node, the leader, has not heard from.
 fn silent(cluster: &Cluster, state: &State) -> BTreeSet<NodeNumber> {
     let heard = cluster.heard_here();
     let is_heard = |node: &NodeNumber, lease_ms: u32| {

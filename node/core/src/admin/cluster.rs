@@ -1,4 +1,4 @@
-//! What operators ask of the cluster, answered by the node that received the request.
+//! Requests about the cluster's members, settings and certificates. The node that receives a request answers it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,15 +6,16 @@ use std::time::Duration;
 use ringhold_cluster::control::{self, Members};
 use ringhold_cluster::placement::settings::{Groups, Weights};
 use ringhold_cluster::state::{
-    Command, NodeNumber, REBALANCES_SINCE, REVOKES_SINCE, SETTINGS, State, TENANTS_SINCE, id_text, ranges,
+    Command, NodeNumber, REBALANCES_SINCE, REVOKES_SINCE, Refused, SETTINGS, State, TENANTS_SINCE, id_text, ranges,
 };
 use ringhold_wire::tls::{SigningRequest, hex, unhex};
-use ringhold_wire::wire::Failed;
 use ringhold_wire::wire::admin::{
     ActorType, Device, LEASE, Node, Owned, Request, Response, Revoked, Role, STATE_VERSION, Setting, Status,
 };
+use ringhold_wire::wire::{Code, Failed};
 use tokio::time::{Instant, timeout_at};
 
+use super::peers::unexpected;
 use crate::membership::Cluster;
 use crate::membership::issue::{Issue, Issued};
 use crate::membership::protocol::{Message, Reply};
@@ -22,7 +23,7 @@ use crate::membership::protocol::{Message, Reply};
 /// How long it may take to agree on a change.
 const CHANGE_LIMIT: Duration = Duration::from_secs(3);
 /// How long it may take until other nodes take over the devices of a node that is permanently lost.
-const FORSAKE_LIMIT: Duration = Duration::from_secs(5);
+const ABANDON_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the leader may take to report which nodes it has heard from.
 const HEARD_LIMIT: Duration = Duration::from_secs(1);
 /// The longest that reading the newest state may take.
@@ -45,9 +46,9 @@ impl ClusterAdmin<'_> {
             }
             Request::Shards => Ok(Response::Shards(owned(&self.0.state()))),
             Request::Set { name, value } => {
-                is_of(&self.0.state(), &name, &value)?;
+                check_references(&self.0.state(), &name, &value)?;
                 if name == "rebalance" {
-                    self.all_read(
+                    self.require_version(
                         REBALANCES_SINCE,
                         "nothing was changed: nodes of an earlier release do not know the setting",
                     )?;
@@ -62,7 +63,7 @@ impl ClusterAdmin<'_> {
             Request::Certificate(request) => self.certificate(request).await,
             Request::Revoke { serial, expires_s } => self.revoke(&serial, expires_s).await,
             Request::SetTenant { name, quota } => {
-                self.all_read(
+                self.require_version(
                     TENANTS_SINCE,
                     "nothing was changed: on nodes of an earlier release, tenants share all actors",
                 )?;
@@ -88,24 +89,25 @@ impl ClusterAdmin<'_> {
             | Request::Migrate { .. }
             | Request::BackUp { .. }
             | Request::BackupPart { .. }
-            | Request::EndBackup { .. } => Err(Failed::text("the node has no devices yet")),
+            | Request::EndBackup { .. } => Err(Failed::new(Code::Unavailable, "the node has no devices yet")),
         }
     }
 
     async fn abandon(&self, node: NodeNumber) -> Result<Response, Failed> {
-        self.0.control().abandon(node, CHANGE_LIMIT).await.map_err(Failed::text)?;
+        self.0.control().abandon(node, CHANGE_LIMIT).await.map_err(|why| Failed::new(Code::Conflict, why))?;
         let owns = |state: &State| state.devices_of(node).any(|(device, _)| state.shards_of(device).next().is_some());
-        let until = Instant::now() + FORSAKE_LIMIT;
+        let until = Instant::now() + ABANDON_TIMEOUT;
         loop {
             let seen = self.0.changes();
             if !owns(&self.0.state()) {
                 return Ok(Response::Done);
             }
             if timeout_at(until, self.0.changed(seen)).await.is_err() {
-                let s = FORSAKE_LIMIT.as_secs();
-                return Err(Failed::text(format!(
-                    "no other node has taken over the devices of node {node} within {s} s: try again"
-                )));
+                let s = ABANDON_TIMEOUT.as_secs();
+                return Err(Failed::new(
+                    Code::OutcomeUnknown,
+                    format!("no other node has taken over the devices of node {node} within {s} s: try again"),
+                ));
             }
         }
     }
@@ -113,61 +115,67 @@ impl ClusterAdmin<'_> {
     pub(super) async fn change(&self, command: Command) -> Result<Response, Failed> {
         match self.0.control().propose(command, CHANGE_LIMIT).await {
             Ok(Ok(_)) => Ok(Response::Done),
-            Ok(Err(refused)) => Err(Failed::text(refused.to_string())),
-            Err(why @ control::Error::Unknown { .. }) => Err(Failed::text(why.to_string())),
-            Err(why) => Err(Failed::text(format!("nothing was changed: {why}"))),
+            Ok(Err(refused)) => Err(refusal(&refused)),
+            Err(why @ control::Error::Unknown { .. }) => Err(control_failure(&why)),
+            Err(why) => Err(control_failure(&why).context("nothing was changed")),
         }
     }
 
     async fn token(&self, valid_s: u64, for_holder: bool) -> Result<Response, Failed> {
         if valid_s == 0 || valid_s > TOKEN_VALID_MAX_S {
-            return Err(Failed::text(format!(
-                "a token is valid for 1 s to {} days, not for {valid_s} s",
-                TOKEN_VALID_MAX_S / 86_400
-            )));
+            return Err(Failed::new(
+                Code::InvalidRequest,
+                format!("a token is valid for 1 s to {} days, not for {valid_s} s", TOKEN_VALID_MAX_S / 86_400),
+            ));
         }
-        match self.0.issue(Issue::Token { valid_s, for_holder }).await.map_err(Failed::text)? {
+        match self
+            .0
+            .issue(Issue::Token { valid_s, for_holder })
+            .await
+            .map_err(|why| Failed::new(Code::Conflict, why))?
+        {
             Issued::Token { text, expires_s } => Ok(Response::Token { text, expires_s }),
-            _ => Err(Failed::text("unexpected response from the node that has the authority's key")),
+            _ => Err(unexpected()),
         }
     }
 
     async fn certificate(&self, request: SigningRequest) -> Result<Response, Failed> {
         let ca = &self.0.options.identity.files.ca;
         let authority = std::fs::read_to_string(ca).map_err(|why| {
-            Failed::text(format!("the authority's certificate {} cannot be read: {why}", ca.display()))
+            Failed::new(Code::Storage, format!("cannot read the authority's certificate {}: {why}", ca.display()))
         })?;
-        match self.0.issue(Issue::Certificates(vec![request])).await.map_err(Failed::text)? {
+        match self.0.issue(Issue::Certificates(vec![request])).await.map_err(|why| Failed::new(Code::Conflict, why))? {
             Issued::Certificates(mut signed) if signed.len() == 1 => {
                 Ok(Response::Certificate { certificate: signed.remove(0), authority })
             }
-            _ => Err(Failed::text("unexpected response from the node that has the authority's key")),
+            _ => Err(unexpected()),
         }
     }
 
     async fn revoke(&self, serial: &str, expires_s: u64) -> Result<Response, Failed> {
-        let bad = || Failed::text(format!("`{serial}` is no serial number: write it in hexadecimal"));
+        let bad =
+            || Failed::new(Code::InvalidRequest, format!("`{serial}` is not a serial number: write it in hexadecimal"));
         let bytes = unhex(serial).filter(|bytes| bytes.len() <= SERIAL_BYTES_MAX).ok_or_else(bad)?;
         let serial: Vec<u8> = bytes.into_iter().skip_while(|byte| *byte == 0).collect();
         if serial.is_empty() {
             return Err(bad());
         }
-        self.all_read(
+        self.require_version(
             REVOKES_SINCE,
-            "nothing was revoked: nodes of an earlier release would go on accepting the certificate",
+            "nothing was revoked: nodes of an earlier release would still accept the certificate",
         )?;
         self.change(Command::Revoke { serial, expires_s, now_s: self.0.now_s().into() }).await
     }
 
-    /// Checks that all members read this version of commands. `why` says what would be wrong otherwise.
-    pub(super) fn all_read(&self, version: u16, why: &str) -> Result<(), Failed> {
+    /// Checks that all members support this state version. `why` is the start of the error message.
+    pub(super) fn require_version(&self, version: u16, why: &str) -> Result<(), Failed> {
         let state = self.0.state();
         let former = state.nodes.values().filter(|member| member.versions.1 < version);
         let former: Vec<String> = former.map(|member| format!("`{}`", member.name)).collect();
-        match former.is_empty() {
-            true => Ok(()),
-            false => Err(Failed::text(format!("{why}. Upgrade these first: {}", former.join(", ")))),
+        if former.is_empty() {
+            return Ok(());
         }
+        Err(Failed::new(Code::UpgradeRequired, format!("{why}. Upgrade these first: {}", former.join(", "))))
     }
 
     async fn status(&self, within: Duration) -> Status {
@@ -211,6 +219,31 @@ impl ClusterAdmin<'_> {
             _ => BTreeMap::new(),
         }
     }
+}
+
+/// Converts the state machine's refusal of a command.
+pub(super) fn refusal(refused: &Refused) -> Failed {
+    let code = match refused {
+        Refused::NoSuchNode(_) | Refused::NoSuchDevice(_) | Refused::NoSuchSetting(_) => Code::NotFound,
+        Refused::BadName { .. } | Refused::BadSetting { .. } | Refused::NoSuchShards { .. } => Code::InvalidRequest,
+        _ => Code::Conflict,
+    };
+    Failed::new(code, refused.to_string())
+}
+
+/// Converts a failure to reach agreement.
+pub(super) fn control_failure(error: &control::Error) -> Failed {
+    use control::Error::*;
+    let code = match error {
+        NoLeader { .. } | NotLeader(_) => Code::NoQuorum,
+        Unknown { .. } => Code::OutcomeUnknown,
+        Interrupted(_) | NoOther => Code::Unavailable,
+        Stopped(_) => Code::Internal,
+        Log(_) => Code::Storage,
+        TooLarge { .. } => Code::InvalidRequest,
+        _ => Code::Conflict,
+    };
+    Failed::new(code, error.to_string())
 }
 
 fn nodes(state: &State, members: &Members, leader: Option<u64>, heard: &BTreeMap<NodeNumber, u64>) -> Vec<Node> {
@@ -274,8 +307,8 @@ fn settings(state: &State) -> Vec<Setting> {
     settings.chain(of_configurations(state)).collect()
 }
 
-/// Returns what no command sets, and a node must have in common with the others to be admitted: `ringhold node upgrade-check` compares
-/// a configuration and a binary with it.
+/// Returns the read-only settings that a node must share with the cluster to be admitted. `ringhold node upgrade-check`
+/// compares a configuration and a binary with them.
 fn of_configurations(state: &State) -> impl Iterator<Item = Setting> {
     let lease = state.nodes.values().next().map(|member| format!("{}ms", member.lease_ms));
     let version = state.version().map(|version| version.to_string());
@@ -289,7 +322,7 @@ fn of_configurations(state: &State) -> impl Iterator<Item = Setting> {
         (
             STATE_VERSION,
             version,
-            "The version of what the nodes have agreed on. It grows once all of them run a newer release.",
+            "The version of the cluster's replicated state. It increases once all nodes run a newer release.",
             "one that the release of each node reads",
         ),
     ];
@@ -300,8 +333,10 @@ fn of_configurations(state: &State) -> impl Iterator<Item = Setting> {
 }
 
 /// Checks that the cluster has every shard and device that a setting names.
-fn is_of(state: &State, name: &str, value: &str) -> Result<(), Failed> {
-    let of = |what: String| Err(Failed::text(format!("nothing was changed: {name} = `{value}` names {what}")));
+fn check_references(state: &State, name: &str, value: &str) -> Result<(), Failed> {
+    let of = |missing: String| {
+        Err(Failed::new(Code::InvalidRequest, format!("nothing was changed: {name} = `{value}` names {missing}")))
+    };
     match name {
         "affinity" => {
             let groups: Groups = value.parse().unwrap_or_default();

@@ -1,13 +1,12 @@
-//! Collects the state of the cluster's disks for `health cluster`: the results of scrubbing, and missing copies.
+//! Collects the state of the cluster's disks for `health cluster`: the results of scrubbing, and missing replicas.
 
 use std::time::Duration;
 
 use ringhold_wire::wire::admin::{self, Disks};
 use ringhold_wire::wire::{Request, Response};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
-use super::Admin;
+use super::{Admin, peers};
 use crate::telemetry::health::disks;
 
 /// How long a node has to report its results.
@@ -24,8 +23,8 @@ impl Admin {
         {
             let cluster = cluster.clone();
             asked.spawn(async move {
-                match timeout(REPORT_TIMEOUT, cluster.ask_node(node, Request::Cluster(admin::Request::Scrub))).await {
-                    Ok(Ok(Response::Cluster(admin::Response::Scrub(scrub)))) => Some((node, scrub?)),
+                match peers::query(&cluster, node, Request::Cluster(admin::Request::Scrub), REPORT_TIMEOUT).await {
+                    Ok(Response::Cluster(admin::Response::Scrub(scrub))) => Some((node, scrub?)),
                     _ => None,
                 }
             });

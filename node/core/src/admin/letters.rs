@@ -1,4 +1,4 @@
-//! What a client may do with dead letters: list them, send them again, drop them.
+//! Lists, resends and drops dead letters.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_storage::dead_letters::{self, DeadLetter, Filter, Listed, Removal};
 use ringhold_wire::frame::client_id;
-use ringhold_wire::wire::{self, DeadLetters, Failed, LetterFilter, LetterStrike, LettersDone, Response};
+use ringhold_wire::wire::{self, Code, DeadLetters, Failed, LetterFilter, LetterStrike, LettersDone};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -28,29 +28,7 @@ const READERS_MAX: usize = 4;
 /// How many letters are read at once, to be sent again or searched.
 const RETRIED_AT_ONCE: usize = 256;
 
-/// Converts the result of any of these requests into a response.
-pub(super) fn response<T: Into<Answer>>(answer: Result<T, Failed>) -> Response {
-    match answer.map(Into::into) {
-        Ok(Answer(response)) => response,
-        Err(failed) => Response::Failed(failed),
-    }
-}
-
-pub(super) struct Answer(Response);
-
-impl From<DeadLetters> for Answer {
-    fn from(letters: DeadLetters) -> Answer {
-        Answer(Response::DeadLetters(letters))
-    }
-}
-
-impl From<LettersDone> for Answer {
-    fn from(done: LettersDone) -> Answer {
-        Answer(Response::DeadLettersDone(done))
-    }
-}
-
-/// Lists the dead letters of a node, sends them again, and drops them.
+/// The dead letters of this node.
 pub(super) struct Letters {
     router: Arc<Router>,
     jobs: Arc<dyn Jobs>,
@@ -126,7 +104,7 @@ impl Letters {
         }
         let mut header = Header::new(Kind::Tell, to, from, payload.len(), self.router.now());
         if letter.reason == Reason::Poison {
-            // Otherwise it would be put aside at once, like other messages of its kind.
+            // Otherwise it would be quarantined immediately, like other messages of its kind.
             header = header.sent_again();
         }
         if self.router.shedder.level() >= Level::Tells {
@@ -153,12 +131,12 @@ impl Letters {
         }
     }
 
-    /// Returns the message as the present version of its actor's type has it.
+    /// Returns the message, converted to the current version of its actor type.
     fn payload<'a>(&self, letter: &'a DeadLetter) -> Cow<'a, [u8]> {
         let now = self.router.registry.get(letter.header.to().type_id);
         let former = now.and_then(|now| match letter.layout {
             Some(layout) => now.former(layout),
-            // An earlier release of Ringhold has kept it, when types had one version.
+            // The letter was stored by an earlier release, which did not record layouts.
             None => now.formers.iter().rfind(|former| former.schema.message.size() == letter.payload.len()),
         });
         let converted = former.and_then(|former| former.message(&letter.payload).ok());
@@ -192,10 +170,13 @@ impl Letters {
 
     async fn read(&self, filter: Filter, limit: usize) -> Result<Listed, Failed> {
         let late = || {
-            Failed::text(format!(
-                "the disk did not return the dead letters within {} s: see `ringhold health`",
-                DISK_LIMIT.as_secs()
-            ))
+            Failed::new(
+                Code::Storage,
+                format!(
+                    "the disk did not return the dead letters within {} s: see `ringhold health`",
+                    DISK_LIMIT.as_secs()
+                ),
+            )
         };
         // Held until the disk has answered, however long that takes: a disk that hangs must not tie up one thread per
         // request.
@@ -209,7 +190,7 @@ impl Letters {
         }));
         timeout(DISK_LIMIT, job).await.map_err(|_| late())?;
         let listed = listed.lock().take().expect("the job was done");
-        listed.map_err(|e: dead_letters::Error| Failed::text(e.to_string()))
+        listed.map_err(|e: dead_letters::Error| Failed::new(Code::Storage, e.to_string()))
     }
 }
 
@@ -219,9 +200,10 @@ const RETRY_LIMIT_MAX: Duration = Duration::from_secs(3_600);
 fn from_wire(filter: LetterFilter) -> Result<Filter, Failed> {
     let reason = match filter.reason {
         None => None,
-        Some(number) => {
-            Some(Reason::from_u8(number).ok_or_else(|| Failed::text(format!("reason {number} is unknown here")))?)
-        }
+        Some(number) => Some(
+            Reason::from_u8(number)
+                .ok_or_else(|| Failed::new(Code::InvalidRequest, format!("reason {number} is unknown here")))?,
+        ),
     };
     let numbers = filter.numbers.map(|numbers| numbers.into_iter().collect());
     Ok(Filter { numbers, newest: filter.newest, to_type: filter.to_type, reason })

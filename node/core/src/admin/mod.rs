@@ -1,22 +1,23 @@
-//! What operators ask of a node, and how it answers.
+//! Answers operators' requests, and dispatches clients' requests for tables and imports.
 //!
 //! | idea | file |
 //! |---|---|
 //! | the health of the node and its devices | `status.rs` |
-//! | the state of actors, the busiest of them, and stopping them | `actors.rs` |
-//! | messages that were not handled | `letters.rs` |
+//! | the state of actors, the busiest actors, and stopping actors | `actors.rs` |
+//! | dead letters | `letters.rs` |
 //! | members, certificates, settings | `cluster.rs` |
-//! | damage, repairs and missing copies | `disks.rs` |
-//! | where shards belong, and moving them | `placing.rs` |
-//! | waiting until all is done | `settle.rs` |
-//! | moving them without being asked | `balancing.rs` |
-//! | removing a node without harm to the others | `removal.rs` |
+//! | damage, repairs and missing replicas | `disks.rs` |
+//! | shard placement and migration | `placing.rs` |
+//! | waiting until the cluster is idle | `settle.rs` |
+//! | automatic rebalancing | `balancing.rs` |
+//! | removing a node safely | `removal.rs` |
 //! | removing a tenant | `tenant_removal.rs` |
 //! | tables of actors, and their changes | `table/` |
 //! | importing and deleting actors | `edit/` |
-//! | recent figures, slow asks and traces of all nodes | `recent.rs` |
+//! | recent metrics, slow asks and traces of all nodes | `recent.rs` |
 //! | backups | `backup/` |
-//! | the log of operators' changes | `audit.rs` |
+//! | the audit log | `audit.rs` |
+//! | forwarding a request to another node | `peers.rs` |
 
 mod actors;
 pub mod audit;
@@ -26,6 +27,7 @@ mod cluster;
 mod disks;
 pub(crate) mod edit;
 mod letters;
+mod peers;
 mod placing;
 mod recent;
 mod removal;
@@ -40,7 +42,7 @@ use std::time::Duration;
 use ringhold_cluster::jobs::Jobs;
 use ringhold_kernels::id::ActorId;
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::{BusyActors, BusyOfTenants, Failed, Health, LetterRequest, Request, Response};
+use ringhold_wire::wire::{BusyActors, BusyOfTenants, Code, Failed, Health, LetterRequest, Request, Response};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -102,10 +104,10 @@ impl Admin {
     /// Asks another node of the cluster for its dead letters.
     async fn letters_of(&self, node: u32, request: LetterRequest) -> Response {
         let cluster = &self.router.cluster;
-        match cluster.number() == node {
-            true => self.request(request.into()).await,
-            false => cluster.ask_node(node, request.into()).await.unwrap_or_else(Response::Failed),
+        if cluster.number() == node {
+            return self.request(request.into()).await;
         }
+        cluster.ask_node(node, request.into()).await.unwrap_or_else(Response::Failed)
     }
 }
 
@@ -139,12 +141,13 @@ impl Requests for Admin {
                     Ok(busy) => Response::BusyOfTenants(busy),
                     Err(failed) => Response::Failed(failed),
                 },
-                // The server has replaced it by the one that it stands for, with the id that the tenant's actor has.
-                Request::OfActor { .. } => Response::Failed(Failed::text("only clients name actors")),
+                // Unreachable for clients: the server rewrites `OfActor` to `Inspect` or `StopActor`, and answers `Tenancy`.
+                Request::OfActor { .. } | Request::Tenancy => {
+                    Response::Failed(Failed::new(Code::InvalidRequest, "only clients may send this request"))
+                }
                 Request::Settle { timeout_ms } => {
                     Response::Settled(self.settle(Duration::from_millis(timeout_ms)).await)
                 }
-                Request::Tenancy => Response::Failed(Failed::text("only clients have a tenant")),
                 Request::Table(request) => {
                     self.tables.request(request).await.map_or_else(Response::Failed, Response::Table)
                 }
@@ -155,11 +158,16 @@ impl Requests for Admin {
                 Request::LogLevel { level } => self.log_level(&level),
                 Request::Retry { device } => self.retry(&device),
                 Request::LeaveBackend { device } => self.leave_backend(&device),
-                Request::DeadLetters { filter, limit } => letters::response(self.letters.list(filter, limit).await),
-                Request::RetryDeadLetters { filter, timeout_ms } => {
-                    letters::response(self.letters.retry(filter, Duration::from_millis(timeout_ms)).await)
+                Request::DeadLetters { filter, limit } => {
+                    self.letters.list(filter, limit).await.map_or_else(Response::Failed, Response::DeadLetters)
                 }
-                Request::DropDeadLetters { filter } => letters::response(self.letters.remove(filter).await),
+                Request::RetryDeadLetters { filter, timeout_ms } => {
+                    let retried = self.letters.retry(filter, Duration::from_millis(timeout_ms)).await;
+                    retried.map_or_else(Response::Failed, Response::DeadLettersDone)
+                }
+                Request::DropDeadLetters { filter } => {
+                    self.letters.remove(filter).await.map_or_else(Response::Failed, Response::DeadLettersDone)
+                }
                 Request::DeadLettersOf { node, request } => self.letters_of(node, request).await,
                 Request::Drain { .. } => {
                     self.drain_asked.notify_one();

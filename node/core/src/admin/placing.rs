@@ -1,6 +1,7 @@
-//! Operators' requests about shards: which moves would help, and moving them.
+//! Dispatches requests about the cluster, and answers those about shard placement and migration.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -10,19 +11,20 @@ use ringhold_cluster::placement::{self, DeviceLoad, View};
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
 use ringhold_kernels::outbox::SHARDS;
 use ringhold_wire::wire::admin::{self, Load, Migrated, NodePlan, NodeStatus};
-use ringhold_wire::wire::{DeviceState, DeviceStatus, Failed, Request, Response, TenantUse};
+use ringhold_wire::wire::{Code, DeviceState, DeviceStatus, Failed, Request, Response, TenantUse};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use super::Admin;
 use super::cluster::ClusterAdmin;
+use super::peers::{self, unexpected};
 use crate::device::Device;
 use crate::membership::shards::ShardSet;
 use crate::membership::{BackupRequest, Cluster};
+use crate::migration;
 
 /// How long a node has to report its status.
 const STATUS_LIMIT: Duration = Duration::from_secs(1);
-/// How long a majority has to return the agreed state.
+/// How long a quorum may take to confirm the replicated state.
 const AGREED_LIMIT: Duration = Duration::from_secs(2);
 
 impl Admin {
@@ -40,39 +42,7 @@ impl Admin {
             admin::Request::Plan => Ok(admin::Response::Plans(self.plan(cluster).await)),
             admin::Request::Loads => Ok(admin::Response::Loads(self.loads())),
             admin::Request::Balancing => self.balancing(cluster).await,
-            admin::Request::Migrate { shards, to } => {
-                let state = cluster.state();
-                let Some(device) = state.devices.get(&to) else {
-                    return Err(Failed::text(format!(
-                        "there is no device {to}: `ringhold cluster devices` lists them"
-                    )));
-                };
-                let count = state.shards.len() as u32;
-                if shards.is_empty() || shards.iter().any(|range| range.is_empty() || range.end > count) {
-                    return Err(Failed::text(format!(
-                        "shards are numbered from 0 to {}: name some of these",
-                        count - 1
-                    )));
-                }
-                let all = || shards.iter().flat_map(|range| range.clone());
-                let owner = |shard: u32| state.devices.get(&state.shards[shard as usize].owner?);
-                let Some(source) = all().next().and_then(owner).map(|owner| owner.node) else {
-                    return Err(Failed::text("no device owns these shards yet"));
-                };
-                if let Some(other) = all().find(|shard| owner(*shard).is_none_or(|owner| owner.node != source)) {
-                    return Err(Failed::text(format!(
-                        "shard {other} is on another node than the first one: move the shards of one device at a time"
-                    )));
-                }
-                if source != cluster.number() {
-                    return self.ask_other(cluster, source, admin::Request::Migrate { shards, to }).await;
-                }
-                let set: ShardSet = all().map(|shard| shard as usize).filter(|shard| *shard < SHARDS).collect();
-                match device.node == source {
-                    true => self.move_from_here(set, Ok(&device.about.name)).await,
-                    false => self.move_from_here(set, Err(to)).await,
-                }
-            }
+            admin::Request::Migrate { shards, to } => self.migrate(cluster, shards, to).await,
             admin::Request::BackUp { within_ms } => {
                 let begun = self.backups.back_up(cluster, Duration::from_millis(within_ms)).await?;
                 Ok(admin::Response::BackupBegun(Box::new(begun)))
@@ -100,11 +70,10 @@ impl Admin {
             asked.spawn(async move {
                 let status = match here {
                     Some(status) => Ok(status),
-                    None => match timeout(STATUS_LIMIT, cluster.ask_node(node, Request::Status)).await {
-                        Ok(Ok(Response::Status(status))) => Ok(status),
-                        Ok(Ok(_)) => Err("unexpected response".into()),
-                        Ok(Err(failed)) => Err(failed.text),
-                        Err(_) => Err(format!("it did not answer within {} s", STATUS_LIMIT.as_secs())),
+                    None => match peers::query(&cluster, node, Request::Status, STATUS_LIMIT).await {
+                        Ok(Response::Status(status)) => Ok(status),
+                        Ok(_) => Err(unexpected().text),
+                        Err(failed) => Err(failed.text),
                     },
                 };
                 NodeStatus { node, name, status }
@@ -115,7 +84,7 @@ impl Admin {
         admin::Response::Statuses { at_us, nodes }
     }
 
-    /// Asks all nodes how long messages take. Those that do not answer, or are of an older release, are left out.
+    /// Collects the latencies of all nodes. Nodes that do not answer or run an older release are left out.
     async fn all_latencies(&self, cluster: &Arc<Cluster>) -> admin::Response {
         let mut asked = JoinSet::new();
         for node in cluster.state().nodes.keys().copied() {
@@ -123,8 +92,8 @@ impl Admin {
             asked.spawn(async move {
                 let latencies = match here {
                     Some(latencies) => latencies,
-                    None => match timeout(STATUS_LIMIT, cluster.ask_node(node, Request::Latencies)).await {
-                        Ok(Ok(Response::Latencies(latencies))) => latencies,
+                    None => match peers::query(&cluster, node, Request::Latencies, STATUS_LIMIT).await {
+                        Ok(Response::Latencies(latencies)) => latencies,
                         _ => return None,
                     },
                 };
@@ -136,7 +105,7 @@ impl Admin {
         admin::Response::Latencies(nodes)
     }
 
-    /// Returns the tenants, with what they use on all nodes together.
+    /// Returns the tenants, with their total usage on all nodes.
     async fn tenants(&self, cluster: &Arc<Cluster>) -> admin::Response {
         let state = cluster.state();
         let mut asked = JoinSet::new();
@@ -146,8 +115,8 @@ impl Admin {
             asked.spawn(async move {
                 match here {
                     Some(uses) => Ok(uses),
-                    None => match timeout(STATUS_LIMIT, cluster.ask_node(node, Request::TenantUse)).await {
-                        Ok(Ok(Response::TenantUse(uses))) => Ok(uses),
+                    None => match peers::query(&cluster, node, Request::TenantUse, STATUS_LIMIT).await {
+                        Ok(Response::TenantUse(uses)) => Ok(uses),
                         _ => Err(node),
                     },
                 }
@@ -178,21 +147,34 @@ impl Admin {
         match cluster.ask_node(node, Request::Cluster(request)).await? {
             Response::Cluster(response) => Ok(response),
             Response::Failed(failed) => Err(failed),
-            _ => Err(Failed::text(format!("unexpected response from node {node}"))),
+            _ => Err(unexpected()),
         }
     }
 
-    /// Moves shards to a device of this node, given by name, or of another node, given by number.
-    async fn move_from_here(
+    /// Moves shards of one node to the device `to`. Forwards the request to that node if necessary.
+    async fn migrate(
         &self,
-        shards: ShardSet,
-        to: Result<&str, DeviceNumber>,
+        cluster: &Cluster,
+        shards: Vec<Range<u32>>,
+        to: DeviceNumber,
     ) -> Result<admin::Response, Failed> {
-        let moved = match to {
-            Ok(name) => self.migrator.migrate(shards, name).await,
-            Err(number) => self.migrator.migrate_to(shards, number).await,
+        let state = cluster.state();
+        let Some(target) = state.devices.get(&to) else {
+            let why = format!("there is no device {to}: `ringhold cluster devices` lists them");
+            return Err(Failed::new(Code::NotFound, why));
         };
-        let moved = moved.map_err(|e| Failed::text(e.to_string()))?;
+        let source = source_node(&state, &shards)?;
+        if source != cluster.number() {
+            return self.ask_other(cluster, source, admin::Request::Migrate { shards, to }).await;
+        }
+        let numbers = shards.into_iter().flatten().map(|shard| shard as usize);
+        let shards: ShardSet = numbers.filter(|shard| *shard < SHARDS).collect();
+        let moved = if target.node == source {
+            self.migrator.migrate(shards, &target.about.name).await
+        } else {
+            self.migrator.migrate_to(shards, to).await
+        };
+        let moved = moved.map_err(|error| migration_failure(&error))?;
         Ok(admin::Response::Migrated(Migrated {
             shards: moved.shards as u32,
             bytes: moved.bytes,
@@ -217,7 +199,7 @@ impl Admin {
         }
     }
 
-    /// Asks all nodes with devices what a plan needs to know.
+    /// Collects the planner's inputs from all nodes that run devices.
     pub(super) async fn survey(&self, cluster: &Arc<Cluster>) -> Result<Survey, control::Error> {
         let own = cluster.number();
         // Read the newest state: another node may have led a move just now.
@@ -230,11 +212,10 @@ impl Admin {
             let cluster = cluster.clone();
             asked.spawn(async move {
                 let request = Request::Cluster(admin::Request::Loads);
-                let loads = match timeout(STATUS_LIMIT, cluster.ask_node(node, request)).await {
-                    Ok(Ok(Response::Cluster(admin::Response::Loads(loads)))) => Ok(loads),
-                    Ok(Ok(Response::Failed(failed)) | Err(failed)) => Err(failed.text),
-                    Ok(Ok(_)) => Err("unexpected response".into()),
-                    Err(_) => Err(format!("it did not answer within {} s", STATUS_LIMIT.as_secs())),
+                let loads = match peers::query(&cluster, node, request, STATUS_LIMIT).await {
+                    Ok(Response::Cluster(admin::Response::Loads(loads))) => Ok(loads),
+                    Ok(_) => Err(unexpected().text),
+                    Err(failed) => Err(failed.text),
                 };
                 (node, loads)
             });
@@ -242,8 +223,12 @@ impl Admin {
         let (mut loads, mut silent) = (BTreeMap::from([(own, self.loads())]), BTreeMap::new());
         for (node, answer) in asked.join_all().await {
             match answer {
-                Ok(of_it) => drop(loads.insert(node, of_it)),
-                Err(why) => drop(silent.insert(node, why)),
+                Ok(devices) => {
+                    loads.insert(node, devices);
+                }
+                Err(why) => {
+                    silent.insert(node, why);
+                }
             }
         }
         let view = view(&state, loads, cluster.now_s());
@@ -257,7 +242,7 @@ impl Admin {
             let status = device.status();
             Load {
                 device: device.number,
-                movable: !stops && status.state == DeviceState::Running && keeps(&status),
+                movable: !stops && status.state == DeviceState::Running && makes_checkpoints(&status),
                 per_second: status.handled_per_s,
                 memory_bytes: status.memory_bytes,
                 shards: busier(
@@ -271,12 +256,44 @@ impl Admin {
     }
 }
 
-/// Returns whether a device makes checkpoints. One whose disk takes none could neither give shards nor keep what it is given.
-fn keeps(status: &DeviceStatus) -> bool {
+/// Returns the one node that owns all of these shards.
+fn source_node(state: &State, shards: &[Range<u32>]) -> Result<NodeNumber, Failed> {
+    let count = state.shards.len() as u32;
+    if shards.is_empty() || shards.iter().any(|range| range.is_empty() || range.end > count) {
+        let why = format!("shards are numbered from 0 to {}: name some of these", count - 1);
+        return Err(Failed::new(Code::InvalidRequest, why));
+    }
+    let owner = |shard: u32| Some(state.devices.get(&state.shards[shard as usize].owner?)?.node);
+    let Some(source) = owner(shards[0].start) else {
+        return Err(Failed::new(Code::Unavailable, "no device owns these shards yet"));
+    };
+    if let Some(other) = shards.iter().cloned().flatten().find(|shard| owner(*shard) != Some(source)) {
+        let why =
+            format!("shard {other} is on another node than the first one: move the shards of one device at a time");
+        return Err(Failed::new(Code::InvalidRequest, why));
+    }
+    Ok(source)
+}
+
+fn migration_failure(error: &migration::Error) -> Failed {
+    use migration::Error::*;
+    let code = match error {
+        NoDevice(..) => Code::NotFound,
+        NoShards | NotOfOne(..) => Code::InvalidRequest,
+        Elsewhere(_) | ThereAlready(..) | Table(_) => Code::Conflict,
+        NoCheckpoints => Code::NoCheckpoints,
+        NotRunning(_) | TooBusy(_) | Node(_) => Code::Unavailable,
+        Cut(..) | NotKept(_) => Code::Storage,
+    };
+    Failed::new(code, error.to_string())
+}
+
+/// Returns whether a device's checkpoints succeed. Otherwise it can neither hand over shards nor store new ones.
+fn makes_checkpoints(status: &DeviceStatus) -> bool {
     status.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.failed.is_none())
 }
 
-/// What a plan is made of.
+/// The inputs of a plan.
 pub(super) struct Survey {
     pub state: Arc<State>,
     pub view: View,
@@ -284,7 +301,7 @@ pub(super) struct Survey {
     pub silent: BTreeMap<NodeNumber, String>,
 }
 
-/// Builds the planner's view of the cluster from what its nodes report about their devices.
+/// Builds the planner's view of the cluster from the loads that its nodes report.
 fn view(state: &State, loads: BTreeMap<NodeNumber, Vec<Load>>, now_s: u32) -> View {
     let mut view = View { now_s, alive: loads.keys().copied().collect(), ..View::default() };
     let mut loads: BTreeMap<DeviceNumber, Load> =
@@ -370,7 +387,7 @@ mod tests {
         let own: ShardSet = (0..100).collect();
         let mut lately = vec![0; SHARDS];
         assert_eq!(busier(1_000, &own, &lately), []);
-        // Few messages say little, and another device's shards say nothing.
+        // Small counts are noise, and another device's shards are ignored.
         (lately[7], lately[500]) = (3, 1_000);
         assert_eq!(busier(1_000, &own, &lately), []);
         lately[..100].fill(100);

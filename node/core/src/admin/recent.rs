@@ -1,4 +1,4 @@
-//! Gathers what the nodes of the cluster remember of the recent past.
+//! Collects recent metrics, slow asks and traces from all nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,15 +6,14 @@ use std::time::Duration;
 use ringhold_cluster::state::NodeNumber;
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::wire::recent::{self, Found};
-use ringhold_wire::wire::{Request, Response, SilentNode};
+use ringhold_wire::wire::{Failed, Request, Response, SilentNode};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
-use super::Admin;
+use super::{Admin, peers};
 use crate::membership::Cluster;
 use crate::telemetry::recent::merge;
 
-/// The first version of what nodes agree on whose nodes know [`Request::Recent`].
+/// The first state version whose nodes know [`Request::Recent`].
 const RECENT_SINCE: u16 = 3;
 /// How long another node has to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
@@ -30,7 +29,9 @@ impl Admin {
                 silent.push(SilentNode { node, why: "it runs an earlier release, which keeps none of this".into() });
                 continue;
             }
-            asked.spawn(async move { ask(cluster, number, request).await.map_err(|why| SilentNode { node, why }) });
+            asked.spawn(async move {
+                ask(cluster, number, request).await.map_err(|failed| SilentNode { node, why: failed.text })
+            });
         }
         let own = self.recent.find(request.query, Tenant(request.tenant));
         for answer in asked.join_all().await {
@@ -45,12 +46,10 @@ impl Admin {
 }
 
 /// Asks another node for its own part.
-async fn ask(cluster: Arc<Cluster>, node: NodeNumber, request: recent::Request) -> Result<Found, String> {
+async fn ask(cluster: Arc<Cluster>, node: NodeNumber, request: recent::Request) -> Result<Found, Failed> {
     let request = Request::Recent(recent::Request { all_nodes: false, ..request });
-    match timeout(ANSWER_LIMIT, cluster.ask_node(node, request)).await {
-        Ok(Ok(Response::Recent(response))) => Ok(response.found),
-        Ok(Ok(Response::Failed(failed)) | Err(failed)) => Err(failed.text),
-        Ok(Ok(_)) => Err("unexpected response".into()),
-        Err(_) => Err(format!("it did not answer within {} s", ANSWER_LIMIT.as_secs())),
+    match peers::query(&cluster, node, request, ANSWER_LIMIT).await? {
+        Response::Recent(response) => Ok(response.found),
+        _ => Err(peers::unexpected()),
     }
 }

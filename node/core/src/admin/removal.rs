@@ -1,22 +1,21 @@
-//! Removing a node, so that nothing that the others need goes with it.
+//! Removes a node without losing anything that the other nodes need.
 //!
-//! What happens, in this order: no other node retains a message for its devices any more, the authority's key stays in the cluster,
-//! the node's vote goes to another (the leader sees to that, see [`ringhold_cluster::control`]), and the node is no member any more.
+//! The steps, in order: wait until no other node retains a message for its devices, make sure that the authority's key stays in
+//! the cluster, let the leader move the node's vote (see [`ringhold_cluster::control`]), and delete the member.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_cluster::state::{Command, NodeNumber, State};
-use ringhold_wire::wire::Failed;
-use ringhold_wire::wire::admin;
+use ringhold_wire::wire::{Code, Failed, admin};
 
 use super::Admin;
-use super::cluster::ClusterAdmin;
+use super::cluster::{ClusterAdmin, refusal};
 use crate::membership::Cluster;
 use crate::membership::issue::KeyStays;
 
-/// How long a majority has to return the agreed state.
+/// How long a quorum may take to confirm the replicated state.
 const AGREED_LIMIT: Duration = Duration::from_secs(2);
 /// The first version of the agreed state whose release takes the vote from a node before it removes the node.
 const VOTES_FIRST_SINCE: u16 = 3;
@@ -25,11 +24,12 @@ const SILENT_MS: u64 = 2_000;
 
 impl Admin {
     pub(super) async fn remove(&self, cluster: &Arc<Cluster>, node: NodeNumber) -> Result<admin::Response, Failed> {
-        let unchanged = |why: String| Failed::text(format!("nothing was changed: {why}"));
-        let state = cluster.control().read(AGREED_LIMIT).await.map_err(|why| unchanged(why.to_string()))?;
-        State::clone(&state).apply(Command::Remove { node }).map_err(|refused| Failed::text(refused.to_string()))?;
-        self.migrator.finish_with(node).await.map_err(Failed::text)?;
-        match cluster.keep_key(&state, node).await.map_err(unchanged)? {
+        let unchanged = |code: Code, why: String| Failed::new(code, why).context("nothing was changed");
+        let state =
+            cluster.control().read(AGREED_LIMIT).await.map_err(|why| unchanged(Code::NoQuorum, why.to_string()))?;
+        State::clone(&state).apply(Command::Remove { node }).map_err(|refused| refusal(&refused))?;
+        self.migrator.finish_with(node).await.map_err(|why| Failed::new(Code::Unavailable, why))?;
+        match cluster.keep_key(&state, node).await.map_err(|why| unchanged(Code::Conflict, why))? {
             KeyStays::Here => {}
             // This node is the one that is removed, and another has to fetch the key from here.
             KeyStays::With(other) => return self.ask_other(cluster, other, admin::Request::Remove { node }).await,
@@ -43,18 +43,21 @@ impl Admin {
             if let Some(silent) = too_few(&voters, node, is_silent) {
                 let named = |number: &NodeNumber| state.nodes.get(number).map_or("?", |member| &member.name);
                 let silent: Vec<String> = silent.iter().map(|number| format!("`{}`", named(number))).collect();
-                return Err(unchanged(format!(
-                    "without this node, the others would have no majority, because these vote and are silent: {}. Start them, or remove \
+                return Err(unchanged(
+                    Code::NoQuorum,
+                    format!(
+                        "without this node, the others would have no majority, because these vote and are silent: {}. Start them, or remove \
                      them first",
-                    silent.join(", ")
-                )));
+                        silent.join(", ")
+                    ),
+                ));
             }
         }
         ClusterAdmin(cluster).answer(admin::Request::Remove { node }).await
     }
 }
 
-/// Returns the silent voters if those that are left without this node are no majority.
+/// Returns the silent voters if the live voters would not form a quorum without this node.
 fn too_few(
     voters: &BTreeSet<NodeNumber>,
     without: NodeNumber,

@@ -1,8 +1,8 @@
-//! Operators' requests for the node's status, and to its devices.
+//! Requests about this node: its status, its log level and the backends of its devices.
 
 use std::sync::Arc;
 
-use ringhold_wire::wire::{Failed, Latencies, Response, Status};
+use ringhold_wire::wire::{Code, Failed, Latencies, Response, Status};
 
 use super::Admin;
 use crate::device::Device;
@@ -33,7 +33,7 @@ impl Admin {
     /// Changes how much the node logs.
     pub(super) fn log_level(&self, name: &str) -> Response {
         let Some(level) = Level::named(name) else {
-            return Response::Failed(Failed::text(format!("there is no log level `{name}`")));
+            return Response::Failed(Failed::new(Code::InvalidRequest, format!("there is no log level `{name}`")));
         };
         match logs::set_level(level) {
             Some(before) => {
@@ -43,7 +43,10 @@ impl Admin {
                 );
                 Response::LogLevel(before.word().into())
             }
-            None => Response::Failed(Failed::text("the node runs inside another program, which has its own log")),
+            None => Response::Failed(Failed::new(
+                Code::Conflict,
+                "cannot change the log level: the node runs inside another program, which owns the log",
+            )),
         }
     }
 
@@ -55,7 +58,9 @@ impl Admin {
     }
 
     pub(super) fn leave_backend(&self, name: &str) -> Response {
-        let leaving = self.device_called(name).and_then(|device| device.leave_backend().map_err(Failed::text));
+        let leaving = self
+            .device_called(name)
+            .and_then(|device| device.leave_backend().map_err(|why| Failed::new(Code::Conflict, why)));
         match leaving {
             Ok(to) => Response::LeavingBackend(to),
             Err(failed) => Response::Failed(failed),
@@ -65,7 +70,7 @@ impl Admin {
     fn device_called(&self, name: &str) -> Result<&Arc<Device>, Failed> {
         self.router.routes.present().find(|device| device.name == name).ok_or_else(|| {
             let names: Vec<&str> = self.router.routes.present().map(|device| device.name.as_str()).collect();
-            Failed::text(format!("there is no device `{name}`: the node has {}", names.join(", ")))
+            Failed::new(Code::NotFound, format!("there is no device `{name}`: the node has {}", names.join(", ")))
         })
     }
 }

@@ -1,7 +1,7 @@
 //! Removes a tenant that has no actors, and drops its dead letters.
 //!
-//! No actor may come into being between the count and the removal: nothing could reach or delete it afterwards. So the tenant's quota is
-//! set to 0 actors first, and the count that decides is taken once every device enforces that. The tombstone keeps this quota.
+//! No actor may be created between the count and the removal, because nothing could reach or delete it afterwards. So the tenant's
+//! quota is first set to 0 actors, and the deciding count is taken once every device enforces that. The tombstone keeps this quota.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,15 +11,15 @@ use ringhold_kernels::outbox::SHARDS;
 use ringhold_kernels::tenant::TENANTS_MAX;
 use ringhold_wire::tls::DEFAULT_TENANT;
 use ringhold_wire::wire::admin::{self, TenantCount};
-use ringhold_wire::wire::{Failed, Request, Response};
+use ringhold_wire::wire::{Code, Failed, Request, Response};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Admin;
 use super::cluster::ClusterAdmin;
+use super::{Admin, peers};
 use crate::membership::shards::ShardSet;
 
-/// How long a majority has to return the agreed state, and a node its count.
+/// How long a quorum may take to confirm the replicated state, and a node to return its count.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// How long the devices have to adopt the quota.
 const ENFORCE_LIMIT: Duration = Duration::from_secs(3);
@@ -27,7 +27,7 @@ const COUNT_EVERY: Duration = Duration::from_millis(50);
 /// How long after a removal the dead letters are searched again: for messages that were under way, or after a failure of the disk.
 const SEARCH_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// Gives a tenant its quota back if the removal breaks off, as it does when its client is gone.
+/// Restores a tenant's quota if the removal is cancelled, for example because its client disconnects.
 struct Limited<'a> {
     admin: &'a Admin,
     tenant: Option<Tenant>,
@@ -40,7 +40,7 @@ impl Drop for Limited<'_> {
         self.admin.migrator.run_with_node(async move {
             if let Err(why) = ClusterAdmin(&cluster).change(Command::LimitTenant { number, actors: quota.actors }).await
             {
-                tracing::warn!("the removal of tenant `{name}` has broken off, and its quota was not restored: {why}");
+                tracing::warn!("the removal of tenant `{name}` was cancelled, and its quota was not restored: {why}");
             }
         });
     }
@@ -48,49 +48,57 @@ impl Drop for Limited<'_> {
 
 impl Admin {
     pub(super) async fn remove_tenant(&self, name: &str) -> Result<admin::Response, Failed> {
-        let kept = |why: String| Failed::text(format!("tenant `{name}` was not removed: {why}"));
+        let kept = |failed: Failed| failed.context(format_args!("tenant `{name}` was not removed"));
         if name == DEFAULT_TENANT {
-            return Err(kept("it is every client whose certificate names no other tenant".into()));
+            return Err(kept(Failed::new(
+                Code::InvalidRequest,
+                "it is every client whose certificate names no other tenant",
+            )));
         }
         let cluster = ClusterAdmin(&self.router.cluster);
         let state = self.agreed().await.map_err(kept)?;
-        cluster.all_read(
+        cluster.require_version(
             REMOVES_TENANTS_SINCE,
             "nothing was changed: nodes of an earlier release cannot remove a tenant",
         )?;
         let Some(tenant) = state.tenants().into_iter().find(|tenant| tenant.name == name) else {
-            return Err(Failed::text(format!(
-                "the cluster has no tenant `{name}`: `ringhold cluster tenant` lists them"
-            )));
+            return Err(Failed::new(
+                Code::NotFound,
+                format!("the cluster has no tenant `{name}`: `ringhold cluster tenant` lists them"),
+            ));
         };
         // A tenant that is in use must not notice the attempt.
         self.has_no_actors(&tenant).await.map_err(kept)?;
 
         let mut limited = Limited { admin: self, tenant: Some(tenant.clone()) };
         let limit = |actors| cluster.change(Command::LimitTenant { number: tenant.number, actors });
-        limit(Some(0)).await.map_err(|failed| kept(failed.text))?;
+        limit(Some(0)).await.map_err(kept)?;
         if let Err(why) = self.stays_without_actors(&tenant).await {
             let restored = limit(tenant.quota.actors).await;
             limited.tenant = None;
             return Err(kept(match restored {
                 Ok(_) => why,
-                Err(_) => format!("{why}. {}", quota_advice(name)),
+                Err(_) => Failed::new(Code::OutcomeUnknown, format!("{why}. {}", quota_advice(name))),
             }));
         }
         let removed = cluster.change(Command::RemoveTenant { number: tenant.number }).await;
         limited.tenant = None;
         removed.map_err(|failed| {
-            Failed::text(format!("tenant `{name}` may still be there ({}). {}", failed.text, quota_advice(name)))
+            Failed::new(
+                Code::OutcomeUnknown,
+                format!("tenant `{name}` may still exist ({failed}). {}", quota_advice(name)),
+            )
         })
     }
 
     /// Waits until no device may create an actor of the tenant, and checks that it has none then.
-    async fn stays_without_actors(&self, tenant: &Tenant) -> Result<(), String> {
+    async fn stays_without_actors(&self, tenant: &Tenant) -> Result<(), Failed> {
         let until = Instant::now() + ENFORCE_LIMIT;
         while self.has_no_actors(tenant).await?.may_create {
             if Instant::now() >= until {
                 let s = ENFORCE_LIMIT.as_secs();
-                return Err(format!("not all devices have stopped creating its actors within {s} s: try again"));
+                let why = format!("not all devices have stopped creating its actors within {s} s: try again");
+                return Err(Failed::new(Code::Unavailable, why));
             }
             sleep(COUNT_EVERY).await;
         }
@@ -100,18 +108,20 @@ impl Admin {
     }
 
     /// Checks that every shard is counted, and that none has an actor of the tenant. Returns the sum of all nodes' counts.
-    async fn has_no_actors(&self, Tenant { number, name, .. }: &Tenant) -> Result<TenantCount, String> {
+    async fn has_no_actors(&self, Tenant { number, name, .. }: &Tenant) -> Result<TenantCount, Failed> {
         let before = self.agreed().await?;
         let (all, silent) = self.count_everywhere(&before, *number).await;
         if all.actors > 0 {
             let actors = if all.actors == 1 { "1 actor".into() } else { format!("{} actors", all.actors) };
-            return Err(format!("it has {actors}. Delete them first: `ringhold actor delete --tenant {name} --all`"));
+            let why = format!("it has {actors}. Delete them first: `ringhold actor delete --tenant {name} --all`");
+            return Err(Failed::new(Code::Conflict, why));
         }
         let unknown = |why: String| {
-            Err(format!(
-                "it may still have actors, because {why}. Try again when `ringhold cluster status` shows all shards available, after \
+            let advice = format!(
+                "Try again when `ringhold cluster status` shows all shards available, after \
                  `ringhold actor delete --tenant {name} --all` if it has any"
-            ))
+            );
+            Err(Failed::new(Code::Unavailable, format!("it may still have actors, because {why}. {advice}")))
         };
         if !silent.is_empty() {
             return unknown(format!("these nodes did not answer: {}", silent.join(", ")));
@@ -137,8 +147,8 @@ impl Admin {
             let (cluster, node, name) = (cluster.clone(), *node, format!("`{}`", member.name));
             asked.spawn(async move {
                 let request = Request::Cluster(admin::Request::TenantCount { number });
-                match timeout(ANSWER_LIMIT, cluster.ask_node(node, request)).await {
-                    Ok(Ok(Response::Cluster(admin::Response::TenantCount(count)))) => Ok(count),
+                match peers::query(&cluster, node, request, ANSWER_LIMIT).await {
+                    Ok(Response::Cluster(admin::Response::TenantCount(count))) => Ok(count),
                     _ => Err(name),
                 }
             });
@@ -162,11 +172,14 @@ impl Admin {
     pub(super) async fn tenant_count(&self, number: u8) -> Result<admin::Response, Failed> {
         match usize::from(number) {
             1..TENANTS_MAX => Ok(admin::Response::TenantCount(self.count_here(number).await)),
-            _ => Err(Failed::text(format!("tenants are numbered from 1 to {}, not {number}", TENANTS_MAX - 1))),
+            _ => Err(Failed::new(
+                Code::InvalidRequest,
+                format!("tenants are numbered from 1 to {}, not {number}", TENANTS_MAX - 1),
+            )),
         }
     }
 
-    /// Counts a tenant's actors on this node. A device that restarts or moves shards is left out: its count is not whole.
+    /// Counts a tenant's actors on this node. A device that restarts or moves shards is left out: its count would be incomplete.
     async fn count_here(&self, number: u8) -> TenantCount {
         let (mut count, routes) = (TenantCount::default(), &self.router.routes);
         let devices: Vec<_> = routes.present().cloned().collect();
@@ -188,8 +201,13 @@ impl Admin {
         count
     }
 
-    async fn agreed(&self) -> Result<Arc<State>, String> {
-        self.router.cluster.control().read(ANSWER_LIMIT).await.map_err(|why| why.to_string())
+    async fn agreed(&self) -> Result<Arc<State>, Failed> {
+        self.router
+            .cluster
+            .control()
+            .read(ANSWER_LIMIT)
+            .await
+            .map_err(|why| Failed::new(Code::NoQuorum, why.to_string()))
     }
 
     /// Drops the dead letters of removed tenants: at the start, which covers a node that was away, and after each removal. Never returns.
@@ -208,7 +226,7 @@ impl Admin {
             match &dropped {
                 Ok(0) => {}
                 Ok(letters) => tracing::info!(letters, "dropped the dead letters of removed tenants"),
-                Err(why) => tracing::warn!("the dead letters of removed tenants are not dropped yet: {}", why.text),
+                Err(why) => tracing::warn!("cannot drop the dead letters of removed tenants yet: {why}"),
             }
             is_done = dropped.is_ok() && removed == searched;
             searched = removed;

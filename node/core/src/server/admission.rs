@@ -13,21 +13,22 @@ use crate::messaging::session::REVOKED;
 
 /// Returns the holder of the certificate that a client presents.
 pub(super) fn principal(connection: &Connection, hello: &Hello) -> Result<Principal, Refused> {
-    match tls::peer_bears(connection, JOIN_NAME) {
-        true => Err(Refused::Token),
-        false => tls::principal(connection).map_err(|why| not_accepted(hello, why)),
+    if tls::peer_bears(connection, JOIN_NAME) {
+        return Err(Refused::Token);
     }
+    tls::principal(connection).map_err(|why| not_accepted(hello, why))
 }
 
 /// Returns why a certificate is not accepted, in a form that the client's version can read.
 fn not_accepted(hello: &Hello, why: String) -> Refused {
-    match hello.version_max >= 7 {
-        true => Refused::Certificate(why),
-        false => Refused::Hello(format!("its certificate is not accepted: {why}")),
+    if hello.version_max >= 7 {
+        Refused::Certificate(why)
+    } else {
+        Refused::Hello(format!("its certificate is not accepted: {why}"))
     }
 }
 
-/// Compares a hello with what this node is, and admits or refuses the client.
+/// Checks a hello against this node's versions, actor types and limits, and admits or refuses the client.
 pub(super) fn admit_client(
     hello: &Hello,
     principal: &Principal,

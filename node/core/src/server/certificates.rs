@@ -1,4 +1,4 @@
-//! Follows the files of a server's certificate while it runs, and warns in good time before the certificate expires.
+//! Reloads a running server's certificate when its files change, and warns before the certificate expires.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 /// How often the files are checked.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long before a certificate expires the daily warnings begin.
 const WARN_BEFORE_S: u64 = 30 * DAY_S;
 const DAY_S: u64 = 86_400;
@@ -23,19 +23,19 @@ pub(super) async fn follow(endpoint: &Endpoint, network: &Arc<dyn Network>, iden
     }
     let (mut version, mut warned_s) = (0, None);
     loop {
-        // On a thread of its own: a disk that does not respond must not block anything else.
+        // On a blocking thread: an unresponsive disk must not block anything else.
         let (read, clock) = (identity.clone(), network.clone());
         let found = spawn_blocking(move || read.refresh(&*clock)).await.unwrap_or(version);
-        if found != version && show(endpoint, network, identity) {
+        if found != version && install(endpoint, network, identity) {
             version = found;
         }
         warn(identity, network.wall_us() / 1_000_000, &mut warned_s);
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Makes the endpoint present what the files hold now. Returns whether it does.
-fn show(endpoint: &Endpoint, network: &Arc<dyn Network>, identity: &Identity) -> bool {
+/// Makes the endpoint present the current certificate. Returns whether that succeeded.
+fn install(endpoint: &Endpoint, network: &Arc<dyn Network>, identity: &Identity) -> bool {
     let renewed = transport::renew(endpoint, network, identity);
     if let Err(why) = &renewed {
         tracing::warn!("the certificates have changed, and the node cannot listen with them: {why}");
@@ -45,7 +45,7 @@ fn show(endpoint: &Endpoint, network: &Arc<dyn Network>, identity: &Identity) ->
 
 fn warn(identity: &Identity, now_s: u64, warned_s: &mut Option<u64>) {
     let Some(expires_s) = identity.expires_s() else { return };
-    if is_to_be_said(expires_s, now_s, *warned_s) {
+    if is_warning_due(expires_s, now_s, *warned_s) {
         *warned_s = Some(now_s);
         let certificate = identity.files.own.as_ref().map(|(certificate, _)| certificate.display().to_string());
         tracing::warn!(
@@ -58,8 +58,8 @@ fn warn(identity: &Identity, now_s: u64, warned_s: &mut Option<u64>) {
 }
 
 /// Returns whether a warning is due: once a day, from thirty days before the expiry.
-fn is_to_be_said(expires_s: u64, now_s: u64, said_s: Option<u64>) -> bool {
-    expires_s < now_s + WARN_BEFORE_S && said_s.is_none_or(|said_s| now_s >= said_s + DAY_S)
+fn is_warning_due(expires_s: u64, now_s: u64, warned_s: Option<u64>) -> bool {
+    expires_s < now_s + WARN_BEFORE_S && warned_s.is_none_or(|warned_s| now_s >= warned_s + DAY_S)
 }
 
 #[cfg(test)]
@@ -69,13 +69,13 @@ mod tests {
     #[test]
     fn a_certificate_that_expires_is_told_of_daily_from_thirty_days_before() {
         let expires_s = 100 * DAY_S;
-        let (mut said_s, mut said_at) = (None, Vec::new());
+        let (mut warned_s, mut warned_at) = (None, Vec::new());
         for now_s in (0..expires_s).step_by(3_600) {
-            if is_to_be_said(expires_s, now_s, said_s) {
-                said_s = Some(now_s);
-                said_at.push(now_s / DAY_S);
+            if is_warning_due(expires_s, now_s, warned_s) {
+                warned_s = Some(now_s);
+                warned_at.push(now_s / DAY_S);
             }
         }
-        assert_eq!(said_at, (70..100).collect::<Vec<_>>());
+        assert_eq!(warned_at, (70..100).collect::<Vec<_>>());
     }
 }

@@ -1,4 +1,4 @@
-//! One connection: from its first stream to its end.
+//! Serves one connection, from its handshake until it closes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const OPENING_LIMIT: Duration = Duration::from_secs(2);
 /// How long a client waits at most until the node's map of shards is as new as its own.
 const TABLE_LIMIT: Duration = Duration::from_secs(1);
 
-/// A handshake, counted until this is dropped, whatever becomes of its task.
+/// Counts a handshake as in progress until this is dropped, even if its task is aborted.
 pub(super) struct UnderWay(Arc<Shared>);
 
 impl UnderWay {
@@ -90,11 +90,11 @@ fn refused_handshake(lost: &Lost, from: SocketAddr, shared: &Shared) {
     }
 }
 
-/// What has connected, as its first stream tells.
+/// The kind of peer, according to its first stream.
 enum First {
     Client(Greeted),
     Peer(SendStream, RecvStream),
-    /// A node that is to join.
+    /// A node that is joining.
     Newcomer(SendStream, RecvStream),
 }
 
@@ -244,7 +244,7 @@ pub(super) fn too_slow(what: &str, counters: &Counters) -> Option<Fault> {
     Some(Fault::new(Close::TooSlow, what))
 }
 
-/// Returns whether the client has closed in good order and will not come back.
+/// Returns whether the client has closed cleanly and will not come back.
 fn is_done(reason: &ConnectionError) -> bool {
     matches!(Lost::of(reason), Lost::Closed { close: Some(Close::Done), .. })
 }
@@ -264,11 +264,10 @@ fn begin_session(
     if let Some(followed) = shared.sessions.insert(session.clone()) {
         followed.replace();
     }
-    // If the certificate was revoked since the client was admitted, or got another meaning, only the sessions that existed by then
-    // were ended.
+    // A revocation or a change of tenant since the admission closed only the sessions that existed at that time.
     let principal = session.principal();
     if ingress.is_revoked(&principal.serial) || catalog.tenant(&principal.grant.tenant) != Ok(session.tenant()) {
-        session.dismiss(Fault::new(Close::Again, ringhold_wire::wire::RIGHTS_CHANGED));
+        session.dismiss(Fault::new(Close::Again, wire::compat::RIGHTS_CHANGED));
     }
     // Again, for a device that has started here meanwhile and knows the client's earlier connection.
     ledger.detach(arrival.client, arrival.connection);
@@ -290,7 +289,7 @@ fn end(connection: &Connection, fault: Option<Fault>) {
 async fn serve(
     connection: &Connection,
     welcome: Welcome,
-    // Kept open for as long as the session: the client would take its end for the session's.
+    // Kept open for as long as the session: the client treats its end as the end of the session.
     (mut send, _control): (SendStream, RecvStream),
     streams: &mut JoinSet<Result<Option<Greeted>, Option<Fault>>>,
     session: &Arc<Session>,
@@ -324,7 +323,7 @@ async fn serve(
                         let session = session.number();
                         tracing::error!(session, left_out, "serving a client panicked ({why}): a bug of Ringhold");
                     }
-                    return Err(Some(Fault::new(Close::Internal, "the node failed to serve it: see the node's log")));
+                    return Err(Some(Fault::new(Close::Internal, "the node failed to serve the client: see the node's log")));
                 }
             },
             accepted = connection.accept_bi() => {

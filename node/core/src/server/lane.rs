@@ -19,7 +19,7 @@ use super::{ROOM_RETRY, Shared};
 use crate::messaging::session::Session;
 
 /// Runs the lane until the client has finished its side and has every answer, until it sends a message for another node's actor,
-/// or until either side breaks off.
+/// or until either side disconnects.
 pub(super) async fn run(
     send: SendStream,
     recv: RecvStream,
@@ -41,13 +41,13 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// How long the acknowledgement of messages waits for an answer to go with: for many clients, each packet counts.
+/// How long the acknowledgement of messages waits to share a packet with an answer. With many clients, each packet counts.
 const ANSWER_SOON: Duration = Duration::from_millis(1);
 
-/// How often a node that stops looks whether the asks that are left are kept by actors.
+/// How often a stopping node checks whether actors have deferred the remaining asks.
 const KEPT_SOON: Duration = Duration::from_millis(50);
 
-/// Set once nothing more is read: the client has finished its side and everything of it is taken, or it has to go to another
+/// Set once reading has stopped: the client has finished its side and all its messages are admitted, or it must move to another
 /// node.
 #[derive(Default)]
 struct ReadingEnded(std::sync::atomic::AtomicBool);
@@ -165,7 +165,7 @@ struct FrameRest {
     asks: u32,
 }
 
-/// Counts what is left of a frame after the first `taken` bytes.
+/// Counts the messages of a frame that follow the first `taken` bytes.
 fn split(body: &[u8], taken: usize, mark: u64) -> FrameRest {
     let mut left =
         FrameRest { last: frame::numbers_of(&body[..taken], mark).last().unwrap_or(mark), messages: 0, asks: 0 };
@@ -194,8 +194,8 @@ async fn admit(body: &[u8], session: &Arc<Session>, shared: &Shared) -> Admitted
     let mut rest = body;
     loop {
         if shared.refusing.is_set() {
-            // Without its lease a node takes nothing, and a refusal counts as taking: another node may have the devices by now,
-            // and handle what the client then sends to it.
+            // A node without its lease must not consume messages, and a refusal consumes them: another node may run the devices by
+            // now, and handle the same messages when the client resends them.
             wait_for_lease(shared).await;
             let own = local_bytes(rest, shared);
             return AdmittedFrame { refused: refuse(&rest[..own], session, shared), left: rest.len() - own };
@@ -254,17 +254,18 @@ async fn write(
                 if last {
                     break;
                 }
-                // Nothing tells that an actor keeps an ask.
-                match stops {
-                    true => _ = timeout(KEPT_SOON, session.writer.notified()).await,
-                    false => session.writer.notified().await,
+                // There is no notification when an actor defers an ask, so a stopping node polls.
+                if stops {
+                    let _ = timeout(KEPT_SOON, session.writer.notified()).await;
+                } else {
+                    session.writer.notified().await;
                 }
                 continue;
             }
             // A commit releases its answers just before it reports them as durable. If the answers have left already, that report
             // can travel with the answer to the client's next ask.
             let trails_answers = last_frame_had_answers && now.0 == sent.0 && !last;
-            // An answer says the same, and is about to come.
+            // An imminent answer will carry the same acknowledgement.
             let answers_by = *answers_by.get_or_insert_with(|| Instant::now() + ANSWER_SOON);
             if now.2 == sent.2
                 && (trails_answers || !session.no_ask_waits())
@@ -275,8 +276,8 @@ async fn write(
             buffer.push_empty_frame();
         }
         answers_by = None;
-        // Checked after everything to be sent was taken from the buffer. What was produced while no other node could run the
-        // devices may go out however late; what was produced later may not, whatever delays this task.
+        // Checked after the answers were taken from the buffer. Answers produced under the lease may be sent at any later time;
+        // answers produced after it expired must wait, however long this task was delayed.
         wait_for_lease(shared).await;
         buffer.seal_answers(now.0, now.1, now.2);
         send.write_all(buffer.bytes()).await?;

@@ -1,7 +1,7 @@
-//! The node's side of the transport: accepts clients, keeps their sessions, and hands what they send to the devices.
+//! The node's side of the transport: accepts clients, keeps their sessions, and passes their messages to the devices.
 //!
 //! The server passes messages to the devices through [`Ingress`]; answers come back through [`Sessions`]. A session has one lane,
-//! which carries messages in and answers out in frames ([`ringhold_wire::frame`]). Each admin request has a stream of its own.
+//! which carries messages in and answers out in frames ([`ringhold_wire::frame`]). Each admin request has a separate stream.
 //! A client that breaks the protocol loses only its own connection; it is told why, and the fault is counted.
 //!
 //! Backpressure: when the ingress takes less than a frame, or too many of a session's asks or answers are pending, its lane is
@@ -54,7 +54,7 @@ pub struct Options {
     pub sessions_max: usize,
     /// Serves other nodes that connect; without it, none are admitted.
     pub peers: Option<Peers>,
-    /// What the node waits for before it opens, as told to clients that connect meanwhile.
+    /// The reason why the node is not open yet, which connecting clients receive.
     pub waits_for: WaitsFor,
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct Services {
 
 /// How often a session that is held back asks the ingress for room again without having been woken.
 const ROOM_RETRY: Duration = Duration::from_millis(20);
-/// How long a drain waits for clients to finish their lanes before it refuses what still arrives.
+/// How long a drain waits for clients to finish their lanes before it refuses further messages.
 const DRAIN_GRACE: Duration = Duration::from_secs(2);
 
 /// How long the connections of a dropped server may keep its port.
@@ -100,21 +100,21 @@ struct Shared {
     address: SocketAddr,
     network: Arc<dyn Network>,
     handshakes: AtomicUsize,
-    /// Held while a client is admitted: of two connections of one client, the later gets all that the earlier had.
+    /// Held while a client is admitted: of two connections of one client, the later inherits the earlier one's state.
     arriving: Mutex<()>,
     /// Limits the admin requests that may wait for something.
     waiting_requests: Semaphore,
     /// The same for tables and edits, by tenant.
     waiting_tables: Vec<Semaphore>,
-    /// No new clients are admitted; those that are connected finish.
+    /// No new clients are admitted; connected clients finish.
     draining: Signal,
-    /// Whatever still arrives is refused.
+    /// Further messages are refused.
     refusing: Signal,
     /// Sessions end, whatever is in progress.
     closing: Signal,
     /// Signals that something a drain waits for has happened.
     progress: Notify,
-    /// The audit log of what operators change, once there is one.
+    /// The audit log, once it is open.
     audit: audit::Slot,
 }
 
@@ -147,8 +147,8 @@ impl Server {
         Ok(server)
     }
 
-    /// Listens. Clients wait until the server is opened; those that have waited for too long are refused, and told what the node
-    /// waits for.
+    /// Listens. Clients wait until the server is opened; after a timeout they are refused, with the reason why the
+    /// node is not open.
     pub fn listen(options: Options, sessions: Arc<Sessions>) -> Result<Server, transport::Error> {
         let counters = sessions.counters().clone();
         let endpoint = {
@@ -201,7 +201,7 @@ impl Server {
         Ok(Server { endpoint, shared })
     }
 
-    /// Starts to admit clients and to serve them. `remembered` is what is known of clients from before the node's start. Call it
+    /// Starts to admit clients and to serve them. `remembered` contains the client records from before the node's start. Call it
     /// once.
     pub(crate) fn open(&self, services: Services, remembered: Remembered) {
         let shared = &self.shared;
@@ -218,7 +218,7 @@ impl Server {
         let _ = self.shared.audit.set(audit);
     }
 
-    /// Sets what the node waits for before it opens, as told to clients that connect meanwhile.
+    /// Sets the reason why the node is not open yet, which connecting clients receive.
     pub fn waits_for(&self, what: String) {
         self.shared.waits_for.set(what);
     }
@@ -243,11 +243,11 @@ impl Server {
         drained
     }
 
-    /// Admits no new clients, lets the connected ones finish what they have begun, and then ends their sessions. Other nodes are
+    /// Admits no new clients, lets connected clients finish their work, and then closes their sessions. Other nodes are
     /// served until [`Server::close`].
     ///
-    /// Clients are told to stop writing, and keep what they have not written for their next connection. Whatever has reached the
-    /// node by then is admitted and answered. After two seconds, or half of `limit`, whatever has still not been admitted is
+    /// Clients are told to stop writing, and keep their unwritten messages for their next connection. Messages that have reached
+    /// the node by then are admitted and answered. After two seconds, or half of `limit`, messages that are still not admitted are
     /// refused: asks are answered with [`Reason::Stopping`](ringhold_kernels::message::Reason::Stopping), tells become dead
     /// letters. Without its lease the node refuses nothing, and clients keep these messages for the node that has the devices.
     pub async fn finish(&self, limit: Duration) -> Drained {
@@ -339,7 +339,7 @@ async fn accept(endpoint: Endpoint, shared: Arc<Shared>, data_runtime: &Handle) 
         let under_way = shared.handshakes.load(Relaxed);
         let crowded = under_way >= wire::HANDSHAKES_MAX;
         if crowded && incoming.may_retry() {
-            // Costs the node no memory, and gains a forged address nothing.
+            // A retry packet costs the node no memory, and is useless to a sender that forges its address.
             let _ = incoming.retry();
             continue;
         }

@@ -1,4 +1,4 @@
-//! Serves the admin requests of clients, each on a stream of its own.
+//! Serves the admin requests of clients, each on a separate stream.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,11 +6,10 @@ use std::time::Duration;
 use quinn::{RecvStream, SendStream};
 use ringhold_cluster::fault::{Served, control_fault};
 use ringhold_kernels::id::Key;
-use ringhold_kernels::message::Reason;
 use ringhold_wire::counters::bump;
 use ringhold_wire::tls::{Token, hex, serial_of_pem};
 use ringhold_wire::wire::admin;
-use ringhold_wire::wire::{self, ControlError, Request, Response};
+use ringhold_wire::wire::{self, Code, ControlError, Request, Response};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -71,7 +70,7 @@ pub(super) async fn request(
         change
     });
     let mut response = match request {
-        // These wait for nothing, so they can show what is wrong when other requests do not get their turn.
+        // These wait for nothing, so operators can diagnose a node whose other requests are all blocked.
         Request::Status | Request::Devices | Request::Health | Request::ActorTypes => {
             shared.services().requests.request(request).await
         }
@@ -83,7 +82,7 @@ pub(super) async fn request(
         request => match timeout(REQUEST_TURN_LIMIT, turns(&request, session, shared).acquire()).await {
             Ok(_turn) => shared.services().requests.request(request).await,
             Err(_) => Response::Failed(wire::Failed::new(
-                Reason::Overloaded,
+                Code::Overloaded,
                 format!("the node has {WAITING_REQUESTS_MAX} admin requests under way already: try again"),
             )),
         },
@@ -117,8 +116,8 @@ pub(super) async fn request(
     Ok(())
 }
 
-/// Returns the turns that a request waits for. Tables and edits may wait long, and any tenant may ask for them, so each tenant has its
-/// own for those.
+/// Returns the semaphore that limits a request. Tables and edits may wait for long and are open to every tenant, so each tenant
+/// has a separate semaphore for them.
 fn turns<'a>(request: &Request, session: &Session, shared: &'a Shared) -> &'a Semaphore {
     match request {
         Request::Table(_) | Request::Edit(_) => &shared.waiting_tables[usize::from(session.tenant().0)],
@@ -126,7 +125,7 @@ fn turns<'a>(request: &Request, session: &Session, shared: &'a Shared) -> &'a Se
     }
 }
 
-/// Returns what people call the actor, or the actors, that a request is to change.
+/// Returns the readable names of the actors that a request changes, for the audit log.
 fn names(request: &Request, typed: Option<String>, catalog: &Catalog) -> Option<Value> {
     match request {
         Request::StopActor { type_id, key, .. } => {
@@ -145,7 +144,7 @@ fn names(request: &Request, typed: Option<String>, catalog: &Catalog) -> Option<
     }
 }
 
-/// Sends the answer. A client that does not read it holds up nothing else, and not forever.
+/// Sends the answer. A client that does not read it blocks no other request, and times out.
 async fn answer(send: &mut SendStream, response: &Response) {
     let answering = async {
         match send_response(send, response).await {
@@ -156,7 +155,7 @@ async fn answer(send: &mut SendStream, response: &Response) {
             }
             Err(ControlError::TooLarge { bytes, max }) => {
                 let text = format!("the answer has {bytes} bytes, over the limit of {max}: ask for less");
-                let _ = wire::send(send, &Response::Failed(wire::Failed::text(text))).await;
+                let _ = wire::send(send, &Response::Failed(wire::Failed::new(Code::InvalidRequest, text))).await;
                 let _ = send.finish();
                 let _ = send.stopped().await;
             }
