@@ -1,4 +1,4 @@
-//! How long to wait before something that has failed is tried again.
+//! Delays between the retries of a failed operation.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ impl Backoff {
     }
 }
 
-/// Shortens a pause by up to half, so that what failed together is not retried together. `chance`: a random number from 0 to 1.
+/// Shortens a pause by up to half, so that operations that failed together are not retried together. `chance`: a random number from 0 to 1.
 pub fn shortened(pause: Duration, chance: f64) -> Duration {
     pause.mul_f64(1.0 - chance.clamp(0.0, 1.0) / 2.0)
 }

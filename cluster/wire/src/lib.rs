@@ -1,4 +1,4 @@
-//! What clients and nodes have in common: certificates, QUIC and the wire protocol.
+//! The code that clients and nodes share: certificates, QUIC and the wire protocol.
 //!
 //! This crate knows sockets and certificates, but neither Raft nor disks nor devices: it moves messages (see
 //! [`ringhold_kernels::message`]) and never reads their payloads. All access to the outside world (UDP, wall time, randomness)
@@ -7,7 +7,7 @@
 //! Functions that take long return boxed futures. Their code is then compiled once, here, and not in each crate that awaits
 //! them.
 //!
-//! Read [`wire`] first (what a connection carries), then [`frame`] (how messages are packed into frames).
+//! Read [`wire`] first (the streams of a connection), then [`frame`] (how messages are packed into frames).
 
 pub mod backoff;
 pub mod counters;

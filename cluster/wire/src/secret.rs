@@ -1,4 +1,4 @@
-//! Redacts secrets in text that quotes what was given: a join token in place of the file that has it, a private key in place of
+//! Redacts secrets in text that quotes user input: a join token given in place of its file, a private key in place of
 //! its path, the password in a URL. Errors are copied into logs and tickets.
 
 use std::ops::Range;
@@ -55,7 +55,7 @@ fn token(text: &str) -> Option<Range<usize>> {
     })
 }
 
-/// Finds what comes before the host in the first URL that has a user, a password or a key there.
+/// Finds the credentials before the host in the first URL that contains a user, a password or a key.
 fn password(text: &str) -> Option<Range<usize>> {
     text.match_indices("://").find_map(|(at, mark)| {
         let begin = at + mark.len();
@@ -64,7 +64,7 @@ fn password(text: &str) -> Option<Range<usize>> {
     })
 }
 
-/// Finds what is between the marks of the first private key in PEM, or all that follows the first mark if there is no second.
+/// Finds the text between the marks of the first private key in PEM, or all that follows the first mark if there is no second.
 fn private_key(text: &str) -> Option<Range<usize>> {
     const MARK: &str = "PRIVATE KEY-----";
     // The label contains no dash.

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// A place in a trace: the span that a message was sent in. Only contexts of traces that are recorded travel.
+/// The span in which a message was sent. Contexts are propagated only for sampled traces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TraceContext {
     pub trace: u128,
@@ -20,7 +20,7 @@ impl TraceContext {
         bytes
     }
 
-    /// Reads what [`TraceContext::to_bytes`] has written; `None` if that is no context.
+    /// Decodes the output of [`TraceContext::to_bytes`]. Returns `None` if the bytes are not a valid context.
     pub fn from_bytes(bytes: &[u8]) -> Option<TraceContext> {
         let (trace, span) = bytes.split_first_chunk()?;
         let context =

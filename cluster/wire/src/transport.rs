@@ -254,7 +254,7 @@ const DECRYPT_ERROR: u64 = 0x100 + 51;
 const CERTIFICATE_REQUIRED: u64 = 0x100 + 116;
 const NO_APPLICATION_PROTOCOL: u64 = 0x100 + 120;
 
-/// What a peer says that refuses this side's certificate for its dates.
+/// The reason for a peer's refusal of this side's certificate because of its dates.
 pub const EXPIRED_THERE: &str = "it has expired, or is not valid yet";
 
 fn certificate_alert(code: u64) -> Option<&'static str> {
@@ -299,7 +299,7 @@ impl Lost {
                     _ => Lost::Other(e.to_string()),
                 }
             }
-            // The peer's TLS found an error in what this side sent.
+            // The peer's TLS found an error in this side's handshake.
             ConnectionError::ConnectionClosed(close) => {
                 let code = u64::from(close.error_code);
                 match (code, certificate_alert(code)) {

@@ -7,7 +7,7 @@
 //! A draining node keeps its vote until another takes its place, or it is removed. Otherwise draining one of three would leave a
 //! single voter, and the loss of that one would stop the cluster with two nodes up.
 //!
-//! A node votes only once it has about all of the log: until then, decisions would have to wait for what it is still sent. And a
+//! A node votes only once it has nearly caught up with the log, because decisions would otherwise wait for it. And a
 //! majority of the new voters always [follows](follow): a change that these cannot agree on would stop the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ pub const LOST_AFTER: Duration = Duration::from_secs(30);
 /// The most entries by which a node may be behind and still become a voter.
 pub const BEHIND_MAX: u64 = 64;
 
-/// What matters about a member of the cluster here.
+/// The properties of a member that affect the choice of voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     /// The failure domain.
@@ -33,7 +33,7 @@ pub struct Candidate {
 pub enum Presence {
     /// It has just answered, and is at most [`BEHIND_MAX`] entries behind.
     Follows,
-    /// It is silent, or is still sent what it has missed.
+    /// It is silent, or is still catching up.
     Behind,
     /// It has been silent for longer than [`LOST_AFTER`].
     Lost,
@@ -45,7 +45,7 @@ impl Candidate {
         if self.presence == Presence::Lost { 2 } else { u8::from(!self.serving) }
     }
 
-    /// Returns which voters are the first to go where there are to be fewer: those without which decisions are made anyway.
+    /// Ranks voters for removal when their number shrinks: voters that take no part in decisions go first.
     fn is_dispensable(&self) -> u8 {
         match self.presence {
             Presence::Lost => 3,

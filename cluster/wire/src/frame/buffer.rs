@@ -19,7 +19,7 @@ pub struct FrameBuffer {
     /// The length of `bytes` at which the next frame begins. `bytes` has the capacity for this length and one more message of any
     /// size. Zero while there is no frame.
     limit: usize,
-    /// What the open frame's header will say, but for its length.
+    /// The open frame's header, except for its length.
     head: FrameHeader,
     /// The last packed message, from which the next one differs.
     before: ClientMessage,

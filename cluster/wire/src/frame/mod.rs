@@ -2,7 +2,7 @@
 //!
 //! A frame is a header of 32 bytes, followed by messages: those of a client [packed], answers exactly as
 //! [`ringhold_kernels::message::append`] writes them. Framing costs are per batch: the writer fills a [`FrameBuffer`] while the
-//! previous one is in flight, so that batches form by themselves under load, and a lone message is sent at once.
+//! previous one is in flight, so that batches form automatically under load, and a lone message is sent at once.
 //!
 //! | offset | bytes | field |
 //! |---|---|---|
@@ -20,7 +20,7 @@
 //!
 //! In frames to the node, `mark` is one less than the number of the frame's first message. In frames to the client it is the
 //! number of the last message that the node has accepted, which is what a flush waits for. `release` is the number up to which
-//! the receiver may discard what it retains for the sender of the frame: a client its messages, because their effects are
+//! the receiver may discard the data that it retains for the frame's sender: a client its messages, because their effects are
 //! durable; a node its answers, because they have arrived or are no longer awaited.
 //!
 //! | idea | file |

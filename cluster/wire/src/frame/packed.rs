@@ -1,12 +1,12 @@
-//! The messages of a client in a frame: each contains only what differs from the one before.
+//! The messages of a client in a frame: each contains only the fields that differ from the previous message.
 //!
-//! Most messages of a client differ in the actor that they go to and in their payload. What carries them, down to encryption, costs
-//! by the byte.
+//! Most of a client's messages differ only in their receiver and payload. The cost of the transport, including encryption, grows
+//! with every byte.
 //!
 //! The first message of a frame is packed as if one of zeros, with the frame's `mark` as its number, came before it. Numbers are
 //! little-endian. Each message is
 //!
-//! | bytes | present if its tag has | what |
+//! | bytes | present if its tag has | field |
 //! |---|---|---|
 //! | 1 | | the tag |
 //! | 8 | `KEY` | the key of the actor that it goes to |
@@ -64,7 +64,7 @@ impl Default for ClientMessage {
 }
 
 impl ClientMessage {
-    /// What the first message of a frame differs from.
+    /// The implicit predecessor of a frame's first message.
     pub(super) fn before_frame(mark: u64) -> ClientMessage {
         let to = ActorId::new(TypeId(0), Key(0));
         ClientMessage { number: mark, heard: Hlc(0), to, len: 0, kind: Kind::Tell }
@@ -263,7 +263,7 @@ pub fn readable_by(version: u16, frames_of: Bytes) -> Bytes {
     plain.into()
 }
 
-/// What the node learns from a valid frame.
+/// The summary of a valid frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checked {
     /// The number of messages that expect an answer.
@@ -354,7 +354,7 @@ fn unpack_plain(
         let kind = header.kind().ok_or(FrameError::Kind(header.as_bytes()[6]))?;
         let (number, heard) = (next_number(checked.last, low), Hlc(header.hlc));
         let message = ClientMessage { number, heard, to: header.to(), len: header.len, kind };
-        // It has nothing that a client does not say.
+        // Fields that only nodes set must be zero.
         if header != message.header(0, heard) {
             return Err(FrameError::Message);
         }

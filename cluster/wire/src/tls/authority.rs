@@ -26,7 +26,7 @@ pub const TOKEN_VALIDITY_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// A certificate authority that Ringhold created. It can issue certificates for nodes and clients.
 pub struct Authority {
-    /// The folder of its files. For an authority in memory, the name that errors use for it.
+    /// The directory of its files. For an authority in memory, the name that errors use for it.
     folder: PathBuf,
     certificate: String,
     key: KeyPair,
@@ -47,7 +47,7 @@ pub struct Issued {
 
 impl Authority {
     /// Ensures that `folder` holds an authority, and certificates issued by it for the node and for clients. Creates everything
-    /// in an empty folder, issues what is missing, and leaves existing files alone.
+    /// in an empty directory, issues missing certificates, and leaves existing files alone.
     pub fn open_or_create(folder: &Path, network: &dyn Network) -> Result<(), Error> {
         let ca = folder.join("ca.pem");
         if !ca.exists() && !folder.join("ca.key").exists() {
@@ -281,8 +281,8 @@ pub fn identity_under(
     Ok(Identity::fixed(files, pair))
 }
 
-/// Creates a folder with an authority's certificate, these pairs, and the authority's key if given. Writes a draft beside the
-/// folder and renames it, so that the folder is complete or absent.
+/// Creates a directory with an authority's certificate, these pairs, and the authority's key if given. Writes a draft beside the
+/// folder and renames it, so that the directory is complete or absent.
 pub fn write_folder(
     folder: &Path,
     authority: &str,
@@ -321,7 +321,7 @@ fn holds_pair(folder: &Path, role: Role) -> bool {
     has_certificate && fs::metadata(folder.join(format!("{role}.key"))).is_ok_and(|key| key.len() > 0)
 }
 
-/// Replaces the certificate and key of a role in a folder that is in use, and keeps the owner of the files. Both files are synced
+/// Replaces the certificate and key of a role in a directory that is in use, and keeps the owner of the files. Both files are synced
 /// before the first is renamed. A reader that sees only one of the renames notices that the files do not match, and keeps the
 /// pair that it has.
 pub fn replace_pair(folder: &Path, role: Role, issued: &Issued, network: &dyn Network) -> Result<(), Error> {
@@ -377,13 +377,13 @@ pub fn keep_key(identity: &Identity, key: &str, network: &dyn Network) -> Result
 /// User id and group id.
 type Owner = (u32, u32);
 
-/// Returns the owner of a file, or of its folder if the file does not exist.
+/// Returns the owner of a file, or of its directory if the file does not exist.
 fn owner_of(path: &Path) -> Option<Owner> {
     let found = fs::metadata(path).or_else(|_| fs::metadata(path.parent().unwrap_or(path)));
     found.ok().map(|found| (found.uid(), found.gid()))
 }
 
-/// Returns an unused name for a draft in the same folder.
+/// Returns an unused name for a draft in the same directory.
 fn draft_of(path: &Path, network: &dyn Network) -> PathBuf {
     let mut suffix = [0; 4];
     network.random(&mut suffix);
@@ -405,7 +405,7 @@ impl PublicKeyData for PublicKey {
 }
 
 impl Issued {
-    /// Writes `ROLE.pem` and `ROLE.key` into a folder.
+    /// Writes `ROLE.pem` and `ROLE.key` into a directory.
     pub fn write(&self, folder: &Path, role: Role) -> Result<(), Error> {
         write_file(&folder.join(format!("{role}.key")), "key", &self.key, KEY_MODE)?;
         write_file(&folder.join(format!("{role}.pem")), "certificate", &self.certificate, CERTIFICATE_MODE)

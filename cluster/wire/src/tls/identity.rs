@@ -133,7 +133,7 @@ impl Identity {
     }
 
     /// Derives a secret for this purpose from the private key. It stays the same across restarts for as long as the key does, so
-    /// that peers recognise what is made with it.
+    /// that peers recognise the tokens derived from it.
     pub fn derived(&self, purpose: &[u8]) -> Option<[u8; 32]> {
         let pair = self.pair();
         let (_, key) = pair.own.as_ref()?;

@@ -1,10 +1,10 @@
 //! Certificates: which nodes and clients may talk to each other.
 //!
 //! A node and its clients present certificates issued by the same authority; connections without one are refused. If none is
-//! configured, [`Authority::open_or_create`] creates an authority in the node's data folder, with a certificate for the node and
+//! configured, [`Authority::open_or_create`] creates an authority in the node's data directory, with a certificate for the node and
 //! two for clients on this machine:
 //!
-//! | file | what | mode |
+//! | file | content | mode |
 //! |---|---|---|
 //! | `ca.pem`, `ca.key` | the authority: its certificate, which all need, and its key, which few nodes have | 0644, 0600 |
 //! | `node.pem`, `node.key` | the node | 0644, 0600 |
@@ -12,7 +12,7 @@
 //! | `client.pem`, `client.key` | a client that may send messages | 0644, 0600 |
 //!
 //! All keys are Ed25519. A node's certificate contains the name [`NODE_NAME`], whatever its address, and a client's does not: no
-//! client can pose as a node. A client's certificate also names what the client may do: see [`Grant`].
+//! client can pose as a node. A client's certificate also names the client's role: see [`Grant`].
 //!
 //! A node that joins a cluster first presents a [`Token`], whose certificate contains [`JOIN_NAME`] and is valid only for that.
 //! The node receives certificates for keys that it has generated itself: see `ringhold_cluster::enrol`. The authority's key stays where
@@ -74,7 +74,7 @@ pub struct Files {
 }
 
 impl Files {
-    /// Returns the files of this role in a folder made by [`Authority::open_or_create`].
+    /// Returns the files of this role in a directory made by [`Authority::open_or_create`].
     pub fn of(role: Role, folder: &Path) -> Files {
         match role {
             Role::Node => Files::node(folder),
@@ -83,23 +83,23 @@ impl Files {
         }
     }
 
-    /// Returns the node's files in such a folder.
+    /// Returns the node's files in such a directory.
     pub fn node(folder: &Path) -> Files {
         Files { ca: folder.join("ca.pem"), own: Some((folder.join("node.pem"), folder.join("node.key"))) }
     }
 
-    /// Returns the files of a client that may send messages, in such a folder.
+    /// Returns the files of a client that may send messages, in such a directory.
     pub fn client(folder: &Path) -> Files {
         Files { ca: folder.join("ca.pem"), own: Some((folder.join("client.pem"), folder.join("client.key"))) }
     }
 
-    /// Returns the files of a client that may change the cluster, in such a folder.
+    /// Returns the files of a client that may change the cluster, in such a directory.
     pub fn operator(folder: &Path) -> Files {
         Files { ca: folder.join("ca.pem"), own: Some((folder.join("operator.pem"), folder.join("operator.key"))) }
     }
 }
 
-/// What a certificate is for.
+/// The purpose of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Node,
@@ -112,7 +112,7 @@ pub enum Role {
 impl Role {
     pub const ALL: [Role; 3] = [Role::Node, Role::Operator, Role::Client];
 
-    /// Returns what its certificate grants. A node's certificate needs no grant.
+    /// Returns the grant in this role's certificate. A node's certificate needs no grant.
     fn grant(self) -> Option<Grant> {
         match self {
             Role::Node => None,
@@ -132,12 +132,12 @@ impl fmt::Display for Role {
     }
 }
 
-/// What is wrong with a certificate or key, in which file, and what to do about it.
+/// A problem with a certificate or key. The message names the file and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot read {what} {}: {source}. {}", path.display(), read_help(.source))]
     Read { what: &'static str, path: PathBuf, source: io::Error },
-    #[error("cannot write {what} {}: {source}. Make the folder writable, or configure certificates of your own", path.display())]
+    #[error("cannot write {what} {}: {source}. Make the directory writable, or configure certificates of your own", path.display())]
     Write { what: &'static str, path: PathBuf, source: io::Error },
     #[error("{} holds no {what} in PEM form ({detail}). Replace it with one", path.display())]
     Pem { what: &'static str, path: PathBuf, detail: String },
@@ -158,7 +158,7 @@ pub enum Error {
     OutOfTime { role: Role, certificate: PathBuf, detail: String },
     #[error(
         "{} is missing and cannot be issued without the authority's key {}. Issue it with `ringhold cluster certificate`, or \
-         copy the key there, or remove the folder so that a new authority is created (every client then needs a new certificate)",
+         copy the key there, or remove the directory so that a new authority is created (every client then needs a new certificate)",
         missing.display(), key.display()
     )]
     Incomplete { missing: PathBuf, key: PathBuf },
@@ -194,7 +194,7 @@ fn read_help(error: &io::Error) -> &'static str {
     }
 }
 
-/// Describes what is wrong with a certificate.
+/// Describes why a certificate is invalid.
 fn detail(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InvalidCertificate(e) => match e {
@@ -276,7 +276,7 @@ pub fn principal(connection: &quinn::Connection) -> Result<Principal, String> {
     Principal::of(&shown(connection).ok_or("none was shown")?)
 }
 
-/// Accepts what the inner verifier accepts, and also join tokens that are expired or not valid yet. Such a token allows only an
+/// Accepts the same certificates as the inner verifier, and also join tokens that are expired or not valid yet. Such a token allows only an
 /// enrolment, which then refuses it with both times, so that a wrong clock is noticed.
 #[derive(Debug)]
 struct TokensToo(Arc<dyn ClientCertVerifier>);

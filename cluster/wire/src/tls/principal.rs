@@ -1,4 +1,4 @@
-//! Roles: what the holder of a certificate may do.
+//! Roles: the permissions of a certificate's holder.
 //!
 //! A client's certificate names its role in one URI (SAN), `spiffe://<domain>/tenant/<name>/<role>`. The domain does not matter;
 //! the authority that signed the certificate does. A certificate without such a URI comes from an earlier release, or from an
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Facts, NODE_NAME, bears};
 
-/// What a client may do. Each role includes the ones before it.
+/// A client's role. Each role includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Permission {
@@ -120,7 +120,7 @@ impl Principal {
     /// Reads the principal from a certificate in DER.
     ///
     /// # Errors
-    /// A text for people: what is wrong with the role that the certificate names.
+    /// A message that explains why the certificate's role is invalid.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Principal, String> {
         let broken = || "it cannot be read".to_string();
         let facts = Facts::of(certificate).ok_or_else(broken)?;

@@ -16,7 +16,7 @@ pub struct SigningRequest {
     pub public_key: String,
     /// The certificate's common name: for people.
     pub name: String,
-    /// What a client may do with it; `None` for a node's.
+    /// The client's role and tenant; `None` for a node's certificate.
     pub grant: Option<Grant>,
     /// The requested validity; `None` for the default.
     pub valid_s: Option<u64>,

@@ -28,7 +28,7 @@ pub struct Token {
     pub(super) key: Vec<u8>,
     /// The cluster's name, for people.
     pub(super) cluster: String,
-    /// Expiry in seconds since the Unix epoch. A copy of the one in the certificate, which is what counts.
+    /// Expiry in seconds since the Unix epoch. A copy of the authoritative value in the certificate.
     pub(super) expires_s: u64,
 }
 
@@ -43,7 +43,7 @@ pub enum TokenError {
         "the join token has version {0}, and this program reads version {VERSION}: use the release that the cluster runs"
     )]
     Newer(u32),
-    #[error("the join token is cut short. Copy the whole line")]
+    #[error("the join token is truncated. Copy the whole line")]
     CutShort,
     #[error("the join token is damaged ({0}). Copy the whole line again")]
     Damaged(String),

@@ -13,7 +13,7 @@ use crate::wire;
 /// A question about the cluster, or a change to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// The status of the cluster. Waits up to `within_ms` for a majority of the voters to confirm that it is the newest.
+    /// The status of the cluster. Waits up to `within_ms` for a quorum to confirm that it is the newest.
     Status { within_ms: u64 },
     /// The status of each node.
     Statuses,
@@ -36,9 +36,9 @@ pub enum Request {
     /// Begins a backup: pins the newest checkpoints of all devices at one moment. The whole backup has to be done within
     /// `within_ms`.
     BackUp { within_ms: u64 },
-    /// One item of what is pinned of a device that runs on `node`. `number` counts from 0; items are fetched in order.
+    /// One item of the pinned checkpoint of a device that runs on `node`. `number` counts from 0; items are fetched in order.
     BackupPart { id: u64, node: NodeNumber, device: DeviceNumber, number: u64 },
-    /// Ends a backup and releases what it has pinned.
+    /// Ends a backup and releases its pinned checkpoints.
     EndBackup { id: u64 },
     /// Declares a node lost for good: other nodes take over its devices, without the data that only the lost node had. The answer
     /// comes once it owns nothing.
@@ -56,14 +56,14 @@ pub enum Request {
     Latencies,
     /// Adds a tenant, or gives it another quota.
     SetTenant { name: String, quota: Quota },
-    /// The tenants with their quotas, and what they use.
+    /// The tenants with their quotas and usage.
     Tenants,
-    /// What the leader does so that each device has its share of the shards. Only for nodes whose [`Status::settings`] have
+    /// The distribution of the shards, and the state of the leader's balancer. Only for nodes whose [`Status::settings`] have
     /// `rebalance`.
     Balancing,
     /// Removes a tenant that has no actors.
     RemoveTenant { name: String },
-    /// What the node's own devices have of the tenant with this number, for a removal that another node runs.
+    /// Counts the actors of the tenant with this number on the node's devices, for a removal that another node runs.
     TenantCount { number: u8 },
     /// The state of the disks of all nodes. Only for nodes whose [`Status::settings`] have `min_copies`.
     Disks,
@@ -101,7 +101,7 @@ pub enum Response {
     Revoked(Vec<Revoked>),
     /// Of the nodes that answer.
     Latencies(Vec<(NodeNumber, wire::Latencies)>),
-    /// `silent` are nodes that did not answer: what tenants use there is left out.
+    /// `silent` are nodes that did not answer: usage on those nodes is left out.
     Tenants {
         tenants: Vec<Tenant>,
         silent: Vec<NodeNumber>,
@@ -140,7 +140,7 @@ pub struct Scrub {
     pub unrepaired: Vec<String>,
 }
 
-/// How the shards of a cluster are spread, and what its leader does about it.
+/// The distribution of a cluster's shards, and the state of its balancer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Balance {
     /// By node.
@@ -155,17 +155,17 @@ pub struct NodeShare {
     pub node: NodeNumber,
     pub shards: u32,
     pub share: u32,
-    /// It has far more than its share. Where not the number of shards is to be even (`placement`), it also takes a node that has none
-    /// and could have some.
+    /// The node owns far more than its share. If `placement` does not balance shard counts, this also requires an eligible node
+    /// without shards.
     pub is_far_over: bool,
 }
 
-/// What the balancer does, for people.
+/// The state of the balancer, for display.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Balancing {
-    /// Whether shards move by themselves.
+    /// Whether shards move automatically.
     pub auto: bool,
-    /// What moves now, and what is to move next.
+    /// The current move, and the planned ones.
     pub moving: Option<Move>,
     pub planned: Vec<Move>,
     /// Why nothing moves now, if something keeps shards from moving.
@@ -186,7 +186,7 @@ pub struct FailedMove {
     pub again_ms: u64,
 }
 
-/// What a tenant may use of the whole cluster; `None` is no limit.
+/// A tenant's limits in the whole cluster; `None` is no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quota {
     pub actors: Option<u64>,
@@ -196,7 +196,7 @@ pub struct Quota {
     pub messages_per_s: Option<u64>,
 }
 
-/// A tenant, and what it uses.
+/// A tenant with its quota and usage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenant {
     pub name: String,
@@ -234,7 +234,7 @@ pub struct Status {
     pub leader: Option<NodeNumber>,
     /// Grows with each election.
     pub term: u64,
-    /// Whether a majority of the voters has just confirmed that this is the newest state.
+    /// Whether a quorum has just confirmed that this is the newest state.
     pub agreed: bool,
     /// Why not, if not.
     pub why_not: String,
@@ -249,7 +249,7 @@ pub struct Status {
     pub settings: Vec<Setting>,
 }
 
-/// What a node reports about itself.
+/// The status that a node reports.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NodeStatus {
     pub node: NodeNumber,
@@ -393,12 +393,12 @@ pub struct Migrated {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupBegun {
     pub id: u64,
-    /// The moment of the backup: it contains exactly what was made durable before. Microseconds since the Unix epoch, by the
+    /// The moment of the backup: it contains exactly the state that was durable then. Microseconds since the Unix epoch, by the
     /// clock of the node that was asked.
     pub at_us: u64,
     /// For how long no device committed anything.
     pub held_us: u64,
-    /// What the cluster had agreed on: see `State::to_bytes` in `ringhold-cluster`.
+    /// The cluster's replicated state: see `State::to_bytes` in `ringhold-cluster`.
     pub state: Vec<u8>,
     /// By number.
     pub devices: Vec<BackupDevice>,

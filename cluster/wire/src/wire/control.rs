@@ -11,9 +11,9 @@ use super::RESPONSE_BYTES_MAX;
 pub enum ControlError {
     #[error("a control value of {bytes} bytes is over the limit of {max}")]
     TooLarge { bytes: usize, max: usize },
-    #[error("a control value could not be decoded: {0}")]
+    #[error("cannot decode a control value: {0}")]
     Decode(String),
-    #[error("a control value could not be encoded: {0}")]
+    #[error("cannot encode a control value: {0}")]
     Encode(String),
     #[error("the stream ended inside a control value")]
     Truncated,

@@ -37,7 +37,7 @@ pub struct EditRequest {
     pub step: EditStep,
 }
 
-/// What an [`EditRequest`] asks for.
+/// The operation of an [`EditRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EditStep {
     /// Asks whether rows of this layout can be imported, and how many at a time.
@@ -71,7 +71,7 @@ pub enum EditScope {
     Node { shards: Vec<Range<u32>> },
 }
 
-/// What an import does with a row whose actor exists.
+/// How an import treats a row whose actor exists.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Existing {
     /// The actor stays as it is. Of several rows with one key, the first counts.
@@ -115,13 +115,13 @@ pub enum EditResponse {
     /// The node does not know the sender's layout. It has this one.
     OtherLayout {
         schema: Box<Schema>,
-        /// What to write in the type's module so that the node converts the sender's layout.
+        /// The change to the type's module that would let the node convert the sender's layout.
         advice: String,
     },
     Ended(EditOutcome),
 }
 
-/// What an import or a deletion has done.
+/// The result of an import or a deletion.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EditOutcome {
     pub edited: Edited,

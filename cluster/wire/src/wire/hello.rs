@@ -93,13 +93,13 @@ impl Lane {
     }
 }
 
-/// What a node knows of a client's earlier messages.
+/// Whether a node knows a client's earlier messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Resumed {
     /// The client has not sent any.
     #[default]
     New,
-    /// The node knows which of the client's messages it has received. The client sends again what it retains, and nothing is
+    /// The node knows which of the client's messages it has received. The client resends its retained messages, and nothing is
     /// handled twice.
     Known,
     /// The node cannot know which of the client's messages were handled. The client must not send them again.
@@ -190,7 +190,7 @@ impl Owners {
 /// The identity of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeName {
-    /// Created once and stored in the node's data folder.
+    /// Created once and stored in the node's data directory.
     pub id: String,
     /// From the configuration, for people.
     pub name: String,
@@ -199,7 +199,7 @@ pub struct NodeName {
     pub version: String,
 }
 
-/// Why a client is refused, and what to do. `Display` is meant to be shown to users as it is.
+/// Why a client is refused. `Display` is meant to be shown to users as it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refused {
     #[error(

@@ -50,7 +50,7 @@ pub struct DeadLetter {
     pub number: u64,
     /// When it became a dead letter, in microseconds since the Unix epoch.
     pub at_us: u64,
-    /// The device that gave it up; empty if it had not reached one.
+    /// The device that rejected it; empty if it had not reached one.
     pub device: String,
     /// The device hosts that crashed while handling it.
     pub history: Vec<LetterStrike>,

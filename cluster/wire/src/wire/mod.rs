@@ -1,6 +1,6 @@
 //! The wire protocol: its versions and limits, and the requests and responses on control streams.
 //!
-//! Every QUIC stream is bidirectional, is opened by the side that connected, and starts with a [`Preamble`] that says what it is.
+//! Every QUIC stream is bidirectional, is opened by the side that connected, and starts with a [`Preamble`] that names its kind.
 //! The first stream of a connection identifies the peer. A client has these streams:
 //!
 //! | stream | how many | then |
@@ -31,14 +31,14 @@
 //! | operators' requests about the cluster; plans for moving shards | `admin.rs`, `plan.rs` |
 //! | tables of actors, and their changes | `table.rs` |
 //! | importing and deleting actors | `edit.rs` |
-//! | recent figures, slow asks and traces | `recent.rs` |
+//! | recent metrics, slow asks and traces | `recent.rs` |
 //! | who may make which request | `rules.rs`, `authorize.rs` |
 //! | values on a stream | `control.rs` |
 //!
 //! # Versions
 //!
 //! A build speaks the versions from [`VERSION_MIN`] to [`VERSION`]: its own and at least the previous one. So the nodes of a
-//! cluster, and its clients, can be upgraded one by one to the next release. What two versions share does not change, and a side
+//! cluster, and its clients, can be upgraded one by one to the next release. The parts that two versions share do not change, and a side
 //! that speaks the older version is not sent anything that only the newer one has. Two sides without a common version refuse each
 //! other, and say which versions each of them speaks.
 //!
@@ -47,7 +47,7 @@
 //! both sides speak. Everything after it on this connection uses that version, including the preambles of later streams. Three
 //! things never change: the preamble, the two versions at the start of a hello, and the content of a refusal.
 //!
-//! The replicated state of the cluster outlives connections, and has versions of its own: see `ringhold_cluster::state::VERSION`.
+//! The replicated state of the cluster outlives connections, and has separate versions: see `ringhold_cluster::state::VERSION`.
 
 pub mod admin;
 pub mod agreed;
@@ -86,7 +86,7 @@ pub use status::*;
 
 /// The TLS application protocol (ALPN). The handshake refuses peers with any other.
 pub const ALPN: &[u8] = b"ringhold/1";
-/// The version of everything in this folder and in [`crate::frame`]. Raise it with any change that an older peer would misread.
+/// The version of everything in this directory and in [`crate::frame`]. Raise it with any change that an older peer would misread.
 pub const VERSION: u16 = 8;
 /// The oldest version that this build speaks: that of the first release.
 pub const VERSION_MIN: u16 = 6;

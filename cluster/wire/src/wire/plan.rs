@@ -1,4 +1,4 @@
-//! The result of planning: the moves, what cannot be done, and the devices before and after. `Display` is for people.
+//! The result of planning: the moves, the obstacles, and the devices before and after. `Display` is for people.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -100,7 +100,7 @@ pub enum Barred {
     Behind(NodeNumber),
 }
 
-/// What cannot be done, and why.
+/// An obstacle that prevents a move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
     /// Shards have to move, and no device may take them; with the reason for each device.

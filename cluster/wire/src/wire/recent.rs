@@ -1,4 +1,4 @@
-//! What nodes remember of the recent past, without a collector: figures, slow asks and traces.
+//! The recent metrics, slow asks and traces that nodes keep in memory, without a collector.
 //!
 //! Any node answers for the whole cluster. Times of day are in microseconds since the Unix epoch, unless their names end in `_ns`.
 
@@ -15,7 +15,7 @@ pub const STEP: Duration = Duration::from_secs(10);
 /// The time that an [`Hour`] covers.
 pub const HOUR: Duration = Duration::from_secs(3_600);
 
-/// A request for what nodes remember.
+/// A request for recent metrics, slow asks or traces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     pub query: Query,
@@ -32,7 +32,7 @@ impl From<Query> for Request {
     }
 }
 
-/// What is asked for. Each is answered with the [`Found`] of the same name.
+/// The kind of data that is requested. Each is answered with the [`Found`] of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Query {
     /// The figures of the last hour. They are of all tenants, so only the default one may ask.
@@ -65,7 +65,7 @@ pub enum Found {
     Trace(Vec<Span>),
 }
 
-/// What was counted in one [`STEP`].
+/// The metrics of one [`STEP`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Point {
     /// When the step ended: a multiple of [`STEP`].
@@ -126,7 +126,7 @@ pub struct SlowAsk {
     pub failed: bool,
     /// Where the time went, in order and in microseconds. The parts add up to `took_us`; none is zero.
     pub parts: Vec<(Part, u64)>,
-    /// What else the node has noticed in that time, as sentences.
+    /// The node's other incidents during that time, as sentences.
     pub meanwhile: Vec<String>,
     /// Its trace, if it was traced. Nodes forget traces much sooner than slow asks.
     pub trace: Option<u128>,
@@ -147,7 +147,7 @@ pub enum Part {
 }
 
 impl Part {
-    /// Returns what the ask did in this time, for people.
+    /// Describes this phase of the ask, for people.
     pub const fn what(self) -> &'static str {
         match self {
             Part::HeldBack => "held back until the node had room",

@@ -16,14 +16,14 @@ pub enum Request {
     Devices,
     /// The health of the node and its devices.
     Health,
-    /// Every actor type with its schema and figures.
+    /// Every actor type with its schema and counters.
     ActorTypes,
     /// The state of one actor.
     Inspect {
         type_id: TypeId,
         key: Key64,
     },
-    /// Waits until no actor of the cluster has anything left to do. With a timeout of zero, only the node that is asked is looked at.
+    /// Waits until no actor of the cluster has anything left to do. With a timeout of zero, only the receiving node is checked.
     Settle {
         timeout_ms: u64,
     },
@@ -78,7 +78,7 @@ pub enum Request {
     LogLevel {
         level: String,
     },
-    /// What each tenant uses of the node.
+    /// Each tenant's usage of the node.
     TenantUse,
     /// A request about an actor as an operator names it.
     OfActor {
@@ -93,7 +93,7 @@ pub enum Request {
     Table(super::table::Request),
     /// A step of an import, or a deletion by filter.
     Edit(super::EditRequest),
-    /// What nodes remember of the recent past: figures, slow asks and traces.
+    /// The recent metrics, slow asks and traces that nodes keep in memory.
     Recent(super::recent::Request),
 }
 
@@ -155,7 +155,7 @@ pub struct NamedActor {
     pub tenant: Option<String>,
 }
 
-/// What may be asked about a [`NamedActor`]: see the [`Request`]s with these names.
+/// A request about a [`NamedActor`]: see the [`Request`]s with these names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ActorRequest {
     Inspect,
@@ -246,7 +246,7 @@ pub struct Tenancy {
     pub shared: Vec<TypeId>,
 }
 
-/// What a tenant uses.
+/// A tenant's usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantUse {
     pub actors: u64,
@@ -257,7 +257,7 @@ pub struct TenantUse {
 }
 
 impl TenantUse {
-    /// Adds what the tenant uses elsewhere.
+    /// Adds the tenant's usage on another node.
     pub fn add(&mut self, more: &TenantUse) {
         self.actors += more.actors;
         self.memory_bytes += more.memory_bytes;

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::tls::{Permission, Principal};
 
-/// What a request does, and the role that it needs.
+/// A request's action, and the role that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rule {
     /// The action, as a phrase that can follow "to".
@@ -67,7 +67,7 @@ impl Rule {
     /// Checks whether the holder of a certificate may do it.
     ///
     /// # Errors
-    /// The role that is missing, and what to do.
+    /// The certificate lacks the role.
     pub fn allows(self, principal: &Principal) -> Result<(), Denied> {
         if principal.grant.role < self.needs {
             return Err(Denied { rule: self, has: principal.grant.role, is_unnamed: principal.is_unnamed });

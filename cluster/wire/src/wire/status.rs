@@ -35,7 +35,7 @@ pub struct Status {
     pub peers: Vec<PeerStatus>,
 }
 
-/// Load shedding: what a node refuses because it is short of memory or capacity.
+/// Load shedding: the work that a node refuses because it is short of memory or capacity.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shedding {
     pub level: ShedLevel,
@@ -50,7 +50,7 @@ pub struct Shedding {
     pub asks: u64,
 }
 
-/// What is refused. Each level includes the ones before it.
+/// The work that is refused. Each level includes the ones before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ShedLevel {
@@ -187,7 +187,7 @@ pub struct DeviceStatus {
 /// A device's checkpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointStatus {
-    /// The number of the last checkpoint. Numbers increase for as long as the data folder exists.
+    /// The number of the last checkpoint. Numbers increase for as long as the data directory exists.
     pub epoch: u64,
     /// Checkpoints made since the node started.
     pub count: u64,
@@ -286,7 +286,7 @@ pub enum DeviceState {
     Restarting,
     Stopping,
     Stopped,
-    /// Given up: its last host ended in a way after which the device cannot be trusted.
+    /// Declared dead: its last host exited in a way after which the device cannot be trusted.
     Failed,
 }
 

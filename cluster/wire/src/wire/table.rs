@@ -1,6 +1,6 @@
 //! Requests for tables of actors and for their changes, and the answers: see [`crate::wire::Request::Table`].
 //!
-//! The client reads each device by itself, page by page. The node that it is connected to forwards each request to the node that runs
+//! The client reads each device separately, page by page. The node that it is connected to forwards each request to the node that runs
 //! the device. Filters, orders and columns travel as text, and rows in the packed form of the crate `ringhold-table`.
 
 use std::fmt;
@@ -118,7 +118,7 @@ impl fmt::Display for Lacking {
     }
 }
 
-/// Which actors to read, and what of them.
+/// The actors and columns to read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
     pub type_id: TypeId,
@@ -137,18 +137,18 @@ pub enum Read {
     Count { snapshot: u64 },
     /// With an order, each row follows its sort key.
     Rows { snapshot: u64, order: Option<String>, limit: u64 },
-    /// What has changed since a position, and then the whole table of the `wanted` shards that the device owns.
+    /// The changes since a position, and then the whole table of the `wanted` shards that the device owns.
     Changes {
         since: Position,
         wanted: Vec<Run>,
-        /// Takes on the wanted shards as they are, without their rows.
+        /// Starts at the current state of the wanted shards, without sending their rows.
         from_now: bool,
         /// Also reports actors that have changed and do not match the filter.
         unmatched: bool,
     },
 }
 
-/// The next portion of what a reader has found. It may be empty.
+/// The next portion of a reader's results. It may be empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
     pub parts: Vec<Part>,
@@ -156,7 +156,7 @@ pub struct Page {
     pub matched: u64,
     /// The reader that has the next page; `None` after the last.
     pub more: Option<u64>,
-    /// On the last page of changes: how far they have got.
+    /// On the last page of changes: the position that they have reached.
     pub position: Option<Position>,
 }
 
@@ -213,10 +213,10 @@ impl Run {
     }
 }
 
-/// The place in the changes of a table from which to go on. As text it is one word of ASCII.
+/// The position from which a change feed continues. As text it is one word of ASCII.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
-    /// What it was made for.
+    /// The table that the cursor belongs to.
     #[doc(hidden)]
     pub type_id: TypeId,
     #[doc(hidden)]
@@ -243,13 +243,13 @@ impl FromStr for Cursor {
 
     fn from_str(text: &str) -> Result<Cursor, String> {
         let text = text.trim_start_matches('\u{feff}').trim();
-        let text = text.strip_prefix(CURSOR).ok_or(format!("it is no cursor: one begins with `{CURSOR}`"))?;
+        let text = text.strip_prefix(CURSOR).ok_or(format!("not a cursor: a cursor begins with `{CURSOR}`"))?;
         let read = || {
             let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
             let (sum, value) = bytes.split_first_chunk()?;
             (u32::from_le_bytes(*sum) == fnv1a(value) as u32).then(|| super::decode(value).ok())?
         };
-        read().ok_or_else(|| "the cursor is cut short or was changed: begin again without it".into())
+        read().ok_or_else(|| "the cursor is truncated or was modified: start again without it".into())
     }
 }
 

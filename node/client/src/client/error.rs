@@ -25,13 +25,13 @@ pub enum Error {
     NoneAnswers { tried: Vec<(String, String)> },
     #[error(
         "the node at {address} requires a certificate signed by its authority, and this client presents none. \
-         The node made one when it first started: pass `client.pem` and `client.key` from the folder `tls` in its \
-         data folder (with the command line: --tls FOLDER), or have its authority issue one"
+         The node created one when it first started: pass `client.pem` and `client.key` from the directory `tls` in its \
+         data directory (with the command line: --tls FOLDER), or have its authority issue one"
     )]
     CertificateRequired { address: String },
     #[error(
         "the node at {address} refused this client's certificate {}: {why}. Use one signed by the node's authority: \
-         `client.pem` and `client.key` from the folder `tls` in its data folder",
+         `client.pem` and `client.key` from the directory `tls` in its data directory",
         certificate.display()
     )]
     CertificateRefused { address: String, certificate: PathBuf, why: &'static str },
@@ -42,7 +42,7 @@ pub enum Error {
     #[error("{}", refused_text(address, refused))]
     Refused { address: String, refused: Refused },
     #[error(
-        "the connection to {address} was lost while waiting for {doing}: {lost}{}. The client connects again by itself",
+        "the connection to {address} was lost while waiting for {doing}: {lost}{}. The client reconnects automatically",
         unconfirmed_text(*unconfirmed)
     )]
     ConnectionLost { address: String, doing: &'static str, lost: Lost, unconfirmed: u64 },
@@ -200,7 +200,7 @@ pub enum AskError {
     )]
     ConnectionLost { actor: String },
     #[error(
-        "the reply of {actor} ({bytes} bytes) does not match its type: the node does not keep to the layout it named"
+        "the reply of {actor} ({bytes} bytes) does not match its type: the node does not use the layout that it announced"
     )]
     Reply { actor: String, bytes: usize },
     /// The message was never sent.
