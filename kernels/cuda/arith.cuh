@@ -1,5 +1,5 @@
 // Arithmetic that gives the same bits on every device: integers wrap, shifts mask, floats are IEEE and never contracted.
-// `kernels/src/arith.rs` and the methods of Rust's numbers do the same for the other target. The differential tests compare the
+// `kernels/actor/src/handler/arith.rs` and the methods of Rust's numbers do the same for the other target. The differential tests compare the
 // two.
 //
 // Signed overflow is undefined in C++, so integers are computed unsigned, in at least 32 bits (a product of two

@@ -114,7 +114,7 @@ struct RunContext {
         if (!is_waiting(waiting) || replied) return make_id(0u, 0ull);
         replied = true;
         taken = waiting;
-        // `Header::handed_on` of `kernels/src/asker.rs`.
+        // `Header::handed_on` of `kernels/actor/src/handler/asker.rs`.
         if (!handed_on) worker.send(to_replies, rh::answer, no_reply, from(), self(), 0, 0);
         return taken;
     }

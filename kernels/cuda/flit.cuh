@@ -2,13 +2,13 @@
 //
 // Every flit proves its own arrival. Its 16 bytes are one access, so a reader that finds the expected lap in a flit also has that
 // flit's 12 bytes. Relaxed accesses are therefore enough, at the scope of the ring's two ends, and a message crosses PCIe in one
-// trip. `kernels/src/flit.rs` is the host's end of the same framing.
+// trip. `kernels/src/segment/flit.rs` is the host's end of the same framing.
 #ifndef RH_FLIT
 #define RH_FLIT
 
 namespace rh {
 
-// The start of every message: `Header` of `kernels/src/message.rs`.
+// The start of every message: `Header` of `kernels/actor/src/message/mod.rs`.
 struct Header {
     u32 lap;
     u16 len;
@@ -46,7 +46,7 @@ enum Reason : u8 {
     over_quota = 23,
 };
 
-// As in `kernels/src/asker.rs`: the type that answers go to, and the size of the trailer that follows the message of a forwarded
+// As in `kernels/actor/src/handler/asker.rs`: the type that answers go to, and the size of the trailer that follows the message of a forwarded
 // ask or the reply in an answer.
 static constexpr u32 answers_type = ~0u;
 static constexpr u32 behind_bytes = 12;
@@ -60,7 +60,7 @@ RH_FN ActorId read_behind(const u8* from) {
     for (u32 i = 0; i < 4; i++) asker.type |= (u32)from[8 + i] << 8 * i;
     return asker;
 }
-// `Key::of_shard` of `kernels/src/id.rs`.
+// `Key::of_shard` of `kernels/actor/src/id/mod.rs`.
 RH_FN u64 key_of_shard(u32 shard) {
     u64 x = ((u64)shard << 52) * 0x96de1b173f119089ull;
     x = (x ^ x >> 29 ^ x >> 58) * 0xf1de83e19937733dull;

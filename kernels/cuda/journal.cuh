@@ -1,5 +1,5 @@
 // The old values of what a handler writes, from which a fault is undone. The macro says which writes are saved
-// (`kernels/macros/src/undo/`), and how large the journal is; `kernels/src/journal.rs` is the same for CPU devices.
+// (`kernels/compiler/src/undo/`), and how large the journal is; `kernels/actor/src/handler/journal.rs` is the same for CPU devices.
 #ifndef RH_JOURNAL
 #define RH_JOURNAL
 

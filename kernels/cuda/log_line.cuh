@@ -1,4 +1,4 @@
-// Lines that handlers log, and timers that can be cancelled: `kernels/src/log_line.rs` and `kernels/src/timer.rs`.
+// Lines that handlers log, and timers that can be cancelled: `kernels/actor/src/handler/log_line.rs` and `kernels/actor/src/handler/timer.rs`.
 #ifndef RH_LOG_LINE
 #define RH_LOG_LINE
 

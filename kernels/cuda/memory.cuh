@@ -1,7 +1,7 @@
 // The layout of all memory. The arena is device memory, private to the device. The segment is host memory, shared with the node.
 // Both exist before the kernel starts; the kernel allocates nothing.
 //
-// `shape` comes from `kernels/src/ring_kernel.rs`, which writes it before this text for each device.
+// `shape` comes from `kernels/src/ring_kernel/mod.rs`, which writes it before this text for each device.
 #ifndef RH_MEMORY
 #define RH_MEMORY
 
@@ -213,7 +213,7 @@ struct alignas(128) InHand {
     u64 taken;
 };
 
-// A message that may have crashed a host: `Suspect` of `kernels/src/suspects.rs`, as it is laid out in the segment.
+// A message that may have crashed a host: `Suspect` of `kernels/src/segment/suspects.rs`, as it is laid out in the segment.
 struct Suspect {
     u64 key;
     u32 type;
@@ -246,7 +246,7 @@ struct List {
     u32 tail;
 };
 
-// The header before an actor's state: `Slot` of `kernels/src/table.rs`.
+// The header before an actor's state: `Slot` of `kernels/src/cpu/table.rs`.
 //
 // A slot whose `type_id` is 0 has no actor. If its former actor is in the last cut, the slot is *gone* until the next cut, and
 // `handled` holds `slot_gone` and the actor's type. Otherwise it is free.
@@ -417,7 +417,7 @@ struct Memory {
     RH_MEMBER u64& eaten(u32 worker) const { return at<Line<u64>>(arena::eaten, worker)->word; }
     RH_MEMBER u16 owner(u64 key) const { return at<u16>(arena::owners)[shard_of(key)]; }
 
-    // Returns the high bits of `Key::mix` of `kernels/src/id.rs`.
+    // Returns the high bits of `Key::mix` of `kernels/actor/src/id/mod.rs`.
     RH_FN_MEMBER u32 shard_of(u64 key) {
         u64 x = (key ^ (key >> 32)) * 0x9e3779b97f4a7c15ull;
         return (u32)(((x ^ (x >> 29)) * 0xbf58476d1ce4e5b9ull) >> 52);
@@ -435,7 +435,7 @@ struct Memory {
         return host<Flit>(shape::segment_egress + ring_pair * shape::segment_egress_bytes +
                           index % shape::host_egress_slots * shape::slot_bytes);
     }
-    // A ring pair's staging words in the segment: `StagingWords` of `kernels/src/staging.rs`, the host's line and then the
+    // A ring pair's staging words in the segment: `StagingWords` of `kernels/src/segment/staging.rs`, the host's line and then the
     // node's.
     RH_MEMBER u64* host_staging(u32 ring_pair, u64 offset) const {
         return host<u64>(shape::segment_staging + ring_pair * 256ull + offset);

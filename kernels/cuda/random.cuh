@@ -1,4 +1,4 @@
-// Random numbers for handlers: `kernels/src/random.rs`.
+// Random numbers for handlers: `kernels/actor/src/handler/random.rs`.
 #ifndef RH_RANDOM
 #define RH_RANDOM
 

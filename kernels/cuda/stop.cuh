@@ -1,6 +1,6 @@
 // An operator can stop an actor that keeps itself busy: none of the messages that it has sent itself so far is run. They all wait
 // in its own worker, which marks them in place. They travel on as usual, and become dead letters when their turn comes. Cuts
-// capture the marks too. `kernels/src/worker/stop.rs` does the same for CPU devices.
+// capture the marks too. `kernels/src/cpu/worker/stop.rs` does the same for CPU devices.
 #ifndef RH_STOP
 #define RH_STOP
 

@@ -1,5 +1,5 @@
 // Messages that may have ended a host: which of them must not run again, and what is reported about one that runs.
-// `kernels/src/suspects.rs` is the other end.
+// `kernels/src/segment/suspects.rs` is the other end.
 #ifndef RH_SUSPECTS
 #define RH_SUSPECTS
 

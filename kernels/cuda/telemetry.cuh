@@ -1,5 +1,5 @@
-// How a device measures its own work, and what it reports about traced messages. `kernels/src/worker/watch.rs` does the same on a
-// CPU, and `kernels/src/trace.rs` reads what is written here.
+// How a device measures its own work, and what it reports about traced messages. `kernels/src/cpu/worker/watch.rs` does the same on a
+// CPU, and `kernels/src/segment/trace.rs` reads what is written here.
 #ifndef RH_TELEMETRY
 #define RH_TELEMETRY
 
@@ -10,7 +10,7 @@ static_assert(sizeof(Timings) <= segment::timings::bytes && RH_OFFSET(Timings, h
               "layout of Timings");
 static_assert(sizeof(TypeCounts) == segment::type_counts::bytes, "layout of TypeCounts");
 
-// Returns the histogram bucket of a duration: `bucket` of `kernels/src/histogram.rs`.
+// Returns the histogram bucket of a duration: `bucket` of `kernels/actor/src/util/histogram.rs`.
 RH_FN u32 bucket_of(u64 ns) {
     // 2^60 / 10^9, rounded.
     const u64 scale = 1152921505;
@@ -25,7 +25,7 @@ RH_FN void count_duration(u64* histogram, u64 ns, u64 times) {
     add_relaxed_gpu(histogram + segment::duration_buckets, ns * times);
 }
 
-// Identifies a message: `Header::span` of `kernels/src/trace.rs`.
+// Identifies a message: `Header::span` of `kernels/actor/src/message/mod.rs`.
 RH_FN u64 span_of(const Header& header) {
     const auto mix = [](u64 hash, u64 word) {
         hash = (hash ^ word) * 0x9e3779b97f4a7c15ull;

@@ -64,7 +64,7 @@ static_assert(RH_OFFSET(ActorId, key) == 0 && RH_OFFSET(ActorId, type) == 8, "la
 RH_FN ActorId make_id(u32 type, u64 key) { return ActorId{key, type, 0u}; }
 
 // The right to answer an ask is laid out as an id. Its key is the asker's. Its type is a shard number plus one if an asker waits.
-// `kernels/src/asker.rs` explains how asks are forwarded.
+// `kernels/actor/src/handler/asker.rs` explains how asks are forwarded.
 RH_FN bool is_waiting(const ActorId& asker) { return asker.type - 1u < 4096u; }
 RH_FN bool is_same(const ActorId& a, const ActorId& b) { return a.key == b.key && a.type == b.type; }
 

@@ -14,7 +14,7 @@ struct Tag {
 static constexpr u32 no_type = 0xffffu;
 static_assert((u64)shape::types * segment::tenants_max <= no_type, "a type index has 16 bits");
 
-// Calls `f(Tag<Actor>())` for the actor type at this position. `RH_ACTORS` is written by `kernels/src/ring_kernel.rs`.
+// Calls `f(Tag<Actor>())` for the actor type at this position. `RH_ACTORS` is written by `kernels/src/ring_kernel/mod.rs`.
 template <class F>
 RH_FN void with_own_type(u32 index, const F& f) {
     switch (index) {
@@ -42,7 +42,7 @@ RH_FN u32 own_type_index_of(u32 type_id) {
     }
 }
 
-// Convert between a tenant and the mark in its actors' type ids: see `kernels/src/tenant.rs`.
+// Convert between a tenant and the mark in its actors' type ids: see `kernels/actor/src/id/tenant.rs`.
 RH_FN u32 mark_of(u32 tenant) { return tenant * (u32)segment::tenant_mark; }
 RH_FN u32 tenant_of(u32 mark) {
     u32 inverse = (u32)segment::tenant_mark;
@@ -329,7 +329,7 @@ struct Worker {
         letter->header.hlc = header.hlc;
         for (u32 i = 10; i < 10 + (header.len + 7u) / 8u * 2u; i++) letter->word[i] = message.word[i];
         if (line == 0) return;
-        // `Header::fault_report` of `kernels/src/message.rs`.
+        // `Header::fault_report` of `kernels/actor/src/message/mod.rs`.
         Message* report = worker.send(to_away, error, reason, make_id(0, 0), make_id(header.to_type, header.to_key), 4, 0);
         if (report != nullptr) put<u32>(report->payload(), line);
     }

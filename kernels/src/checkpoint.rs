@@ -30,9 +30,9 @@
 
 use std::ops::RangeInclusive;
 
-use crate::hlc::Hlc;
-use crate::id::{ActorId, Key, TypeId};
-use crate::message::{HEADER_BYTES, Header, Kind as MessageKind, Reason};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{HEADER_BYTES, Header, Kind as MessageKind, Reason};
 
 /// The kind of a record. The node has further kinds of its own: [`NODE_KINDS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -222,7 +222,7 @@ fn push_head(out: &mut Vec<u8>, kind: u8, phase: u8, len: usize) {
 fn message(out: &mut Vec<u8>, header: &Header, payload: &[u8]) {
     let mut outside = *header;
     outside.lap = 0;
-    crate::message::append(out, &outside, payload);
+    ringhold_actor::message::append(out, &outside, payload);
 }
 
 /// Iterates over the records of a complete stream, in order. The iteration ends after an error.
@@ -410,10 +410,10 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 mod tests {
     use rand_chacha::ChaCha8Rng;
     use rand_core::{RngCore, SeedableRng};
+    use ringhold_actor::hlc::Hlc;
+    use ringhold_actor::message;
 
     use super::*;
-    use crate::hlc::Hlc;
-    use crate::message;
 
     fn random_message(random: &mut ChaCha8Rng) -> (Header, Vec<u8>) {
         let payload: Vec<u8> = (0..random.next_u32() % 70).map(|_| random.next_u32() as u8).collect();

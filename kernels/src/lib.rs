@@ -1,84 +1,42 @@
-//! What an actor is and what runs it.
+//! The device runtimes, which run actors on CPUs and GPUs.
 //!
-//! This is Ringhold's lowest layer. It holds the basic types (ids, messages, hybrid logical clocks, schemas), the shared-memory
-//! protocol between a node and its devices (segment, rings), and the CPU device. It knows nothing of networks, disks, processes
-//! or async runtimes: time is an argument and effects go through two small traits, [`bell::Bell`] and [`clock::Clock`].
+//! | module | job |
+//! |---|---|
+//! | [`segment`] | the shared memory between a node and a device host, and the node's end of it |
+//! | [`checkpoint`] | the records in which a device's state is saved |
+//! | [`cpu`] | the CPU device and its workers |
+//! | [`ring_kernel`] | the source of the GPU kernel, its host side, and its emulation on a CPU |
+//! | [`gpu`] | NVIDIA's driver, compiler and management library |
 //!
-//! Read [`actor::Actor`] first (what `#[ringhold::actor]` makes of a module), then [`worker::Worker`] (what
-//! runs it).
+//! Ids, messages and schemas are in [`ringhold_actor`]. This crate uses no network, disk or async runtime: time is an argument,
+//! and effects go through two small traits, [`segment::bell::Bell`] and [`ringhold_actor::clock::Clock`].
+//!
+//! Read [`cpu::worker::Worker`] first, then [`segment::Segment`].
 
-// The code that `#[actor]` generates names this crate so.
+// The code that `#[actor]` generates refers to this crate as `ringhold`.
 #[cfg(test)]
 extern crate self as ringhold;
 
-pub mod actor;
-pub mod arith;
-pub mod asker;
-pub mod bell;
-pub mod carry;
 pub mod checkpoint;
-pub mod clock;
-pub mod clock_host;
-pub mod clock_map;
-pub mod collections;
 pub mod cpu;
-pub mod cuda;
-pub mod emulated;
-mod flit;
-pub mod former;
 pub mod gpu;
-pub mod histogram;
-pub mod hlc;
-pub mod id;
-mod journal;
-pub mod json;
-pub mod link;
-pub mod log_line;
-pub mod message;
-pub mod outbox;
-pub mod plain;
-pub mod pump;
-pub mod queue;
-mod random;
-pub mod registry;
-pub mod ring;
 pub mod ring_kernel;
-pub mod schema;
 pub mod segment;
-mod stack;
-pub mod staging;
-pub mod suggest;
-pub mod suspects;
-pub mod table;
-pub mod telemetry;
-pub mod tenant;
-pub mod text;
-pub mod timer;
-pub mod trace;
-pub mod trial;
-pub mod worker;
 
-pub use ringhold_macros::{actor, shared};
+// Short paths, which earlier releases and the layers above use.
+#[doc(hidden)]
+pub use cpu::{table, worker};
+#[doc(hidden)]
+pub use ring_kernel::{clock_host, clock_map, cuda, emulated, pump};
+#[doc(hidden)]
+pub use ringhold_actor::{
+    actor, arith, asker, carry, clock, collections, former, histogram, hlc, id, json, log_line, message, outbox, plain,
+    queue, registry, rt, schema, shared, suggest, tenant, text, timer, trial,
+};
+#[doc(hidden)]
+pub use segment::{bell, link, ring, staging, suspects, telemetry, trace};
 
 /// The atomics that [`ring`] and [`bell`] use. The loom test compiles those two files with loom's atomics instead.
 mod atomic {
     pub(crate) use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering, fence};
-}
-
-/// What the code made by `#[ringhold::actor]` refers to; not for use by hand.
-#[doc(hidden)]
-pub mod rt {
-    pub use crate::actor::{Actor, Context, Fault, FaultKind, Handled, MessageOf};
-    pub use crate::arith;
-    pub use crate::asker::Asker;
-    pub use crate::collections::{Map, Ring};
-    pub use crate::former::Former;
-    pub use crate::id::{ActorId, Key, TypeId};
-    pub use crate::journal::Journal;
-    pub use crate::log_line::LogLine;
-    pub use crate::plain::{Plain, write_zeros};
-    pub use crate::schema;
-    pub use crate::text::Text;
-    pub use crate::timer::{Timer, is_cancelled};
-    pub use ringhold_macros::with_shared;
 }

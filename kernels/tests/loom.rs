@@ -20,10 +20,10 @@ mod atomic {
     pub use loom::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering, fence};
 }
 #[allow(dead_code, reason = "what ships has more users than this test")]
-#[path = "../src/bell.rs"]
+#[path = "../src/segment/bell.rs"]
 mod bell;
 #[allow(dead_code, reason = "what ships has more users than this test")]
-#[path = "../src/ring.rs"]
+#[path = "../src/segment/ring.rs"]
 mod ring;
 
 const CAPACITY: u64 = 2;

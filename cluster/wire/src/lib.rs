@@ -1,7 +1,7 @@
 //! The code that clients and nodes share: certificates, QUIC and the wire protocol.
 //!
 //! This crate knows sockets and certificates, but neither Raft nor disks nor devices: it moves messages (see
-//! [`ringhold_kernels::message`]) and never reads their payloads. All access to the outside world (UDP, wall time, randomness)
+//! [`ringhold_actor::message`]) and never reads their payloads. All access to the outside world (UDP, wall time, randomness)
 //! goes through [`network::Network`], chosen once in `main`, so that the simulator runs the same code on a simulated network.
 //!
 //! Functions that take long return boxed futures. Their code is then compiled once, here, and not in each crate that awaits

@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quinn::crypto::{HandshakeTokenKey, HmacKey};
 use quinn::{AsyncUdpSocket, ConnectionIdGenerator, Runtime};
-use ringhold_kernels::clock::{Clock, MonotonicClock};
+use ringhold_actor::clock::{Clock, MonotonicClock};
 use rustls::crypto::CryptoProvider;
 use rustls::time_provider::TimeProvider;
 use tokio::runtime::Handle;

@@ -1,74 +1,35 @@
-//! `#[ringhold::actor]`: one Rust module as an actor type, for the CPU and for CUDA.
-//!
-//! `front` checks the module and types it, giving the `ir`; `native` writes that as Rust, `cuda` as C++.
+//! The attributes `#[ringhold::actor]` and `#[ringhold::shared]`. They only pass their tokens to [`ringhold_compiler::expand`].
 
-mod cuda;
-mod faults;
-mod front;
-mod ir;
-mod large;
-mod layout;
-mod native;
-mod undo;
-mod walk;
+#![deny(missing_docs)]
 
 use proc_macro::TokenStream;
+use ringhold_compiler::expand;
 
-/// Makes the module an actor type.
+/// Compiles a module to an actor type that runs on CPUs and GPUs.
+///
+/// The module defines `pub struct State`, `pub enum Message`, optionally `pub enum Reply`, and
+/// `pub fn handle(state: &mut State, message: Message, ctx: &mut Context)`. The macro adds the type `Actor`, which you register
+/// and send messages to.
+///
+/// | option | meaning | default |
+/// |---|---|---|
+/// | `name = "…"` | the registered name of the type | the module's name |
+/// | `version = N` | the version of the state, messages and replies | 1 |
+/// | `threads_per_actor = N` | how many GPU threads run one handler | 1 |
 #[proc_macro_attribute]
 pub fn actor(attribute: TokenStream, item: TokenStream) -> TokenStream {
-    let (attribute, item) = (attribute.into(), item.into());
-    let wanted = front::shared::wanted(&item);
-    actor_with(attribute, item, proc_macro2::TokenStream::new(), &wanted)
+    expand::actor(attribute.into(), item.into()).into()
 }
 
-/// Makes the module's types, constants and functions available to actors, beside the host's code.
+/// Makes a module's types, constants and functions available both to actors and to ordinary Rust code.
 #[proc_macro_attribute]
 pub fn shared(_: TokenStream, item: TokenStream) -> TokenStream {
-    let item = proc_macro2::TokenStream::from(item);
-    match front::compile_shared(item.clone()) {
-        Ok(module) => native::emit_shared(&module, &item).into(),
-        Err(refusal) => refused(&item, refusal, |outline| native::emit_shared(outline, &item)).into(),
-    }
+    expand::shared(item.into()).into()
 }
 
-/// What a shared module's macro calls, with its tokens before what it was given.
+/// Continues the expansion of an actor that uses a shared module. Only generated code calls it.
 #[doc(hidden)]
 #[proc_macro]
 pub fn with_shared(input: TokenStream) -> TokenStream {
-    let front::shared::Answer { attribute, item, known, wanted } = front::shared::answer(input.into());
-    actor_with(attribute, item, known, &wanted)
-}
-
-fn actor_with(
-    attribute: proc_macro2::TokenStream,
-    item: proc_macro2::TokenStream,
-    known: proc_macro2::TokenStream,
-    wanted: &[syn::Path],
-) -> TokenStream {
-    if !wanted.is_empty() {
-        return front::shared::ask(&attribute, &item, &known, wanted).into();
-    }
-    match front::compile(attribute, item.clone(), front::shared::used(known)) {
-        Ok(module) => native::emit(&module).into(),
-        Err(refusal) => refused(&item, refusal, native::emit).into(),
-    }
-}
-
-/// Returns the errors, and a stub module with the items that the rest of the program uses, so that rustc reports no follow-up
-/// errors.
-fn refused(
-    item: &proc_macro2::TokenStream,
-    (errors, outline): (syn::Error, Option<Box<ir::Module>>),
-    emit: impl Fn(&ir::Module) -> proc_macro2::TokenStream,
-) -> proc_macro2::TokenStream {
-    let errors = errors.into_compile_error();
-    let module = match outline {
-        Some(module) => Some(emit(&module)),
-        None => syn::parse2::<syn::ItemMod>(item.clone()).ok().map(|module| {
-            let (vis, ident) = (module.vis, module.ident);
-            quote::quote!(#vis mod #ident {})
-        }),
-    };
-    quote::quote!(#errors #module)
+    expand::with_shared(input.into()).into()
 }

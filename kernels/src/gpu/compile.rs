@@ -14,7 +14,7 @@ use super::driver::Version;
 use super::library::{self, NotFound, number_of, symbols};
 use super::needs::{COMPILER_MIN, Toolchain};
 use super::program::{Place, Program};
-use crate::cuda::NVRTC_OPTIONS;
+use crate::ring_kernel::cuda::NVRTC_OPTIONS;
 
 /// The environment variable that names the folder to load the compiler from.
 pub const FOLDER_VARIABLE: &str = "RINGHOLD_NVRTC";
@@ -311,9 +311,10 @@ impl std::error::Error for Refused {}
 
 #[cfg(test)]
 mod tests {
+    use ringhold_actor::trial::skipped;
+
     use super::*;
-    use crate::cuda::{Source, translation_unit};
-    use crate::trial::skipped;
+    use crate::ring_kernel::cuda::{Source, translation_unit};
 
     fn program(functions: &'static str) -> Program {
         let source = Source { module: "bank", types: "", functions };

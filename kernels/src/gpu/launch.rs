@@ -5,15 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use ringhold_actor::registry::Registry;
+
 use super::context::{Context, Grid, Kernel, Memory, Module, Pinned, Stream};
 use super::driver::{self, Absent, Driver, Gpu, OUT_OF_MEMORY};
 use super::program::Program;
-use crate::bell::Bell;
-use crate::clock_map::Options;
-use crate::cuda::Source;
-use crate::pump::Pump;
-use crate::registry::Registry;
+use crate::ring_kernel::clock_map::Options;
+use crate::ring_kernel::cuda::Source;
+use crate::ring_kernel::pump::Pump;
 use crate::ring_kernel::{self, ARENA_BYTES, KERNEL, Plan};
+use crate::segment::bell::Bell;
 use crate::segment::{Segment, Shape};
 
 /// Why a device did not start, or has failed.

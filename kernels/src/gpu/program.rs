@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 
-use crate::cuda::Source;
+use crate::ring_kernel::cuda::Source;
 
 /// The complete source of a device's program. Nothing else is ever compiled, and it holds only text that was built into this
 /// binary.
@@ -74,7 +74,7 @@ impl Program {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cuda::translation_unit;
+    use crate::ring_kernel::cuda::translation_unit;
 
     #[test]
     fn a_line_is_traced_to_its_actor_type_and_its_line_of_rust() {

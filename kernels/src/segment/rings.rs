@@ -4,10 +4,11 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
+use ringhold_actor::message::Header;
+
 use super::Segment;
-use crate::flit;
-use crate::message::Header;
-use crate::ring::{Line, Memory, lap_of, present, publish};
+use crate::segment::flit;
+use crate::segment::ring::{Line, Memory, lap_of, present, publish};
 
 /// Raw slots in memory.
 pub(super) struct Slots {

@@ -2,11 +2,12 @@
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
+use ringhold_actor::registry::TYPES_MAX;
+use ringhold_actor::tenant::TENANTS_MAX;
+
 use super::{CLOCK_LINE, KERNEL_LINE, SHARD_TABLE, SUSPECTS, TENANTS};
-use crate::registry::TYPES_MAX;
-use crate::ring::Line;
-use crate::telemetry::{Telemetry, Timings};
-use crate::tenant::TENANTS_MAX;
+use crate::segment::ring::Line;
+use crate::segment::telemetry::{Telemetry, Timings};
 
 /// The value of [`NodeLine::stop`] that tells a host to end as soon as it can, without finishing its work.
 pub const STOP_AT_ONCE: u32 = 2;
@@ -31,7 +32,7 @@ pub struct NodeLine {
     pub restores: AtomicU32,
     /// Non-zero if the cut that `epoch` asks for must contain all actors. Written before `epoch`.
     pub whole: AtomicU32,
-    /// The offset of the host's clock, so that the timers of node and host agree: see [`crate::clock::MonotonicClock`].
+    /// The offset of the host's clock, so that the timers of node and host agree: see [`ringhold_actor::clock::MonotonicClock`].
     pub clock_offset_ns: AtomicU64,
     /// The epoch of the cut at which the workers switch to another shard table. The table and this word are written before the
     /// cut is requested.
@@ -66,7 +67,7 @@ pub struct KernelLine {
     pub table_bytes_max: AtomicU64,
 }
 
-/// How a device's own clock is mapped to its host's: see [`crate::clock_host`]. All zero if the device uses the host's clock.
+/// How a device's own clock is mapped to its host's: see [`crate::ring_kernel::clock_host`]. All zero if the device uses the host's clock.
 ///
 /// When the device sees a new `request`, it reads its clock, stores `device_ns`, and stores the request's number in `reply` with
 /// release. It adopts no mapping while `paused` is non-zero. `reply` and `device_ns` share 16 aligned bytes, so that a GPU may
@@ -109,7 +110,7 @@ pub struct ClockLine {
 }
 const _: () = assert!(size_of::<ClockLine>() == 128 && CLOCK_LINE + size_of::<ClockLine>() <= KERNEL_LINE);
 
-/// Messages that may have ended a host, including those that must not be run again: see [`crate::suspects`].
+/// Messages that may have ended a host, including those that must not be run again: see [`crate::segment::suspects`].
 #[repr(C, align(128))]
 pub struct Suspects {
     /// The number of entries, combined with the [`CAREFUL`] flag.
@@ -118,7 +119,7 @@ pub struct Suspects {
 }
 const _: () = assert!(std::mem::offset_of!(Suspects, entries) == 8, "as `kernel.cuh` reads them");
 
-/// [`Suspect`](crate::suspects::Suspect).
+/// [`Suspect`](crate::segment::suspects::Suspect).
 #[repr(C)]
 pub struct SuspectWords {
     pub key: AtomicU64,

@@ -11,10 +11,10 @@
 
 pub mod client;
 
-pub use ringhold_kernels::collections::{Map, Ring};
-pub use ringhold_kernels::id::{ActorId, Key};
-pub use ringhold_kernels::registry::Registry;
+pub use ringhold_actor::collections::{Map, Ring};
+pub use ringhold_actor::id::{ActorId, Key};
+pub use ringhold_actor::registry::Registry;
 #[doc(hidden)]
-pub use ringhold_kernels::rt;
-pub use ringhold_kernels::text::Text;
+pub use ringhold_actor::rt;
+pub use ringhold_actor::text::Text;
 pub use ringhold_macros::{actor, shared};

@@ -9,11 +9,11 @@ use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::json::TypeNames;
+use ringhold_actor::schema::Schema;
+use ringhold_actor::suggest;
 use ringhold_client::client::{AskError, Client, Error, Options};
-use ringhold_kernels::id::{ActorId, Key};
-use ringhold_kernels::json::TypeNames;
-use ringhold_kernels::schema::Schema;
-use ringhold_kernels::suggest;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Files, Identity, Role};
 use ringhold_wire::wire::{Key64, Request, Response};
@@ -182,7 +182,7 @@ impl ActorType {
 
     /// Returns the schema as JSON.
     fn schema_text(&self) -> String {
-        ringhold_kernels::json::schema_to_text(self.schema())
+        ringhold_actor::json::schema_to_text(self.schema())
     }
 
     fn ask(&self, key: u64, message: &Bound<'_, PyAny>, fields: &Bound<'_, PyDict>) -> PyResult<Call> {

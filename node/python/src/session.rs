@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyo3::prelude::*;
+use ringhold_actor::json::TypeNames;
+use ringhold_actor::schema::Schema;
 use ringhold_client::client::{Client, Error, Options, Snapshot};
-use ringhold_kernels::json::TypeNames;
-use ringhold_kernels::schema::Schema;
 use ringhold_wire::wire::{ActorType, Request, Response, TypeLayout};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use ringhold_kernels::json::{self, TypeNames};
-use ringhold_kernels::outbox::shard_of;
-use ringhold_kernels::schema::Type;
+use ringhold_actor::id::shard_of;
+use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::schema::Type;
 use serde_json::Value;
 
 use crate::name::{NameBuffer, name_of};

@@ -8,7 +8,7 @@
 
 // The code that `#[actor]` generates names its runtime so.
 #[cfg(test)]
-extern crate ringhold_kernels as ringhold;
+extern crate ringhold_actor as ringhold;
 
 mod cell;
 mod columns;
@@ -26,8 +26,8 @@ mod selection;
 mod tests;
 mod tokens;
 
-use ringhold_kernels::id::{Key, fnv1a};
-use ringhold_kernels::schema::Type;
+use ringhold_actor::id::{Key, fnv1a};
+use ringhold_actor::schema::Type;
 
 pub use columns::{ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive};
 pub use error::Error;

@@ -1,8 +1,8 @@
 //! The name of a key, without allocation.
 //!
-//! The rules are those of [`ringhold_kernels::json::key_to_json`], which allocates. A test holds the two together.
+//! The rules are those of [`ringhold_actor::json::key_to_json`], which allocates. A test holds the two together.
 
-use ringhold_kernels::id::Key;
+use ringhold_actor::id::Key;
 
 const PREFIX: &str = "name:";
 /// Shorter text is more likely a number, unless it looks like a word.

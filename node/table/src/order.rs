@@ -1,6 +1,6 @@
 //! Orders: sort keys whose bytes compare as their rows do.
 
-use ringhold_kernels::schema::Type;
+use ringhold_actor::schema::Type;
 
 use crate::Row;
 use crate::error::Error;

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use ringhold_kernels::id::Key;
-use ringhold_kernels::json::TypeNames;
+use ringhold_actor::id::Key;
+use ringhold_actor::json::TypeNames;
 use serde_json::Value;
 
 use crate::cell::Cell;
@@ -55,7 +55,7 @@ impl Rows {
         self.selection.unpack(self.packed(i))
     }
 
-    /// Returns a row's value for each column, as [`ringhold_kernels::json`] writes it. An invalid value is null.
+    /// Returns a row's value for each column, as [`ringhold_actor::json`] writes it. An invalid value is null.
     pub fn values(&self, i: usize, names: &TypeNames) -> Vec<Value> {
         let (packed, mut name) = (self.packed(i), NameBuffer::default());
         self.selection.columns.iter().map(|column| Cell::read(column, packed, names, &mut name).into_value()).collect()

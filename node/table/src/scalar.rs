@@ -1,9 +1,9 @@
 //! Reads the values that filters compare and orders sort by.
 
-use ringhold_kernels::collections::Shape;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::outbox::shard_of;
-use ringhold_kernels::schema::Type;
+use ringhold_actor::collections::Shape;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::id::shard_of;
+use ringhold_actor::schema::Type;
 
 use crate::name::{NAME_BYTES_MAX, NameBuffer, name_of};
 use crate::path::{Kind, Path, Place, Source};

@@ -11,7 +11,7 @@
 
 use std::ops::Range;
 
-use ringhold_kernels::schema::Type;
+use ringhold_actor::schema::Type;
 
 use crate::error::Error;
 use crate::path::{Kind, Path, Place, Source};

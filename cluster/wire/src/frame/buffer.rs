@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use ringhold_kernels::message::{HEADER_BYTES, Header};
+use ringhold_actor::message::{HEADER_BYTES, Header};
 
 use super::packed::{self, ClientMessage, HEAD_BYTES_MAX, MESSAGES_MAX};
 use super::{FLAG_PACKED, FRAME_BYTES_MAX, FRAME_BYTES_TARGET, FRAME_HEADER_BYTES, FrameHeader, MESSAGE_BYTES_MAX};
 
-/// The frames of a node are answers, each as [`ringhold_kernels::message::append`] writes it; those of a client are
+/// The frames of a node are answers, each as [`ringhold_actor::message::append`] writes it; those of a client are
 /// [packed](super::packed). The frames are complete once they are sealed.
 #[derive(Debug, Default)]
 pub struct FrameBuffer {
@@ -70,7 +70,7 @@ impl FrameBuffer {
         if self.bytes.len() >= self.limit {
             self.next_frame(FrameHeader::default());
         }
-        ringhold_kernels::message::append(&mut self.bytes, header, payload);
+        ringhold_actor::message::append(&mut self.bytes, header, payload);
         self.head.count += 1;
         self.messages += 1;
     }

@@ -1,7 +1,7 @@
 //! The frames of a lane: how messages are packed into them, and how received ones are validated before anything in them is used.
 //!
 //! A frame is a header of 32 bytes, followed by messages: those of a client [packed], answers exactly as
-//! [`ringhold_kernels::message::append`] writes them. Framing costs are per batch: the writer fills a [`FrameBuffer`] while the
+//! [`ringhold_actor::message::append`] writes them. Framing costs are per batch: the writer fills a [`FrameBuffer`] while the
 //! previous one is in flight, so that batches form automatically under load, and a lone message is sent at once.
 //!
 //! | offset | bytes | field |
@@ -33,8 +33,8 @@ mod buffer;
 pub mod packed;
 mod reader;
 
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::{self, HEADER_BYTES};
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{self, HEADER_BYTES};
 
 pub use buffer::{FrameBuffer, Spare};
 pub use packed::Head;
@@ -66,13 +66,13 @@ pub const FLAG_HURRY: u8 = 2;
 pub const FLAG_MOVED: u8 = 4;
 /// In frames to the node: the client decides which of its messages are traced. Those that no [`Kind::Trace`] precedes are not.
 ///
-/// [`Kind::Trace`]: ringhold_kernels::message::Kind::Trace
+/// [`Kind::Trace`]: ringhold_actor::message::Kind::Trace
 pub const FLAG_TRACES: u8 = 8;
 /// In frames to the node: the messages are [packed].
 pub const FLAG_PACKED: u8 = 16;
 /// The protocol version from which on nodes know [`FLAG_PACKED`], [`FLAG_TRACES`] and [`Kind::Trace`].
 ///
-/// [`Kind::Trace`]: ringhold_kernels::message::Kind::Trace
+/// [`Kind::Trace`]: ringhold_actor::message::Kind::Trace
 pub const PACKED_SINCE: u16 = 7;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

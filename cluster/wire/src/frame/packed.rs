@@ -21,9 +21,9 @@
 //! `from`, and `heard` as its `hlc`.
 
 use bytes::Bytes;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::{self, HEADER_BYTES, Header, Kind};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{self, HEADER_BYTES, Header, Kind};
 
 use super::{
     FLAG_PACKED, FLAG_TRACES, FRAME_BYTES_MAX, FRAME_BYTES_TARGET, FRAME_HEADER_BYTES, FrameError, FrameHeader,

@@ -1,5 +1,5 @@
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::message::{Header, Kind, Reason};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::message::{Header, Kind, Reason};
 
 use super::*;
 

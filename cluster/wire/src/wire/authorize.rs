@@ -1,7 +1,7 @@
 //! Applies the table in `rules.rs` to a client's request: its role, its tenant, and the actors that it names.
 
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::tenant::Tenant;
 
 use super::compat::ONLY_TENANT;
 use super::{Code, EditRequest, Failed, OTHER_TENANTS, Reach, Request, table};

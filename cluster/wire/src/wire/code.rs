@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use ringhold_kernels::message::Reason;
+use ringhold_actor::message::Reason;
 
 /// Whether a failed operation may be repeated unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,8 +6,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::schema::Schema;
 use serde::{Deserialize, Serialize};
 
 use super::{Code, Failed, Key64, REQUEST_BYTES_MAX};

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use ringhold_kernels::message::Reason;
+use ringhold_actor::message::Reason;
 use serde::{Deserialize, Serialize};
 
 use super::{Code, compat};

@@ -1,7 +1,7 @@
 //! The handshake between a client and a node.
 
 use quinn::RecvStream;
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::schema::Schema;
 use serde::{Deserialize, Serialize};
 
 use super::{Code, ControlError, HELLO_BYTES_MAX, VERSION, VERSION_MIN, decode, decode_beginning, receive_bytes};

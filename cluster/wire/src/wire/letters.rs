@@ -1,9 +1,9 @@
 //! Dead letters: messages that were not handled.
 
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, TypeId};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, TypeId};
 #[cfg(doc)]
-use ringhold_kernels::message::Reason;
+use ringhold_actor::message::Reason;
 use serde::{Deserialize, Serialize};
 
 use super::Key64;

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use ringhold_kernels::histogram::Counts;
-use ringhold_kernels::id::TypeId;
+use ringhold_actor::histogram::Counts;
+use ringhold_actor::id::TypeId;
 use serde::{Deserialize, Serialize};
 
 use super::{Key64, SilentNode};

@@ -1,7 +1,7 @@
 //! Requests from clients to nodes, and the responses other than status.
 
-use ringhold_kernels::id::{Key, TypeId};
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::id::{Key, TypeId};
+use ringhold_actor::schema::Schema;
 use serde::{Deserialize, Serialize};
 
 #[cfg(doc)]
@@ -266,7 +266,7 @@ impl TenantUse {
 }
 
 /// How long messages took on a node since it started: how many took how long, in the buckets of
-/// [`Histogram`](ringhold_kernels::histogram::Histogram).
+/// [`Histogram`](ringhold_actor::histogram::Histogram).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Latencies {
     /// From an ask's arrival to its answer.

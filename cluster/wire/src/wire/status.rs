@@ -1,7 +1,7 @@
 //! Status and health of a node and its devices.
 
 #[cfg(doc)]
-use ringhold_kernels::message::Reason;
+use ringhold_actor::message::Reason;
 use serde::{Deserialize, Serialize};
 
 use super::NodeName;

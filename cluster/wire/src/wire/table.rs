@@ -9,8 +9,8 @@ use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ringhold_kernels::id::{TypeId, fnv1a};
-use ringhold_kernels::outbox::SHARDS;
+use ringhold_actor::id::SHARDS;
+use ringhold_actor::id::{TypeId, fnv1a};
 use serde::{Deserialize, Serialize};
 
 use super::{Code, Failed, Tagged};

@@ -3,10 +3,10 @@
 use std::future::poll_fn;
 use std::time::Duration;
 
-use ringhold_kernels::actor::MessageOf;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::message::{Header, Kind, Reason};
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::actor::MessageOf;
+use ringhold_actor::id::Key;
+use ringhold_actor::message::{Header, Kind, Reason};
+use ringhold_actor::plain::Plain;
 use tokio::time::{Instant, timeout_at};
 
 use super::asks::Ticket;

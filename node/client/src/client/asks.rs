@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::task::{Context, Poll, Waker};
 
-use ringhold_kernels::message::{Header, Kind, Reason};
+use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_wire::wire::Lane;
 use rustc_hash::FxHashMap;
 

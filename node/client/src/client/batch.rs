@@ -9,10 +9,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::message::Kind;
-use ringhold_kernels::outbox::shard_of;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::id::shard_of;
+use ringhold_actor::message::Kind;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout, timeout_at};
 

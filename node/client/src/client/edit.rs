@@ -6,8 +6,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use ringhold_kernels::carry::differences;
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::carry::differences;
+use ringhold_actor::schema::Schema;
 use ringhold_table::{Filter, Row, state_hash};
 use ringhold_wire::wire::{
     Code, EDIT_WORK_LIMIT, EditOutcome, EditRequest, EditResponse, EditScope, EditStep, Failed, IMPORT_PIECE_BYTES,

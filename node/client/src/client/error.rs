@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ringhold_kernels::message::Reason;
+use ringhold_actor::message::Reason;
 use ringhold_wire::tls;
 use ringhold_wire::transport::{self, Lost};
 use ringhold_wire::wire::{Code, Failed, Refused};

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use ringhold_kernels::actor::MessageOf;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::message::Reason;
+use ringhold_actor::actor::MessageOf;
+use ringhold_actor::id::Key;
+use ringhold_actor::message::Reason;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{AskError, Asks, Client, Error, Reply, typed_name};

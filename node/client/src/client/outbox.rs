@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, TypeId};
-use ringhold_kernels::message::Kind;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::message::Kind;
 use ringhold_wire::frame::{ClientMessage, PACKED_SINCE};
 use ringhold_wire::trace::TRACE_BYTES;
 use ringhold_wire::wire::{self, Denied, Failed, Owners, Welcome};

@@ -10,9 +10,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::message::Kind;
-use ringhold_kernels::outbox::{SHARDS, shard_of};
+use ringhold_actor::id::Key;
+use ringhold_actor::id::{SHARDS, shard_of};
+use ringhold_actor::message::Kind;
 use ringhold_wire::frame::{ClientMessage, FrameBuffer, Spare, client_messages};
 use ringhold_wire::wire::Owners;
 
@@ -281,8 +281,8 @@ fn note_last(retained: &Retained, unsent: &mut Unsent) {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_kernels::hlc::Hlc;
-    use ringhold_kernels::id::{ActorId, TypeId};
+    use ringhold_actor::hlc::Hlc;
+    use ringhold_actor::id::{ActorId, TypeId};
 
     use super::*;
 

@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 
 use parking_lot::Mutex;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, TypeId};
-use ringhold_kernels::message::Kind;
-use ringhold_kernels::outbox::shard_of;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::shard_of;
+use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::message::Kind;
 use ringhold_wire::transport::Lost;
 use ringhold_wire::wire::Before;
 use tokio::sync::Notify;

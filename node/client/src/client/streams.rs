@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use ringhold_kernels::actor::MessageOf;
-use ringhold_kernels::id::Key;
+use ringhold_actor::actor::MessageOf;
+use ringhold_actor::id::Key;
 
 use super::{AskError, Asked, Client, Error, Reply, Tell};
 

@@ -28,7 +28,7 @@
 //! - From the target's actors: it has been at the source since step 2, and later messages are parked.
 //! - From others and from clients: it is blocked at the source and goes along, or is held until the new owner is known.
 //! - From the shards to others: it had arrived, and is durable there, or goes along. What other workers of the source had of it
-//!   runs before anything else is admitted (`kernels/src/worker/switch.rs`).
+//!   runs before anything else is admitted (`kernels/src/cpu/worker/switch.rs`).
 //!
 //! **Why nothing is lost or done twice.** Until step 6 the source's checkpoints have everything. From then on the target has its
 //! checkpoint and the adoption, whatever happens. The cluster refuses a move that is still undecided when either node ends

@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::schema::{Field, Schema, Type, Variant};
 use ringhold_client::client::{AskError, BatchError, Error, Messages};
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::schema::{Field, Schema, Type, Variant};
 use tokio::task::yield_now;
 
 use crate::call::Call;

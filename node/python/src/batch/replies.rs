@@ -7,10 +7,10 @@ use pyo3::exceptions::{PyIndexError, PyMemoryError};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use pyo3::{IntoPyObjectExt, ffi};
+use ringhold_actor::json::TypeNames;
+use ringhold_actor::schema::{Field, Schema, Type};
+use ringhold_actor::suggest;
 use ringhold_client::client::{AskError, BatchError};
-use ringhold_kernels::json::TypeNames;
-use ringhold_kernels::schema::{Field, Schema, Type};
-use ringhold_kernels::suggest;
 
 use crate::{errors, values};
 

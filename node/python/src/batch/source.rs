@@ -2,7 +2,7 @@
 
 use pyo3::prelude::*;
 use pyo3::types::PyList;
-use ringhold_kernels::json;
+use ringhold_actor::json;
 
 use super::array::Column;
 use super::target::{Flaw, Target};

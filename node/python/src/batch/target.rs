@@ -1,8 +1,8 @@
 //! Checks the values of arrays, and writes them in the layout of a field or a key.
 
-use ringhold_kernels::id::fnv1a;
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::schema::Type;
+use ringhold_actor::id::fnv1a;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::schema::Type;
 
 use super::array::{Cell, Item, Text};
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
+use ringhold_actor::schema::Schema;
 use ringhold_client::client::{self, Batches, Query, Selection, TableError, Untyped};
-use ringhold_kernels::schema::Schema;
 use ringhold_table::{Filter, Order};
 
 use self::rows::Rows;

@@ -3,7 +3,7 @@
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyDict, PyTuple, PyType};
-use ringhold_kernels::schema::Field;
+use ringhold_actor::schema::Field;
 
 const MODULE: &str = "ringhold._values";
 

@@ -6,9 +6,9 @@ mod write;
 
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyString};
-use ringhold_kernels::id::Key;
-use ringhold_kernels::json::{self, TypeNames};
-use ringhold_kernels::schema::Type;
+use ringhold_actor::id::Key;
+use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::schema::Type;
 
 use crate::errors;
 use write::{Mismatch, Writer};

@@ -3,11 +3,11 @@
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList, PyTuple};
-use ringhold_kernels::collections::Shape;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::json::TypeNames;
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::schema::{Field, Type};
+use ringhold_actor::collections::Shape;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::json::TypeNames;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::schema::{Field, Type};
 
 use super::classes;
 

@@ -4,12 +4,12 @@ use std::collections::HashSet;
 
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDict, PyFrozenSet, PyList, PyMapping, PySet, PyString, PyTuple};
-use ringhold_kernels::collections::Shape;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::json::{self, TypeNames};
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::schema::{Enum, Field, Type};
-use ringhold_kernels::suggest;
+use ringhold_actor::collections::Shape;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::plain::Plain;
+use ringhold_actor::schema::{Enum, Field, Type};
+use ringhold_actor::suggest;
 
 use super::{checked_key, classes};
 use crate::errors;

@@ -3,10 +3,10 @@
 //! Rows are taken in blocks that fit the processor's cache. For each block, a column is given the offsets of its values, so its
 //! type is looked at once a block. [`Column::of_type`] and [`Column::append_values`] have the same cases in the same order.
 
-use ringhold_kernels::collections::Shape;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::outbox::shard_of;
-use ringhold_kernels::schema::{Enum, Field, Type, Variant};
+use ringhold_actor::collections::Shape;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::id::shard_of;
+use ringhold_actor::schema::{Enum, Field, Type, Variant};
 
 use super::buffer::Buffer;
 use super::{Column, Columns, DataType};

@@ -2,10 +2,10 @@
 
 use std::cmp::Ordering;
 
-use ringhold_kernels::id::Key;
-use ringhold_kernels::json::TypeNames;
-use ringhold_kernels::schema::{Enum, Type};
-use ringhold_kernels::suggest;
+use ringhold_actor::id::Key;
+use ringhold_actor::json::TypeNames;
+use ringhold_actor::schema::{Enum, Type};
+use ringhold_actor::suggest;
 
 use crate::error::excerpt;
 use crate::path::{Kind, Literal, Path};

@@ -5,7 +5,7 @@ mod parse;
 
 use std::cmp::Ordering;
 
-use ringhold_kernels::schema::Type;
+use ringhold_actor::schema::Type;
 
 use self::constant::Constant;
 use crate::Row;

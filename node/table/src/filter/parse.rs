@@ -10,7 +10,7 @@
 
 use std::cmp::Ordering;
 
-use ringhold_kernels::schema::Type;
+use ringhold_actor::schema::Type;
 
 use super::Condition;
 use super::constant::{Constant, Usage};

@@ -3,7 +3,7 @@
 mod resolve;
 mod syntax;
 
-use ringhold_kernels::schema::Type;
+use ringhold_actor::schema::Type;
 
 pub(crate) use syntax::{Literal, PathSyntax};
 

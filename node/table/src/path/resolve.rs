@@ -1,9 +1,9 @@
 //! Follows a written path through a state's type.
 
-use ringhold_kernels::collections::Shape;
-use ringhold_kernels::json::{self, TypeNames};
-use ringhold_kernels::schema::{Enum, Field, Struct, Type};
-use ringhold_kernels::suggest;
+use ringhold_actor::collections::Shape;
+use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::schema::{Enum, Field, Struct, Type};
+use ringhold_actor::suggest;
 use serde_json::Value;
 
 use super::syntax::Segment;

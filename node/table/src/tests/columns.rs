@@ -46,7 +46,7 @@ fn every_type_has_its_column() {
     assert_eq!(all("status")[0], json!({"kind": "Closed", "Frozen": null, "Closed": {"reason": "fraud", "code": -1}}));
     assert_eq!(all("status")[2], json!({"kind": "Open", "Frozen": null, "Closed": null}));
     assert_eq!(all("outcome")[1], json!({"kind": "Ok", "Ok": 12, "Err": null}));
-    let bank = ringhold_kernels::id::TypeId::of("bank").0;
+    let bank = ringhold_actor::id::TypeId::of("bank").0;
     assert_eq!(all("owner")[0], json!({"type": bank, "key": Key::name("ING").unwrap().0, "name": "ING"}));
     assert_eq!(all("reminder"), json!([null, null, null]));
 }

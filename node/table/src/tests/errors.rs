@@ -121,7 +121,7 @@ fn limits_hold_exactly() {
     check(Filter::parse, &examples);
     let awkward = awkward::State::describe();
     assert!(Order::parse("essay", &awkward).unwrap_err().what.contains("the limit is 1024"));
-    let wide = <(ringhold_kernels::collections::Map<u8, [u8; 40_000], 1>, u8)>::describe();
+    let wide = <(ringhold_actor::collections::Map<u8, [u8; 40_000], 1>, u8)>::describe();
     assert!(Selection::parse(Some("`0`[1], `0`[2], `0`[3]"), &wide).is_ok());
     assert!(Selection::parse(Some("`0`[1], `0`[2], `0`[3], `0`[4]"), &wide).unwrap_err().what.contains("bytes a row"));
 }

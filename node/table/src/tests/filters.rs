@@ -110,7 +110,7 @@ fn keys_are_found_by_name_and_by_number() {
     selects("_name is null and _key = '7'", "7");
     selects("_name >= 'b'", "bob");
     selects("_handled = 7 and _faults = 2", "alice bob 7");
-    selects(&format!("_shard = {}", ringhold_kernels::outbox::shard_of(Key(7))), "7");
+    selects(&format!("_shard = {}", ringhold_actor::id::shard_of(Key(7))), "7");
     let hashed = Sample::new("hash:a long name", json!({}));
     assert!(Filter::parse("_name = 'hash:a long name'", &state()).unwrap().matches(&hashed.row()));
 }
@@ -147,5 +147,5 @@ fn the_hash_of_a_state_tells_layouts_apart_and_is_the_same_in_every_build() {
     let described =
         r#"Struct(Struct { name: "(u8)", size: 1, align: 1, fields: [Field { name: "0", offset: 0, ty: U8 }] })"#;
     let ty = Type::structure("(u8)", 1, 1, &[("0", 0, u8::describe)]);
-    assert_eq!(state_hash(&ty), ringhold_kernels::id::fnv1a(described.as_bytes()));
+    assert_eq!(state_hash(&ty), ringhold_actor::id::fnv1a(described.as_bytes()));
 }

@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
-use ringhold_kernels::id::Key;
-use ringhold_kernels::json::{self, TypeNames};
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::schema::Type;
+use ringhold_actor::id::Key;
+use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::plain::Plain;
+use ringhold_actor::schema::Type;
 use serde_json::{Value, json};
 
 use crate::{Row, Rows, Selection};

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::Connection;
-use ringhold_kernels::id::TypeId;
+use ringhold_actor::id::TypeId;
 use ringhold_wire::backoff::{Backoff, shortened};
 use ringhold_wire::frame::client_messages;
 use ringhold_wire::network::{BoxFuture, chance};

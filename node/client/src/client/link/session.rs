@@ -6,7 +6,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use quinn::{Connection, RecvStream, SendStream};
-use ringhold_kernels::message::{self, Header, Kind, Reason};
+use ringhold_actor::message::{self, Header, Kind, Reason};
 use ringhold_wire::frame::{
     FLAG_HURRY, FLAG_MOVED, FLAG_STOPPING, FLAG_TRACES, FRAME_HEADER_BYTES, FrameBuffer, FrameError, FrameHeader,
     FrameReader, LaneError, Spare, client_messages, readable_by,

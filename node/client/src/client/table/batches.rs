@@ -3,7 +3,7 @@
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 
-use ringhold_kernels::actor::Actor;
+use ringhold_actor::actor::Actor;
 use ringhold_table::{Order, Rows, Selection};
 use ringhold_wire::wire::table::{Page, Part, Read};
 use tokio::sync::mpsc;

@@ -11,10 +11,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::outbox::{SHARDS, shard_of};
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::id::Key;
+use ringhold_actor::id::{SHARDS, shard_of};
+use ringhold_actor::schema::Schema;
 use ringhold_table::{Rows, Selection};
 use ringhold_wire::numbers::{DeviceNumber, ranges};
 use ringhold_wire::wire::table::{self, Device, Part, Position, Read, Request, Response, Run};

@@ -12,10 +12,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::id::Key;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::schema::Schema;
 use ringhold_table::{Filter, Rows, Selection, state_hash};
 use ringhold_wire::wire::table::{self, Device, Page, Read};
 use ringhold_wire::wire::{self, Code, Failed};

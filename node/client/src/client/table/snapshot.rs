@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::schema::Schema;
 use ringhold_wire::wire::table::{self, Request, Response};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;

@@ -1,0 +1,179 @@
+//! What an actor is: the trait that `#[ringhold::actor]` implements, and what a handler can do.
+
+use crate::asker::Asker;
+use crate::former::Former;
+use crate::handler::random::Dice;
+use crate::id::{ActorId, TypeId};
+use crate::log_line::LogLine;
+use crate::message::{Header, Kind};
+use crate::outbox::Outbox;
+use crate::plain::Plain;
+use crate::queue::Streak;
+use crate::schema::Schema;
+
+/// An actor type. `#[ringhold::actor]` on a module makes a unit struct `Actor` in it that implements this.
+pub trait Actor: Send + Sync + 'static {
+    type State: Plain;
+    type Message: Plain + MessageOf<Actor = Self>;
+    type Reply: Plain;
+
+    /// The registered name.
+    const NAME: &'static str;
+    const TYPE: TypeId = TypeId::of(Self::NAME);
+    /// The name of the module, by which other modules' device code refers to this one.
+    const MODULE: &'static str;
+    /// Whether a handler can fault. If it cannot, nothing is recorded to undo its sends.
+    const CAN_FAULT: bool;
+    const THREADS_PER_ACTOR: u32;
+    /// Stack that its handler may need for large values, beyond what any thread has.
+    const STACK_BYTES: usize = 0;
+    /// Bytes that each actor has after its state in a ring kernel, for undoing faults.
+    const CUDA_SPARE_BYTES: usize = 0;
+    /// Grows when state, messages or replies change.
+    const VERSION: u32 = 1;
+    /// The texts of the lines that its handler logs.
+    const LOG_LINES: &'static [&'static str] = &[];
+    /// The types of this module as CUDA C++.
+    const CUDA_TYPES: &'static str;
+    /// The functions of this module as CUDA C++. The types of all registered modules precede them.
+    const CUDA_FUNCTIONS: &'static str;
+
+    /// Returns the names, types and offsets of the state, messages and replies.
+    fn schema() -> Schema;
+
+    /// Returns the type's former versions.
+    fn formers() -> Vec<Former> {
+        Vec::new()
+    }
+
+    /// Runs one message. After a fault the state is as before, and the caller undoes what was done through `ctx`.
+    fn handle(state: &mut Self::State, message: Self::Message, ctx: &mut Context<'_>) -> Handled;
+}
+
+/// A message enum knows its actor, so that a send needs no more than an id and a message.
+pub trait MessageOf: Plain {
+    type Actor: Actor<Message = Self>;
+}
+
+/// The result of running a handler.
+pub type Handled = Result<(), Fault>;
+
+/// Why a handler could not go on. The message then has had no effect: state, sends and reply are undone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{kind} at line {line}")]
+pub struct Fault {
+    pub kind: FaultKind,
+    /// The line of the actor's source file.
+    pub line: u32,
+}
+
+/// The kinds of faults, with the numbers by which devices report them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[repr(u8)]
+pub enum FaultKind {
+    #[error("division by zero")]
+    DivisionByZero = 1,
+    #[error("index out of bounds")]
+    IndexOutOfBounds = 2,
+    #[error("clamp with its low bound above its high bound")]
+    ClampBounds = 3,
+}
+
+/// What a handler can do besides changing its state. Nothing here blocks or fails.
+pub struct Context<'a> {
+    /// The header of the running message. Its receiver is this actor.
+    header: &'a Header,
+    pub(crate) outbox: &'a mut Outbox,
+    /// How many timers the handler has made.
+    pub(crate) timers: u64,
+    dice: Dice<'a>,
+    /// It is here and not in the outbox, so that the compiler removes it from a handler that sends once.
+    streak: Streak,
+}
+
+impl<'a> Context<'a> {
+    /// Creates a context for the code that runs handlers: a worker, or [`crate::trial`].
+    #[inline(always)]
+    pub(crate) fn new(header: &'a Header, outbox: &'a mut Outbox, dice: Dice<'a>) -> Context<'a> {
+        Context { header, outbox, timers: 0, dice, streak: Streak::default() }
+    }
+
+    /// Returns this actor's id.
+    #[inline(always)]
+    pub fn id(&self) -> ActorId {
+        self.outbox.without_mark(self.header.to())
+    }
+
+    /// Returns the message's sender. A client's id has type 0 and is only useful for comparing.
+    #[inline(always)]
+    pub fn sender(&self) -> ActorId {
+        self.outbox.without_mark(self.header.from())
+    }
+
+    /// Returns the time of this run of the handler, in microseconds since the Unix epoch.
+    #[inline(always)]
+    pub fn now_us(&self) -> u64 {
+        self.outbox.now.us()
+    }
+
+    /// Returns the stamp of this run of the handler, which is later than that of every message that led to it. It is the time in
+    /// microseconds since the Unix epoch, times 4,096, plus a counter.
+    #[inline(always)]
+    pub fn now(&self) -> u64 {
+        self.outbox.now.0
+    }
+
+    /// Draws a random number. The numbers depend on the actor's id, on how many messages it has had since it began, and on this
+    /// message, and on nothing else: they are the same on every device, and when the message is run again after a crash. They are
+    /// predictable, so they are no secrets.
+    #[inline]
+    pub fn random(&mut self) -> u64 {
+        self.dice.draw(self.header.to())
+    }
+
+    /// Answers the asker. Only the first reply counts. If the message is not an ask, the reply is dropped and counted.
+    #[inline(always)]
+    pub fn reply<R: Plain>(&mut self, reply: R) {
+        self.outbox.reply(self.header, &reply);
+    }
+
+    /// Forwards the ask to another actor, whose reply answers the asker. If no asker is waiting, this is like [`Context::send`].
+    pub fn forward<M: MessageOf>(&mut self, to: ActorId, message: M) {
+        self.outbox.hand_on(self.header, to, &message);
+    }
+
+    /// Takes the right to answer the asker, to use it later or pass it to another actor. The result is empty if the message is
+    /// not an ask, or already has a reply. If the handler returns without answering the asker, keeping it in the state or sending
+    /// it on, the asker is told so.
+    pub fn asker<A: Actor>(&mut self) -> Asker<A> {
+        Asker::new(self.outbox.take_asker(self.header))
+    }
+
+    /// Answers an asker, whichever actor it asked. Only the first answer counts.
+    pub fn answer<A: Actor>(&mut self, asker: Asker<A>, reply: A::Reply) {
+        self.outbox.answer(self.header.to(), asker.id(), (Kind::Reply, None), &reply.to_bytes());
+    }
+
+    /// Sends a message. It never fails here: what cannot be delivered goes to the dead-letter queue.
+    #[inline(always)]
+    pub fn send<M: MessageOf>(&mut self, to: ActorId, message: M) {
+        self.outbox.send(&mut self.streak, self.header.to(), to, &message);
+    }
+
+    /// Sends a message once at least `delay_us` microseconds have passed.
+    #[inline(always)]
+    pub fn send_after<M: MessageOf>(&mut self, delay_us: u64, to: ActorId, message: M) {
+        self.outbox.send_after(delay_us, self.header.to(), to, &message);
+    }
+
+    /// Logs a line, if there is room for it: see [`crate::log_line`].
+    pub fn log(&mut self, line: LogLine) {
+        self.outbox.log(line);
+    }
+
+    /// Frees this actor when the handler returns: the next message finds a new one, its state zero.
+    #[inline(always)]
+    pub fn stop(&mut self) {
+        self.outbox.stop();
+    }
+}

@@ -1,0 +1,203 @@
+//! The right to answer an ask. The actor that was asked can hand it on, or keep it for later.
+//!
+//! An ask that was handed on is a tell with the asker appended to its message. The answer goes to the gateway of the device that
+//! has the actor that was asked first, because the client waits there. It is a tell to the type [`ANSWERS`], which has no actors,
+//! in that actor's shard. A trailer after the reply holds the kind of answer and its recipient. So both travel like any other
+//! message between actors, with the same ordering and the same behaviour on failures.
+
+use std::marker::PhantomData;
+
+use crate::actor::Actor;
+use crate::hlc::Hlc;
+use crate::id::{ActorId, Key, SHARDS, TypeId, shard_of};
+use crate::message::{Header, Kind, Reason, version_byte, version_of};
+use crate::plain::Plain;
+use crate::schema;
+
+/// The right to answer an ask with a reply of the actor type `A`. All zeros mean that there is no asker. It is plain data, like
+/// an [`ActorId`]: its key is the asker's key, and its type is a shard number plus one.
+#[repr(transparent)]
+pub struct Asker<A>(ActorId, PhantomData<fn() -> A>);
+
+impl<A> Asker<A> {
+    pub(crate) fn new(id: ActorId) -> Asker<A> {
+        Asker(id, PhantomData)
+    }
+
+    pub(crate) fn id(self) -> ActorId {
+        self.0
+    }
+
+    /// Returns whether it stands for an asker.
+    #[inline(always)]
+    pub fn is_waiting(self) -> bool {
+        is_waiting(self.0)
+    }
+}
+
+impl<A> Clone for Asker<A> {
+    fn clone(&self) -> Asker<A> {
+        *self
+    }
+}
+impl<A> Copy for Asker<A> {}
+impl<A> Default for Asker<A> {
+    fn default() -> Asker<A> {
+        Asker::new(ActorId::default())
+    }
+}
+impl<A> PartialEq for Asker<A> {
+    fn eq(&self, other: &Asker<A>) -> bool {
+        self.0 == other.0
+    }
+}
+impl<A> std::fmt::Debug for Asker<A> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(if self.is_waiting() { "Asker(waiting)" } else { "Asker" })
+    }
+}
+
+// SAFETY: it has the representation of an `ActorId`.
+unsafe impl<A: Actor> Plain for Asker<A> {
+    const SIZE: usize = ActorId::SIZE;
+    const ALIGN: usize = ActorId::ALIGN;
+    const HAS_ASKERS: bool = true;
+    fn describe() -> schema::Type {
+        ActorId::describe()
+    }
+    fn each_asker(&self, see: &mut dyn FnMut(ActorId)) {
+        see(self.0);
+    }
+    #[inline(always)]
+    unsafe fn write(&self, to: *mut u8) {
+        // SAFETY: guaranteed by the caller.
+        unsafe { self.0.write(to) }
+    }
+    #[inline(always)]
+    unsafe fn read(from: *const u8) -> Option<Self> {
+        // SAFETY: guaranteed by the caller.
+        unsafe { ActorId::read(from) }.map(Asker::new)
+    }
+}
+
+/// A type that no actor has. Messages to it are for a gateway.
+pub const ANSWERS: TypeId = TypeId(u32::MAX);
+
+/// The size of the trailer that follows the message of an ask that was handed on, and the reply in an answer.
+pub const BEHIND_BYTES: usize = 12;
+
+/// Returns the asker that waits for the answer to this client's ask.
+pub(crate) fn of_client(asked: &Header) -> ActorId {
+    ActorId::new(TypeId(shard_of(asked.to().key) as u32 + 1), asked.from().key)
+}
+
+pub(crate) fn is_waiting(asker: ActorId) -> bool {
+    (1..=SHARDS as u32).contains(&asker.type_id.0)
+}
+
+/// Returns the trailer to append to a message in order to hand an ask on.
+pub(crate) fn behind_message(asker: ActorId) -> [u8; BEHIND_BYTES] {
+    let mut behind = [0; BEHIND_BYTES];
+    behind[..8].copy_from_slice(&asker.key.0.to_le_bytes());
+    behind[8..].copy_from_slice(&asker.type_id.0.to_le_bytes());
+    behind
+}
+
+/// Decodes the asker from a message's trailer.
+pub fn read_behind(behind: &[u8; BEHIND_BYTES]) -> ActorId {
+    let [k0, k1, k2, k3, k4, k5, k6, k7, t0, t1, t2, t3] = *behind;
+    ActorId::new(
+        TypeId(u32::from_le_bytes([t0, t1, t2, t3])),
+        Key(u64::from_le_bytes([k0, k1, k2, k3, k4, k5, k6, k7])),
+    )
+}
+
+/// Builds the message that carries an answer to its gateway.
+pub(crate) fn answer(
+    from: ActorId,
+    asker: ActorId,
+    (kind, reason): (Kind, Option<Reason>),
+    reply: &[u8],
+    stamp: Hlc,
+) -> (Header, Vec<u8>) {
+    let mut payload = reply.to_vec();
+    payload.extend(asker.key.0.to_le_bytes());
+    payload.extend([kind as u8, reason.map_or(0, |reason| reason as u8), 0, 0]);
+    let to = ActorId::new(ANSWERS, Key::of_shard(asker.type_id.0 - 1));
+    (Header::new(Kind::Tell, to, from, payload.len(), stamp), payload)
+}
+
+/// Marks the reply in an answer message as [`Header::of_version`] does; `None` removes the mark. Returns false if the message
+/// holds no reply.
+pub fn mark_answer(payload: &mut [u8], version: Option<u32>) -> bool {
+    let Some([kind, reason, _, _]) = payload.last_chunk_mut() else { return false };
+    let is_reply = *kind == Kind::Reply as u8;
+    if is_reply {
+        *reason = version.map_or(0, version_byte);
+    }
+    is_reply
+}
+
+/// Replaces the reply in an answer message with an error.
+pub fn fail_answer(payload: &[u8], why: Reason) -> Vec<u8> {
+    let mut behind = payload[payload.len().saturating_sub(BEHIND_BYTES)..].to_vec();
+    if let Some([kind, reason, _, _]) = behind.last_chunk_mut() {
+        (*kind, *reason) = (Kind::Error as u8, why as u8);
+    }
+    behind
+}
+
+/// Decodes an answer message into the client's answer. Except for its type, the sender appears to be the actor that was asked
+/// first.
+pub fn read_answer<'a>(header: &Header, payload: &'a [u8]) -> Option<(Header, &'a [u8])> {
+    let (reply, behind) = payload.split_last_chunk::<BEHIND_BYTES>()?;
+    let [.., kind, reason, _, _] = *behind;
+    let kind = Kind::from_u8(kind).filter(|kind| matches!(kind, Kind::Reply | Kind::Error))?;
+    let to = ActorId::new(TypeId::CLIENT, read_behind(behind).key);
+    let from = ActorId::new(header.from().type_id, header.to().key);
+    let answer = Header::new(kind, to, from, reply.len(), Hlc(header.hlc));
+    let answer = match Reason::from_u8(reason) {
+        Some(reason) => answer.with_reason(reason),
+        None => version_of(reason).map_or(answer, |version| answer.of_version(version)),
+    };
+    Some((answer, reply))
+}
+
+impl Header {
+    /// Returns whether this is for the gateway of the device that has the shard, rather than for an actor: see [`read_answer`].
+    pub fn is_for_gateway(&self) -> bool {
+        self.to().type_id == ANSWERS
+    }
+
+    /// Builds the notice that tells the gateway that the answer to a client's ask may come later, and from any actor.
+    pub(crate) fn handed_on(asked: &Header, stamp: Hlc) -> Header {
+        Header::new(Kind::Reply, asked.from(), asked.to(), 0, stamp).with_reason(Reason::NoReply)
+    }
+
+    pub fn is_handed_on(&self) -> bool {
+        self.is(Kind::Reply) && self.reason() == Some(Reason::NoReply)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_finds_the_gateway_of_the_actor_that_was_asked_and_then_its_client() {
+        for key in 0..500 {
+            let (actor, client) = (ActorId::new(TypeId(7), Key(key)), ActorId::new(TypeId::CLIENT, Key(key << 32 | 5)));
+            let asker = of_client(&Header::new(Kind::Ask, actor, client, 0, Hlc(1)));
+            assert!(is_waiting(asker) && !is_waiting(client));
+            assert_eq!(read_behind(&behind_message(asker)), asker);
+            let other = ActorId::new(TypeId(9), Key(1));
+            let (header, payload) = answer(other, asker, (Kind::Error, Some(Reason::NoReply)), b"text", Hlc(2));
+            assert_eq!(shard_of(header.to().key), shard_of(actor.key));
+            assert!(header.is_for_gateway() && !header.is_handed_on());
+            let (header, reply) = read_answer(&header, &payload).unwrap();
+            assert_eq!((header.to(), header.reason(), reply), (client, Some(Reason::NoReply), &b"text"[..]));
+            assert_eq!(shard_of(header.from().key), shard_of(actor.key));
+        }
+        assert_eq!(read_answer(&Header::default(), &[0; 11]), None);
+    }
+}

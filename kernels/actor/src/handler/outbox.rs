@@ -1,0 +1,559 @@
+//! Where a handler's effects go before they leave the worker.
+//!
+//! Every effect of a handler, except changes to its state, goes here so that a fault can undo it. The outbox marks the ends of
+//! its queues when the handler begins, and truncates them to these marks after a fault.
+
+use std::sync::Arc;
+
+use super::journal::Journal;
+use crate::actor::{Actor, MessageOf};
+use crate::asker::{self, BEHIND_BYTES};
+use crate::hlc::Hlc;
+use crate::id::{ActorId, Key, TypeId};
+use crate::log_line::{LINES_PER_RUN, LogLine};
+use crate::message::{HEADER_BYTES, Header, Kind, Reason};
+use crate::plain::Plain;
+use crate::queue::{Mark, Queue, Streak};
+
+pub use crate::id::{SHARDS, shard_of};
+
+/// How many messages a worker traces in a millisecond, and how many of those that one handler sends. Further messages stay
+/// untraced, so that a message with a large fan-out cannot slow the device down.
+pub const TRACED_PER_MS: u32 = 64;
+/// Only one in this many of the delayed messages that traced handlers send is traced, because such chains often never end.
+pub const LATER_ONE_IN: u64 = 128;
+
+/// A worker of this device by its number, or [`AWAY`].
+pub type Owner = u16;
+
+/// The shard is on another device.
+pub const AWAY: Owner = u16::MAX;
+
+/// The shard is moving from one device to another. Messages to its actors wait in the sender's worker until a later switch says
+/// where they go.
+pub const PARKED: Owner = u16::MAX - 1;
+
+/// An owner that no shard has.
+const NO_WORKER: Owner = u16::MAX - 2;
+
+/// Which worker of this device owns each shard.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Owners(Arc<[Owner; SHARDS]>);
+
+impl Owners {
+    /// Puts every shard on this device, assigned to its workers round-robin.
+    pub fn all_here(workers: usize) -> Owners {
+        Owners::from_fn(|shard| (shard % workers) as Owner)
+    }
+
+    pub fn from_fn(owner: impl FnMut(usize) -> Owner) -> Owners {
+        let owners: Vec<Owner> = (0..SHARDS).map(owner).collect();
+        Owners(Arc::new(owners.try_into().unwrap_or_else(|_| unreachable!("SHARDS entries were collected"))))
+    }
+
+    #[inline(always)]
+    pub fn of(&self, key: Key) -> Owner {
+        self.0[shard_of(key)]
+    }
+
+    /// Returns the shard's worker, [`AWAY`] or [`PARKED`].
+    pub fn of_shard(&self, shard: usize) -> Owner {
+        self.0[shard]
+    }
+
+    /// Returns whether a worker of this device owns the shard.
+    pub fn has(&self, shard: usize) -> bool {
+        self.0[shard] < PARKED
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = Owner> + '_ {
+        self.0.iter().copied()
+    }
+}
+
+/// A message that waits for its time.
+pub struct Timer {
+    pub delay_us: u64,
+    pub header: Header,
+    pub payload: Box<[u8]>,
+}
+
+/// What the running handler was asked and has done: flags in one byte, which the worker sets and tests at once.
+#[derive(Clone, Copy, Default)]
+pub struct Done(u8);
+
+impl Done {
+    /// An asker is waiting for a reply.
+    pub const ASKED: Done = Done(1);
+    pub const REPLIED: Done = Done(2);
+    pub const STOPPED: Done = Done(4);
+    /// The handler can fault, so what it does is recorded.
+    pub const UNDOABLE: Done = Done(8);
+    /// Another actor has forwarded the ask, and [`Outbox::asker`] is waiting.
+    pub const HANDED_ON: Done = Done(16);
+    /// The handler has taken the right to answer.
+    pub(crate) const TAKEN: Done = Done(32);
+    /// It has logged something.
+    pub const LOGGED: Done = Done(64);
+
+    #[inline(always)]
+    pub fn any(self, of: Done) -> bool {
+        self.0 & of.0 != 0
+    }
+}
+
+impl std::ops::BitOr for Done {
+    type Output = Done;
+    #[inline(always)]
+    fn bitor(self, other: Done) -> Done {
+        Done(self.0 | other.0)
+    }
+}
+
+/// What a worker's handlers sent, by where it goes next.
+pub struct Outbox {
+    worker: Owner,
+    /// This worker, while handlers may use the fast path to send to its actors.
+    near: Owner,
+    /// The largest payload that fits into a slot, in bytes.
+    payload_bytes_max: usize,
+    owners: Owners,
+    /// Every shard is this worker's.
+    owns_all: bool,
+    /// The same, while handlers may use the fast path. No owner needs to be looked up then.
+    alone: bool,
+    /// The worker's clock. Every send takes the next stamp.
+    pub hlc: Hlc,
+    /// To actors of this worker: its run queue.
+    pub here: Queue,
+    /// Messages to this device's other workers, by worker. Those without a credit wait here.
+    pub others: Vec<Queue>,
+    /// Answers, for the node.
+    pub replies: Queue,
+    /// To actors of other devices, and dead letters: for the node.
+    pub away: Queue,
+    /// Messages to actors of shards that are moving.
+    pub parked: Queue,
+    pub timers: Vec<Timer>,
+
+    /// Types whose actors all tenants share.
+    pub shared_types: Arc<[TypeId]>,
+
+    // These fields describe the running handler:
+    /// The tenant's mark in its actor's type id: see [`crate::tenant`].
+    pub mark: u32,
+    /// The stamp it began with.
+    pub now: Hlc,
+    pub done: Done,
+    here_mark: Mark,
+    reply_mark: Mark,
+    away_mark: Mark,
+    timers_mark: usize,
+    /// Each `others[i]` that this run has sent to, with its mark from before the send. [`PARKED`] stands for `parked`.
+    touched: Vec<(Owner, Mark)>,
+    /// The asker that waits for its answer, if [`Done::HANDED_ON`] is set.
+    pub asker: ActorId,
+    /// Askers that it has answered or sent on.
+    pub served: Vec<ActorId>,
+    /// If the handler's message is traced, how many messages led to those that it sends.
+    traced: Option<u8>,
+    /// The spans of the messages that it has sent, and whether each has a delay.
+    pub led_to: Vec<(u64, bool)>,
+    /// The lines that it has logged. They are kept even if it faults.
+    pub logged: Vec<LogLine>,
+    /// The journal, for handlers that use one. It is taken out while they run.
+    pub(crate) journal: Option<Box<Journal>>,
+
+    /// Replies that were dropped because the message was not an ask, or already had a reply.
+    pub replies_unasked: u64,
+    pub dead: u64,
+}
+
+impl Outbox {
+    pub fn new(worker: Owner, workers: usize, owners: Owners, payload_bytes_max: usize) -> Outbox {
+        let empty = Queue::default().mark();
+        Outbox {
+            worker,
+            near: worker,
+            payload_bytes_max,
+            owns_all: is_alone(worker, &owners),
+            alone: is_alone(worker, &owners),
+            owners,
+            hlc: Hlc(0),
+            here: Queue::default(),
+            others: (0..workers).map(|_| Queue::default()).collect(),
+            replies: Queue::default(),
+            away: Queue::default(),
+            parked: Queue::default(),
+            timers: Vec::new(),
+            shared_types: Arc::new([]),
+            mark: 0,
+            now: Hlc(0),
+            done: Done::default(),
+            here_mark: empty,
+            reply_mark: empty,
+            away_mark: empty,
+            timers_mark: 0,
+            touched: Vec::new(),
+            asker: ActorId::default(),
+            served: Vec::new(),
+            traced: None,
+            led_to: Vec::new(),
+            logged: Vec::new(),
+            journal: None,
+            replies_unasked: 0,
+            dead: 0,
+        }
+    }
+
+    pub fn with_shared_types(self, shared_types: Arc<[TypeId]>) -> Outbox {
+        Outbox { shared_types, ..self }
+    }
+
+    /// Prepares for a handler's run. With [`Done::UNDOABLE`], it marks the ends of the queues.
+    #[inline(always)]
+    pub fn begin(&mut self, flags: Done) {
+        self.now = self.hlc;
+        self.done = flags;
+        if flags.any(Done::UNDOABLE) {
+            self.here_mark = self.here.mark();
+            self.reply_mark = self.replies.mark();
+            self.away_mark = self.away.mark();
+            self.timers_mark = self.timers.len();
+            self.touched.clear();
+        }
+    }
+
+    /// Undoes the handler's effects after a fault. Only the clock keeps its ticks.
+    #[cold]
+    pub fn undo(&mut self) {
+        self.here.truncate(self.here_mark);
+        self.replies.truncate(self.reply_mark);
+        self.away.truncate(self.away_mark);
+        self.timers.truncate(self.timers_mark);
+        // A queue may have several marks here. The first is the oldest, so it is applied last.
+        for (worker, mark) in self.touched.drain(..).rev() {
+            match worker {
+                PARKED => self.parked.truncate(mark),
+                worker => self.others[worker as usize].truncate(mark),
+            }
+        }
+        self.led_to.clear();
+        self.served.clear();
+        self.done = Done(self.done.0 & (Done::ASKED.0 | Done::HANDED_ON.0));
+    }
+
+    /// Sets whether the next handler's sends are traced. Tracing disables the fast path, which does not check for it.
+    pub fn trace(&mut self, hops: Option<u8>) {
+        (self.traced, self.near) = match hops {
+            Some(_) => (hops, NO_WORKER),
+            None => (None, self.worker),
+        };
+        self.alone = hops.is_none() && self.owns_all;
+    }
+
+    /// Returns an id as the running handler should see it.
+    #[inline(always)]
+    pub(crate) fn without_mark(&self, id: ActorId) -> ActorId {
+        if self.mark == 0 || id.is_client() { id } else { self.marked(id) }
+    }
+
+    /// Returns the cluster's internal form of an id that the running handler sends to.
+    #[inline(always)]
+    fn with_mark(&self, to: ActorId) -> ActorId {
+        if self.mark == 0 { to } else { self.marked(to) }
+    }
+
+    /// Adds the tenant's mark, or takes it away.
+    #[cold]
+    fn marked(&self, id: ActorId) -> ActorId {
+        match self.shared_types.contains(&id.type_id) {
+            true => id,
+            false => ActorId::new(TypeId(id.type_id.0 ^ self.mark), id.key),
+        }
+    }
+
+    /// Sends a message. `streak` belongs to this run of the handler, and is empty when the run begins.
+    #[inline(always)]
+    pub(crate) fn send<M: MessageOf>(&mut self, streak: &mut Streak, from: ActorId, to: ActorId, message: &M) {
+        if to.type_id != M::Actor::TYPE || M::SIZE > self.payload_bytes_max {
+            return self.undeliverable(from, to, *message);
+        }
+        let to = self.with_mark(to);
+        self.pass_on_askers(message);
+        let stamp = self.next_stamp();
+        if self.alone || self.owners.of(to.key) == self.near {
+            // SAFETY: nothing is popped or truncated while a handler runs, all that it pushes takes a stamp, and an actor type
+            // has one type of messages.
+            match unsafe { streak.reserve(&mut self.here, M::Actor::TYPE, to.key, stamp, M::SIZE) } {
+                // SAFETY: there is room for the padded payload.
+                Some(body) => unsafe { fill_payload(body, message) },
+                None => streak.lead_with(put(&mut self.here, Kind::Tell, to, from, stamp, message)),
+            }
+        } else {
+            self.send_off(to, from, stamp, *message);
+        }
+    }
+
+    #[inline(never)]
+    fn send_off<M: Plain>(&mut self, to: ActorId, from: ActorId, stamp: Hlc, message: M) {
+        let Some(hops) = self.traced.filter(|_| self.led_to.len() < TRACED_PER_MS as usize) else {
+            put(self.road_to(to.key), Kind::Tell, to, from, stamp, &message);
+            return;
+        };
+        let header = Header::new(Kind::Tell, to, from, M::SIZE, stamp).traced(hops);
+        if header.hops().is_some() {
+            self.led_to.push((header.span(), false));
+        }
+        self.road_to(to.key).push(&header, &message.to_bytes());
+    }
+
+    /// Sends a message whose time has come, with a stamp of its own. Returns its header.
+    pub fn forward(&mut self, header: &Header, payload: &[u8]) -> Header {
+        let mut header = *header;
+        header.hlc = self.next_stamp().0;
+        self.road_to(header.to().key).push(&header, payload);
+        header
+    }
+
+    /// Returns the queue that leads to an actor.
+    pub fn road_to(&mut self, to: Key) -> &mut Queue {
+        let (owner, queue) = match self.owners.of(to) {
+            owner if owner == self.worker => return &mut self.here,
+            AWAY => return &mut self.away,
+            PARKED => (PARKED, &mut self.parked),
+            owner => (owner, &mut self.others[owner as usize]),
+        };
+        if self.done.any(Done::UNDOABLE) {
+            self.touched.push((owner, queue.mark()));
+        }
+        queue
+    }
+
+    pub fn owners(&self) -> &Owners {
+        &self.owners
+    }
+
+    /// Switches to another shard table. Call it only between two messages.
+    pub fn set_owners(&mut self, owners: Owners) {
+        self.done = Done::default();
+        self.owns_all = is_alone(self.worker, &owners);
+        self.alone = self.owns_all;
+        self.owners = owners;
+    }
+
+    #[inline(never)]
+    pub(crate) fn send_after<M: MessageOf>(&mut self, delay_us: u64, from: ActorId, to: ActorId, message: &M) {
+        if to.type_id != M::Actor::TYPE || M::SIZE > self.payload_bytes_max {
+            return self.undeliverable(from, to, *message);
+        }
+        let to = self.with_mark(to);
+        self.pass_on_askers(message);
+        let mut header = Header::new(Kind::Tell, to, from, M::SIZE, self.next_stamp());
+        if let Some(hops) = self.traced.filter(|_| self.led_to.len() < TRACED_PER_MS as usize) {
+            let later = delay_us > 0;
+            if !later || (header.span() / 2).is_multiple_of(LATER_ONE_IN) {
+                header = header.traced(if later { 0 } else { hops });
+            }
+            if header.hops().is_some() {
+                self.led_to.push((header.span(), later));
+            }
+        }
+        self.timers.push(Timer { delay_us, header, payload: message.to_bytes().into() });
+    }
+
+    /// Returns how many messages were ever sent to this device's workers, for the device's count of messages in flight.
+    pub fn sent(&self) -> u64 {
+        self.here.pushed() + self.others.iter().map(Queue::pushed).sum::<u64>()
+    }
+
+    /// Makes a dead letter of a message that has the wrong type for its receiver, or is too large for a slot. The letter keeps as
+    /// much of it as fits.
+    #[cold]
+    #[inline(never)]
+    fn undeliverable<M: MessageOf>(&mut self, from: ActorId, to: ActorId, message: M) {
+        let stamp = self.next_stamp();
+        self.dead += 1;
+        let fits = M::SIZE <= self.payload_bytes_max;
+        let reason = if fits { Reason::WrongType } else { Reason::TooLarge };
+        let payload = message.to_bytes();
+        let payload = &payload[..M::SIZE.min(self.payload_bytes_max)];
+        let header = Header::new(Kind::DeadLetter, self.with_mark(to), from, payload.len(), stamp).with_reason(reason);
+        self.away.push(&header, payload);
+    }
+
+    #[inline(always)]
+    pub(crate) fn reply<R: Plain>(&mut self, asked: &Header, reply: &R) {
+        if self.done.0 & (Done::ASKED | Done::REPLIED | Done::HANDED_ON).0 != Done::ASKED.0 {
+            return self.reply_to_asker(asked, reply.to_bytes());
+        }
+        self.done = self.done | Done::REPLIED;
+        let stamp = self.next_stamp();
+        if R::SIZE > self.payload_bytes_max {
+            let error = Header::new(Kind::Error, asked.from(), asked.to(), 0, stamp).with_reason(Reason::TooLarge);
+            return self.replies.push(&error, &[]);
+        }
+        put(&mut self.replies, Kind::Reply, asked.from(), asked.to(), stamp, reply);
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn reply_to_asker(&mut self, asked: &Header, reply: Vec<u8>) {
+        if !self.done.any(Done::ASKED) || self.done.any(Done::REPLIED) {
+            self.replies_unasked += 1;
+            return;
+        }
+        self.done = self.done | Done::REPLIED;
+        self.answer(asked.to(), self.asker, (Kind::Reply, None), &reply);
+    }
+
+    /// Answers an asker through the gateway that knows it.
+    #[cold]
+    pub fn answer(&mut self, from: ActorId, asker: ActorId, what: (Kind, Option<Reason>), reply: &[u8]) {
+        if !asker::is_waiting(asker) {
+            self.replies_unasked += 1;
+            return;
+        }
+        self.served.push(asker);
+        let stamp = self.next_stamp();
+        let (header, payload) = match reply.len() + BEHIND_BYTES <= self.payload_bytes_max {
+            true => asker::answer(from, asker, what, reply, stamp),
+            false => asker::answer(from, asker, (Kind::Error, Some(Reason::TooLarge)), &[], stamp),
+        };
+        self.away.push(&header, &payload);
+    }
+
+    /// Returns the asker of the running message. It is waiting, unless the message is not an ask or already has a reply.
+    fn waiting_asker(&self, asked: &Header) -> ActorId {
+        match () {
+            () if !self.done.any(Done::ASKED) || self.done.any(Done::REPLIED) => ActorId::default(),
+            () if self.done.any(Done::HANDED_ON) => self.asker,
+            () => asker::of_client(asked),
+        }
+    }
+
+    /// Takes the right to reply away from the handler.
+    #[cold]
+    pub(crate) fn take_asker(&mut self, asked: &Header) -> ActorId {
+        let asker = self.waiting_asker(asked);
+        if asker::is_waiting(asker) {
+            if !self.done.any(Done::HANDED_ON) {
+                let stamp = self.next_stamp();
+                self.replies.push(&Header::handed_on(asked, stamp), &[]);
+            }
+            self.asker = asker;
+            self.done = self.done | Done::REPLIED | Done::TAKEN;
+        }
+        asker
+    }
+
+    /// Sends a message whose handler is to answer the asker.
+    #[cold]
+    pub(crate) fn hand_on<M: MessageOf>(&mut self, asked: &Header, to: ActorId, message: &M) {
+        let asker = self.take_asker(asked);
+        if !asker::is_waiting(asker) {
+            return self.send(&mut Streak::default(), asked.to(), to, message);
+        }
+        let refused = match () {
+            () if to.type_id != M::Actor::TYPE => Some(Reason::WrongType),
+            () if M::SIZE + BEHIND_BYTES > self.payload_bytes_max => Some(Reason::TooLarge),
+            () => None,
+        };
+        if refused.is_some() {
+            return self.answer(asked.to(), asker, (Kind::Error, refused), &[]);
+        }
+        self.pass_on_askers(message);
+        self.served.push(asker);
+        let mut payload = message.to_bytes();
+        payload.extend(asker::behind_message(asker));
+        let header = Header::new(Kind::Tell, self.with_mark(to), asked.to(), payload.len(), self.next_stamp());
+        self.road_to(to.key).push(&header, &payload);
+    }
+
+    /// Notes the askers in a message that is sent.
+    #[inline(always)]
+    fn pass_on_askers<M: Plain>(&mut self, message: &M) {
+        if M::HAS_ASKERS {
+            message.each_asker(&mut |asker| self.served.push(asker));
+        }
+    }
+
+    /// Returns the queue for a message that was in flight. A message for a gateway goes to the node.
+    pub fn road_of(&mut self, header: &Header) -> &mut Queue {
+        if header.is_for_gateway() { &mut self.away } else { self.road_to(header.to().key) }
+    }
+
+    #[cold]
+    pub(crate) fn log(&mut self, line: LogLine) {
+        if self.logged.len() < LINES_PER_RUN {
+            self.logged.push(line);
+        }
+        self.done = self.done | Done::LOGGED;
+    }
+
+    #[inline(always)]
+    pub(crate) fn stop(&mut self) {
+        self.done = self.done | Done::STOPPED;
+    }
+
+    #[inline(always)]
+    fn next_stamp(&mut self) -> Hlc {
+        self.hlc = Hlc(self.hlc.0 + 1);
+        self.hlc
+    }
+}
+
+fn is_alone(worker: Owner, owners: &Owners) -> bool {
+    owners.iter().all(|owner| owner == worker)
+}
+
+/// Pushes a message whose payload is `value`, and returns where it is. The header is built in place. If it were built elsewhere
+/// and copied, its fields would be stored one by one and loaded again in wider pieces, which stalls until the stores are in the
+/// cache.
+#[inline(always)]
+fn put<T: Plain>(queue: &mut Queue, kind: Kind, to: ActorId, from: ActorId, stamp: Hlc, value: &T) -> *mut Header {
+    match queue.reserve_here(T::SIZE) {
+        // SAFETY: there is room for the message, as `fill` requires.
+        Some(at) => unsafe { fill(at, kind, to, from, stamp, value) },
+        // Passed by value: a reference would make every caller store its message twice.
+        None => put_in_new_chunk(queue, kind, to, from, stamp, *value),
+    }
+}
+
+#[cold]
+#[inline(never)]
+fn put_in_new_chunk<T: Plain>(
+    queue: &mut Queue,
+    kind: Kind,
+    to: ActorId,
+    from: ActorId,
+    stamp: Hlc,
+    value: T,
+) -> *mut Header {
+    let at = queue.reserve(T::SIZE);
+    // SAFETY: there is room for the message, as `fill` requires.
+    unsafe { fill(at, kind, to, from, stamp, &value) }
+}
+
+/// # Safety
+/// `at` has room for the header and the payload padded to eight bytes; all of it is written.
+#[inline(always)]
+unsafe fn fill<T: Plain>(at: *mut u8, kind: Kind, to: ActorId, from: ActorId, stamp: Hlc, value: &T) -> *mut Header {
+    // SAFETY: the caller's.
+    unsafe {
+        at.cast::<Header>().write(Header::new(kind, to, from, T::SIZE, stamp));
+        fill_payload(at.add(HEADER_BYTES), value);
+    }
+    at.cast()
+}
+
+/// # Safety
+/// `body` has room for the payload padded to eight bytes; all of it is written.
+#[inline(always)]
+unsafe fn fill_payload<T: Plain>(body: *mut u8, value: &T) {
+    // SAFETY: the caller's.
+    unsafe {
+        body.write_bytes(0, (T::SIZE + 7) & !7);
+        value.write(body);
+    }
+}

@@ -1,0 +1,170 @@
+//! Runs one handler in isolation and records everything that it does, for tests and for comparisons between devices.
+//!
+//! It also lets a test report that it cannot run on this machine.
+
+use std::fmt::Display;
+use std::io::Write;
+use std::sync::LazyLock;
+
+use crate::actor::{Actor, Context, Fault};
+use crate::asker::read_answer;
+use crate::handler::random::Dice;
+use crate::hlc::Hlc;
+use crate::id::{ActorId, TypeId};
+use crate::log_line::LogLine;
+use crate::message::{Header, Kind};
+use crate::outbox::{Done, Outbox, Owners};
+use crate::plain::Plain;
+use crate::stack;
+
+/// How a message reaches its actor.
+#[derive(Clone, Copy, Debug)]
+pub struct Delivery {
+    /// A tell or an ask.
+    pub kind: Kind,
+    pub id: ActorId,
+    pub sender: ActorId,
+    pub now: Hlc,
+    /// Which of the actor's messages it is, from 1. Random numbers depend on it.
+    pub number: u64,
+}
+
+impl Delivery {
+    /// Returns an ask that is the actor's first message.
+    pub fn ask(id: ActorId, sender: ActorId, now: Hlc) -> Delivery {
+        Delivery { kind: Kind::Ask, id, sender, now, number: 1 }
+    }
+}
+
+/// What a handler did with one message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outcome {
+    /// With a fault, the other fields but `logged` are empty and the state is as before.
+    pub fault: Option<Fault>,
+    /// In the order sent.
+    pub sends: Vec<Sent>,
+    /// The bytes of the first reply.
+    pub reply: Option<Vec<u8>>,
+    /// Replies after the first.
+    pub replies_extra: u32,
+    pub stopped: bool,
+    /// Replies to asks of other actors or earlier messages, made with `ctx.answer`.
+    pub answers: Vec<Vec<u8>>,
+    /// The logged lines, even if the run ended in a fault.
+    pub logged: Vec<LogLine>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sent {
+    pub delay_us: u64,
+    pub to: ActorId,
+    /// `None` where the id was of another type than the message: a dead letter.
+    pub message_type: Option<TypeId>,
+    pub payload: Vec<u8>,
+}
+
+/// Runs `A`'s handler over `state` (the bytes of its `State`), as if the message were an ask and the actor's first.
+///
+/// # Panics
+/// If `state` or `message` are not bytes of their types.
+pub fn run<A: Actor>(state: &mut [u8], message: &[u8], id: ActorId, sender: ActorId, now: Hlc) -> Outcome {
+    run_as::<A>(Kind::Ask, state, message, id, sender, now)
+}
+
+/// Does the same for a message of this kind, a tell or an ask.
+///
+/// # Panics
+/// As [`run`].
+pub fn run_as<A: Actor>(
+    kind: Kind,
+    state: &mut [u8],
+    message: &[u8],
+    id: ActorId,
+    sender: ActorId,
+    now: Hlc,
+) -> Outcome {
+    deliver::<A>(state, message, Delivery { kind, ..Delivery::ask(id, sender, now) })
+}
+
+/// Does the same for any delivery.
+///
+/// # Panics
+/// As [`run`].
+pub fn deliver<A: Actor>(state: &mut [u8], payload: &[u8], delivery: Delivery) -> Outcome {
+    let mut value = A::State::boxed(state).expect("the bytes of a state");
+    let outcome = deliver_to::<A>(&mut value, payload, delivery);
+    // SAFETY: `boxed` has checked that the slice holds SIZE bytes.
+    unsafe { value.write(state.as_mut_ptr()) };
+    outcome
+}
+
+/// Does the same on a state in place.
+///
+/// # Panics
+/// If `payload` is not the bytes of a message.
+pub fn deliver_to<A: Actor>(state: &mut A::State, payload: &[u8], delivery: Delivery) -> Outcome {
+    stack::with(A::STACK_BYTES, || handle::<A>(state, payload, delivery))
+}
+
+fn handle<A: Actor>(state: &mut A::State, payload: &[u8], delivery: Delivery) -> Outcome {
+    static HERE: LazyLock<Owners> = LazyLock::new(|| Owners::all_here(1));
+    let Delivery { kind, id, sender, now, number } = delivery;
+    let mut outbox = Outbox::new(0, 1, HERE.clone(), usize::MAX);
+    let message = A::Message::from_bytes(payload).expect("the bytes of a message");
+    let dice = Dice::new(number, &payload[..A::Message::SIZE]);
+    let header = Header::new(kind, id, sender, A::Message::SIZE, now);
+    outbox.hlc = now;
+    let asked = if kind == Kind::Ask { Done::ASKED } else { Done::default() };
+    outbox.begin(asked | Done::UNDOABLE);
+    match A::handle(state, message, &mut Context::new(&header, &mut outbox, dice)) {
+        Ok(()) => record(outbox),
+        Err(fault) => Outcome { fault: Some(fault), logged: outbox.logged, ..Outcome::default() },
+    }
+}
+
+/// Reports that the calling test is skipped, and why. It writes directly to stderr, because the test harness hides the `println!`
+/// output of a test that passes.
+pub fn skipped(why: impl Display) {
+    let thread = std::thread::current();
+    // One write, so that the output of other tests cannot split the line.
+    let line = format!("skipped: {}: {why}\n", thread.name().unwrap_or("a test"));
+    let _ = std::io::stderr().write_all(line.as_bytes());
+}
+
+/// Collects the outbox's queues into one record. Every send took a stamp, so the stamps give their order.
+fn record(mut outbox: Outbox) -> Outcome {
+    let mut sends: Vec<(u64, Sent)> = Vec::new();
+    let (mut reply, mut answers) = (None, Vec::new());
+    for (queue, dead) in [(&mut outbox.here, false), (&mut outbox.away, true)] {
+        queue.drain(|header, payload| {
+            if let Some((answer, reply)) = read_answer(header, payload).filter(|_| header.is_for_gateway()) {
+                answers.extend(answer.is(Kind::Reply).then(|| reply.to_vec()));
+                return true;
+            }
+            let message_type = (!dead).then_some(header.to().type_id);
+            sends.push((header.hlc, Sent { delay_us: 0, to: header.to(), message_type, payload: payload.to_vec() }));
+            true
+        });
+    }
+    for timer in outbox.timers {
+        let message_type = Some(timer.header.to().type_id);
+        let sent =
+            Sent { delay_us: timer.delay_us, to: timer.header.to(), message_type, payload: timer.payload.into_vec() };
+        sends.push((timer.header.hlc, sent));
+    }
+    sends.sort_by_key(|(stamp, _)| *stamp);
+    outbox.replies.drain(|header, payload| {
+        // A notice that the answer comes later is not a reply.
+        reply = (!header.is_handed_on()).then(|| payload.to_vec());
+        true
+    });
+    Outcome {
+        fault: None,
+        sends: sends.into_iter().map(|(_, sent)| sent).collect(),
+        reply,
+        answers,
+        replies_extra: outbox.replies_unasked as u32,
+        stopped: outbox.done.any(Done::STOPPED),
+        logged: outbox.logged,
+    }
+}

@@ -1,0 +1,52 @@
+//! Tenants share a cluster, and each has actors of its own.
+//!
+//! An actor's type id encodes its tenant: inside the cluster, it is the type's id combined with the tenant's mark. So two
+//! tenants' actors with the same type and key are distinct everywhere, and messages need no further field. Clients and handlers
+//! never see this, and use unmarked ids. The node adds the mark of the client's tenant, and a worker adds that of the sending
+//! actor. The default tenant has no mark.
+
+use crate::id::TypeId;
+
+/// A tenant's number in its cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Tenant(pub u8);
+
+/// The most tenants that a cluster may have, including the default one.
+pub const TENANTS_MAX: usize = 63;
+
+/// Odd, so that all marks differ. Ring kernels have the same one.
+pub const MARK: u32 = 0x9e37_79b1;
+
+impl Tenant {
+    pub const DEFAULT: Tenant = Tenant(0);
+
+    /// Iterates over all possible tenants, starting with the default one.
+    pub fn all() -> impl Iterator<Item = Tenant> {
+        (0..TENANTS_MAX as u8).map(Tenant)
+    }
+}
+
+/// `MARK` times this is 1.
+const INVERSE: u32 = {
+    let mut inverse = MARK;
+    let mut step = 0;
+    while step < 4 {
+        inverse = inverse.wrapping_mul(2u32.wrapping_sub(MARK.wrapping_mul(inverse)));
+        step += 1;
+    }
+    inverse
+};
+const _: () = assert!(MARK.wrapping_mul(INVERSE) == 1);
+
+impl TypeId {
+    /// Returns whether `id` is this type's id for some tenant.
+    pub const fn is_type_of(self, id: TypeId) -> bool {
+        (((self.0 ^ id.0).wrapping_mul(INVERSE)) as usize) < TENANTS_MAX
+    }
+
+    /// Returns the type's id for a tenant's actors. Applied to such an id, it returns the type's own id.
+    #[must_use]
+    pub const fn of_tenant(self, Tenant(number): Tenant) -> TypeId {
+        TypeId(self.0 ^ (number as u32).wrapping_mul(MARK))
+    }
+}

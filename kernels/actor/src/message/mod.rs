@@ -1,0 +1,486 @@
+//! A message is one header and at most a slot's worth of payload. It has the same bytes in rings and on disks.
+
+pub mod hlc;
+
+use crate::hlc::Hlc;
+use crate::id::{ActorId, Key, TypeId};
+
+/// What every message starts with. 40 bytes; the payload follows at offset 40.
+///
+/// | offset | bytes | field |
+/// |---|---|---|
+/// | 0 | 4 | `lap`: used by a ring or a queue; zero outside them |
+/// | 4 | 2 | `len`: payload bytes |
+/// | 6 | 1 | `kind` |
+/// | 7 | 1 | `reason` |
+/// | 8 | 8 | `to_key` |
+/// | 16 | 4 | `to_type` |
+/// | 20 | 4 | `from_type` |
+/// | 24 | 8 | `from_key` |
+/// | 32 | 8 | `hlc` |
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(C)]
+pub struct Header {
+    pub lap: u32,
+    pub len: u16,
+    kind: u8,
+    reason: u8,
+    to_key: u64,
+    to_type: u32,
+    from_type: u32,
+    from_key: u64,
+    pub hlc: u64,
+}
+
+pub const HEADER_BYTES: usize = size_of::<Header>();
+const _: () = assert!(HEADER_BYTES == 40 && align_of::<Header>() == 8);
+const _: () = assert!(
+    std::mem::offset_of!(Header, len) == 4
+        && std::mem::offset_of!(Header, kind) == 6
+        && std::mem::offset_of!(Header, reason) == 7
+        && std::mem::offset_of!(Header, to_key) == 8
+        && std::mem::offset_of!(Header, to_type) == 16
+        && std::mem::offset_of!(Header, from_type) == 20
+        && std::mem::offset_of!(Header, from_key) == 24
+        && std::mem::offset_of!(Header, hlc) == 32
+);
+
+/// What a message is for. A client's asks and the replies to them carry the client's ticket as the key of
+/// the client's side, with type 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Kind {
+    /// A message for an actor that expects no reply.
+    Tell = 1,
+    /// A message for an actor; `from` waits for exactly one `Reply` or `Error`.
+    Ask = 2,
+    /// The answer to an ask; the payload is the actor's `Reply`.
+    Reply = 3,
+    /// The answer to an ask or inspect that failed. `reason` says why, and the payload is UTF-8 text or empty.
+    Error = 4,
+    /// A message that was not handled, on its way to the dead-letter queue; `reason` says why.
+    DeadLetter = 5,
+    /// Asks for an actor's state; the payload is the u32 offset of the first byte wanted. With [`Reason::Stopped`], which no client can
+    /// send, it [stops the actor](Header::stops) instead.
+    Inspect = 6,
+    /// The answer to an inspect: [`Inspected`], then as many state bytes from the offset on as fit. The answer to a stop is a u64
+    /// instead: how many of the actor's messages to itself were not run.
+    Inspected = 7,
+    /// Tells a node that its client's next message is traced. The payload is that message's trace context. No device sees it.
+    Trace = 8,
+}
+
+impl Kind {
+    pub const fn from_u8(value: u8) -> Option<Kind> {
+        Some(match value {
+            1 => Kind::Tell,
+            2 => Kind::Ask,
+            3 => Kind::Reply,
+            4 => Kind::Error,
+            5 => Kind::DeadLetter,
+            6 => Kind::Inspect,
+            7 => Kind::Inspected,
+            8 => Kind::Trace,
+            _ => return None,
+        })
+    }
+}
+
+/// Why a message was not handled, or an ask not answered by its actor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, thiserror::Error)]
+#[repr(u8)]
+pub enum Reason {
+    #[error("no such actor type is registered on the device")]
+    UnknownType = 1,
+    #[error("the payload is no message of the actor's type")]
+    Malformed = 2,
+    #[error("the message is larger than the slots of the device allow")]
+    TooLarge = 3,
+    #[error("the handler divided by zero")]
+    FaultDivisionByZero = 4,
+    #[error("the handler's index was out of bounds")]
+    FaultIndexOutOfBounds = 5,
+    #[error("the handler clamped with its low bound above its high bound")]
+    FaultClampBounds = 6,
+    #[error("the handler returned without a reply")]
+    NoReply = 7,
+    #[error("the device is full and its overflow policy is to reject")]
+    Rejected = 8,
+    #[error("the device was full and dropped its oldest waiting message")]
+    DroppedOldest = 9,
+    #[error("the device was full and dropped the newest message")]
+    DroppedNewest = 10,
+    #[error("the device failed while it held the message; the state of its actors was lost")]
+    StateLost = 11,
+    #[error("the node is stopping")]
+    Stopping = 12,
+    #[error("the actor does not exist: no message has been sent to it, or it has stopped")]
+    NoActor = 13,
+    #[error("no device is running")]
+    NoDevice = 14,
+    #[error("the id sent to is of another actor type than the message")]
+    WrongType = 15,
+    #[error("the device is out of memory")]
+    OutOfMemory = 16,
+    #[error("no reply came before the deadline")]
+    DeadlineExceeded = 17,
+    #[error("the connection to the node was lost before the reply came")]
+    ConnectionLost = 18,
+    #[error("the message stalled or crashed its worker twice, and was put aside")]
+    Poison = 19,
+    #[error("the node is overloaded and sheds load: try again later")]
+    Overloaded = 20,
+    #[error("the node that has the actor could not be reached")]
+    Unreachable = 21,
+    #[error("the actor had sent it to itself, and was stopped by an operator")]
+    Stopped = 22,
+    #[error("its tenant has used up its quota")]
+    OverQuota = 23,
+}
+
+impl Reason {
+    pub const ALL: [Reason; 23] = [
+        Reason::UnknownType,
+        Reason::Malformed,
+        Reason::TooLarge,
+        Reason::FaultDivisionByZero,
+        Reason::FaultIndexOutOfBounds,
+        Reason::FaultClampBounds,
+        Reason::NoReply,
+        Reason::Rejected,
+        Reason::DroppedOldest,
+        Reason::DroppedNewest,
+        Reason::StateLost,
+        Reason::Stopping,
+        Reason::NoActor,
+        Reason::NoDevice,
+        Reason::WrongType,
+        Reason::OutOfMemory,
+        Reason::DeadlineExceeded,
+        Reason::ConnectionLost,
+        Reason::Poison,
+        Reason::Overloaded,
+        Reason::Unreachable,
+        Reason::Stopped,
+        Reason::OverQuota,
+    ];
+
+    /// Returns whether this reason is a handler's fault.
+    pub fn is_fault(self) -> bool {
+        matches!(self, Reason::FaultDivisionByZero | Reason::FaultIndexOutOfBounds | Reason::FaultClampBounds)
+    }
+
+    pub fn from_u8(value: u8) -> Option<Reason> {
+        Reason::ALL.get((value as usize).wrapping_sub(1)).copied()
+    }
+}
+
+/// A flag in the `reason` of a reply: the other bits hold the version that made the reply.
+const OF_VERSION: u8 = 0x80;
+
+/// Encodes a version for the `reason` byte. The largest version that fits stands for all later ones.
+pub(crate) fn version_byte(version: u32) -> u8 {
+    OF_VERSION | version.min(u32::from(!OF_VERSION)) as u8
+}
+
+pub(crate) fn version_of(reason: u8) -> Option<u32> {
+    (reason & OF_VERSION != 0).then_some((reason & !OF_VERSION).into())
+}
+
+/// A flag in the `reason` of a tell or an ask: the message is traced, and the bits of [`HOPS_MAX`] count the messages that led to
+/// it.
+const TRACED: u8 = 0x80;
+pub const HOPS_MAX: u8 = 0x1f;
+const _: () = assert!(Reason::ALL.len() < TRACED as usize);
+
+/// What an `Inspected` payload starts with. 24 bytes; state bytes follow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(C)]
+pub struct Inspected {
+    /// Size of the whole state.
+    pub state_bytes: u32,
+    /// Offset of the first byte that follows.
+    pub offset: u32,
+    /// How many messages this actor has handled. Two answers with the same number show the same state.
+    pub handled: u64,
+    /// Of those, how many ended in a fault.
+    pub faults: u32,
+    pub worker: u32,
+}
+const _: () = assert!(size_of::<Inspected>() == 24);
+
+impl Inspected {
+    /// Splits an `Inspected` payload into its description of the actor and the state bytes that follow.
+    pub fn split(payload: &[u8]) -> Option<(Inspected, &[u8])> {
+        let (about, bytes) = payload.split_first_chunk::<{ size_of::<Inspected>() }>()?;
+        // SAFETY: every field is an integer, so any 24 bytes are an `Inspected`.
+        Some((unsafe { about.as_ptr().cast::<Inspected>().read_unaligned() }, bytes))
+    }
+}
+
+impl Header {
+    #[inline(always)]
+    pub fn new(kind: Kind, to: ActorId, from: ActorId, len: usize, hlc: Hlc) -> Header {
+        Header {
+            lap: 0,
+            len: len as u16,
+            kind: kind as u8,
+            reason: 0,
+            to_key: to.key.0,
+            to_type: to.type_id.0,
+            from_type: from.type_id.0,
+            from_key: from.key.0,
+            hlc: hlc.0,
+        }
+    }
+
+    /// Returns the kind, or `None` if its number is invalid, which only happens with bytes from outside.
+    #[inline(always)]
+    pub fn kind(&self) -> Option<Kind> {
+        Kind::from_u8(self.kind)
+    }
+
+    #[inline(always)]
+    pub fn is(&self, kind: Kind) -> bool {
+        self.kind == kind as u8
+    }
+
+    pub fn reason(&self) -> Option<Reason> {
+        Reason::from_u8(self.reason)
+    }
+
+    #[must_use]
+    pub fn with_kind(self, kind: Kind) -> Header {
+        Header { kind: kind as u8, ..self }
+    }
+
+    #[must_use]
+    pub fn with_reason(self, reason: Reason) -> Header {
+        Header { reason: reason as u8, ..self }
+    }
+
+    /// Restricts a tell or an ask to an existing actor. A missing actor is not created, and the message is refused as overloaded.
+    #[must_use]
+    pub fn creating_nothing(self) -> Header {
+        self.with_reason(Reason::Overloaded)
+    }
+
+    pub fn creates_nothing(&self) -> bool {
+        self.reason == Reason::Overloaded as u8
+    }
+
+    /// Returns, for a traced message, how many others led to it since the trace began. The count is in `reason`, which a tell or
+    /// an ask otherwise uses only for the marks above.
+    pub fn hops(&self) -> Option<u8> {
+        (self.reason & TRACED != 0).then_some(self.reason & HOPS_MAX)
+    }
+
+    /// Marks the message as traced, unless its `reason` is already in use or too many messages led to it. The limit exists
+    /// because some chains of messages never end.
+    #[must_use]
+    pub fn traced(self, hops: u8) -> Header {
+        let marked = self.reason == 0 && hops <= HOPS_MAX;
+        Header { reason: if marked { TRACED | hops } else { self.reason }, ..self }
+    }
+
+    /// Identifies the message among concurrent ones, by its sender, its receiver and its stamp. It matches `span_of` in
+    /// `kernels/cuda/telemetry.cuh`, and is never zero.
+    pub fn span(&self) -> u64 {
+        let mix = |hash: u64, word: u64| {
+            let hash = (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            hash ^ hash >> 29
+        };
+        mix(mix(mix(0, self.hlc), self.from().key.0), self.to().key.0) | 1
+    }
+
+    /// Returns the length and `reason` in one word. For a message without a `reason`, that equals its length.
+    #[inline(always)]
+    pub fn len_and_reason(&self) -> u32 {
+        let [_, _, _, _, low, high, _, reason, ..] = *self.as_bytes();
+        u32::from_le_bytes([low, high, 0, reason])
+    }
+
+    /// Marks a reply as made by this former version of its actor's type. The version takes the place of the reason, which a reply
+    /// does not have.
+    #[must_use]
+    pub fn of_version(self, version: u32) -> Header {
+        Header { reason: version_byte(version), ..self }
+    }
+
+    /// Returns the former version that made a reply, if the reply is marked with one.
+    pub fn version(&self) -> Option<u32> {
+        version_of(self.reason).filter(|_| self.is(Kind::Reply))
+    }
+
+    #[must_use]
+    pub fn without_reason(self) -> Header {
+        Header { reason: 0, ..self }
+    }
+
+    /// Builds the report that tells the node that a tell ended in a fault. It accompanies the dead letter, and is an error that
+    /// no ask waits for. Its payload is the line in the actor's source, a u32.
+    pub fn fault_report(actor: ActorId, reason: Reason, hlc: Hlc) -> Header {
+        Header::new(Kind::Error, ActorId::default(), actor, size_of::<u32>(), hlc).with_reason(reason)
+    }
+
+    /// Returns whether this is a [fault report](Header::fault_report).
+    pub fn is_fault_report(&self) -> bool {
+        self.is(Kind::Error) && self.to() == ActorId::default() && self.reason().is_some_and(Reason::is_fault)
+    }
+
+    /// Marks the message as a tell that had been put aside as poison and is now being resent.
+    #[must_use]
+    pub fn sent_again(self) -> Header {
+        self.with_kind(Kind::Tell).with_reason(Reason::Poison)
+    }
+
+    pub fn is_sent_again(&self) -> bool {
+        self.is(Kind::Tell) && self.reason == Reason::Poison as u8
+    }
+
+    /// Returns whether this is an order to stop an actor. The actor's messages to itself, whether queued or timers, are then not
+    /// run. The payload is a u32, which is non-zero if the actor's state is to be freed too.
+    pub fn stops(&self) -> bool {
+        self.is(Kind::Inspect) && self.reason == Reason::Stopped as u8
+    }
+
+    /// Returns whether this is an actor's message to itself that was pending when the actor was stopped. Such a message is not
+    /// run. Ring kernels mark them in place.
+    pub fn is_stopped(&self) -> bool {
+        self.is(Kind::Tell) && self.reason == Reason::Stopped as u8
+    }
+
+    #[inline(always)]
+    pub fn to(&self) -> ActorId {
+        ActorId::new(TypeId(self.to_type), Key(self.to_key))
+    }
+
+    #[inline(always)]
+    pub fn from(&self) -> ActorId {
+        ActorId::new(TypeId(self.from_type), Key(self.from_key))
+    }
+
+    #[must_use]
+    pub fn with_to(self, to: ActorId) -> Header {
+        Header { to_key: to.key.0, to_type: to.type_id.0, ..self }
+    }
+
+    #[must_use]
+    pub fn with_from(self, from: ActorId) -> Header {
+        Header { from_key: from.key.0, from_type: from.type_id.0, ..self }
+    }
+
+    /// Returns how many bytes follow this header in a batch: the payload, padded to a multiple of eight.
+    #[inline(always)]
+    pub fn padded_len(&self) -> usize {
+        (self.len as usize + 7) & !7
+    }
+
+    pub fn as_bytes(&self) -> &[u8; HEADER_BYTES] {
+        // SAFETY: repr(C) with no padding (asserted by the offsets above), so all 40 bytes are initialised.
+        unsafe { &*std::ptr::from_ref(self).cast() }
+    }
+
+    #[inline(always)]
+    pub fn from_bytes(bytes: &[u8; HEADER_BYTES]) -> Header {
+        // SAFETY: every field is an integer, so any 40 bytes are a header.
+        unsafe { bytes.as_ptr().cast::<Header>().read_unaligned() }
+    }
+}
+
+/// Returns the largest payload for slots of `slot_bytes`. The limit is the same on every device, so it is what fits the tightest
+/// framing: 12 of each 16 bytes, with a GPU at one end.
+///
+/// Slots of 64 bytes hold 12 bytes of payload, 128 hold 60, 256 hold 156, and 4096 hold 3036.
+pub const fn payload_bytes_max(slot_bytes: usize) -> usize {
+    slot_bytes / 16 * 12 - (HEADER_BYTES - size_of::<u32>())
+}
+
+/// Returns the smallest slot size that holds this many payload bytes, if there is one.
+pub fn slot_bytes_for(payload_bytes: usize) -> Option<usize> {
+    (6..=12).map(|log2| 1 << log2).find(|slot_bytes| payload_bytes_max(*slot_bytes) >= payload_bytes)
+}
+
+/// Copies a payload. Most are a few words long, for which a call of `memcpy` takes longer than the copy.
+///
+/// # Safety
+/// `to` has room for the payload, and the two do not overlap.
+#[inline(always)]
+pub unsafe fn copy_payload(to: *mut u8, payload: &[u8]) {
+    let (from, len) = (payload.as_ptr(), payload.len());
+    // SAFETY: the caller guarantees the room, and each word lies within both buffers.
+    unsafe {
+        let word = |at: usize| to.add(at).cast::<u64>().write_unaligned(from.add(at).cast::<u64>().read_unaligned());
+        let wide = |at: usize| to.add(at).cast::<u128>().write_unaligned(from.add(at).cast::<u128>().read_unaligned());
+        match len {
+            // The last word may overlap the one before it.
+            8..=16 => [0, len - 8].into_iter().for_each(word),
+            17..=32 => [0, len - 16].into_iter().for_each(wide),
+            33..=64 => [0, 16, len - 32, len - 16].into_iter().for_each(wide),
+            _ => to.copy_from_nonoverlapping(from, len),
+        }
+    }
+}
+
+/// Appends a message to a batch: header, payload, zeros up to the next multiple of eight.
+///
+/// # Panics
+/// If the length in the header differs from the payload's.
+#[inline]
+pub fn append(batch: &mut Vec<u8>, header: &Header, payload: &[u8]) {
+    assert_eq!(header.len as usize, payload.len());
+    let (start, padded) = (batch.len(), header.padded_len());
+    batch.reserve(HEADER_BYTES + padded);
+    // SAFETY: there is room for the header and the padded payload after `start`, and all of it is written before `set_len`. The
+    // last eight bytes are zeroed first. The payload then ends fewer than eight bytes before their end.
+    unsafe {
+        let to = batch.as_mut_ptr().add(start);
+        to.cast::<Header>().write_unaligned(*header);
+        let body = to.add(HEADER_BYTES);
+        if padded > 0 {
+            body.add(padded - 8).cast::<u64>().write_unaligned(0);
+        }
+        copy_payload(body, payload);
+        batch.set_len(start + HEADER_BYTES + padded);
+    }
+}
+
+/// Splits a batch into its first message and the bytes after it. Returns `None` if no complete message is left.
+#[inline]
+pub fn split_first(batch: &[u8]) -> Option<(Header, &[u8], &[u8])> {
+    let (head, rest) = batch.split_first_chunk::<HEADER_BYTES>()?;
+    let header = Header::from_bytes(head);
+    let (padded, rest) = rest.split_at_checked(header.padded_len())?;
+    Some((header, &padded[..header.len as usize], rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_gives_back_what_was_appended() {
+        let to = ActorId::new(TypeId(7), Key(8));
+        let mut batch = Vec::new();
+        for len in [0usize, 1, 8, 13] {
+            append(&mut batch, &Header::new(Kind::Tell, to, ActorId::default(), len, Hlc(9)), &vec![len as u8; len]);
+        }
+        let mut rest = batch.as_slice();
+        for len in [0usize, 1, 8, 13] {
+            let (header, payload, after) = split_first(rest).unwrap();
+            assert_eq!((header.kind(), header.to(), payload), (Some(Kind::Tell), to, &vec![len as u8; len][..]));
+            rest = after;
+        }
+        assert!(rest.is_empty());
+        assert!(split_first(&batch[..39]).is_none());
+    }
+
+    #[test]
+    fn every_reason_is_its_own_number() {
+        for (i, reason) in Reason::ALL.iter().enumerate() {
+            assert_eq!(*reason as usize, i + 1);
+            assert_eq!(Reason::from_u8(*reason as u8), Some(*reason));
+        }
+        assert_eq!(Reason::from_u8(0), None);
+    }
+}

@@ -1,0 +1,368 @@
+//! The actor types a binary can run.
+
+use std::collections::HashMap;
+use std::ptr::NonNull;
+
+use crate::actor::{Actor, Context, Fault, FaultKind};
+use crate::asker::is_waiting;
+use crate::former::Version;
+use crate::handler::random::Dice;
+use crate::id::{ActorId, TypeId, fnv1a};
+use crate::message::{Header, Kind, Reason, payload_bytes_max, slot_bytes_for};
+use crate::outbox::{Done, Outbox};
+use crate::plain::{Plain, write_zeros};
+use crate::schema::Schema;
+use crate::tenant::Tenant;
+
+/// How a device runs an actor type it knows only by its number.
+pub struct ActorType {
+    pub schema: Schema,
+    pub type_id: TypeId,
+    pub layout_hash: u64,
+    pub version: u32,
+    /// The newest first.
+    pub formers: Vec<Version>,
+    /// The module's name, by which device code refers to it.
+    pub module: &'static str,
+    pub state_bytes: usize,
+    pub message_bytes: usize,
+    pub reply_bytes: usize,
+    pub can_fault: bool,
+    /// See [`Actor::STACK_BYTES`].
+    pub stack_bytes: usize,
+    /// See [`Actor::CUDA_SPARE_BYTES`].
+    pub cuda_spare_bytes: usize,
+    pub cuda_types: &'static str,
+    pub cuda_functions: &'static str,
+    pub log_lines: &'static [&'static str],
+    #[doc(hidden)]
+    pub run: Run,
+    #[doc(hidden)]
+    pub store: Store,
+    #[doc(hidden)]
+    pub load: Load,
+    /// Initializes a new actor's state, for types whose initial state is not zeroed memory.
+    #[doc(hidden)]
+    pub begin: Option<Begin>,
+}
+
+/// Runs one message over the state at the pointer; on a fault the state is as before. `number` says which of the actor's
+/// messages it is.
+///
+/// # Safety
+/// `state` is an aligned, valid state of the type that nothing else refers to. A payload of the type's message size follows
+/// `message`, and neither header nor payload changes during the call.
+#[doc(hidden)]
+pub type Run = unsafe fn(state: *mut u8, message: NonNull<Header>, number: u64, outbox: &mut Outbox) -> Ran;
+
+/// Encodes `state` into `to`. Padding is left unchanged.
+///
+/// # Safety
+/// `state` is an aligned, valid state of the type, and `to` is valid for writes of the type's `state_bytes`.
+#[doc(hidden)]
+pub type Store = unsafe fn(state: *const u8, to: *mut u8);
+
+/// Decodes the bytes into the state. Returns false if they are invalid; the state is then invalid too.
+///
+/// # Safety
+/// `state` is aligned and valid for writes of a state of the type; `bytes` has the type's `state_bytes`.
+#[doc(hidden)]
+pub type Load = unsafe fn(bytes: *const u8, state: *mut u8) -> bool;
+
+/// Initializes the state to the value that zero bytes encode.
+///
+/// # Safety
+/// `state` is aligned and valid for writes of a state of the type.
+#[doc(hidden)]
+pub type Begin = unsafe fn(state: *mut u8);
+
+/// The result of running a message. It is one word, so that it is returned in a register.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct Ran(u64);
+
+impl Ran {
+    pub const DONE: Ran = Ran(0);
+    /// The payload is not a message of the type; the handler did not run.
+    pub const MALFORMED: Ran = Ran(1 << 63);
+
+    fn fault(fault: Fault) -> Ran {
+        Ran((fault.line as u64) << 8 | fault.kind as u64)
+    }
+
+    /// Returns the fault, if the run ended in one.
+    pub fn as_fault(self) -> Option<Fault> {
+        let kinds = [FaultKind::DivisionByZero, FaultKind::IndexOutOfBounds, FaultKind::ClampBounds];
+        let kind = kinds.into_iter().find(|kind| *kind as u64 == self.0 & 0xff)?;
+        Some(Fault { kind, line: (self.0 >> 8) as u32 })
+    }
+}
+
+impl ActorType {
+    pub fn of<A: Actor>() -> ActorType {
+        let schema = A::schema();
+        ActorType {
+            type_id: A::TYPE,
+            layout_hash: schema.layout_hash(),
+            version: A::VERSION,
+            formers: Version::all(&schema, A::formers()),
+            module: A::MODULE,
+            state_bytes: A::State::SIZE,
+            message_bytes: A::Message::SIZE,
+            reply_bytes: A::Reply::SIZE,
+            can_fault: A::CAN_FAULT,
+            stack_bytes: A::STACK_BYTES,
+            cuda_spare_bytes: A::CUDA_SPARE_BYTES,
+            cuda_types: A::CUDA_TYPES,
+            cuda_functions: A::CUDA_FUNCTIONS,
+            log_lines: A::LOG_LINES,
+            run: run::<A>,
+            store: store::<A>,
+            load: load::<A>,
+            begin: (!A::State::IS_ZEROED).then_some(begin::<A> as Begin),
+            schema,
+        }
+    }
+
+    /// Returns the former version that had this layout.
+    pub fn former(&self, layout_hash: u64) -> Option<&Version> {
+        self.formers.iter().find(|former| former.layout_hash == layout_hash)
+    }
+
+    /// Returns the version with this layout, if it is the present one or a former one.
+    pub fn version_of(&self, layout_hash: u64) -> Option<u32> {
+        match self.layout_hash == layout_hash {
+            true => Some(self.version),
+            false => self.former(layout_hash).map(|former| former.version),
+        }
+    }
+}
+
+/// # Safety
+/// As [`Run`] says.
+unsafe fn run<A: Actor>(state: *mut u8, message: NonNull<Header>, number: u64, outbox: &mut Outbox) -> Ran {
+    // SAFETY: the caller's.
+    let (state, header, payload) = unsafe {
+        let payload = std::slice::from_raw_parts(message.add(1).as_ptr().cast(), A::Message::SIZE);
+        (&mut *state.cast::<A::State>(), message.as_ref(), payload)
+    };
+    // SAFETY: the payload has the size of a message.
+    let Some(message) = (unsafe { A::Message::read(payload.as_ptr()) }) else { return Ran::MALFORMED };
+    let dice = Dice::new(number, payload);
+    let has_askers = A::State::HAS_ASKERS || A::Message::HAS_ASKERS;
+    // A right to answer is only valid if it comes from an actor.
+    if A::Message::HAS_ASKERS && header.from().is_client() && !askers(&message).is_empty() {
+        return Ran::MALFORMED;
+    }
+    let had = if A::State::HAS_ASKERS { Some(askers(state)) } else { None };
+    if let Err(fault) = A::handle(state, message, &mut Context::new(header, outbox, dice)) {
+        return Ran::fault(fault);
+    }
+    if has_askers || outbox.done.any(Done::TAKEN) {
+        settle_askers(header, had.into_iter().flatten().chain(askers(&message)).collect(), state, outbox);
+    }
+    Ran::DONE
+}
+
+/// Returns the waiting askers in a value.
+#[cold]
+fn askers<T: Plain>(value: &T) -> Vec<ActorId> {
+    let mut found = Vec::new();
+    value.each_asker(&mut |asker| found.extend(Some(asker).filter(|asker| is_waiting(*asker))));
+    found
+}
+
+/// Notifies the askers that can no longer be answered: the handler had the right to answer them, but did not use it, keep it or
+/// pass it on.
+#[cold]
+fn settle_askers<S: Plain>(header: &Header, mut had: Vec<ActorId>, state: &S, outbox: &mut Outbox) {
+    if outbox.done.any(Done::TAKEN) {
+        had.push(outbox.asker);
+    }
+    let kept = if outbox.done.any(Done::STOPPED) { Vec::new() } else { askers(state) };
+    for asker in had {
+        if !kept.contains(&asker) && !outbox.served.contains(&asker) {
+            outbox.answer(header.to(), asker, (Kind::Error, Some(Reason::NoReply)), &[]);
+        }
+    }
+    outbox.served.clear();
+}
+
+/// # Safety
+/// As [`Store`] says.
+unsafe fn store<A: Actor>(state: *const u8, to: *mut u8) {
+    // SAFETY: the caller's.
+    unsafe { (*state.cast::<A::State>()).write(to) }
+}
+
+/// # Safety
+/// As [`Load`] says.
+unsafe fn load<A: Actor>(bytes: *const u8, state: *mut u8) -> bool {
+    // SAFETY: the caller's.
+    unsafe { A::State::read_into(bytes, state.cast()) }
+}
+
+/// # Safety
+/// As [`Begin`] says.
+unsafe fn begin<A: Actor>(state: *mut u8) {
+    // SAFETY: the caller's.
+    unsafe { write_zeros::<A::State>(state.cast()) }
+}
+
+/// The actor types a binary was built with, in the order registered.
+#[derive(Default)]
+pub struct Registry {
+    types: Vec<ActorType>,
+    /// The type's index and the tenant, for each id that a type has.
+    by_id: HashMap<TypeId, (usize, Tenant)>,
+}
+
+/// Why a type was not registered.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error("actor type `{0}` is registered twice: register each module once")]
+    Twice(String),
+    #[error("actor types `{0}` and `{1}` have the same type id: rename one with `#[ringhold::actor(name = \"…\")]`")]
+    SameId(String, String),
+    #[error(
+        "actor types `{0}` and `{1}` are both modules named `{2}`, which device code cannot tell apart: rename one module"
+    )]
+    SameModule(String, String, String),
+    #[error(
+        "version {version} of actor type `{name}` looks like a later one, and nothing would tell their states apart: leave out `mod \
+         v{version}`, or give a field whose meaning has changed another name and convert it there, as with `pub fn state(old: \
+         State) -> super::State`"
+    )]
+    SameLayout { name: String, version: u32 },
+    #[error(
+        "version {version} of actor type `{name}` is not the next one by the names of its fields: {what}. Write {function}"
+    )]
+    Loses { name: String, version: u32, what: String, function: String },
+    #[error("actor type `{0}` is one too many: a binary has at most {TYPES_MAX}")]
+    TooMany(String),
+    #[error(
+        "the state of actor type `{name}` takes {bytes} bytes, and the limit is {STATE_BYTES_MAX} (16 MiB), because an actor is \
+         checkpointed and moved as a whole: make its arrays shorter, or divide it among several actors"
+    )]
+    StateTooLarge { name: String, bytes: usize },
+}
+
+/// An actor type whose messages are too large for a device's slots, so that none of them could be delivered.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the messages of actor type `{name}` take {bytes} bytes, and a slot of {slot_bytes} bytes holds {room}: {remedy}", remedy = remedy(*bytes))]
+pub struct TooLarge {
+    pub name: String,
+    pub bytes: usize,
+    pub slot_bytes: u32,
+    pub room: usize,
+}
+
+fn remedy(bytes: usize) -> String {
+    match slot_bytes_for(bytes) {
+        Some(enough) => format!("set queues.slot_bytes to {enough}, or make them smaller"),
+        None => "no slot is large enough, so make them smaller".into(),
+    }
+}
+
+/// The maximum size of an actor's state.
+pub const STATE_BYTES_MAX: usize = 16 << 20;
+
+/// The bytes that a device stores for each actor in addition to its state.
+pub const ACTOR_OVERHEAD_BYTES: usize = 32;
+
+/// The maximum number of actor types in one binary.
+pub const TYPES_MAX: usize = 1024;
+
+impl Registry {
+    pub fn new() -> Registry {
+        Registry::default()
+    }
+
+    /// Adds an actor type.
+    pub fn register<A: Actor>(&mut self) -> Result<&mut Registry, Error> {
+        let new = ActorType::of::<A>();
+        let name = new.schema.name.clone();
+        if new.state_bytes > STATE_BYTES_MAX {
+            return Err(Error::StateTooLarge { name, bytes: new.state_bytes });
+        }
+        let ids = || Tenant::all().map(|tenant| (new.type_id.of_tenant(tenant), tenant));
+        if let Some(old) = ids().find_map(|(id, _)| self.get(id)) {
+            let same_name = old.schema.name == name;
+            return Err(if same_name { Error::Twice(name) } else { Error::SameId(old.schema.name.clone(), name) });
+        }
+        if let Some(old) = self.types.iter().find(|old| old.module == new.module) {
+            return Err(Error::SameModule(old.schema.name.clone(), name, new.module.into()));
+        }
+        let mut later = vec![new.layout_hash];
+        for former in &new.formers {
+            if later.contains(&former.layout_hash) {
+                return Err(Error::SameLayout { name, version: former.version });
+            }
+            later.push(former.layout_hash);
+        }
+        if let Some((version, (what, function))) = new.formers.iter().find_map(|of| Some((of.version, of.lost()?))) {
+            return Err(Error::Loses { name, version, what, function });
+        }
+        if self.types.len() == TYPES_MAX {
+            return Err(Error::TooMany(name));
+        }
+        let place = self.types.len();
+        self.by_id.extend(ids().map(|(id, tenant)| (id, (place, tenant))));
+        self.types.push(new);
+        Ok(self)
+    }
+
+    /// Returns the type with this id, for any tenant.
+    pub fn get(&self, type_id: TypeId) -> Option<&ActorType> {
+        self.index_of(type_id).map(|index| &self.types[index])
+    }
+
+    /// Returns a type for modification before any device exists. A device then compiles something other than what the macro
+    /// wrote. Tests use this to try what no handler can do.
+    pub fn get_mut(&mut self, type_id: TypeId) -> Option<&mut ActorType> {
+        self.index_of(type_id).map(|index| &mut self.types[index])
+    }
+
+    pub fn by_name(&self, name: &str) -> Option<&ActorType> {
+        self.types.iter().find(|t| t.schema.name == name)
+    }
+
+    pub fn types(&self) -> &[ActorType] {
+        &self.types
+    }
+
+    /// Returns the stack that any of the handlers may need for large values.
+    pub fn stack_bytes(&self) -> usize {
+        self.types.iter().map(|t| t.stack_bytes).max().unwrap_or(0)
+    }
+
+    /// Checks that the messages of every type fit into slots of this size. All messages of a type have one size.
+    pub fn check_slots(&self, slot_bytes: u32) -> Result<(), TooLarge> {
+        let room = payload_bytes_max(slot_bytes as usize);
+        match self.types.iter().find(|t| t.message_bytes > room) {
+            Some(t) => Err(TooLarge { name: t.schema.name.clone(), bytes: t.message_bytes, slot_bytes, room }),
+            None => Ok(()),
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn index_of(&self, type_id: TypeId) -> Option<usize> {
+        self.by_id.get(&type_id).map(|(place, _)| *place)
+    }
+
+    /// Removes the tenant's mark from a type id. Any other id is returned unchanged.
+    pub fn plain(&self, type_id: TypeId) -> TypeId {
+        self.get(type_id).map_or(type_id, |of| of.type_id)
+    }
+
+    /// Returns the tenant whose actors have this type id, or `None` if there is no such type.
+    pub fn tenant_of(&self, type_id: TypeId) -> Option<Tenant> {
+        self.by_id.get(&type_id).map(|(_, tenant)| *tenant)
+    }
+
+    /// Returns one hash of all layouts. A node and its device host must have been built with the same types.
+    pub fn layout_hash(&self) -> u64 {
+        let hashes: Vec<u8> = self.types.iter().flat_map(|t| t.layout_hash.to_le_bytes()).collect();
+        fnv1a(&hashes)
+    }
+}

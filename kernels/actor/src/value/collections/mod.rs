@@ -1,0 +1,116 @@
+//! A queue and a map of a fixed size, as plain data: what programs see of an actor's `Ring` and `Map`.
+//!
+//! Handlers have the same methods on every device (`kernels/compiler/src/front/sequences.rs`). Two rules hold on both sides:
+//! - A slot without an item is zero, so that an `Asker` or a `Timer` that was taken out is not found in the state any more.
+//! - Any counts are a value: a length is cut to the capacity, and a slot is taken modulo it. So no message can make a device read
+//!   outside of one.
+
+mod map;
+mod ring;
+
+pub use map::Map;
+pub use ring::Ring;
+
+use crate::schema::{Field, Struct, Type};
+
+/// A `Ring` or a `Map` as its schema describes it: for what reads and writes one as bytes.
+pub struct Shape<'a> {
+    head: Option<&'a Field>,
+    len: &'a Field,
+    pub capacity: usize,
+    /// The items of a ring; the keys and the values of a map. Each with the offset of its array.
+    pub columns: Vec<(usize, &'a Type)>,
+}
+
+impl<'a> Shape<'a> {
+    /// The shape of this struct, if it is a `Ring` or a `Map`. No struct of a user's has such a name.
+    pub fn of(of: &'a Struct) -> Option<Shape<'a>> {
+        let (head, len, arrays) = match &of.fields[..] {
+            [head, len, items] if of.name.starts_with("Ring<") => (Some(head), len, std::slice::from_ref(items)),
+            [len, arrays @ ..] if of.name.starts_with("Map<") && arrays.len() == 2 => (None, len, arrays),
+            _ => return None,
+        };
+        let mut shape = Shape { head, len, capacity: 0, columns: Vec::new() };
+        for array in arrays {
+            let Type::Array(item, capacity @ 1..) = &array.ty else { return None };
+            shape.capacity = *capacity as usize;
+            shape.columns.push((array.offset as usize, item));
+        }
+        Some(shape)
+    }
+
+    pub fn is_map(&self) -> bool {
+        self.head.is_none()
+    }
+
+    /// The slots that have items, the oldest first.
+    pub fn slots(&self, bytes: &[u8]) -> impl ExactSizeIterator<Item = usize> + use<> {
+        let count = |field: &Field| {
+            let word = bytes[field.offset as usize..].first_chunk().expect("a count has four bytes");
+            u32::from_le_bytes(*word) as usize
+        };
+        let (head, capacity) = (self.head.map_or(0, count), self.capacity);
+        (0..count(self.len).min(capacity)).map(move |position| (head + position) % capacity)
+    }
+
+    /// Where a column has this slot.
+    pub fn offset(&self, column: usize, slot: usize) -> usize {
+        let (start, item) = self.columns[column];
+        start + slot * item.size()
+    }
+
+    /// Records that the first `len` slots have items, in bytes that were zero.
+    pub fn set_len(&self, bytes: &mut [u8], len: usize) {
+        bytes[self.len.offset as usize..][..4].copy_from_slice(&(len as u32).to_le_bytes());
+    }
+}
+
+fn describe(name: String, size: usize, align: usize, fields: [(&str, usize, Type); 3]) -> Type {
+    let fields = fields.map(|(name, offset, ty)| Field { name: name.into(), offset: offset as u32, ty });
+    Type::Struct(Struct { name, size: size as u32, align: align as u32, fields: fields.into() })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use super::*;
+    use crate::id::Key;
+    use crate::plain::Plain;
+
+    #[test]
+    fn a_ring_and_a_map_do_what_the_standard_ones_do_within_their_capacity() {
+        let (mut ring, mut queue) = (Ring::<u16, 3>::new(), VecDeque::new());
+        let (mut map, mut entries) = (Map::<u8, u16, 3>::new(), Vec::<(u8, u16)>::new());
+        for step in 0..2_000u16 {
+            let random = Key(step.into()).mix() >> 32;
+            let key = (random >> 8) as u8 % 5;
+            let at = entries.iter().position(|(other, _)| *other == key);
+            if random.is_multiple_of(3) {
+                assert_eq!(ring.pop(), queue.pop_front());
+                assert_eq!(map.remove(&key), at.map(|at| entries.remove(at).1));
+            } else {
+                queue.push_back(step);
+                assert_eq!(ring.push(step), if queue.len() > 3 { queue.pop_front() } else { None });
+                assert_eq!(map.insert(key, step), at.is_some() || entries.len() < 3);
+                match at {
+                    Some(at) => entries[at].1 = step,
+                    None => entries.extend((entries.len() < 3).then_some((key, step))),
+                }
+            }
+            assert!(ring.iter().eq(&queue) && (ring.first(), ring.last()) == (queue.front(), queue.back()));
+            assert!(map.iter().eq(entries.iter().map(|(key, value)| (key, value))));
+        }
+        ring.clear();
+        (0..5).for_each(|key| _ = map.remove(&key));
+        assert!([ring.to_bytes(), map.to_bytes()].concat().iter().all(|byte| *byte == 0), "free slots are zero");
+    }
+
+    #[test]
+    fn counts_beyond_the_capacity_reach_nothing_outside() {
+        let mut ring = Ring::<u8, 3>::from_bytes(&[[0xff; 8].as_slice(), &[1, 2, 3, 0]].concat()).unwrap();
+        assert_eq!((ring.push(4), format!("{ring:?}")), (Some(1), "[2, 3, 4]".into()));
+        let mut map = Map::<u8, u8, 2>::from_bytes(&[0xff, 0xff, 0xff, 0xff, 1, 2, 3, 4]).unwrap();
+        assert_eq!((map.insert(9, 9), map.remove(&1), format!("{map:?}")), (false, Some(3), "{2: 4}".into()));
+    }
+}

@@ -1,0 +1,245 @@
+//! What `ctx` offers, and the messages and replies that go through it.
+
+use proc_macro2::Ident;
+use syn::{Expr, ExprMethodCall, Member};
+
+use super::body::{Checker, Hint, Origin};
+use super::calls::{Arguments, finish_all};
+use super::errors::At;
+use super::infer::{Kind, Type};
+use super::tree::Node;
+use crate::ir::{self, BinOp, ExprKind, Int, Ty};
+
+/// The limits on values per log line and on lines per actor, which `kernels/actor/src/handler/log_line.rs` sets.
+const VALUES_MAX: usize = 3;
+const LINES_MAX: usize = 4096;
+
+/// The number of counter bits in a stamp: `LOGICAL_BITS` in `kernels/actor/src/message/hlc.rs`.
+const LOGICAL_BITS: i128 = 12;
+
+const CONTEXT_OFFERS: &str = "`id()`, `sender()`, `now_us()`, `now()`, `random()`, `reply(reply)`, `send(id, message)`, `send_after(delay_us, id, message)`, `forward(id, message)`, `asker()`, `answer(asker, reply)`, `timer()`, `log(text, values)`, `stop()`, and `threads(range)` for a wide actor's loops";
+
+impl Checker<'_, '_> {
+    /// The context parameter, where `e` is its name.
+    pub fn context_named<'e>(&self, e: &'e Expr) -> Option<&'e Ident> {
+        let Expr::Path(path) = e else { return None };
+        let ident = path.path.get_ident()?;
+        let local = self.find(ident)?;
+        (self.locals[local.0].origin == Origin::Context).then_some(ident)
+    }
+
+    pub fn context_call(&mut self, call: &ExprMethodCall, at: At) -> Node {
+        let name = &call.method;
+        let args = &call.args;
+        match name.to_string().as_str() {
+            "id" => self.context_value(call, Type::ActorId, at, || ExprKind::CtxId),
+            "sender" => self.context_value(call, Type::ActorId, at, || ExprKind::CtxSender),
+            "now" => self.context_value(call, Type::Int(Int::U64), at, || ExprKind::CtxNow),
+            "random" => self.context_value(call, Type::Int(Int::U64), at, || ExprKind::CtxRandom),
+            "now_us" => {
+                self.fixed_arguments(args, &[], name);
+                let span = name.span();
+                Node::new(Type::Int(Int::U64), at, move |_| {
+                    let int = |kind| Box::new(ir::Expr { ty: Ty::Int(Int::U64), span, kind });
+                    ExprKind::Binary(BinOp::Shr, int(ExprKind::CtxNow), int(ExprKind::Int(LOGICAL_BITS)))
+                })
+            }
+            "stop" => self.context_value(call, Type::Unit, at, || ExprKind::CtxStop),
+            "reply" => {
+                let reply = self.world.types.get("Reply").copied().map_or(Type::Error, Type::from);
+                let mut arguments = self.fixed_arguments(args, &[("reply", reply)], name);
+                let Some(reply) = arguments.pop() else { return Node::error(at) };
+                Node::new(Type::Unit, at, move |f| ExprKind::CtxReply(reply.boxed(f)))
+            }
+            "send" if self.has_count(args, &["id", "message"], name) => {
+                let to = self.expect(&args[0], &Type::ActorId);
+                let message = self.message(&args[1]);
+                Node::new(Type::Unit, at, move |f| ExprKind::CtxSend { to: to.boxed(f), message: message.boxed(f) })
+            }
+            "send_after" if self.has_count(args, &["delay_us", "id", "message"], name) => {
+                let delay_us = self.expect(&args[0], &Type::Int(Int::U64));
+                let to = self.expect(&args[1], &Type::ActorId);
+                let message = self.message(&args[2]);
+                Node::new(Type::Unit, at, move |f| ExprKind::CtxSendAfter {
+                    delay_us: delay_us.boxed(f),
+                    to: to.boxed(f),
+                    message: message.boxed(f),
+                })
+            }
+            "forward" if self.has_count(args, &["id", "message"], name) => {
+                let to = self.expect(&args[0], &Type::ActorId);
+                let message = self.message(&args[1]);
+                if let Type::Foreign(foreign) = message.ty {
+                    let other = &self.world.foreign[foreign].ident;
+                    let advice = format!(
+                        "`{other}` has other replies than this actor, and its asker expects one of these: send `ctx.asker()` in \
+                         a field of the message, and have `{other}` answer with `ctx.answer(asker, ..)`"
+                    );
+                    self.error(&args[1], advice);
+                }
+                Node::new(Type::Unit, at, move |f| ExprKind::CtxForward { to: to.boxed(f), message: message.boxed(f) })
+            }
+            "asker" => self.context_value(call, Type::Asker(None), at, || ExprKind::CtxAsker),
+            "timer" => self.context_value(call, Type::Timer, at, || ExprKind::CtxTimer),
+            "log" => self.log(call, at),
+            "answer" if self.has_count(args, &["asker", "reply"], name) => self.answer(args, at),
+            "send" | "send_after" | "forward" | "answer" => Node::error(at),
+            "threads" => self.refuse_threads(call, at),
+            other => {
+                self.error(name, format!("the context has no `{other}`: it offers {CONTEXT_OFFERS}"));
+                self.check_anyway(args);
+                Node::error(at)
+            }
+        }
+    }
+
+    /// Checks `ctx.answer(asker, reply)`. The reply belongs to the same module as the asker.
+    fn answer(&mut self, args: &Arguments, at: At) -> Node {
+        let asker = self.operand(&args[0], Hint::None);
+        let reply = match self.vars.shallow(&asker.ty) {
+            Type::Asker(None) => {
+                let reply = self.world.types.get("Reply").copied().map_or(Type::Error, Type::from);
+                self.expect(&args[1], &reply)
+            }
+            Type::Asker(Some(foreign)) => {
+                let reply = self.foreign_variant(&args[1], "Reply");
+                if !matches!(reply.ty, Type::Foreign(of) if of == foreign) && reply.ty != Type::Error {
+                    let other = &self.world.foreign[foreign].ident;
+                    self.error(
+                        &args[1],
+                        format!("this asker expects a reply of `{other}`: write `{other}::Reply::..`"),
+                    );
+                }
+                reply
+            }
+            Type::Error => {
+                self.check_anyway(args);
+                Node::error(at)
+            }
+            ty => {
+                let found = self.world.quoted(&self.vars, &ty);
+                self.error(&args[0], format!("expected an `Asker`, found {found}: `ctx.asker()` gives one"));
+                Node::error(at)
+            }
+        };
+        Node::new(Type::Unit, at, move |f| ExprKind::CtxAnswer { asker: asker.boxed(f), reply: reply.boxed(f) })
+    }
+
+    fn context_value(&mut self, call: &ExprMethodCall, ty: Type, at: At, kind: fn() -> ExprKind) -> Node {
+        self.fixed_arguments(&call.args, &[], &call.method);
+        Node::new(ty, at, move |_| kind())
+    }
+
+    /// The message of a send: this module's, or a literal of another module's.
+    fn message(&mut self, e: &Expr) -> Node {
+        self.foreign_variant(e, "Message")
+    }
+
+    /// Checks a literal of another module's `Message` or `Reply`.
+    fn foreign_variant(&mut self, e: &Expr, which: &'static str) -> Node {
+        let (path, fields) = match e {
+            Expr::Struct(literal) => (&literal.path, Some(literal)),
+            Expr::Path(path) => (&path.path, None),
+            Expr::Paren(inner) => return self.foreign_variant(&inner.expr, which),
+            _ if which == "Reply" => return self.expr(e, Hint::None),
+            _ => return self.own_message(e),
+        };
+        let Some(foreign) = path.segments.first().and_then(|first| self.world.foreign_named(&first.ident)) else {
+            return if which == "Reply" { self.expr(e, Hint::None) } else { self.own_message(e) };
+        };
+        let at = At::of(e);
+        let variant = match path.segments.iter().map(|segment| &segment.ident).collect::<Vec<_>>()[..] {
+            [_, message, variant] if message == which => variant.clone(),
+            _ => {
+                let name = &self.world.foreign[foreign].ident;
+                let what = if which == "Message" { "messages" } else { "replies" };
+                self.error(path, format!("write one of its {what}: `{name}::{which}::Variant {{ .. }}`"));
+                return Node::error(at);
+            }
+        };
+        if let Some(dots) = fields.and_then(|literal| literal.dot2_token.as_ref()) {
+            self.error(dots, "write every field: nothing is taken over from another value");
+        }
+        let fields: Vec<(Ident, Node)> =
+            fields.iter().flat_map(|literal| &literal.fields).filter_map(|field| self.foreign_field(field)).collect();
+        Node::new(Type::Foreign(foreign), at, move |f| {
+            let fields = fields.into_iter().map(|(name, value)| (name, value.finish(f))).collect();
+            ExprKind::ForeignVariant { foreign, is_reply: which == "Reply", variant, fields }
+        })
+    }
+
+    fn own_message(&mut self, e: &Expr) -> Node {
+        let message = self.world.types.get("Message").copied().map_or(Type::Error, Type::from);
+        self.expect(e, &message)
+    }
+
+    fn foreign_field(&mut self, field: &syn::FieldValue) -> Option<(Ident, Node)> {
+        let Member::Named(name) = &field.member else {
+            self.error(&field.member, "fields have names: write `name: value`");
+            return None;
+        };
+        let value = self.operand(&field.expr, Hint::None);
+        let is_own = match self.vars.shallow(&value.ty) {
+            Type::Struct(id) => !self.world.structs[id].shared,
+            Type::Enum(id) => !self.world.enums[id].shared,
+            _ => false,
+        };
+        if is_own {
+            let rule = "between actors go numbers, `bool`s, `ActorId`s, and types of a `#[ringhold::shared]` module: declare it there, or pass the fields one by one";
+            self.error(&field.expr, rule);
+        }
+        self.foreign_fields.push((At::of(&field.expr), value.ty.clone()));
+        Some((name.clone(), value))
+    }
+
+    /// `ctx.log("text with {}", value)`
+    fn log(&mut self, call: &ExprMethodCall, at: At) -> Node {
+        let mut arguments = call.args.iter();
+        let Some(Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(text), .. })) = arguments.next() else {
+            self.error(
+                &call.method,
+                "`log` takes a text, and up to three numbers for each `{}` in it: `ctx.log(\"sold {}\", n)`",
+            );
+            self.check_anyway(&call.args);
+            return Node::error(at);
+        };
+        let places = text.value().matches("{}").count();
+        let given = call.args.len() - 1;
+        if places != given || given > VALUES_MAX {
+            let rule = match places == given {
+                true => format!("a line has up to {VALUES_MAX} values: write a second one"),
+                false => format!("the text has {places} `{{}}`, and {given} values are given"),
+            };
+            self.error(text, rule);
+        }
+        if text.value().replace("{}", "").contains(['{', '}']) {
+            self.error(text, "values are written as they are: write `{}` for each");
+        }
+        let mut values = Vec::new();
+        for argument in arguments {
+            let value = self.operand(argument, Hint::None);
+            let ty = self.vars.shallow(&value.ty);
+            if !matches!(self.vars.kind(&ty), Kind::Integer | Kind::Float) && !matches!(ty, Type::Bool | Type::Error) {
+                let found = self.world.quoted(&self.vars, &ty);
+                let advice = if ty == Type::ActorId { ": write its `key()`" } else { "" };
+                self.error(argument, format!("numbers and `bool`s are logged, found {found}{advice}"));
+            }
+            values.push(value);
+        }
+        let (text, span) = (text.value(), call.method.span());
+        Node::new(Type::Unit, at, move |f| {
+            let mut lines = f.world.log_lines.borrow_mut();
+            let line = lines.iter().position(|line| *line == text).unwrap_or(lines.len());
+            if line == lines.len() {
+                lines.push(text);
+            }
+            drop(lines);
+            if line == LINES_MAX {
+                f.world
+                    .errors
+                    .at(&At::from(span), format!("an actor has up to {LINES_MAX} lines to log: leave some away"));
+            }
+            ExprKind::CtxLog { line, values: finish_all(values, f) }
+        })
+    }
+}

@@ -1,0 +1,436 @@
+//! What arrays, `Ring`, `Map` and `Text` can do. Each method is short for code: see [`super::inline`].
+//!
+//! `kernels/actor/src/value/collections/` has the same `Ring` and `Map` for programs, and says what their fields mean. Any bytes are a value of
+//! both, so every count is cut to the capacity and every slot is taken modulo it.
+
+use proc_macro2::{Ident, Span, TokenStream};
+use quote::{quote, quote_spanned};
+use syn::{Expr, ExprCall, ExprMethodCall};
+
+use super::body::{Checker, Hint};
+use super::errors::At;
+use super::expr::integer_literal;
+use super::infer::Type;
+use super::inline::{Expansion, zero};
+use super::tree::{Node, PlaceNode};
+use crate::ir::Made;
+
+/// What has items at the positions from 0, with its capacity.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Sequence {
+    Array(u32),
+    Ring(u32),
+    Map(u32),
+}
+
+impl Sequence {
+    /// The sequence that a type is, with the types of its items, or of its keys and values.
+    pub fn of(ty: &Type) -> Option<(Sequence, Vec<Type>)> {
+        match ty {
+            Type::Array(item, length) => Some((Sequence::Array(*length), vec![(**item).clone()])),
+            Type::Made(Made::Ring(capacity), of) => Some((Sequence::Ring(*capacity), of.clone())),
+            Type::Made(Made::Map(capacity), of) => Some((Sequence::Map(*capacity), of.clone())),
+            _ => None,
+        }
+    }
+
+    pub fn capacity(self) -> u32 {
+        let (Sequence::Array(capacity) | Sequence::Ring(capacity) | Sequence::Map(capacity)) = self;
+        capacity
+    }
+
+    /// Its methods, for a message.
+    pub fn methods(self) -> &'static str {
+        match self {
+            Sequence::Array(_) => {
+                "`len()`, `iter()`, `iter_mut()`, `get(i)`, `first()`, `last()`, `contains(&value)`, `fill(value)`, `swap(a, b)`, \
+                 `reverse()`, `rotate_left(n)`, `rotate_right(n)`, `sort()` and `sort_by_key(..)`"
+            }
+            Sequence::Ring(_) => {
+                "`push(item)`, `pop()`, `first()`, `last()`, `get(i)`, `contains(&item)`, `len()`, `is_empty()`, `is_full()`, \
+                 `clear()`, `iter()` and `iter_mut()`"
+            }
+            Sequence::Map(_) => {
+                "`insert(key, value)`, `get(&key)`, `get_mut(&key)`, `remove(&key)`, `contains_key(&key)`, `retain(..)`, `len()`, \
+                 `is_empty()`, `is_full()`, `clear()`, `iter()`, `keys()` and `values()`"
+            }
+        }
+    }
+
+    /// The code for how many items `it` has, as a `u32`.
+    pub fn count(self, it: &Ident) -> TokenStream {
+        match self {
+            Sequence::Array(length) => quote!(#length),
+            Sequence::Ring(capacity) | Sequence::Map(capacity) => quote_spanned!(it.span()=> #it.len.min(#capacity)),
+        }
+    }
+
+    /// The code for the place of the item at a position below the capacity; in a map, of its value.
+    pub fn item(self, it: &Ident, position: &TokenStream) -> TokenStream {
+        match self {
+            Sequence::Array(_) => quote_spanned!(it.span()=> #it[#position]),
+            Sequence::Ring(capacity) => {
+                quote_spanned!(it.span()=> #it.items[(#it.head % #capacity + (#position) as u32) % #capacity])
+            }
+            Sequence::Map(_) => quote_spanned!(it.span()=> #it.values[#position]),
+        }
+    }
+}
+
+/// An argument of a method.
+#[derive(Clone, Copy, PartialEq)]
+enum ArgumentKind {
+    /// `__first` or `__second`, as it comes: an integer.
+    Position,
+    /// The same names, for a value of the `n`th of the sequence's types.
+    Value(usize),
+    /// The same, where Rust takes a reference.
+    Borrowed(usize),
+    Closure,
+}
+
+/// What a method takes, how an error describes that, and whether the method changes its receiver.
+fn signature(sequence: Sequence, name: &str) -> Option<(&'static [ArgumentKind], &'static str, bool)> {
+    use {ArgumentKind::*, Sequence::*};
+    Some(match (sequence, name) {
+        (_, "len" | "is_empty") | (Ring(_) | Map(_), "is_full") => (&[], "nothing", false),
+        (Ring(_) | Map(_), "clear") | (Ring(_), "pop") => (&[], "nothing", true),
+        (Array(_) | Ring(_), "first" | "last" | "first_mut" | "last_mut") => (&[], "nothing", name.ends_with("_mut")),
+        (Array(_) | Ring(_), "get" | "get_mut") => (&[Position], "the place of an item", name == "get_mut"),
+        (Array(_) | Ring(_), "contains") => (&[Borrowed(0)], "one value", false),
+        (Array(_), "fill") | (Ring(_), "push") => (&[Value(0)], "one value", true),
+        (Array(_), "swap") => (&[Position, Position], "the places of two items", true),
+        (Array(_), "reverse" | "sort" | "sort_unstable") => (&[], "nothing", true),
+        (Array(_), "rotate_left" | "rotate_right") => (&[Position], "a number of places", true),
+        (Array(_), "sort_by_key" | "sort_unstable_by_key") | (Map(_), "retain") => (&[Closure], "a closure", true),
+        (Map(_), "insert") => (&[Value(0), Value(1)], "a key and a value", true),
+        (Map(_), "get" | "contains_key") => (&[Borrowed(0)], "a key", false),
+        (Map(_), "get_mut" | "remove") => (&[Borrowed(0)], "a key", true),
+        _ => return None,
+    })
+}
+
+/// Writes the code of methods. The receiver is `__it`.
+struct Code {
+    sequence: Sequence,
+    span: Span,
+    /// What stands before a place that is given out: `&`, `&mut`, or nothing for a copy.
+    sign: TokenStream,
+}
+
+impl Code {
+    fn count(&self) -> TokenStream {
+        self.sequence.count(&Ident::new("__it", self.span))
+    }
+
+    fn item(&self, position: TokenStream) -> TokenStream {
+        self.sequence.item(&Ident::new("__it", self.span), &position)
+    }
+
+    /// `known` is the value of the first argument, where that is a constant.
+    fn method(&self, name: &str, known: Option<i128>) -> TokenStream {
+        let (span, count, capacity, sign) = (self.span, self.count(), self.sequence.capacity(), &self.sign);
+        let at = self.item(quote_spanned!(span=> __at));
+        let given = quote_spanned!(span=> Some(#sign #at));
+        match (self.sequence, name) {
+            (_, "len") => quote_spanned!(span=> __index(#count, #capacity)),
+            (_, "is_empty") => quote_spanned!(span=> #count == 0),
+            (_, "is_full") => quote_spanned!(span=> #count == #capacity),
+            (Sequence::Map(_), _) => self.of_map(name),
+            (_, "first" | "first_mut") => {
+                quote_spanned!(span=> if #count > 0 { let __at = 0u32; #given } else { None })
+            }
+            (_, "last" | "last_mut") => {
+                quote_spanned!(span=> if #count > 0 { let __at = #count - 1; #given } else { None })
+            }
+            (_, "get" | "get_mut") => {
+                quote_spanned!(span=> { let __at = __first as u64; if __at < #count as u64 { #given } else { None } })
+            }
+            (_, "contains") => quote_spanned! {span=> {
+                let mut __found = false;
+                for __at in 0..#count { if #at == __first { __found = true; break; } }
+                __found
+            }},
+            (Sequence::Ring(_), _) => self.of_ring(name),
+            (Sequence::Array(length), _) => self.of_array(name, length, known),
+        }
+    }
+
+    fn of_array(&self, name: &str, length: u32, known: Option<i128>) -> TokenStream {
+        let span = self.span;
+        let reverse = |from: TokenStream, to: TokenStream| {
+            quote_spanned! {span=>
+                for __step in 0..(#to - #from) / 2 {
+                    let __low = #from + __step;
+                    let __high = #to - 1 - __step;
+                    let __held = __it[__low];
+                    __it[__low] = __it[__high];
+                    __it[__high] = __held;
+                }
+            }
+        };
+        match name {
+            "fill" => quote_spanned!(span=> for __at in 0..#length { __it[__at] = __first; }),
+            "swap" => quote_spanned! {span=> __checked({
+                let __held = __it[__first];
+                __it[__first] = __it[__second];
+                __it[__second] = __held;
+            })},
+            "reverse" => reverse(quote!(0u32), quote!(#length)),
+            "rotate_left" | "rotate_right" => {
+                // Where Rust panics, a handler faults.
+                let check = known.is_none().then(
+                    || quote_spanned!(span=> if __first as u64 > #length as u64 { let _ = __checked(&__it[__first]); }),
+                );
+                let middle = match name {
+                    "rotate_left" => quote_spanned!(span=> __first as u32),
+                    _ => quote_spanned!(span=> #length - __first as u32),
+                };
+                let (low, high) = (reverse(quote!(0u32), quote!(__middle)), reverse(quote!(__middle), quote!(#length)));
+                let all = reverse(quote!(0u32), quote!(#length));
+                quote_spanned!(span=> { #check let __middle = #middle; #low #high #all })
+            }
+            _ => self.sort(name, length),
+        }
+    }
+
+    /// Shell's sort with Knuth's gaps, 1, 4, 13, …, which needs no memory. Only the last gap keeps the order of equal keys.
+    fn sort(&self, name: &str, length: u32) -> TokenStream {
+        let span = self.span;
+        let gaps = std::iter::successors(Some(1u32), |gap| Some(3 * gap + 1).filter(|next| *next <= length / 3));
+        let gap = if name == "sort_by_key" { 1 } else { gaps.last().unwrap_or(1) };
+        let key = match name.ends_with("_by_key") {
+            true => quote_spanned!(span=> __order(__call(0, __item))),
+            false => quote_spanned!(span=> __order(__item)),
+        };
+        quote_spanned! {span=> {
+            let mut __gap = #gap;
+            while __gap > 0 {
+                for __from in __gap..#length {
+                    let __held = __it[__from];
+                    let __key = { let __item = &__held; #key };
+                    let mut __to = __from;
+                    while __to >= __gap {
+                        let __before = { let __item = &__it[__to - __gap]; #key };
+                        if __before <= __key { break; }
+                        __it[__to] = __it[__to - __gap];
+                        __to -= __gap;
+                    }
+                    if __to != __from { __it[__to] = __held; }
+                }
+                __gap /= 3;
+            }
+        }}
+    }
+
+    fn of_ring(&self, name: &str) -> TokenStream {
+        let (span, count, capacity) = (self.span, self.count(), self.sequence.capacity());
+        let (oldest, at) = (self.item(quote!(0u32)), self.item(quote_spanned!(span=> __at)));
+        let advance = quote_spanned!(span=> __it.head = (__it.head % #capacity + 1) % #capacity;);
+        match name {
+            "push" => quote_spanned! {span=> {
+                let __at = #count;
+                if __at == #capacity {
+                    let __oldest = #oldest;
+                    #oldest = __first;
+                    #advance
+                    Some(__oldest)
+                } else {
+                    #at = __first;
+                    __it.len = __at + 1;
+                    None
+                }
+            }},
+            "pop" => quote_spanned! {span=>
+                if #count > 0 {
+                    let __oldest = #oldest;
+                    #oldest = __zero();
+                    #advance
+                    __it.len = #count - 1;
+                    Some(__oldest)
+                } else {
+                    None
+                }
+            },
+            _ => quote_spanned!(span=> { for __at in 0..#count { #at = __zero(); } __it.head = 0; __it.len = 0; }),
+        }
+    }
+
+    fn of_map(&self, name: &str) -> TokenStream {
+        let (span, count, capacity, sign) = (self.span, self.count(), self.sequence.capacity(), &self.sign);
+        let search = quote_spanned! {span=>
+            let __count = #count;
+            let mut __at = 0u32;
+            while __at < __count && __it.keys[__at] != __first { __at += 1; }
+        };
+        let truncate = quote_spanned! {span=>
+            for __free in __kept..__count { __it.keys[__free] = __zero(); __it.values[__free] = __zero(); }
+            __it.len = __kept;
+        };
+        let shift =
+            quote_spanned!(span=> __it.keys[__kept] = __it.keys[__from]; __it.values[__kept] = __it.values[__from];);
+        match name {
+            "contains_key" => quote_spanned!(span=> { #search __at < __count }),
+            "get" | "get_mut" => {
+                quote_spanned!(span=> { #search if __at < __count { Some(#sign __it.values[__at]) } else { None } })
+            }
+            "insert" => quote_spanned! {span=> {
+                #search
+                if __at < #capacity {
+                    __it.values[__at] = __second;
+                    if __at == __count { __it.keys[__at] = __first; __it.len = __count + 1; }
+                }
+                __at < #capacity
+            }},
+            "remove" => quote_spanned! {span=> {
+                #search
+                if __at < __count {
+                    let __had = __it.values[__at];
+                    let mut __kept = __at;
+                    for __from in __at + 1..__count { #shift __kept += 1; }
+                    #truncate
+                    Some(__had)
+                } else {
+                    None
+                }
+            }},
+            "retain" => quote_spanned! {span=> {
+                let __count = #count;
+                let mut __kept = 0u32;
+                for __from in 0..__count {
+                    let __key = &__it.keys[__from];
+                    let __value = &mut __it.values[__from];
+                    if __call(0, __key, __value) {
+                        if __kept != __from { #shift }
+                        __kept += 1;
+                    }
+                }
+                #truncate
+            }},
+            _ => quote_spanned!(span=> { let __count = #count; let __kept = 0u32; #truncate }),
+        }
+    }
+}
+
+impl Checker<'_, '_> {
+    /// Checks a method of an array, a `Ring` or a `Map`. Returns `None` where there is none of this name.
+    pub fn sequence_method(&mut self, place: PlaceNode, call: &ExprMethodCall, at: At) -> Option<Node> {
+        let (span, name) = (call.method.span(), call.method.to_string());
+        let (sequence, types) = Sequence::of(&self.vars.shallow(&place.ty))?;
+        let (takes, described, changes) = signature(sequence, &name)?;
+        if !self.takes(call, takes.len(), described) {
+            return Some(Node::error(at));
+        }
+        if let (Sequence::Array(length), "len") = (sequence, name.as_str()) {
+            let ty = self.vars.integer();
+            self.indexes.push(ty.clone());
+            return Some(integer_literal(ty, at, Some(i128::from(length))));
+        }
+        if name == "contains" && !self.is_equatable(&types[0]) {
+            let found = self.world.quoted(&self.vars, &types[0]);
+            self.error(&call.method, format!("{found} has no `==`: write `iter().any(|item| ..)`"));
+            return Some(Node::error(at));
+        }
+        if changes {
+            self.require_mutable(&place);
+        }
+        // No reference outlives a value that is no place, such as a constant.
+        let copies = place.is_value();
+        let mut expansion = Expansion::new(&call.method, at);
+        let place = self.pin(&mut expansion, place);
+        let mut known = None;
+        for ((takes, e), name) in takes.iter().zip(&call.args).zip(["__first", "__second"]) {
+            let Some(value) = self.sequence_argument(*takes, e, &types, &mut known) else {
+                expansion.closure(call);
+                continue;
+            };
+            self.name(&mut expansion, name, value);
+        }
+        let capacity = sequence.capacity();
+        if name.starts_with("rotate") && known.is_some_and(|by| !(0..=i128::from(capacity)).contains(&by)) {
+            self.error(&call.args, format!("the array has {capacity} items: write 0 to {capacity}"));
+        }
+        let it = self.reference(place, changes);
+        self.name(&mut expansion, "__it", it);
+        let sign = match (copies, changes) {
+            (true, _) => quote!(),
+            (false, false) => quote_spanned!(span=> &),
+            (false, true) => quote_spanned!(span=> &mut),
+        };
+        let mut node = self.expand(expansion, Code { sequence, span, sign }.method(&name, known)).for_reference(copies);
+        if name == "insert" {
+            node.must_use = Some(
+                "`insert` gives `false`, and keeps nothing, where the map is full: write `if !map.insert(..) { .. }`, or \
+                 `let _ = ..` where it cannot be full",
+            );
+        }
+        Some(node)
+    }
+
+    /// Checks an argument, unless it is a closure.
+    fn sequence_argument(
+        &mut self,
+        takes: ArgumentKind,
+        e: &Expr,
+        types: &[Type],
+        known: &mut Option<i128>,
+    ) -> Option<Node> {
+        let (value, ty) = match takes {
+            ArgumentKind::Position => {
+                let value;
+                (value, *known) = self.count_argument(e);
+                self.indexes.push(value.ty.clone());
+                return Some(value);
+            }
+            ArgumentKind::Value(which) => (self.expect(e, &types[which]), &types[which]),
+            ArgumentKind::Borrowed(which) => (self.borrowed_argument(e, &types[which]), &types[which]),
+            ArgumentKind::Closure => return None,
+        };
+        // A mismatch was reported.
+        Some(if self.vars.unify(&value.ty, ty) { value } else { value.retyped(Type::Error) })
+    }
+
+    /// Checks `Ring::new()` or `Map::new()`.
+    pub fn empty(&mut self, ty: &syn::PathSegment, name: &Ident, call: &ExprCall, hint: Hint) -> Node {
+        let (at, which) = (At::of(call), &ty.ident);
+        if name != "new" && name != "default" || !call.args.is_empty() {
+            self.error(&call.func, format!("a `{which}` begins empty: write `{which}::new()`"));
+            return Node::error(at);
+        }
+        let wanted = match ty.arguments.is_empty() {
+            true => hint.required().map(|ty| self.vars.shallow(ty)),
+            false => Some(self.world.ty(&syn::parse_quote!(#ty), self.owner)),
+        };
+        match wanted {
+            Some(ty @ Type::Made(Made::Ring(_), _)) if which == "Ring" => return zero(ty, at),
+            Some(ty @ Type::Made(Made::Map(_), _)) if which == "Map" => return zero(ty, at),
+            Some(Type::Error) => {}
+            _ => {
+                let example = if which == "Ring" { "Ring<u32, 16>" } else { "Map<u64, u32, 16>" };
+                let advice = format!("write it where one is expected, as in `let name: {example} = {which}::new()`");
+                self.error(call, format!("nothing says what this `{which}` holds: {advice}"));
+            }
+        }
+        Node::error(at)
+    }
+
+    /// Checks a method of a `Text`. Returns `None` where there is none of this name.
+    pub fn text_method(&mut self, place: PlaceNode, call: &ExprMethodCall, at: At) -> Option<Node> {
+        let span = call.method.span();
+        let Type::Made(Made::Text(length), _) = self.vars.shallow(&place.ty) else { return None };
+        let code = match call.method.to_string().as_str() {
+            "is_empty" if call.args.is_empty() => quote_spanned!(span=> __it.bytes[0] == 0),
+            "len" if call.args.is_empty() => quote_spanned! {span=> {
+                let mut __length = 0u32;
+                while __length < #length && __it.bytes[__length] != 0 { __length += 1; }
+                __length
+            }},
+            _ => return None,
+        };
+        let mut expansion = Expansion::new(&call.method, at);
+        let place = self.pin(&mut expansion, place);
+        let it = self.reference(place, false);
+        self.name(&mut expansion, "__it", it);
+        Some(self.expand(expansion, code))
+    }
+}

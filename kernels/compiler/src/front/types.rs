@@ -1,0 +1,264 @@
+//! Type syntax to types.
+
+use proc_macro2::{Ident, TokenStream, TokenTree};
+use quote::ToTokens;
+use syn::{GenericArgument, PathArguments, TypePath};
+
+use super::expr::is_unit_only;
+use super::infer::{Type, primitive_named};
+use super::refuse;
+use super::world::{Named, World};
+use crate::ir::Made;
+
+/// The most items that an array may have, including those of nested arrays.
+const ITEMS_MAX: u64 = 1 << 20;
+
+/// As `kernels/actor/src/value/plain.rs` has it.
+const ITEMS_OF_TUPLE_MAX: usize = 8;
+
+impl World<'_> {
+    /// The type that `ty` names; `owner` is what `Self` means. Reports what is no type of the subset.
+    pub fn ty(&self, ty: &syn::Type, owner: Option<Named>) -> Type {
+        match ty {
+            syn::Type::Path(path) => self.type_path(path, owner),
+            syn::Type::Paren(inner) => self.ty(&inner.elem, owner),
+            syn::Type::Group(inner) => self.ty(&inner.elem, owner),
+            syn::Type::Array(array) => {
+                let item = self.ty(&array.elem, owner);
+                match self.length(&array.len) {
+                    Some(length) => self.array(item, length, array),
+                    None => Type::Error,
+                }
+            }
+            syn::Type::Reference(reference) => {
+                self.errors.at(ty, refuse::reference_type(&reference.elem));
+                Type::Error
+            }
+            syn::Type::Tuple(tuple) if tuple.elems.len() > ITEMS_OF_TUPLE_MAX => {
+                self.errors.at(tuple, format!("a tuple has up to {ITEMS_OF_TUPLE_MAX} items: write a struct"));
+                Type::Error
+            }
+            syn::Type::Tuple(tuple) if !tuple.elems.is_empty() => self.made(Made::Tuple, &tuple.elems, owner),
+            other => {
+                self.errors.at(other, refuse::type_form(other));
+                Type::Error
+            }
+        }
+    }
+
+    /// A reference's type, where there may be one.
+    pub fn reference(&self, reference: &syn::TypeReference, owner: Option<Named>) -> Type {
+        if let Some(lifetime) = &reference.lifetime {
+            self.errors.at(lifetime, "no lifetimes here: write `&T` or `&mut T`");
+        }
+        if matches!(&*reference.elem, syn::Type::Slice(_)) {
+            self.errors.at(&reference.elem, refuse::type_form(&reference.elem));
+            return Type::Error;
+        }
+        match self.ty(&reference.elem, owner) {
+            Type::Error => Type::Error,
+            to => Type::Ref(Box::new(to), reference.mutability.is_some()),
+        }
+    }
+
+    /// The type of a local, which may be a reference, or an `Option` or a tuple with references in it.
+    pub fn type_of_local(&self, ty: &syn::Type, owner: Option<Named>) -> Type {
+        let (made, held): (_, Vec<&syn::Type>) = match ty {
+            syn::Type::Reference(reference) => return self.reference(reference, owner),
+            _ if !has_reference(ty.to_token_stream()) => return self.ty(ty, owner),
+            syn::Type::Tuple(tuple) => (Made::Tuple, tuple.elems.iter().collect()),
+            syn::Type::Path(path) if path.path.segments.len() == 1 && path.path.segments[0].ident == "Option" => {
+                match &path.path.segments[0].arguments {
+                    PathArguments::AngleBracketed(of)
+                        if let [GenericArgument::Type(held)] = of.args.iter().collect::<Vec<_>>()[..] =>
+                    {
+                        (Made::Option, vec![held])
+                    }
+                    _ => return self.ty(ty, owner),
+                }
+            }
+            _ => return self.ty(ty, owner),
+        };
+        let of: Vec<Type> = held.into_iter().map(|ty| self.type_of_local(ty, owner)).collect();
+        if of.contains(&Type::Error) { Type::Error } else { Type::Made(made, of) }
+    }
+
+    fn made<'t>(&self, made: Made, of: impl IntoIterator<Item = &'t syn::Type>, owner: Option<Named>) -> Type {
+        let of: Vec<Type> = of.into_iter().map(|ty| self.held(ty, owner)).collect();
+        if of.contains(&Type::Error) { Type::Error } else { Type::Made(made, of) }
+    }
+
+    /// Resolves a type inside an `Option` or a `Result`, where `()` is allowed too.
+    fn held(&self, ty: &syn::Type, owner: Option<Named>) -> Type {
+        match ty {
+            syn::Type::Tuple(tuple) if tuple.elems.is_empty() => Type::Unit,
+            _ => self.ty(ty, owner),
+        }
+    }
+
+    /// `Option<T>`, `Result<T, E>`, `Text<N>`, `Ring<T, N>` and `Map<K, V, N>`.
+    fn generic(&self, path: &TypePath, name: &str, owner: Option<Named>) -> Option<Type> {
+        let (made, example) = match name {
+            "Option" => (Made::Option, "`Option<u32>`"),
+            "Result" => (Made::Result, "`Result<u32, Refused>`, with an enum or a number for what went wrong"),
+            "Text" => (Made::Text(0), "`Text<32>`, for text of up to 32 bytes"),
+            "Ring" => (Made::Ring(0), "`Ring<u32, 16>`, for a queue of up to 16 items"),
+            "Map" => (Made::Map(0), "`Map<u64, u32, 16>`, for up to 16 keys and their values"),
+            _ => return None,
+        };
+        let arguments = match &path.path.segments.last()?.arguments {
+            PathArguments::AngleBracketed(arguments) => arguments.args.iter().collect(),
+            _ => Vec::new(),
+        };
+        let types: Vec<&syn::Type> = arguments
+            .iter()
+            .filter_map(|argument| match argument {
+                GenericArgument::Type(ty) => Some(ty),
+                _ => None,
+            })
+            .collect();
+        let length = match arguments.last() {
+            Some(GenericArgument::Const(length)) => Some(length.clone()),
+            // A constant's name looks like a type's.
+            Some(GenericArgument::Type(syn::Type::Path(name))) => {
+                Some(syn::Expr::Path(syn::ExprPath { attrs: Vec::new(), qself: None, path: name.path.clone() }))
+            }
+            _ => None,
+        };
+        let held = &types[..types.len().min(arguments.len().saturating_sub(1))];
+        let ty = match (made, &arguments[..]) {
+            (Made::Text(_), [_]) if let Some(length) = &length => self.text(length),
+            (Made::Ring(_), [_, _]) | (Made::Map(_), [_, _, _])
+                if let Some(length) = &length
+                    && held.len() + 1 == arguments.len() =>
+            {
+                self.bounded(made, held, length, owner)
+            }
+            (Made::Option, [_]) | (Made::Result, [_, _]) if types.len() == arguments.len() => {
+                self.made(made, types, owner)
+            }
+            _ => {
+                self.errors.at(path, format!("write {example}"));
+                Type::Error
+            }
+        };
+        Some(ty)
+    }
+
+    /// A `Ring` or a `Map` of these types.
+    fn bounded(&self, made: Made, held: &[&syn::Type], capacity: &syn::Expr, owner: Option<Named>) -> Type {
+        let of: Vec<Type> = held.iter().map(|ty| self.ty(ty, owner)).collect();
+        let Some(length) = self.length(capacity).filter(|_| !of.contains(&Type::Error)) else { return Type::Error };
+        let ty = Type::Made(if made == Made::Ring(0) { Made::Ring(length) } else { Made::Map(length) }, of.clone());
+        if items(&ty) > ITEMS_MAX {
+            self.errors.at(capacity, format!("more than {ITEMS_MAX} items: spread them over several actors"));
+            return Type::Error;
+        }
+        let is_key = match &of[0] {
+            Type::Int(_) | Type::Bool | Type::ActorId | Type::Made(Made::Text(_), _) => true,
+            // One that is not declared yet contains this map, which was reported.
+            Type::Enum(id) => self.enums.get(*id).is_none_or(is_unit_only),
+            _ => false,
+        };
+        if made == Made::Map(0) && !is_key {
+            let rule = "a key is an integer, a `bool`, a `Text`, an `ActorId` or an enum without fields: write one number for it";
+            self.errors.at(held[0], rule);
+            return Type::Error;
+        }
+        ty
+    }
+
+    fn text(&self, length: &syn::Expr) -> Type {
+        match self.length(length) {
+            Some(length) if u64::from(length) <= ITEMS_MAX => Type::Made(Made::Text(length), Vec::new()),
+            Some(_) => {
+                self.errors.at(length, "no text is so long: write a smaller number of bytes");
+                Type::Error
+            }
+            None => Type::Error,
+        }
+    }
+
+    fn array(&self, item: Type, length: u32, array: &syn::TypeArray) -> Type {
+        if items(&item).saturating_mul(u64::from(length)) > ITEMS_MAX {
+            self.errors.at(array, format!("more than {ITEMS_MAX} items: spread them over several actors"));
+            return Type::Error;
+        }
+        if item == Type::Error { Type::Error } else { Type::Array(Box::new(item), length) }
+    }
+
+    fn type_path(&self, path: &TypePath, owner: Option<Named>) -> Type {
+        let last = path.path.segments.last().expect("a path has a segment");
+        let name = last.ident.to_string();
+        if let Some(ty) = path.path.get_ident().and_then(|ident| self.type_named(ident, owner)) {
+            return ty;
+        }
+        if path.path.segments.len() == 1
+            && let Some(ty) = self.generic(path, &name, owner)
+        {
+            return ty;
+        }
+        let first = &path.path.segments[0].ident;
+        if let (Some(foreign), 2, "Asker") = (self.foreign_named(first), path.path.segments.len(), name.as_str()) {
+            return Type::Asker(Some(foreign));
+        }
+        let plain = last.arguments == PathArguments::None;
+        if self.is_refused(first) {
+            // The error is reported where the name is introduced.
+        } else if let Some(advice) = refuse::type_name(&name) {
+            self.errors.at(path, advice);
+        } else if name == "Context" {
+            self.errors.at(path, "`Context` is for a parameter only: `ctx: &mut Context`");
+        } else if path.path.segments.len() > 1 && self.foreign_named(first).is_some() {
+            let rule = "types of another actor module stay there, but for its `Asker`: this module can send it messages and name ids";
+            self.errors.at(path, rule);
+        } else if name == "Self" {
+            self.errors.at(path, "`Self` is for `impl` blocks: write the type's name");
+        } else if !plain {
+            self.errors.at(path, "no generics here: write a type of your own without parameters");
+        } else if path.path.segments.len() > 1 {
+            self.errors.at(path, "types of an actor are its module's own, by their plain name");
+        } else {
+            self.errors.at(path, format!("no type `{name}` in this module: write the struct or enum here"));
+        }
+        Type::Error
+    }
+
+    /// The type of this single name.
+    pub fn type_named(&self, ident: &Ident, owner: Option<Named>) -> Option<Type> {
+        let name = ident.to_string();
+        match name.as_str() {
+            _ if self.number.borrow().as_ref().is_some_and(|(number, _)| *number == name) => {
+                self.number.borrow().as_ref().map(|(_, int)| Type::Int(*int))
+            }
+            "Self" => owner.map(Type::from),
+            "ActorId" => Some(Type::ActorId),
+            _ => {
+                // A module may have a type of this name.
+                let ours = || match name.as_str() {
+                    "Asker" => Some(Type::Asker(None)),
+                    "Timer" => Some(Type::Timer),
+                    _ => None,
+                };
+                primitive_named(&name).or_else(|| self.named(ident).map(Type::from)).or_else(ours)
+            }
+        }
+    }
+}
+
+fn has_reference(ty: TokenStream) -> bool {
+    ty.into_iter().any(|token| match token {
+        TokenTree::Group(group) => has_reference(group.stream()),
+        token => matches!(token, TokenTree::Punct(sign) if sign.as_char() == '&'),
+    })
+}
+
+fn items(ty: &Type) -> u64 {
+    match ty {
+        Type::Array(item, length) => items(item) * u64::from(*length),
+        Type::Made(Made::Ring(length) | Made::Map(length), of) => {
+            of.iter().map(items).max().unwrap_or(1) * u64::from(*length)
+        }
+        _ => 1,
+    }
+}

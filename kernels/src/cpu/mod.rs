@@ -1,0 +1,105 @@
+//! The CPU device: a thread per worker.
+
+pub mod table;
+pub mod worker;
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Release;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use ringhold_actor::clock::{Clock, MonotonicClock};
+use ringhold_actor::registry::Registry;
+use ringhold_actor::stack;
+
+use crate::cpu::worker::{Bells, Worker, workers};
+use crate::segment::Segment;
+use crate::segment::bell::{Bell, EventBell};
+
+/// Idle steps before a worker parks. It polls for about a microsecond, so that it is awake for a reply to what it just sent, but
+/// never burns a core to wait.
+const IDLE_STEPS_MAX: u32 = 16;
+
+/// Threads that run a device. Dropping it does not stop them: the segment's stop word does.
+pub struct Host {
+    threads: Vec<JoinHandle<()>>,
+}
+
+/// Starts the workers of a device, which report when they are up. `own` holds each worker's bell, `node` the node's. If there is
+/// a `timer`, it times some of the messages.
+pub fn start(
+    segment: &Arc<Segment>,
+    registry: &Arc<Registry>,
+    own: Vec<Arc<EventBell>>,
+    node: Arc<dyn Bell>,
+    clock: &Arc<dyn Clock>,
+    timer: Option<MonotonicClock>,
+) -> io::Result<Host> {
+    let as_bells = own.iter().map(|bell| bell.clone() as Arc<dyn Bell>).collect();
+    let bells = Bells { workers: Arc::new(as_bells), node: node.clone() };
+    segment.device().pid.store(std::process::id(), Release);
+    let mut threads = Vec::new();
+    // Rust's own setting for thread stack sizes applies too.
+    let usual_bytes = std::env::var("RUST_MIN_STACK").ok().and_then(|bytes| bytes.parse().ok()).unwrap_or(0);
+    let stack_bytes = stack::USUAL_BYTES.max(usual_bytes) + registry.stack_bytes();
+    for (mut worker, bell) in workers(segment, registry, &bells).into_iter().zip(own) {
+        if let Some(timer) = timer {
+            worker.time_by(timer);
+        }
+        let clock = clock.clone();
+        let name = format!("worker-{}", worker.index());
+        threads.push(
+            std::thread::Builder::new()
+                .name(name)
+                .stack_size(stack_bytes)
+                .spawn(move || run(worker, &bell, &*clock))?,
+        );
+    }
+    Ok(Host { threads })
+}
+
+impl Host {
+    /// Waits until all workers have ended. An error names a worker that panicked instead.
+    pub fn join(self) -> Result<(), String> {
+        let mut failed = Vec::new();
+        for thread in self.threads {
+            let name = thread.thread().name().unwrap_or("worker").to_owned();
+            if thread.join().is_err() {
+                failed.push(name);
+            }
+        }
+        if failed.is_empty() { Ok(()) } else { Err(format!("panicked: {}", failed.join(", "))) }
+    }
+
+    /// Returns whether any worker has ended, cleanly or not.
+    pub fn is_over(&self) -> bool {
+        self.threads.iter().any(JoinHandle::is_finished)
+    }
+}
+
+fn run(mut worker: Worker, bell: &EventBell, clock: &dyn Clock) {
+    let mut idle_steps = 0;
+    loop {
+        let now_us = clock.now_us();
+        let step = worker.step(now_us);
+        if worker.may_end(step.idle) {
+            return worker.end();
+        }
+        if step.ran > 0 {
+            idle_steps = 0;
+            continue;
+        }
+        idle_steps += 1;
+        if idle_steps < IDLE_STEPS_MAX {
+            std::hint::spin_loop();
+        } else if !step.idle {
+            // Output is waiting for room at its receiver, and no bell signals that: poll again soon.
+            std::thread::sleep(Duration::from_micros(50));
+        } else if worker.park() {
+            bell.wait(step.next_timer_us.map(|due| Duration::from_micros(due.saturating_sub(now_us).max(1))));
+            worker.unpark();
+            idle_steps = 0;
+        }
+    }
+}

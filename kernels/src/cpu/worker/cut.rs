@@ -1,0 +1,406 @@
+//! A worker's part in checkpoints: the restore in a new host, and the cut.
+//!
+//! The node asks for a cut by a number, its *epoch*. Each worker that sees the request stops between two messages. When all have
+//! stopped, each notes where its inbox ends. When all have done that, each copies what has changed since the last cut and resumes
+//! at once. It streams the copy through its ring pair's staging ring while it runs. What a worker sends after it has resumed lies
+//! beyond the ends that the others noted, so the copies describe a single moment.
+
+use std::ptr::NonNull;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::message::{Header, Kind, Reason};
+use ringhold_actor::queue::{Queue, parts};
+
+use super::switch::{HandedOver, Switch};
+use super::timers::Due;
+use super::{Step, Worker};
+use crate::checkpoint::{self, Cut, Kind as RecordKind, Record, Splitter};
+use crate::cpu::table::{Slot, prefetch_slot, state_of};
+use crate::segment::Segment;
+use crate::segment::bell::wake;
+use crate::segment::staging::{self, Reader, Writer};
+use crate::segment::telemetry::Pulse;
+
+/// How many bytes a worker streams in one step, or reads in one step of a restore. It is limited because a message may arrive
+/// meanwhile.
+pub(super) const STREAM_BYTES: usize = 64 * 1024;
+/// How many slots are prefetched ahead of the one being copied.
+const PREFETCHED: usize = 12;
+/// The memory that is kept for the next cut's copy, unless the last copy was larger. Copying to fresh memory from the system
+/// takes several times as long, and the device is paused meanwhile.
+const STAGED_BYTES_KEPT: usize = 4 << 20;
+
+/// The barriers at which the workers of a device meet. The counters accumulate over all cuts since the host's start.
+#[derive(Default)]
+pub(super) struct Barriers {
+    stand: AtomicU64,
+    noted: AtomicU64,
+    /// Workers that have handed over their messages for other workers, counted over the switches at which shards left.
+    pub(super) handed: AtomicU64,
+    pub(super) handed_over: HandedOver,
+    /// Workers that have loaded their initial state.
+    ready: AtomicU64,
+}
+
+impl Barriers {
+    pub(super) fn of(workers: usize) -> Barriers {
+        Barriers { handed_over: HandedOver::new((0..workers).map(|_| Vec::new()).collect()), ..Barriers::default() }
+    }
+}
+
+/// What has changed since the last cut.
+#[derive(Default)]
+pub(super) struct Changes {
+    /// Counts cuts from 1. Slots that were touched since the last cut carry this number. Without checkpoints it is 0, as in every
+    /// slot.
+    pub generation: u32,
+    touched: Vec<NonNull<Slot>>,
+    removed: Vec<ActorId>,
+}
+
+pub(super) struct Cuts {
+    pub(super) meeting: Arc<Barriers>,
+    /// The newest cut that this worker took part in, and how many cuts it has taken part in.
+    epoch: u64,
+    count: u64,
+    /// How many of them were switches at which shards left the device.
+    partings: u64,
+    pub(super) switch: Option<Switch>,
+    stage: Stage,
+    staged: Vec<u8>,
+    streamed: usize,
+    up: Writer,
+    pub(super) down: Reader,
+    /// When the worker stopped for the cut. It is kept until the length of the pause is known.
+    stood_us: Option<u64>,
+    loading: Option<Loading>,
+    /// How many of the messages ever pushed to the run queue it takes to cover those that were restored or came by a switch.
+    /// Their senders may belong to another worker by now, so nothing else may come in until they have run.
+    restored: u64,
+    up_yet: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Running,
+    /// Stopped between two messages, until all workers have stopped.
+    Standing,
+    /// The worker has noted where its inbox ends, and waits until all have noted theirs.
+    Noted {
+        inbox_end: u64,
+    },
+    /// At a switch: the worker has captured and handed over, and waits until all workers have.
+    HandedOver,
+}
+
+/// The part of a new host's initial state that has come down so far.
+#[derive(Default)]
+struct Loading {
+    splitter: Splitter,
+    bytes: Vec<u8>,
+}
+
+impl Cuts {
+    pub(super) fn new(meeting: Arc<Barriers>, segment: &Arc<Segment>, ring_pair: usize) -> Cuts {
+        let (up, down) = staging::host(segment, ring_pair);
+        let node = segment.node();
+        Cuts {
+            meeting,
+            epoch: node.epoch.load(Acquire),
+            count: 0,
+            partings: 0,
+            switch: None,
+            stage: Stage::Running,
+            staged: Vec::new(),
+            streamed: 0,
+            up,
+            down,
+            stood_us: None,
+            loading: (node.restores.load(Acquire) != 0).then(Loading::default),
+            restored: 0,
+            up_yet: false,
+        }
+    }
+
+    /// Keeps other messages out until everything that is now in the run queue has run.
+    pub(super) fn protect(&mut self, here: &Queue) {
+        self.restored = here.pushed();
+    }
+
+    /// Returns whether restored messages are still in the run queue.
+    #[inline(always)]
+    pub(super) fn runs_restored(&self, here: &Queue) -> bool {
+        here.popped() < self.restored
+    }
+
+    /// Returns whether a step has any checkpoint work to do.
+    #[inline(always)]
+    pub(super) fn are_due(&self, segment: &Segment) -> bool {
+        !self.up_yet || segment.node().epoch.load(Acquire) != self.epoch || !self.staged.is_empty()
+    }
+}
+
+impl Changes {
+    pub(super) fn new(segment: &Segment) -> Changes {
+        Changes { generation: u32::from(segment.node().restores.load(Acquire) != 0), ..Changes::default() }
+    }
+
+    /// Marks a slot as changed since the last cut.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn touch(&mut self, mut slot: NonNull<Slot>) {
+        // SAFETY: the caller got the slot from its table.
+        unsafe { slot.as_mut() }.touched = self.generation;
+        self.touched.push(slot);
+    }
+
+    pub(super) fn remove(&mut self, id: ActorId) {
+        if self.generation != 0 {
+            self.removed.push(id);
+        }
+    }
+}
+
+impl Worker {
+    /// Does the checkpoint work that comes before anything else. Returns a step if the worker has to stay paused.
+    #[cold]
+    pub(super) fn step_for_cuts(&mut self, now_us: u64) -> Option<Step> {
+        if self.cuts.loading.is_some() && !self.load() {
+            return Some(self.paused_step());
+        }
+        if !self.cuts.up_yet {
+            self.mark_running();
+        }
+        self.stream(now_us);
+        let wanted = self.segment.node().epoch.load(Acquire);
+        if wanted == self.cuts.epoch {
+            return None;
+        }
+        let switches = self.segment.node().switch.load(Relaxed) == wanted;
+        if switches && self.cuts.stage == Stage::Running && !self.receive() {
+            return None;
+        }
+        let workers = u64::from(self.segment.shape().workers);
+        // Every worker has reached the barrier once for each earlier cut, and once for this one.
+        let all = (self.cuts.count + 1) * workers;
+        if self.cuts.stage == Stage::Running {
+            self.cuts.stage = Stage::Standing;
+            self.cuts.stood_us = Some(now_us);
+            // Release, and acquire below: a worker that sees that all have stopped also sees what they have sent.
+            self.cuts.meeting.stand.fetch_add(1, AcqRel);
+        }
+        if self.cuts.stage == Stage::Standing {
+            if self.cuts.meeting.stand.load(Acquire) < all {
+                return Some(self.paused_step());
+            }
+            self.cuts.stage = Stage::Noted { inbox_end: self.siblings[self.index].sent() };
+            self.cuts.meeting.noted.fetch_add(1, AcqRel);
+        }
+        if let Stage::Noted { inbox_end } = self.cuts.stage {
+            if self.cuts.meeting.noted.load(Acquire) < all {
+                return Some(self.paused_step());
+            }
+            let leaving = if switches { self.prepare_to_leave() } else { Vec::new() };
+            self.capture(wanted, inbox_end);
+            if switches && self.leave(leaving) {
+                self.cuts.partings += 1;
+                self.cuts.stage = Stage::HandedOver;
+                self.mark_handed_over();
+            }
+        }
+        if self.cuts.stage == Stage::HandedOver && !self.all_have_handed_over(self.cuts.partings) {
+            return Some(self.paused_step());
+        }
+        // The cut has captured all changes, so nothing refers to a slot now.
+        if self.table.is_untidy() {
+            self.table.tidy();
+        }
+        if switches {
+            self.enter();
+        }
+        self.cuts.stage = Stage::Running;
+        self.cuts.count += 1;
+        self.cuts.epoch = wanted;
+        None
+    }
+
+    fn paused_step(&mut self) -> Step {
+        self.telemetry().pulse.store(Pulse::Waiting as u32, Release);
+        Step { ran: 0, idle: false, next_timer_us: None }
+    }
+
+    /// Marks this worker as running. The last worker to do so marks the device as running.
+    fn mark_running(&mut self) {
+        self.cuts.up_yet = true;
+        let ready = self.cuts.meeting.ready.fetch_add(1, AcqRel) + 1;
+        if ready == u64::from(self.segment.shape().workers) {
+            let term = self.segment.node().term.load(Acquire);
+            self.segment.device().running_term.store(term as u32, Release);
+            self.bells.node.ring();
+        }
+    }
+
+    /// Copies this worker's part of the cut.
+    fn capture(&mut self, epoch: u64, inbox_end: u64) {
+        let out = &mut self.cuts.staged;
+        debug_assert!(out.is_empty(), "the node asks for no cut before it has the last one");
+        let whole = self.segment.node().whole.load(Relaxed) != 0;
+        if whole {
+            self.changes.touched.clear();
+            self.changes.removed.clear();
+            self.changes.touched.extend(self.table.sweep());
+        }
+        let touched = std::mem::take(&mut self.changes.touched);
+        for (number, slot) in touched.iter().enumerate() {
+            // Slots are scattered in memory. Without a prefetch, the processor would wait for each in turn.
+            if let Some(ahead) = touched.get(number + PREFETCHED) {
+                prefetch_slot(*ahead);
+            }
+            // SAFETY: slots go back to the system only in `tidy`, which runs after the capture. A free slot has a type that no
+            // actor has.
+            let held = unsafe { &mut *slot.as_ptr() };
+            // A slot is listed twice if it was freed and then given to another actor.
+            if !whole && (held.type_id == TypeId::default() || held.touched != self.changes.generation) {
+                continue;
+            }
+            held.touched = 0;
+            let actor = &self.registry.types()[held.type_index as usize];
+            let to = checkpoint::push_actor(out, held.id(), held.handled, held.faults, actor.state_bytes);
+            // SAFETY: the state is this slot's, of this type, and the record has room for its bytes.
+            unsafe { (actor.store)(state_of(*slot), to.as_mut_ptr()) };
+        }
+        self.changes.touched = touched;
+        self.changes.touched.clear();
+        for id in self.changes.removed.drain(..) {
+            if self.table.find(id).is_none() {
+                checkpoint::push_removed(out, id);
+            }
+        }
+        self.changes.generation = self.changes.generation.checked_add(1).unwrap_or(1);
+
+        let mut queued = |phase, header: &Header, payload: &[u8]| {
+            checkpoint::push_message(out, RecordKind::Queued, phase, header, payload);
+        };
+        self.outbox.here.for_each(|header, payload| queued(0, header, payload));
+        self.inbox.for_each_until(inbox_end, |at| {
+            // SAFETY: a whole message lies there until its credit is given back.
+            let (header, payload) = unsafe { parts(at) };
+            queued(0, header, payload);
+        });
+        // These come after the messages that have already reached the other workers' inboxes.
+        for others in &self.outbox.others {
+            others.for_each(|header, payload| queued(1, header, payload));
+        }
+        let mut timers: Vec<&Due> = self.timers.iter().collect();
+        timers.sort_by_key(|due| (due.at_us, due.header.hlc));
+        timers.iter().for_each(|due| checkpoint::push_timer(out, due.at_us, &due.header, &due.payload));
+        for queue in [&self.outbox.replies, &self.outbox.away, &self.outbox.parked] {
+            queue.for_each(|header, payload| checkpoint::push_message(out, RecordKind::Out, 0, header, payload));
+        }
+        let (ingress, egress, hlc) = (self.ingress.taken(), self.egress.pushed(), self.outbox.hlc.0);
+        checkpoint::push_cut(out, &Cut { epoch, ring_pair: self.index as u32, ingress, egress, hlc });
+    }
+
+    /// Streams what was captured, as far as the node has made room.
+    fn stream(&mut self, now_us: u64) {
+        let cuts = &mut self.cuts;
+        if cuts.staged.is_empty() || cuts.stage != Stage::Running {
+            return;
+        }
+        let words = &self.segment.staging(self.index).host.0;
+        if let Some(since) = cuts.stood_us.take() {
+            words.pause_ns.store(now_us.saturating_sub(since) * 1_000, Relaxed);
+        }
+        let end = cuts.staged.len().min(cuts.streamed + STREAM_BYTES);
+        cuts.streamed += cuts.up.write(&cuts.staged[cuts.streamed..end]);
+        if cuts.streamed == cuts.staged.len() {
+            words.end.store(cuts.up.position(), Relaxed);
+            // Release: a reader that sees the epoch also sees where it ends.
+            words.epoch.store(cuts.epoch, Release);
+            cuts.streamed = 0;
+            let kept = cuts.staged.len().max(STAGED_BYTES_KEPT);
+            cuts.staged.clear();
+            cuts.staged.shrink_to(kept);
+        }
+        wake(&self.segment.node().parked, &*self.bells.node);
+    }
+
+    /// Loads more of the device's initial state. Returns true once it is complete.
+    fn load(&mut self) -> bool {
+        let mut loading = self.cuts.loading.take().expect("the caller has looked");
+        loading.bytes.clear();
+        self.cuts.down.read(&mut loading.bytes, STREAM_BYTES);
+        let mut whole = false;
+        let bytes = std::mem::take(&mut loading.bytes);
+        let taken = loading.splitter.feed::<checkpoint::Error>(&bytes, |record, _| {
+            whole |= matches!(record, Record::Cut(_));
+            self.apply_record(record);
+            Ok(())
+        });
+        // The node has checked what it sends.
+        taken.expect("what comes down from the node is records");
+        loading.bytes = bytes;
+        if whole {
+            return true;
+        }
+        self.cuts.loading = Some(loading);
+        false
+    }
+
+    /// Applies a record of the initial state or of an arriving shard. Returns the actor's slot if the record is an actor.
+    pub(super) fn apply_record(&mut self, record: Record<'_>) -> Option<NonNull<Slot>> {
+        match record {
+            Record::Actor { id, handled, faults, state } => {
+                let type_index =
+                    self.registry.index_of(id.type_id).expect("the node restores types that are registered");
+                let actor = &self.registry.types()[type_index];
+                let slot =
+                    self.table.create(id, type_index).expect("there is memory for the actors that were there before");
+                assert_eq!(state.len(), actor.state_bytes, "the node restores states of the registered layout");
+                // SAFETY: the slot is fresh and its type's; the state has the type's size.
+                let loaded = unsafe { (actor.load)(state.as_ptr(), state_of(slot)) };
+                assert!(loaded, "a state of {} {} is no value of its type", actor.schema.name, id.key);
+                // SAFETY: as above.
+                let held = unsafe { &mut *slot.as_ptr() };
+                (held.handled, held.faults) = (handled, faults);
+                self.hot[type_index].actors += 1;
+                self.count_for_tenant(id.type_id, type_index, true);
+                return Some(slot);
+            }
+            // The message belongs to an actor that was stopped on a ring kernel.
+            Record::Queued { header, payload, .. } | Record::Timer { header, payload, .. } if header.is_stopped() => {
+                self.dead_letter(&header, payload, Reason::Stopped);
+            }
+            // A query or an order from the node, which a ring kernel had accepted. In the run queue it would be run as an
+            // ordinary message.
+            Record::Queued { header, .. } if header.is(Kind::Inspect) => {
+                let answer = Header::new(Kind::Error, header.from(), header.to(), 0, Hlc(header.hlc));
+                self.outbox.replies.push(&answer.with_reason(Reason::ConnectionLost), &[]);
+            }
+            Record::Queued { header, payload, .. } => {
+                self.outbox.here.push(&header, payload);
+                self.cuts.protect(&self.outbox.here);
+            }
+            Record::Timer { due_us, header, payload } => {
+                self.timers.push(Due { at_us: due_us, header, payload: payload.into() });
+            }
+            Record::Out { header, payload } => match header.kind() {
+                Some(Kind::Reply | Kind::Error | Kind::Inspected) => self.outbox.replies.push(&header, payload),
+                // Its receiver may have moved to this device since.
+                Some(Kind::Tell) => self.outbox.road_of(&header).push(&header, payload),
+                _ => self.outbox.away.push(&header, payload),
+            },
+            Record::Cut(cut) => self.outbox.hlc = self.outbox.hlc.max(Hlc(cut.hlc)),
+            // The node never sends down removals from a checkpoint's base, or its own records.
+            Record::Removed { .. } | Record::Node { .. } => {}
+        }
+        None
+    }
+}
+
+// SAFETY: the slots belong to the worker that holds the list.
+unsafe impl Send for Changes {}

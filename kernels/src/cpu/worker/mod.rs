@@ -1,0 +1,453 @@
+//! A worker: the event loop that runs actors, one batch per step.
+//!
+//! It has no clock and no thread of its own. Its driver is a thread (see [`crate::cpu`]) or a task of the simulator. The driver
+//! calls [`Worker::step`] with the time, and parks when there is nothing to do.
+//!
+//! A step first takes part in a cut, if one is requested (see `cut.rs`), and fires due timers. It runs at most a batch from its
+//! own queue, then messages from other workers, and then messages from outside, unless the queue is past its high-water mark.
+//! Finally it sends on what the handlers sent. `dispatch.rs` runs each message.
+
+mod cut;
+mod dispatch;
+mod inspect;
+mod reject;
+mod report;
+mod stop;
+mod switch;
+mod timers;
+mod watch;
+
+use std::collections::BinaryHeap;
+use std::ptr::NonNull;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::message::{HEADER_BYTES, Reason};
+use ringhold_actor::outbox::{Done, Outbox, Owner, PARKED};
+use ringhold_actor::queue::Queue;
+use ringhold_actor::registry::{ActorType, Registry, Run};
+
+use crate::cpu::table::Table;
+use crate::segment::bell::{Bell, park, wake, wake_for};
+use crate::segment::ring::{Consumer, Inbox, InboxEnd, Producer};
+use crate::segment::suspects::{self, Suspect};
+use crate::segment::telemetry::{Pulse, Telemetry};
+use crate::segment::{LocalRing, STOP_AT_ONCE, Segment, SegmentRing};
+use cut::{Barriers, Changes, Cuts};
+use inspect::Inspection;
+use report::Counts;
+use timers::Due;
+use watch::{From, Watch};
+
+type Siblings = Arc<Vec<Inbox<LocalRing>>>;
+
+/// How many messages ahead an actor is prefetched, if actors do not fit into the cache.
+const FETCHED_AHEAD: u64 = 6;
+
+/// One of a device's workers. See the module's documentation.
+pub struct Worker {
+    index: usize,
+    segment: Arc<Segment>,
+    telemetry: NonNull<Telemetry>,
+    registry: Arc<Registry>,
+    /// What each message needs of its type, by the type's index in the registry.
+    hot: Box<[Hot]>,
+    table: Table,
+    outbox: Outbox,
+    ingress: Consumer<SegmentRing>,
+    egress: Producer<SegmentRing>,
+    inbox: InboxEnd<LocalRing, OwnInbox>,
+    siblings: Siblings,
+    bells: Bells,
+    timers: BinaryHeap<Due>,
+    throttled: bool,
+    /// Messages taken from the ingress ring since the node was last told of room.
+    room_made: u64,
+    changes: Changes,
+    cuts: Cuts,
+    suspects: Vec<Suspect>,
+    inspection: Option<Inspection>,
+    watch: Watch,
+    counts: Counts,
+}
+
+// SAFETY: the telemetry is atomics in the segment, which is shared between threads and processes.
+unsafe impl Send for Worker {}
+
+struct Hot {
+    type_id: TypeId,
+    run: Run,
+    /// [`ringhold_actor::message::Header::len_and_reason`] of its messages.
+    plain: u32,
+    /// The flags with which each run begins.
+    flags: Done,
+    actors: u64,
+    handled: u64,
+    faults: u64,
+    busy_ns: u64,
+}
+
+/// The bells of a device: every worker's, and the node's.
+#[derive(Clone)]
+pub struct Bells {
+    pub workers: Arc<Vec<Arc<dyn Bell>>>,
+    pub node: Arc<dyn Bell>,
+}
+
+/// A worker's own inbox among those of its device.
+struct OwnInbox(Siblings, usize);
+
+impl std::ops::Deref for OwnInbox {
+    type Target = Inbox<LocalRing>;
+    #[inline(always)]
+    fn deref(&self) -> &Inbox<LocalRing> {
+        &self.0[self.1]
+    }
+}
+
+/// The result of a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// Messages run.
+    pub ran: usize,
+    /// Nothing is queued and nothing waits to leave: the caller may park until the bell or the next timer.
+    pub idle: bool,
+    /// When the next timer is due, in microseconds since the Unix epoch.
+    pub next_timer_us: Option<u64>,
+}
+
+/// Creates all workers of a device on its segment. They start with no actors, or with those that the node gives them to load.
+pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) -> Vec<Worker> {
+    let shape = segment.shape();
+    let count = shape.workers as usize;
+    let inbox = || Inbox::new(LocalRing::new(shape.inbox_slots, shape.slot_bytes));
+    let siblings: Siblings = Arc::new((0..count).map(|_| inbox()).collect());
+    let owners = segment.owners();
+    let meeting = Arc::new(Barriers::of(count));
+    let shared_types: Arc<[TypeId]> = segment.shared_types().into();
+    let hot = |t: &ActorType| Hot {
+        type_id: t.type_id,
+        run: t.run,
+        plain: t.message_bytes as u32,
+        flags: if t.can_fault { Done::UNDOABLE } else { Done::default() },
+        actors: 0,
+        handled: 0,
+        faults: 0,
+        busy_ns: 0,
+    };
+    let worker = |index| Worker {
+        index,
+        segment: segment.clone(),
+        telemetry: NonNull::from(&segment.worker(index).telemetry),
+        registry: registry.clone(),
+        hot: registry.types().iter().map(hot).collect(),
+        table: Table::new(registry),
+        outbox: Outbox::new(index as Owner, count, owners.clone(), shape.payload_bytes_max())
+            .with_shared_types(shared_types.clone()),
+        ingress: resume(segment, index),
+        egress: Producer::attach(segment.egress(index)),
+        inbox: InboxEnd::new(OwnInbox(siblings.clone(), index)),
+        siblings: siblings.clone(),
+        bells: bells.clone(),
+        timers: BinaryHeap::new(),
+        throttled: false,
+        room_made: 0,
+        suspects: suspects::read(segment),
+        changes: Changes::new(segment),
+        cuts: Cuts::new(meeting.clone(), segment, index),
+        inspection: None,
+        watch: Watch::default(),
+        counts: Counts::default(),
+    };
+    (0..count).map(worker).collect()
+}
+
+/// Returns the consumer of a worker's ingress ring, positioned after the messages that the previous host had begun.
+fn resume(segment: &Arc<Segment>, index: usize) -> Consumer<SegmentRing> {
+    let mut ingress = Consumer::attach(segment.ingress(index));
+    ingress.skip_to(segment.worker(index).ingress.0.begun.load(Acquire));
+    ingress
+}
+
+impl Worker {
+    /// Runs at most a few batches. `now_us` is the time in microseconds since the Unix epoch.
+    pub fn step(&mut self, now_us: u64) -> Step {
+        self.outbox.hlc = self.outbox.hlc.max(Hlc::at_us(now_us));
+        let telemetry = self.telemetry();
+        telemetry.pulse.store(Pulse::Busy as u32, Relaxed);
+        telemetry.beat_us.store(now_us, Relaxed);
+        self.watch.begin_step(now_us);
+
+        if self.cuts.are_due(&self.segment)
+            && let Some(still) = self.step_for_cuts(now_us)
+        {
+            return still;
+        }
+        self.fire_timers(now_us);
+        let ran = match self.is_backlog_full() {
+            true => self.shed_queued(),
+            false => self.run_batches(),
+        };
+        self.start_timers(now_us);
+        self.flush();
+        if self.throttled {
+            // Update the throttle now: a worker that parks while it reports being throttled would get no messages.
+            self.admits();
+        }
+        // If cuts are made, the slots that they list must not move until the next cut.
+        if self.table.is_untidy() && self.changes.generation == 0 {
+            self.table.tidy();
+        }
+        self.watch.worked = ran > 0;
+
+        let idle = self.nothing_queued() && self.inbox.is_empty() && self.ingress.is_empty();
+        self.report(idle);
+        let idle = idle && !self.cuts.are_due(&self.segment);
+        Step { ran, idle, next_timer_us: self.timers.peek().map(|due| due.at_us) }
+    }
+
+    /// Marks the worker as about to wait for its bell. Returns false if something has just arrived; the caller must then step
+    /// again instead.
+    pub fn park(&mut self) -> bool {
+        let parked = &self.segment.worker(self.index).parked.0;
+        park(parked, 1);
+        if self.inbox.is_empty() && self.ingress.is_empty() && !self.cuts.are_due(&self.segment) {
+            return true;
+        }
+        parked.store(0, Relaxed);
+        false
+    }
+
+    /// Marks the worker as awake.
+    pub fn unpark(&mut self) {
+        self.segment.worker(self.index).parked.0.store(0, Relaxed);
+    }
+
+    /// Returns whether the node has asked the worker to stop, and no work is left. An immediate stop ignores remaining work. The
+    /// worker does not wait for timers: they are in the last checkpoint. Without checkpoints their messages go to the dead-letter
+    /// queue, which takes another step.
+    pub fn may_end(&mut self, idle: bool) -> bool {
+        match self.segment.node().stop.load(Relaxed) {
+            STOP_AT_ONCE => return true,
+            0 => return false,
+            _ if !idle => return false,
+            _ => {}
+        }
+        if self.changes.generation != 0 {
+            return true;
+        }
+        let waited = !self.timers.is_empty();
+        while let Some(due) = self.timers.pop() {
+            self.dead_letter(&due.header, &due.payload, Reason::Stopping);
+        }
+        !waited
+    }
+
+    /// Reports that this worker has stopped for good.
+    pub fn end(&mut self) {
+        self.telemetry().pulse.store(Pulse::Stopped as u32, Release);
+        wake(&self.segment.node().parked, &*self.bells.node);
+    }
+
+    pub fn index(&self) -> usize {
+        self.index
+    }
+
+    #[inline(always)]
+    fn telemetry(&self) -> &Telemetry {
+        // SAFETY: it lies in the segment, which this worker keeps mapped.
+        unsafe { self.telemetry.as_ref() }
+    }
+
+    /// Runs a batch from each source of messages.
+    fn run_batches(&mut self) -> usize {
+        let batch = self.segment.shape().batch as usize;
+        let mut ran = self.run_queued(batch);
+        let behind = self.cuts.runs_restored(&self.outbox.here);
+        if !behind {
+            ran += self.run_inbox(batch);
+        }
+        if !behind && self.admits() {
+            ran += self.run_ingress(batch);
+        }
+        ran
+    }
+
+    /// Returns whether its actors have sent so much more than they handle that the backlog would use up the machine's memory.
+    fn is_backlog_full(&self) -> bool {
+        // Spilled messages that wait for the node do not count, because they include dead letters.
+        let for_node = self.outbox.replies.len() + self.outbox.away.len();
+        let spilled = self.counts.spill_waiting.saturating_sub(for_node);
+        self.outbox.here.len() + spilled + self.timers.len() > self.segment.shape().waiting_max as usize
+    }
+
+    /// Turns a batch of waiting messages into dead letters instead of running them, since what they sent would wait too. Does
+    /// nothing while the node is behind with taking dead letters.
+    #[cold]
+    fn shed_queued(&mut self) -> usize {
+        let shape = *self.segment.shape();
+        let mut given_up = 0;
+        while given_up < shape.batch as usize && self.outbox.away.len() < shape.waiting_max as usize {
+            if let Some(front) = self.outbox.here.front() {
+                self.not_handled(front.message, Reason::OutOfMemory, None);
+                self.outbox.here.pop(front);
+            } else if let Some(at) = self.inbox.next(|at| at) {
+                self.not_handled(at, Reason::OutOfMemory, None);
+            } else {
+                break;
+            }
+            given_up += 1;
+        }
+        self.inbox.give_credits();
+        self.counts.finished += given_up as u64;
+        self.telemetry().finished.store(self.counts.finished, Relaxed);
+        given_up
+    }
+
+    #[inline(never)]
+    fn run_queued(&mut self, batch: usize) -> usize {
+        self.watch.enter(From::Here);
+        let mut ran = 0;
+        let mut ahead = None;
+        let small = self.table.is_small();
+        while ran < batch {
+            let Some(front) = self.outbox.here.front() else { break };
+            if front.has_followers() {
+                (ran, ahead) = (self.run_burst(ran, batch), None);
+                continue;
+            }
+            // SAFETY: the queue returns a whole message, which stays where it is until it is popped.
+            let id = unsafe { front.message.as_ref() }.to();
+            let guess = ahead.unwrap_or_else(|| self.table.guess(id));
+            // While this message runs, prefetch the next one's actor and a later one's index entry.
+            // SAFETY: as above.
+            ahead = self.outbox.here.second(&front).map(|next| self.table.guess(unsafe { next.as_ref() }.to()));
+            if !small && let Some(later) = self.outbox.here.far_ahead(&front) {
+                self.table.expect(later);
+            }
+            self.run_for(self.table.find_from(guess, id), front.message);
+            ran += 1;
+            self.telemetry().finished.store(self.counts.finished + ran as u64, Relaxed);
+            self.outbox.here.pop(front);
+        }
+        self.counts.finished += ran as u64;
+        self.watch.leave(ran);
+        ran
+    }
+
+    fn run_inbox(&mut self, batch: usize) -> usize {
+        self.watch.enter(From::Siblings);
+        let mut ran = 0;
+        // The slot stays ours until credits are given, so the message is run in place.
+        while ran < batch
+            && let Some(at) = self.inbox.next(|at| at)
+        {
+            self.run(at);
+            ran += 1;
+        }
+        self.inbox.give_credits();
+        self.watch.leave(ran);
+        ran
+    }
+
+    fn run_ingress(&mut self, batch: usize) -> usize {
+        self.watch.enter(From::Outside);
+        let mut ran = 0;
+        let large = self.table.is_large();
+        while ran < batch
+            && let Some(at) = self.ingress.next(|at| at)
+        {
+            let begun = &self.segment.worker(self.index).ingress.0.begun;
+            // Release: a reader that sees the count after this host dies treats the message as begun, not as waiting.
+            begun.store(self.ingress.taken(), Release);
+            self.counts.accepted += 1;
+            self.telemetry().accepted.store(self.counts.accepted, Relaxed);
+            if large {
+                self.fetch_ahead();
+            }
+            self.run(at);
+            ran += 1;
+        }
+        self.watch.leave(ran);
+        if ran > 0 {
+            self.ingress.publish();
+            self.room_made += ran as u64;
+            let wants_room = &self.segment.node().wants_room;
+            // A bell for each batch would cost more than it saves.
+            let wanted = u64::from(wants_room.load(Relaxed));
+            if (wanted != 0 && self.room_made >= wanted) || self.ingress.is_empty() {
+                self.room_made = 0;
+                wake(wants_room, &*self.bells.node);
+            }
+        }
+        ran
+    }
+
+    /// Prefetches the actors of later messages from outside: first the index entry, then the actor.
+    #[inline(always)]
+    fn fetch_ahead(&self) {
+        // SAFETY: a whole message lies there, which stays where it is until it is taken.
+        let to = |places| self.ingress.ahead(places, |at| unsafe { at.as_ref() }.to());
+        if let Some(id) = to(2 * FETCHED_AHEAD) {
+            self.table.expect(id);
+        }
+        if let Some(id) = to(FETCHED_AHEAD) {
+            self.table.guess(id);
+        }
+    }
+
+    /// Returns whether messages from outside are admitted. Admission stops when the queue passes its high-water mark, and resumes
+    /// when it falls below its low-water mark.
+    fn admits(&mut self) -> bool {
+        let shape = self.segment.shape();
+        let percent = if self.throttled { shape.low_water_percent } else { shape.high_water_percent };
+        let throttled = self.queued() > shape.inbox_slots as usize * percent as usize / 100;
+        if throttled != self.throttled {
+            self.throttled = throttled;
+            self.counts.throttles += u64::from(throttled);
+            let all = &self.segment.device().throttled;
+            _ = if throttled { all.fetch_add(1, Relaxed) } else { all.fetch_sub(1, Relaxed) };
+        }
+        !self.throttled || self.segment.node().asks.load(Relaxed) != 0
+    }
+
+    fn queued(&self) -> usize {
+        self.outbox.here.len() + self.waiting()
+    }
+
+    /// Returns the number of messages in spill lists.
+    fn waiting(&self) -> usize {
+        let others: usize = self.outbox.others.iter().map(Queue::len).sum();
+        others + self.outbox.replies.len() + self.outbox.away.len() + self.outbox.parked.len()
+    }
+
+    fn nothing_queued(&self) -> bool {
+        self.queued() == 0
+    }
+
+    /// Sends on what handlers sent, as far as there are credits and room. What is left stays, in order.
+    fn flush(&mut self) {
+        for (worker, queue) in self.outbox.others.iter_mut().enumerate() {
+            if !queue.is_empty() && self.siblings[worker].send_from(queue) > 0 {
+                wake(&self.segment.worker(worker).parked.0, &*self.bells.workers[worker]);
+            }
+        }
+        let before = self.egress.pushed();
+        let egress = &mut self.egress;
+        self.outbox.replies.drain(|header, payload| egress.push(header, payload));
+        // Half of the ring is kept for replies: messages for elsewhere never hold one up.
+        let reserve = egress.capacity() / 2;
+        self.outbox.away.drain(|header, payload| egress.room(reserve + 1) > reserve && egress.push(header, payload));
+        if self.egress.pushed() != before {
+            let waiting = || (self.egress.pushed() - self.egress.consumed()) as u32;
+            wake_for(&self.segment.node().parked, &*self.bells.node, waiting);
+        }
+        let waiting = self.waiting();
+        self.counts.spilled += waiting.saturating_sub(self.counts.spill_waiting) as u64;
+        self.counts.spill_waiting = waiting;
+    }
+}
+
+const _: () = assert!(HEADER_BYTES >= size_of::<u64>() && PARKED as usize >= crate::segment::WORKERS_MAX);

@@ -1,0 +1,98 @@
+//! What happens to a message that no handler answers: an error for its asker, or a dead letter.
+
+use std::ptr::NonNull;
+
+use ringhold_actor::actor::FaultKind;
+use ringhold_actor::asker::{self, BEHIND_BYTES};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::message::{Header, Kind, Reason};
+use ringhold_actor::outbox::Done;
+use ringhold_actor::queue::parts;
+use ringhold_actor::registry::Ran;
+
+use super::Worker;
+use crate::cpu::table::Slot;
+
+impl Worker {
+    #[cold]
+    pub(super) fn handle_failed_run(&mut self, mut slot: NonNull<Slot>, at: NonNull<Header>, ran: Ran) {
+        let Some(fault) = ran.as_fault() else {
+            return self.not_handled(at, Reason::Malformed, None);
+        };
+        // SAFETY: the slot came from the table, which still holds it: a handler that faulted has not stopped.
+        let held = unsafe { slot.as_mut() };
+        held.faults += 1;
+        self.hot[held.type_index as usize].faults += 1;
+        self.counts.faults += 1;
+        if self.outbox.done.any(Done::LOGGED) {
+            self.pass_on_log(at);
+        }
+        self.outbox.undo();
+        let reason = match fault.kind {
+            FaultKind::DivisionByZero => Reason::FaultDivisionByZero,
+            FaultKind::IndexOutOfBounds => Reason::FaultIndexOutOfBounds,
+            FaultKind::ClampBounds => Reason::FaultClampBounds,
+        };
+        self.not_handled(at, reason, Some(fault.line));
+    }
+
+    /// Disposes of a message that no handler will answer: its asker gets an error, or it goes to the dead-letter queue. A poison
+    /// message always goes there, so that an operator can inspect it.
+    #[cold]
+    pub(super) fn not_handled(&mut self, at: NonNull<Header>, reason: Reason, line: Option<u32>) {
+        // SAFETY: as for `run` in `dispatch.rs`.
+        let (header, payload) = unsafe { parts(at) };
+        if matches!(header.kind(), Some(Kind::Ask | Kind::Inspect)) || self.asker_behind(at).is_some() {
+            self.counts.replies += 1;
+            let text = line.map_or(String::new(), |line| format!("line {line} of the actor's source"));
+            let text = &text.as_bytes()[..text.len().min(self.segment.shape().payload_bytes_max())];
+            self.answer_error(at, reason, text);
+            if reason != Reason::Poison {
+                return;
+            }
+        }
+        self.dead_letter(header, payload, reason);
+        if let Some(line) = line {
+            self.outbox.hlc = Hlc(self.outbox.hlc.0 + 1);
+            let report = Header::fault_report(header.to(), reason, self.outbox.hlc);
+            self.outbox.away.push(&report, &line.to_le_bytes());
+        }
+    }
+
+    pub(super) fn dead_letter(&mut self, header: &Header, payload: &[u8], reason: Reason) {
+        self.outbox.dead += 1;
+        self.outbox.away.push(&header.with_kind(Kind::DeadLetter).with_reason(reason), payload);
+    }
+
+    /// Returns the asker of a message that another actor has forwarded.
+    pub(super) fn asker_behind(&self, at: NonNull<Header>) -> Option<ActorId> {
+        // SAFETY: as for `run` in `dispatch.rs`.
+        let (header, payload) = unsafe { parts(at) };
+        let actor = &self.hot[self.registry.index_of(header.to().type_id)?];
+        let is_longer = payload.len() == actor.plain as usize + BEHIND_BYTES;
+        let handed_on = header.is(Kind::Tell) && is_longer && !header.from().is_client();
+        payload.last_chunk().filter(|_| handed_on).map(asker::read_behind)
+    }
+
+    #[cold]
+    pub(super) fn answer_error(&mut self, at: NonNull<Header>, reason: Reason, text: &[u8]) {
+        // SAFETY: as for `run` in `dispatch.rs`.
+        let asked = unsafe { at.as_ref() };
+        if let Some(asker) = self.asker_behind(at) {
+            return self.outbox.answer(asked.to(), asker, (Kind::Error, Some(reason)), text);
+        }
+        self.send_error(asked, reason, text);
+    }
+
+    /// Sends an error to a client, or to the node itself.
+    pub(super) fn send_error(&mut self, asked: &Header, reason: Reason, text: &[u8]) {
+        let header = self.answer(asked, Kind::Error, text.len()).with_reason(reason);
+        self.outbox.replies.push(&header, text);
+    }
+
+    pub(super) fn answer(&mut self, asked: &Header, kind: Kind, len: usize) -> Header {
+        self.outbox.hlc = Hlc(self.outbox.hlc.0 + 1);
+        Header::new(kind, asked.from(), asked.to(), len, self.outbox.hlc)
+    }
+}
