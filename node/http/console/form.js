@@ -90,7 +90,7 @@ function record(fields, path) {
  * @returns {Editor}
  */
 function choice({ name, variants }, path) {
-  const isOption = name.startsWith("Option<");
+  const isOption = shapeOf(name) === "Option";
   /** @type {Editor[]} What was typed for a variant is still there when it is chosen again. */
   const editors = [];
   const select = el("select", { onchange: () => slot.replaceChildren(...chosen().nodes) });
@@ -102,7 +102,7 @@ function choice({ name, variants }, path) {
     const inner = path && `${path}.${name}`;
     const held = fields.length === 1 && fields[0].name === "0" ? fields[0].ty : null;
     // `Some(x)` is written as x, unless x can be null too.
-    const isBare = isOption && held && !/^(ActorId$|Option<)/.test(typeName(held));
+    const isBare = isOption && held && held !== "ActorId" && shapeOf(typeName(held)) !== "Option";
     const value = held ? editor(held, inner || name) : record(fields, inner);
     return group([value], ([value]) => (isBare ? value : { [name]: value }));
   }
@@ -121,6 +121,14 @@ function typeName(type) {
   if (typeof type === "string") return type === "ActorId" ? type : type.toLowerCase();
   if ("Array" in type) return `[${typeName(type.Array[0])}; ${type.Array[1]}]`;
   return ("Enum" in type ? type.Enum : type.Struct).name;
+}
+
+/**
+ * Classifies a struct or an enum by its name, like `Type::shape` in Rust. Returns nothing for a user-defined type.
+ * @param {string} name
+ */
+function shapeOf(name) {
+  return name.startsWith("(") ? "Tuple" : /^(Text|Ring|Map|Option)</.exec(name)?.[1];
 }
 
 /**
@@ -146,11 +154,11 @@ function editor(type, path) {
     if (length > ITEMS_MAX) return asJson(label, hint, Array(length).fill(editor(item, label).read()));
     return group(Array.from({ length }, (_, i) => editor(item, `${label}[${i}]`)));
   }
-  if (hint.startsWith("Text<")) return typed(label, hint, "");
-  if (/^(Ring<|Map<ActorId,)/.test(hint)) return asJson(label, hint, []);
-  if (hint.startsWith("Map<")) return asJson(label, hint, {});
-  const { fields } = type.Struct;
-  if (hint.startsWith("(")) return group(fields.map(({ ty }, i) => editor(ty, `${label}[${i}]`)));
+  const [shape, { fields }] = [shapeOf(hint), type.Struct];
+  if (shape === "Text") return typed(label, hint, "");
+  if (shape === "Ring") return asJson(label, hint, []);
+  if (shape === "Map") return asJson(label, hint, typeName(fields[1].ty).startsWith("[ActorId;") ? [] : {});
+  if (shape === "Tuple") return group(fields.map(({ ty }, i) => editor(ty, `${label}[${i}]`)));
   return record(fields, path);
 }
 

@@ -15,18 +15,17 @@ mod columns;
 mod csv;
 mod error;
 mod filter;
-mod name;
 mod number;
 mod order;
 mod path;
+mod reader;
 mod rows;
-mod scalar;
 mod selection;
 #[cfg(test)]
 mod tests;
 mod tokens;
 
-use ringhold_actor::id::{Key, fnv1a};
+use ringhold_actor::id::Key;
 use ringhold_actor::schema::Type;
 
 pub use columns::{ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive};
@@ -50,8 +49,7 @@ pub struct Row<'a> {
 
 /// Hashes every name, type, size and offset of a state. Two sides with the same hash read the same rows in the same way.
 pub fn state_hash(state: &Type) -> u64 {
-    // The `Debug` output is complete and stable, and `Schema::layout_hash` relies on it too.
-    fnv1a(format!("{state:?}").as_bytes())
+    state.layout_hash()
 }
 
 /// Returns the `N` bytes at an offset that a layout has given.

@@ -1,12 +1,12 @@
 //! Orders: sort keys whose bytes compare as their rows do.
 
+use ringhold_actor::id::NameBuffer;
 use ringhold_actor::schema::Type;
 
 use crate::Row;
 use crate::error::Error;
-use crate::name::NameBuffer;
 use crate::path::Path;
-use crate::scalar::{Reader, Scalar};
+use crate::reader::{Comparable, Reader};
 use crate::tokens::{Token, Tokens};
 
 /// Every row that is being sorted has a key in memory.
@@ -104,17 +104,17 @@ impl Term {
     fn encode(&self, row: &Row, to: &mut [u8]) -> Rank {
         match self.reader.read(row, &mut NameBuffer::default()) {
             None => return Rank::Null,
-            Some(Scalar::Float(float)) if float.is_nan() => return Rank::NotANumber,
-            Some(Scalar::Float(float)) => {
+            Some(Comparable::Float(float)) if float.is_nan() => return Rank::NotANumber,
+            Some(Comparable::Float(float)) => {
                 // Adding zero turns -0.0 into 0.0. The bits of a negative float grow as it falls.
                 let bits = (float + 0.0).to_bits();
                 to.copy_from_slice(&if float < 0.0 { !bits } else { bits | 1 << 63 }.to_be_bytes());
             }
-            Some(Scalar::Integer(integer)) => {
+            Some(Comparable::Integer(integer)) => {
                 to.copy_from_slice(&integer.to_be_bytes()[size_of::<i128>() - to.len()..]);
                 to[0] ^= u8::from(self.reader.is_signed()) << 7;
             }
-            Some(Scalar::Text(text)) => to[..text.len()].copy_from_slice(text),
+            Some(Comparable::Text(text)) => to[..text.len()].copy_from_slice(text),
         }
         if self.is_descending {
             to.iter_mut().for_each(|byte| *byte = !*byte);

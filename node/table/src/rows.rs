@@ -3,13 +3,12 @@
 use std::fmt;
 use std::sync::Arc;
 
-use ringhold_actor::id::Key;
+use ringhold_actor::id::{Key, NameBuffer};
 use ringhold_actor::json::TypeNames;
 use serde_json::Value;
 
 use crate::cell::Cell;
 use crate::columns::Columns;
-use crate::name::NameBuffer;
 use crate::path::Kind;
 use crate::selection::Selection;
 use crate::{Row, csv, key_at};

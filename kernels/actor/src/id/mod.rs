@@ -27,6 +27,12 @@ const GROUP_FACTOR_INVERSE: u32 = 0x0e8b_2f51;
 /// Names up to this length pack into numbers below 2³², and such keys are far more often meant as numbers.
 const SHORT_NAME_BYTES_MAX: usize = 4;
 
+/// The maximum length of a [shown name](Key::shown_name), including its prefix.
+pub const SHOWN_NAME_BYTES_MAX: usize = NAME.len() + NAME_BYTES_MAX;
+
+/// The buffer for [`Key::shown_name`].
+pub type NameBuffer = [u8; SHOWN_NAME_BYTES_MAX];
+
 impl Key {
     /// Packs up to eight bytes of text, first byte lowest. Returns `None` if the text is empty or longer, or contains a NUL.
     pub const fn name(text: &str) -> Option<Key> {
@@ -126,16 +132,26 @@ impl Key {
         format!("{prefix}{}", self.0)
     }
 
-    /// Returns the name to show for this key, which [`Key::parse`] reads back, or `None` if the key is more likely a number.
-    pub(crate) fn shown_name(self) -> Option<String> {
-        let text = self.text()?;
-        if is_plain_name(&text) {
-            return (text.chars().count() > 1).then_some(text);
+    /// Returns the name to show for this key, or `None` if the key is more likely a number. [`Key::parse`] reads the name back.
+    ///
+    /// The name is written to `buffer`, so nothing is allocated.
+    #[inline]
+    pub fn shown_name(self, buffer: &mut NameBuffer) -> Option<&str> {
+        let end = SHOWN_NAME_BYTES_MAX - self.0.leading_zeros() as usize / 8;
+        buffer[..NAME.len()].copy_from_slice(NAME.as_bytes());
+        buffer[NAME.len()..].copy_from_slice(&self.0.to_le_bytes());
+        // This quickly rejects most numbers.
+        if end < NAME.len() + 2 || buffer[NAME.len()..end].iter().any(u8::is_ascii_control) {
+            return None;
+        }
+        let prefixed = std::str::from_utf8(&buffer[..end]).ok()?;
+        let text = &prefixed[NAME.len()..];
+        if is_plain_name(text) {
+            return text.chars().nth(1).map(|_| text);
         }
         // Only a name keeps leading zeros.
-        let is_likely =
-            text.len() > SHORT_NAME_BYTES_MAX || text.len() > 1 && text.starts_with('0') && is_digits(&text);
-        is_likely.then(|| format!("{NAME}{text}"))
+        let is_likely = text.len() > SHORT_NAME_BYTES_MAX || text.starts_with('0') && is_digits(text);
+        (is_likely && is_readable(text)).then_some(prefixed)
     }
 
     /// Spreads keys over shards and hash tables: a bijection whose high and low bits are both well mixed.
@@ -240,7 +256,10 @@ fn ambiguous(text: &str, other: &str, this: &str, that: &str) -> String {
 /// Writes the key in a form that [`Key::parse`] reads back as the same key.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.shown_name().unwrap_or_else(|| self.number()))
+        match self.shown_name(&mut NameBuffer::default()) {
+            Some(name) => f.pad(name),
+            None => f.pad(&self.number()),
+        }
     }
 }
 

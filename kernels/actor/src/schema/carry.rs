@@ -1,7 +1,6 @@
 //! Converts values from one layout to another. Fields and variants that have the same name in both are carried over.
 
-use crate::collections::Shape;
-use crate::schema::{Enum, Field, Schema, Type, Variant};
+use crate::schema::{Collection, Enum, Field, Schema, Shape, Type, Variant};
 
 /// Converts a value to the type `to`. Each part goes to the part with the same name, whose type is the same or wider, and the
 /// rest is zero. Returns `None` if a part of the value has no counterpart.
@@ -12,10 +11,9 @@ pub fn carry(from: &Type, to: &Type, bytes: &[u8]) -> Option<Vec<u8>> {
 
 fn fill(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> bool {
     match (from, to) {
-        (Type::Struct(from), Type::Struct(to)) => match (Shape::of(from), Shape::of(to)) {
-            (None, None) => fields(&from.fields, &to.fields, bytes, out),
-            (Some(from), Some(to)) => from.is_map() == to.is_map() && entries(&from, &to, bytes, out),
-            _ => false,
+        (Type::Struct(was), Type::Struct(is)) => match (from.shape(), to.shape()) {
+            (Shape::Ring(was), Shape::Ring(is)) | (Shape::Map(was), Shape::Map(is)) => entries(&was, &is, bytes, out),
+            _ => !is_collection(from) && !is_collection(to) && fields(&was.fields, &is.fields, bytes, out),
         },
         (Type::Enum(from), Type::Enum(to)) => {
             let tag = u32::from_le_bytes(bytes[..4].try_into().expect("an enum has a tag of four bytes"));
@@ -45,7 +43,7 @@ fn fill(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> bool {
 }
 
 /// Carries the items of a `Ring` or the entries of a `Map` over in their order, to the first slots.
-fn entries(from: &Shape, to: &Shape, bytes: &[u8], out: &mut [u8]) -> bool {
+fn entries(from: &Collection, to: &Collection, bytes: &[u8], out: &mut [u8]) -> bool {
     let slots = from.slots(bytes);
     to.set_len(out, slots.len());
     slots.len() <= to.capacity
@@ -64,28 +62,22 @@ fn fields(from: &[Field], to: &[Field], bytes: &[u8], out: &mut [u8]) -> bool {
     })
 }
 
-/// Returns whether an integer type is signed.
-fn signed(ty: &Type) -> Option<bool> {
-    match ty {
-        Type::U8 | Type::U16 | Type::U32 | Type::U64 => Some(false),
-        Type::I8 | Type::I16 | Type::I32 | Type::I64 => Some(true),
-        _ => None,
-    }
+fn is_collection(ty: &Type) -> bool {
+    matches!(ty.shape(), Shape::Ring(_) | Shape::Map(_))
 }
 
 /// Returns whether `to` is a larger integer type that holds every value of `from`.
 fn is_wider(from: &Type, to: &Type) -> bool {
-    match (signed(from), signed(to)) {
-        (Some(from_signed), Some(to_signed)) => to.size() > from.size() && (to_signed || !from_signed),
-        _ => false,
-    }
+    let range = |ty: &Type| ty.scalar()?.range();
+    let Some((from, to)) = range(from).zip(range(to)) else { return false };
+    from != to && to.contains(from.start()) && to.contains(from.end())
 }
 
 fn widen(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> bool {
     if !is_wider(from, to) {
         return false;
     }
-    let is_negative = signed(from) == Some(true) && bytes[from.size() - 1] & 0x80 != 0;
+    let is_negative = from.scalar().is_some_and(|from| from.is_signed()) && bytes[from.size() - 1] & 0x80 != 0;
     out[..to.size()].fill(if is_negative { 0xff } else { 0 });
     out[..from.size()].copy_from_slice(&bytes[..from.size()]);
     true
@@ -100,17 +92,15 @@ pub fn lost(from: &Type, to: &Type, fixed: bool) -> Option<String> {
 fn lost_in(from: &Type, to: &Type, path: String, fixed: bool) -> Option<String> {
     let changed = || Some(format!("`{path}` was {} and is {}", from.name(), to.name()));
     match (from, to) {
-        // A text keeps its meaning where there is more room for it.
-        (Type::Struct(was), Type::Struct(is)) if was.text_bytes().is_some() && is.text_bytes() >= was.text_bytes() => {
-            None
-        }
-        (Type::Struct(was), Type::Struct(is)) => match (Shape::of(was), Shape::of(is)) {
-            (None, None) => lost_of(&was.fields, &is.fields, &path, fixed),
-            (Some(was), Some(is)) if was.is_map() == is.is_map() && was.capacity <= is.capacity => {
+        (Type::Struct(was), Type::Struct(is)) => match (from.shape(), to.shape()) {
+            // A text keeps its meaning when its capacity grows.
+            (Shape::Text(was), Shape::Text(is)) if was <= is => None,
+            (Shape::Ring(was), Shape::Ring(is)) | (Shape::Map(was), Shape::Map(is)) if was.capacity <= is.capacity => {
                 let mut columns = was.columns.iter().zip(&is.columns);
                 columns.find_map(|((_, was), (_, is))| lost_in(was, is, format!("{path}[..]"), fixed))
             }
-            _ => changed(),
+            _ if is_collection(from) || is_collection(to) => changed(),
+            _ => lost_of(&was.fields, &is.fields, &path, fixed),
         },
         (Type::Enum(from), Type::Enum(to)) => from.variants.iter().find_map(|variant| {
             let path = format!("{path}::{}", variant.name);
@@ -153,7 +143,7 @@ pub fn differences(from: &Schema, to: &Schema) -> Vec<String> {
 fn differ(from: &Type, to: &Type, path: &str, all: &mut Vec<String>) {
     match (from, to) {
         _ if from == to => {}
-        (Type::Struct(was), Type::Struct(is)) if was.name == is.name || Shape::of(was).or(Shape::of(is)).is_none() => {
+        (Type::Struct(was), Type::Struct(is)) if was.name == is.name || !is_collection(from) && !is_collection(to) => {
             differ_in(&was.fields, &is.fields, path, all);
         }
         (Type::Enum(Enum { variants: from, .. }), Type::Enum(Enum { variants: to, .. })) => {

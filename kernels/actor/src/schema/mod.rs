@@ -2,13 +2,19 @@
 
 pub mod carry;
 pub mod former;
+mod hash;
 pub mod json;
+mod scalar;
+mod shape;
 
 use std::cell::Cell;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::id::{TypeId, fnv1a};
+use crate::id::{ActorId, TypeId};
+
+pub use scalar::{Scalar, ScalarValue};
+pub use shape::{Collection, Shape};
 
 /// An actor type's names, layouts and hash. A node sends it to clients, so that the CLI can parse and print messages of types
 /// that it was not built with.
@@ -100,12 +106,6 @@ impl Schema {
     pub fn type_id(&self) -> TypeId {
         TypeId::of(&self.name)
     }
-
-    /// Hashes every name, type, size and offset. Two builds have the same hash exactly when they can communicate.
-    pub fn layout_hash(&self) -> u64 {
-        // The `Debug` output is complete, and stable for these types. Docs are left out.
-        fnv1a(format!("{} {:?} {:?} {:?}", self.name, self.state, self.message, self.reply).as_bytes())
-    }
 }
 
 /// A field in the macro's output: its name, its offset, and the function that describes its type.
@@ -145,22 +145,23 @@ impl Type {
             Type::Array(item, length) => format!("[{}; {length}]", item.name()),
             Type::Struct(s) => s.name.clone(),
             Type::Enum(e) => e.name.clone(),
-            Type::ActorId => "ActorId".into(),
-            plain => format!("{plain:?}").to_lowercase(),
+            other => other.scalar().map_or("ActorId", Scalar::name).into(),
         }
     }
 
+    /// Returns the size of a value in bytes, including padding.
     pub fn size(&self) -> usize {
         match self {
-            Type::Bool | Type::U8 | Type::I8 => 1,
-            Type::U16 | Type::I16 => 2,
-            Type::U32 | Type::I32 | Type::F32 => 4,
-            Type::U64 | Type::I64 | Type::F64 => 8,
-            Type::ActorId => 16,
             Type::Array(item, length) => item.size() * *length as usize,
             Type::Struct(s) => s.size as usize,
             Type::Enum(e) => e.size as usize,
+            other => other.scalar().map_or(size_of::<ActorId>(), Scalar::size),
         }
+    }
+
+    /// Returns the fields of a type that is stored as a struct. Other types have none.
+    pub fn fields(&self) -> &[Field] {
+        if let Type::Struct(s) = self { &s.fields } else { &[] }
     }
 
     /// Returns whether these bytes are a valid value: every bool is 0 or 1, and every tag names a variant.
@@ -180,24 +181,6 @@ impl Type {
             }
             _ => true,
         }
-    }
-}
-
-impl Struct {
-    /// Returns the capacity in bytes, if this is a `Text`.
-    pub fn text_bytes(&self) -> Option<usize> {
-        self.name.starts_with("Text<").then_some(self.size as usize)
-    }
-
-    pub fn is_tuple(&self) -> bool {
-        self.name.starts_with('(')
-    }
-}
-
-impl Enum {
-    /// Returns the field of `Some`, if this is an `Option`.
-    pub fn optional(&self) -> Option<&Field> {
-        self.name.starts_with("Option<").then(|| self.variants.get(1)?.fields.first()).flatten()
     }
 }
 

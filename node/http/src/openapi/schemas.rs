@@ -1,7 +1,7 @@
 //! JSON Schemas of the values of actors, as [`ringhold_kernels::json`] writes them.
 
-use ringhold_kernels::collections::Shape;
-use ringhold_kernels::schema::{Enum, Field, Type};
+use ringhold_kernels::json::may_be_null;
+use ringhold_kernels::schema::{Collection, Enum, Field, Scalar, Shape, Type};
 use serde_json::{Map, Value, json};
 
 /// The named schemas of a document.
@@ -55,44 +55,36 @@ impl Schemas {
 
     /// Describes a type. The names of its structs and enums begin with that of the actor type.
     pub fn of(&mut self, actor: &str, ty: &Type) -> Value {
-        match ty {
-            Type::Bool => json!({"type": "boolean"}),
-            Type::U8 => integer("uint8", 0, u8::MAX.into()),
-            Type::U16 => integer("uint16", 0, u16::MAX.into()),
-            Type::U32 => integer("uint32", 0, u32::MAX.into()),
-            Type::U64 => integer("uint64", 0, u64::MAX),
-            Type::I8 => integer("int8", i8::MIN.into(), i8::MAX as u64),
-            Type::I16 => integer("int16", i16::MIN.into(), i16::MAX as u64),
-            Type::I32 => integer("int32", i32::MIN.into(), i32::MAX as u64),
-            Type::I64 => integer("int64", i64::MIN, i64::MAX as u64),
-            Type::F32 => self.float("float"),
-            Type::F64 => self.float("double"),
-            Type::ActorId => self.actor_id(),
-            Type::Array(item, length) => {
+        match ty.shape() {
+            Shape::Scalar(Scalar::Bool) => json!({"type": "boolean"}),
+            Shape::Scalar(Scalar::F32) => self.float("float"),
+            Shape::Scalar(Scalar::F64) => self.float("double"),
+            Shape::Scalar(scalar) => {
+                let range = scalar.range().expect("the other scalars are integers");
+                let format = format!("{}int{}", if scalar.is_signed() { "" } else { "u" }, 8 * scalar.size());
+                integer(&format, *range.start() as i64, *range.end() as u64)
+            }
+            Shape::ActorId => self.actor_id(),
+            Shape::Array(item, length) => {
                 json!({"type": "array", "items": self.of(actor, item), "minItems": length, "maxItems": length})
             }
-            Type::Struct(text) if let Some(bytes) = text.text_bytes() => {
+            Shape::Text(bytes) => {
                 json!({"type": "string", "maxLength": bytes, "description": format!("Up to {bytes} bytes of UTF-8, without NUL.")})
             }
-            Type::Struct(collection) if let Some(shape) = Shape::of(collection) => self.collection(actor, &shape),
-            Type::Struct(items) if items.is_tuple() => {
-                tuple(items.fields.iter().map(|item| self.of(actor, &item.ty)).collect())
-            }
-            Type::Struct(named) => {
+            Shape::Ring(layout) | Shape::Map(layout) => self.collection(actor, &layout),
+            Shape::Tuple(items) => tuple(items.iter().map(|item| self.of(actor, &item.ty)).collect()),
+            Shape::Struct(named) => {
                 let fields = self.fields(actor, &named.fields);
                 self.define(&format!("{actor}.{}", named.name), fields)
             }
-            Type::Enum(option) if let Some(held) = option.optional() => {
-                let mut value = self.of(actor, &held.ty);
-                // `null` would be ambiguous.
-                if matches!(&held.ty, Type::ActorId)
-                    || matches!(&held.ty, Type::Enum(inner) if inner.optional().is_some())
-                {
-                    value = self.define(&format!("{actor}.Some.{}", held.ty.name()), object([("Some", value)]));
+            Shape::Option(some) => {
+                let mut value = self.of(actor, &some.ty);
+                if may_be_null(&some.ty) {
+                    value = self.define(&format!("{actor}.Some.{}", some.ty.name()), object([("Some", value)]));
                 }
                 json!({"oneOf": [value, {"type": "null"}]})
             }
-            Type::Enum(named) => self.variants(actor, named),
+            Shape::Enum(named) => self.variants(actor, named),
         }
     }
 
@@ -126,20 +118,20 @@ impl Schemas {
         self.define(&name, schema)
     }
 
-    fn collection(&mut self, actor: &str, shape: &Shape) -> Value {
-        match shape.columns[..] {
+    fn collection(&mut self, actor: &str, layout: &Collection) -> Value {
+        match layout.columns[..] {
             [(_, key), (_, value)] if *key != Type::ActorId => {
                 let about = format!("A map. Its keys are of the type `{}`, written as text.", key.name());
                 let values = self.of(actor, value);
-                json!({"type": "object", "description": about, "maxProperties": shape.capacity, "additionalProperties": values})
+                json!({"type": "object", "description": about, "maxProperties": layout.capacity, "additionalProperties": values})
             }
             _ => {
-                let mut cells: Vec<Value> = shape.columns.iter().map(|(_, ty)| self.of(actor, ty)).collect();
-                let (about, item) = match shape.is_map() {
+                let mut cells: Vec<Value> = layout.columns.iter().map(|(_, ty)| self.of(actor, ty)).collect();
+                let (about, item) = match layout.is_map() {
                     true => ("A map, as pairs of key and value.", tuple(cells)),
                     false => ("A ring, the oldest item first.", cells.remove(0)),
                 };
-                json!({"type": "array", "description": about, "maxItems": shape.capacity, "items": item})
+                json!({"type": "array", "description": about, "maxItems": layout.capacity, "items": item})
             }
         }
     }

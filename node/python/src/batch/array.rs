@@ -4,6 +4,7 @@
 //! reads and checked afterwards, and a position that was read from an array is checked before it is used.
 
 use pyo3::prelude::*;
+use ringhold_actor::schema::Scalar;
 
 /// The values of one column, in one or more parts.
 pub struct Column {
@@ -64,17 +65,7 @@ pub enum Values {
 /// A type of a fixed size, in this machine's byte order.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Item {
-    Bool,
-    U8,
-    U16,
-    U32,
-    U64,
-    I8,
-    I16,
-    I32,
-    I64,
-    F32,
-    F64,
+    Scalar(Scalar),
     /// So many bytes, padded with zeros.
     Bytes(isize),
     /// So many code points of four bytes, padded with zeros.
@@ -231,17 +222,17 @@ impl Item {
         // SAFETY: the caller's.
         unsafe {
             match self {
-                Item::Bool => Cell::Bool(at.read::<u8>(start) != 0),
-                Item::U8 => Cell::Int(at.read::<u8>(start).into()),
-                Item::U16 => Cell::Int(at.read::<u16>(start).into()),
-                Item::U32 => Cell::Int(at.read::<u32>(start).into()),
-                Item::U64 => Cell::Int(at.read::<u64>(start).into()),
-                Item::I8 => Cell::Int(at.read::<i8>(start).into()),
-                Item::I16 => Cell::Int(at.read::<i16>(start).into()),
-                Item::I32 => Cell::Int(at.read::<i32>(start).into()),
-                Item::I64 => Cell::Int(at.read::<i64>(start).into()),
-                Item::F32 => Cell::Float(at.read::<f32>(start).into(), f32::MANTISSA_DIGITS),
-                Item::F64 => Cell::Float(at.read::<f64>(start), f64::MANTISSA_DIGITS),
+                Item::Scalar(Scalar::Bool) => Cell::Bool(at.read::<u8>(start) != 0),
+                Item::Scalar(Scalar::U8) => Cell::Int(at.read::<u8>(start).into()),
+                Item::Scalar(Scalar::U16) => Cell::Int(at.read::<u16>(start).into()),
+                Item::Scalar(Scalar::U32) => Cell::Int(at.read::<u32>(start).into()),
+                Item::Scalar(Scalar::U64) => Cell::Int(at.read::<u64>(start).into()),
+                Item::Scalar(Scalar::I8) => Cell::Int(at.read::<i8>(start).into()),
+                Item::Scalar(Scalar::I16) => Cell::Int(at.read::<i16>(start).into()),
+                Item::Scalar(Scalar::I32) => Cell::Int(at.read::<i32>(start).into()),
+                Item::Scalar(Scalar::I64) => Cell::Int(at.read::<i64>(start).into()),
+                Item::Scalar(Scalar::F32) => Cell::Float(at.read::<f32>(start).into(), f32::MANTISSA_DIGITS),
+                Item::Scalar(Scalar::F64) => Cell::Float(at.read::<f64>(start), f64::MANTISSA_DIGITS),
                 Item::Bytes(len) => Cell::Text(Text { at, start, len, is_utf32: false }.unpadded()),
                 Item::Chars(len) => Cell::Text(Text { at, start, len, is_utf32: true }.unpadded()),
             }

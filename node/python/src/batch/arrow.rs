@@ -5,6 +5,7 @@ use std::ptr::NonNull;
 
 use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
+use ringhold_actor::schema::Scalar;
 
 use super::array::{Address, Array, Column, Item, Offsets, Values};
 use crate::errors;
@@ -129,23 +130,23 @@ unsafe fn import(schema: &ForeignSchema, array: &ForeignArray) -> Option<Array> 
     unsafe {
         let format = CStr::from_ptr(schema.format).to_str().ok()?;
         let buffer = |index: i64| Address(*array.buffers.add(index as usize));
-        let items = |item, stride| Values::Items { at: buffer(1), stride, item };
+        let items = |of: Scalar| Values::Items { at: buffer(1), stride: of.size() as isize, item: Item::Scalar(of) };
         let child = || import(&**schema.children, &**array.children).map(Box::new);
         let offsets = |end| Offsets { at: buffer(1), is_wide: matches!(format, "U" | "Z" | "+L"), end };
         let mut values = match format {
             _ if array.length == 0 => return Some(Array::of(Values::Nulls)),
             "n" => return Some(Array::of(Values::Nulls)),
             "b" => Values::Bits(buffer(1)),
-            "C" => items(Item::U8, 1),
-            "S" => items(Item::U16, 2),
-            "I" => items(Item::U32, 4),
-            "L" => items(Item::U64, 8),
-            "c" => items(Item::I8, 1),
-            "s" => items(Item::I16, 2),
-            "i" => items(Item::I32, 4),
-            "l" => items(Item::I64, 8),
-            "f" => items(Item::F32, 4),
-            "g" => items(Item::F64, 8),
+            "C" => items(Scalar::U8),
+            "S" => items(Scalar::U16),
+            "I" => items(Scalar::U32),
+            "L" => items(Scalar::U64),
+            "c" => items(Scalar::I8),
+            "s" => items(Scalar::I16),
+            "i" => items(Scalar::I32),
+            "l" => items(Scalar::I64),
+            "f" => items(Scalar::F32),
+            "g" => items(Scalar::F64),
             "u" | "U" | "z" | "Z" => {
                 let end = offsets(0).get((array.offset + array.length) as isize);
                 Values::Strings { offsets: offsets(end), bytes: buffer(2) }

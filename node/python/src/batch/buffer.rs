@@ -3,6 +3,7 @@
 use pyo3::buffer::{ElementType, PyUntypedBuffer};
 use pyo3::prelude::*;
 use pyo3::types::{PyMemoryView, PyRange};
+use ringhold_actor::schema::Scalar;
 
 use super::array::{Address, Array, Column, Item, Values};
 
@@ -47,17 +48,17 @@ fn item(buffer: &PyUntypedBuffer) -> Option<Item> {
         _ if matches!(format.first(), Some(b'>' | b'!')) => return None,
         _ if is_string && format.ends_with(b"s") => Item::Bytes(size as isize),
         _ if is_string && format.ends_with(b"w") => Item::Chars(size as isize / 4),
-        (ElementType::Bool, 1) => Item::Bool,
-        (ElementType::UnsignedInteger { .. }, 1) => Item::U8,
-        (ElementType::UnsignedInteger { .. }, 2) => Item::U16,
-        (ElementType::UnsignedInteger { .. }, 4) => Item::U32,
-        (ElementType::UnsignedInteger { .. }, 8) => Item::U64,
-        (ElementType::SignedInteger { .. }, 1) => Item::I8,
-        (ElementType::SignedInteger { .. }, 2) => Item::I16,
-        (ElementType::SignedInteger { .. }, 4) => Item::I32,
-        (ElementType::SignedInteger { .. }, 8) => Item::I64,
-        (ElementType::Float { .. }, 4) => Item::F32,
-        (ElementType::Float { .. }, 8) => Item::F64,
+        (ElementType::Bool, 1) => Item::Scalar(Scalar::Bool),
+        (ElementType::UnsignedInteger { .. }, 1) => Item::Scalar(Scalar::U8),
+        (ElementType::UnsignedInteger { .. }, 2) => Item::Scalar(Scalar::U16),
+        (ElementType::UnsignedInteger { .. }, 4) => Item::Scalar(Scalar::U32),
+        (ElementType::UnsignedInteger { .. }, 8) => Item::Scalar(Scalar::U64),
+        (ElementType::SignedInteger { .. }, 1) => Item::Scalar(Scalar::I8),
+        (ElementType::SignedInteger { .. }, 2) => Item::Scalar(Scalar::I16),
+        (ElementType::SignedInteger { .. }, 4) => Item::Scalar(Scalar::I32),
+        (ElementType::SignedInteger { .. }, 8) => Item::Scalar(Scalar::I64),
+        (ElementType::Float { .. }, 4) => Item::Scalar(Scalar::F32),
+        (ElementType::Float { .. }, 8) => Item::Scalar(Scalar::F64),
         _ => return None,
     })
 }

@@ -17,7 +17,7 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use ringhold_actor::id::{ActorId, Key, TypeId};
-use ringhold_actor::schema::{Field, Schema, Type, Variant};
+use ringhold_actor::schema::{Field, Schema, Shape, Type, Variant};
 use ringhold_client::client::{AskError, BatchError, Error, Messages};
 use tokio::task::yield_now;
 
@@ -284,8 +284,8 @@ fn is_value(input: &Input<'_>, ty: &Type, actors: &ActorType) -> bool {
     let is_short = input.may_be_value && input.array.len().is_ok_and(|len| len <= ty.size());
     // NumPy converts some arrays of one item to a number.
     let is_sequence = |ty: &Type| matches!(ty, Type::Array(..) | Type::Struct(_));
-    let has_items = match ty {
-        Type::Enum(variants) => variants.optional().is_some_and(|some| is_sequence(&some.ty)),
+    let has_items = match ty.shape() {
+        Shape::Option(some) => is_sequence(&some.ty),
         _ => is_sequence(ty),
     };
     is_short && has_items && values::write(ty, &input.array, actors.names(), "", &mut vec![0; ty.size()]).is_ok()

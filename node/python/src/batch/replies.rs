@@ -8,7 +8,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use pyo3::{IntoPyObjectExt, ffi};
 use ringhold_actor::json::TypeNames;
-use ringhold_actor::schema::{Field, Schema, Type};
+use ringhold_actor::schema::{Field, Scalar, Schema, Shape, Type};
 use ringhold_actor::suggest;
 use ringhold_client::client::{AskError, BatchError};
 
@@ -170,24 +170,24 @@ fn tag_at(tags: &[u8], index: usize) -> i32 {
 fn dtype<'py>(py: Python<'py>, ty: &Type) -> PyResult<Bound<'py, PyAny>> {
     let code = |letter| format!("{letter}{}", ty.size()).into_bound_py_any(py);
     let part = |name, offset, ty| Ok((name, offset, dtype(py, ty)?));
-    match ty {
-        Type::Bool => code("b"),
-        Type::U8 | Type::U16 | Type::U32 | Type::U64 => code("<u"),
-        Type::I8 | Type::I16 | Type::I32 | Type::I64 => code("<i"),
-        Type::F32 | Type::F64 => code("<f"),
-        Type::ActorId => record(py, [part("key", 0, &Type::U64), part("type", 8, &Type::U64)], ty.size()),
-        Type::Array(item, len) => (dtype(py, item)?, (len,)).into_bound_py_any(py),
-        Type::Struct(text) if text.text_bytes().is_some() => code("S"),
-        Type::Struct(fields) => fields_dtype(py, &fields.fields, ty.size()),
-        Type::Enum(variants) => match variants.optional() {
-            Some(some) => record(py, [part("some", 0, &Type::Bool), part("value", some.offset, &some.ty)], ty.size()),
-            None => {
-                let with_fields = variants.variants.iter().filter(|variant| !variant.fields.is_empty());
-                let each =
-                    with_fields.map(|variant| Ok((&*variant.name, 0, fields_dtype(py, &variant.fields, ty.size())?)));
-                record(py, [part("kind", 0, &Type::U32)].into_iter().chain(each), ty.size())
-            }
-        },
+    match ty.shape() {
+        Shape::Scalar(Scalar::Bool) => code("b"),
+        Shape::Scalar(number) if number.is_float() => code("<f"),
+        Shape::Scalar(number) => code(if number.is_signed() { "<i" } else { "<u" }),
+        Shape::ActorId => record(py, [part("key", 0, &Type::U64), part("type", 8, &Type::U64)], ty.size()),
+        Shape::Array(item, len) => (dtype(py, item)?, (len,)).into_bound_py_any(py),
+        Shape::Text(_) => code("S"),
+        // NumPy gets a collection's raw counts and arrays.
+        Shape::Ring(_) | Shape::Map(_) | Shape::Tuple(_) | Shape::Struct(_) => fields_dtype(py, ty.fields(), ty.size()),
+        Shape::Option(some) => {
+            record(py, [part("some", 0, &Type::Bool), part("value", some.offset, &some.ty)], ty.size())
+        }
+        Shape::Enum(of) => {
+            let with_fields = of.variants.iter().filter(|variant| !variant.fields.is_empty());
+            let each =
+                with_fields.map(|variant| Ok((&*variant.name, 0, fields_dtype(py, &variant.fields, ty.size())?)));
+            record(py, [part("kind", 0, &Type::U32)].into_iter().chain(each), ty.size())
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use ringhold_actor::id::fnv1a;
 use ringhold_actor::plain::Plain;
-use ringhold_actor::schema::Type;
+use ringhold_actor::schema::{Scalar, Shape, Type};
 
 use super::array::{Cell, Item, Text};
 
@@ -10,7 +10,7 @@ use super::array::{Cell, Item, Text};
 pub enum Target {
     Bool,
     Int {
-        item: Item,
+        scalar: Scalar,
         min: i128,
         max: i128,
     },
@@ -46,42 +46,35 @@ type Written = Result<(), Box<Flaw>>;
 impl Target {
     /// Returns `None` for a type that arrays cannot express.
     pub fn of(ty: &Type) -> Option<Target> {
-        let bits = 8 * ty.size();
-        let unsigned = |item| Target::Int { item, min: 0, max: (1 << bits) - 1 };
-        let signed = |item| Target::Int { item, min: -(1 << (bits - 1)), max: (1 << (bits - 1)) - 1 };
-        Some(match ty {
-            Type::Bool => Target::Bool,
-            Type::U8 => unsigned(Item::U8),
-            Type::U16 => unsigned(Item::U16),
-            Type::U32 => unsigned(Item::U32),
-            Type::U64 => unsigned(Item::U64),
-            Type::I8 => signed(Item::I8),
-            Type::I16 => signed(Item::I16),
-            Type::I32 => signed(Item::I32),
-            Type::I64 => signed(Item::I64),
-            Type::F32 => Target::F32,
-            Type::F64 => Target::F64,
-            Type::ActorId => return None,
-            Type::Array(item, len) => {
-                Target::Array { len: *len as usize, size: item.size(), item: Box::new(Target::of(item)?) }
+        Some(match ty.shape() {
+            Shape::Scalar(Scalar::Bool) => Target::Bool,
+            Shape::Scalar(Scalar::F32) => Target::F32,
+            Shape::Scalar(Scalar::F64) => Target::F64,
+            Shape::Scalar(scalar) => {
+                let (min, max) = scalar.range()?.into_inner();
+                Target::Int { scalar, min, max }
             }
-            Type::Struct(fields) => fields.text_bytes().map(|_| Target::Text)?,
-            Type::Enum(variants) => {
-                let some = variants.optional()?;
+            Shape::Array(item, len) => Target::Array { len, size: item.size(), item: Box::new(Target::of(item)?) },
+            Shape::Text(_) => Target::Text,
+            Shape::Option(some) => {
                 let (offset, size) = (some.offset as usize, some.ty.size());
                 Target::Option { offset, size, some: Box::new(Target::of(&some.ty)?) }
+            }
+            Shape::ActorId | Shape::Ring(_) | Shape::Map(_) | Shape::Tuple(_) | Shape::Struct(_) | Shape::Enum(_) => {
+                return None;
             }
         })
     }
 
     /// Returns whether every value of this type is valid, so that a column of it needs no check.
     pub fn takes_all(&self, of: Item) -> bool {
+        let Item::Scalar(of) = of else { return false };
         match self {
-            Target::Int { item, .. } => *item == of,
-            Target::Key => matches!(of, Item::U8 | Item::U16 | Item::U32 | Item::U64),
-            Target::F32 => of == Item::F32,
-            Target::F64 => matches!(of, Item::F32 | Item::F64),
-            Target::Bool => of == Item::Bool,
+            Target::Int { scalar, .. } => *scalar == of,
+            Target::Key => of.is_unsigned(),
+            Target::F32 => of == Scalar::F32,
+            Target::F64 => of.is_float(),
+            Target::Bool => of == Scalar::Bool,
             Target::Text | Target::Option { .. } | Target::Array { .. } | Target::Hash => false,
         }
     }

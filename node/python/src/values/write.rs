@@ -4,11 +4,10 @@ use std::collections::HashSet;
 
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDict, PyFrozenSet, PyList, PyMapping, PySet, PyString, PyTuple};
-use ringhold_actor::collections::Shape;
 use ringhold_actor::id::ActorId;
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::plain::Plain;
-use ringhold_actor::schema::{Enum, Field, Type};
+use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type};
 use ringhold_actor::suggest;
 
 use super::{checked_key, classes};
@@ -67,50 +66,46 @@ impl Writer<'_> {
                 }
             };
         }
-        match ty {
-            Type::Bool => put(value.extract::<bool>().map_err(|_| Mismatch::of("True or False", value))?, out),
-            Type::U8 => integer!(u8),
-            Type::U16 => integer!(u16),
-            Type::U32 => integer!(u32),
-            Type::U64 => integer!(u64),
-            Type::I8 => integer!(i8),
-            Type::I16 => integer!(i16),
-            Type::I32 => integer!(i32),
-            Type::I64 => integer!(i64),
-            Type::F32 => match float(ty, value)? {
+        match ty.shape() {
+            Shape::Scalar(Scalar::Bool) => {
+                put(value.extract::<bool>().map_err(|_| Mismatch::of("True or False", value))?, out)
+            }
+            Shape::Scalar(Scalar::U8) => integer!(u8),
+            Shape::Scalar(Scalar::U16) => integer!(u16),
+            Shape::Scalar(Scalar::U32) => integer!(u32),
+            Shape::Scalar(Scalar::U64) => integer!(u64),
+            Shape::Scalar(Scalar::I8) => integer!(i8),
+            Shape::Scalar(Scalar::I16) => integer!(i16),
+            Shape::Scalar(Scalar::I32) => integer!(i32),
+            Shape::Scalar(Scalar::I64) => integer!(i64),
+            Shape::Scalar(Scalar::F32) => match float(ty, value)? {
                 wide if wide.is_finite() && (wide as f32).is_infinite() => {
                     Err(Mismatch::of(format!("a number from {:e} to {:e} (f32)", f32::MIN, f32::MAX), value))
                 }
                 wide => put(wide as f32, out),
             },
-            Type::F64 => put(float(ty, value)?, out),
-            Type::ActorId => put(self.actor_id(value)?, out),
-            Type::Array(item, length) => {
-                let length = *length as usize;
+            Shape::Scalar(Scalar::F64) => put(float(ty, value)?, out),
+            Shape::ActorId => put(self.actor_id(value)?, out),
+            Shape::Array(item, length) => {
                 let items = items(value, length, length)?;
                 (0..length).try_for_each(|index| self.item(item, index, &items, &mut out[index * item.size()..]))
             }
-            Type::Struct(s) if let Some(capacity) = s.text_bytes() => text(capacity, value, out),
-            Type::Struct(s) if let Some(shape) = Shape::of(s) => {
-                if shape.is_map() {
-                    self.map(&shape, value, out)
-                } else {
-                    self.ring(&shape, value, out)
-                }
-            }
-            Type::Struct(s) if s.is_tuple() => {
-                let items = items(value, s.fields.len(), s.fields.len())?;
-                let mut fields = s.fields.iter().enumerate();
-                fields.try_for_each(|(index, field)| {
+            Shape::Text(capacity) => text(capacity, value, out),
+            Shape::Ring(layout) => self.ring(&layout, value, out),
+            Shape::Map(layout) => self.map(&layout, value, out),
+            Shape::Tuple(fields) => {
+                let items = items(value, fields.len(), fields.len())?;
+                fields.iter().enumerate().try_for_each(|(index, field)| {
                     self.item(&field.ty, index, &items, &mut out[field.offset as usize..])
                 })
             }
-            Type::Struct(s) => match (value.cast::<PyDict>(), &s.name) {
+            Shape::Struct(s) => match (value.cast::<PyDict>(), &s.name) {
                 (Ok(given), _) => self.fields(&s.fields, given, out),
                 _ if let Some((_, given)) = classes::parts(value) => self.fields(&s.fields, &given, out),
                 (_, name) => Err(Mismatch::of(format!("a {name}, or a dict with {}", signature(&s.fields)), value)),
             },
-            Type::Enum(e) => self.enumeration(e, value, out),
+            Shape::Option(some) => self.option(some, value, out),
+            Shape::Enum(e) => self.enumeration(e, value, out),
         }
     }
 
@@ -130,29 +125,29 @@ impl Writer<'_> {
         Ok(ActorId::new(type_id, checked_key(&key)?))
     }
 
-    fn ring(&self, shape: &Shape<'_>, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
-        let items = items(value, 0, shape.capacity)?;
-        shape.set_len(out, items.len());
+    fn ring(&self, layout: &Collection<'_>, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+        let items = items(value, 0, layout.capacity)?;
+        layout.set_len(out, items.len());
         (0..items.len())
-            .try_for_each(|slot| self.item(shape.columns[0].1, slot, &items, &mut out[shape.offset(0, slot)..]))
+            .try_for_each(|slot| self.item(layout.columns[0].1, slot, &items, &mut out[layout.offset(0, slot)..]))
     }
 
-    fn map(&self, shape: &Shape<'_>, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
-        let expected = || format!("a dict of up to {} entries", shape.capacity);
+    fn map(&self, layout: &Collection<'_>, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+        let expected = || format!("a dict of up to {} entries", layout.capacity);
         let entries: Vec<_> = value.cast::<PyDict>().map_err(|_| Mismatch::of(expected(), value))?.iter().collect();
-        if entries.len() > shape.capacity {
+        if entries.len() > layout.capacity {
             return Err(Mismatch::new(expected(), format!("one of {}", entries.len())));
         }
-        shape.set_len(out, entries.len());
-        let (key_type, mut seen) = (shape.columns[0].1, HashSet::new());
+        layout.set_len(out, entries.len());
+        let (key_type, mut seen) = (layout.columns[0].1, HashSet::new());
         for (slot, (key, value)) in entries.iter().enumerate() {
             let here = |mismatch: Mismatch| mismatch.within(&format!("[{}]", shown(key)));
-            let key_bytes = &mut out[shape.offset(0, slot)..][..key_type.size()];
+            let key_bytes = &mut out[layout.offset(0, slot)..][..key_type.size()];
             self.value(key_type, key, key_bytes).map_err(here)?;
             if !seen.insert(key_bytes.to_vec()) {
                 return Err(here(Mismatch::new("each key once", "this one again".into())));
             }
-            self.value(shape.columns[1].1, value, &mut out[shape.offset(1, slot)..]).map_err(here)?;
+            self.value(layout.columns[1].1, value, &mut out[layout.offset(1, slot)..]).map_err(here)?;
         }
         Ok(())
     }
@@ -169,17 +164,21 @@ impl Writer<'_> {
         Ok(())
     }
 
+    fn option(&self, some: &Field, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+        if value.is_none() {
+            return Ok(());
+        }
+        put(1u32, out)?;
+        match classes::parts(value) {
+            Some((name, given)) if name == "Some" && given.contains(&some.name).unwrap_or(false) => {
+                self.fields(std::slice::from_ref(some), &given, out).map_err(|wrong| wrong.within(&name))
+            }
+            _ => self.value(&some.ty, value, &mut out[some.offset as usize..]),
+        }
+    }
+
     fn enumeration(&self, e: &Enum, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
         let none = || PyDict::new(value.py());
-        if let Some(held) = e.optional() {
-            return match classes::parts(value) {
-                _ if value.is_none() => Ok(()),
-                Some((name, given)) if name == "Some" && given.contains(&held.name).unwrap_or(false) => {
-                    self.variant(e, &name, &given, out)
-                }
-                _ => put(1u32, out).and_then(|()| self.value(&held.ty, value, &mut out[held.offset as usize..])),
-            };
-        }
         if let Ok(name) = value.cast::<PyString>() {
             return self.variant(e, &name.to_string_lossy(), &none(), out);
         }

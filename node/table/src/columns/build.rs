@@ -3,14 +3,11 @@
 //! Rows are taken in blocks that fit the processor's cache. For each block, a column is given the offsets of its values, so its
 //! type is looked at once a block. [`Column::of_type`] and [`Column::append_values`] have the same cases in the same order.
 
-use ringhold_actor::collections::Shape;
-use ringhold_actor::id::ActorId;
-use ringhold_actor::id::shard_of;
-use ringhold_actor::schema::{Enum, Field, Type, Variant};
+use ringhold_actor::id::{ActorId, NameBuffer, shard_of};
+use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type, Variant};
 
 use super::buffer::Buffer;
 use super::{Column, Columns, DataType};
-use crate::name::{NameBuffer, name_of};
 use crate::path::Kind;
 use crate::selection::Selection;
 use crate::{bytes_at, is_no_actor, key_at, text_at, u32_at};
@@ -52,43 +49,34 @@ impl Column {
     }
 
     fn of_type(name: &str, ty: &Type, capacity: usize) -> Column {
-        let number = |data_type| Column {
-            data: Buffer::with_capacity(capacity * ty.size()),
-            ..Column::nested(name, data_type, [])
-        };
-        match ty {
-            Type::U8 => number(DataType::U8),
-            Type::I8 => number(DataType::I8),
-            Type::U16 => number(DataType::U16),
-            Type::I16 => number(DataType::I16),
-            Type::U32 => number(DataType::U32),
-            Type::I32 => number(DataType::I32),
-            Type::F32 => number(DataType::F32),
-            Type::U64 => number(DataType::U64),
-            Type::I64 => number(DataType::I64),
-            Type::F64 => number(DataType::F64),
-            Type::Bool => Column::nested(name, DataType::Bool, []),
-            Type::ActorId => {
+        match ty.shape() {
+            Shape::Scalar(Scalar::Bool) => Column::nested(name, DataType::Bool, []),
+            Shape::Scalar(number) => Column {
+                data: Buffer::with_capacity(capacity * number.size()),
+                ..Column::nested(name, number.into(), [])
+            },
+            Shape::ActorId => {
                 let parts = ID_PARTS.iter().map(|(name, kind)| Column::of_kind(name, kind, capacity));
                 Column::nested(name, DataType::Struct, parts)
             }
-            Type::Array(item, len) => {
-                let items = Column::of_type("item", item, capacity * *len as usize);
-                Column::nested(name, DataType::FixedSizeList(*len), [items])
+            Shape::Array(item, len) => {
+                let items = Column::of_type("item", item, capacity * len);
+                Column::nested(name, DataType::FixedSizeList(len as u32), [items])
             }
-            Type::Struct(text) if text.text_bytes().is_some() => Column::nested(name, DataType::Text, []),
-            Type::Struct(of) if let Some(shape) = Shape::of(of) => {
-                let part = |name, part: usize| Column::of_type(name, shape.columns[part].1, 0);
+            Shape::Text(_) => Column::nested(name, DataType::Text, []),
+            Shape::Ring(layout) | Shape::Map(layout) => {
+                let part = |name, part: usize| Column::of_type(name, layout.columns[part].1, 0);
                 let entry = || Column::nested("item", DataType::Struct, [part("key", 0), part("value", 1)]);
-                Column::nested(name, DataType::List, [if shape.is_map() { entry() } else { part("item", 0) }])
+                Column::nested(name, DataType::List, [if layout.is_map() { entry() } else { part("item", 0) }])
             }
-            Type::Struct(of) => Column::of_fields(name, &of.fields, capacity),
-            Type::Enum(option) if let Some(held) = option.optional() => match is_option(&held.ty) {
-                true => Column::nested(name, DataType::Struct, [Column::of_type("Some", &held.ty, capacity)]),
-                false => Column::of_type(name, &held.ty, capacity),
-            },
-            Type::Enum(of) if with_fields(of).next().is_none() => Column::nested(name, DataType::Text, []),
-            Type::Enum(of) => {
+            Shape::Tuple(items) => Column::of_fields(name, items, capacity),
+            Shape::Struct(of) => Column::of_fields(name, &of.fields, capacity),
+            Shape::Option(some) if some.ty.is_option() => {
+                Column::nested(name, DataType::Struct, [Column::of_type("Some", &some.ty, capacity)])
+            }
+            Shape::Option(some) => Column::of_type(name, &some.ty, capacity),
+            Shape::Enum(of) if with_fields(of).next().is_none() => Column::nested(name, DataType::Text, []),
+            Shape::Enum(of) => {
                 let mut kind = String::from("kind");
                 while of.variants.iter().any(|variant| variant.name == kind) {
                     kind.insert(0, '_');
@@ -143,20 +131,25 @@ impl Column {
             Kind::Name => {
                 let mut buffer = NameBuffer::default();
                 self.append_texts(places, |at, out| {
-                    name_of(key_at(bytes, at), &mut buffer).map(|name| out.extend_from_slice(name.as_bytes())).is_some()
+                    key_at(bytes, at)
+                        .shown_name(&mut buffer)
+                        .map(|name| out.extend_from_slice(name.as_bytes()))
+                        .is_some()
                 });
             }
         }
     }
 
     fn append_values(&mut self, ty: &Type, bytes: &[u8], places: &[usize]) {
-        match ty {
-            Type::U8 | Type::I8 => self.append_numbers::<1>(places, |at| bytes_at(bytes, at)),
-            Type::U16 | Type::I16 => self.append_numbers::<2>(places, |at| bytes_at(bytes, at)),
-            Type::U32 | Type::I32 | Type::F32 => self.append_numbers::<4>(places, |at| bytes_at(bytes, at)),
-            Type::U64 | Type::I64 | Type::F64 => self.append_numbers::<8>(places, |at| bytes_at(bytes, at)),
-            Type::Bool => self.append_bools(bytes, &keep(places, 0, |at| bytes[at] <= 1)),
-            Type::ActorId => {
+        match ty.shape() {
+            Shape::Scalar(Scalar::Bool) => self.append_bools(bytes, &keep(places, 0, |at| bytes[at] <= 1)),
+            Shape::Scalar(number) => match number.size() {
+                1 => self.append_numbers::<1>(places, |at| bytes_at(bytes, at)),
+                2 => self.append_numbers::<2>(places, |at| bytes_at(bytes, at)),
+                4 => self.append_numbers::<4>(places, |at| bytes_at(bytes, at)),
+                _ => self.append_numbers::<8>(places, |at| bytes_at(bytes, at)),
+            },
+            Shape::ActorId => {
                 let places = keep(places, 0, |at| !is_no_actor(bytes, at));
                 self.children
                     .iter_mut()
@@ -164,31 +157,32 @@ impl Column {
                     .for_each(|(child, (_, kind))| child.append(kind, bytes, &places));
                 self.count(&places);
             }
-            Type::Array(item, len) => {
+            Shape::Array(item, len) => {
                 let size = item.size();
-                let items = places.iter().flat_map(|at| (0..*len as usize).map(|i| at.saturating_add(i * size)));
+                let items = places.iter().flat_map(|at| (0..len).map(|i| at.saturating_add(i * size)));
                 self.children[0].append_in_blocks(item, bytes, items);
                 self.count(places);
             }
-            Type::Struct(text) if let Some(capacity) = text.text_bytes() => self.append_texts(places, |at, out| {
+            Shape::Text(capacity) => self.append_texts(places, |at, out| {
                 match text_at(bytes, at, capacity) {
                     ascii if ascii.is_ascii() => out.extend_from_slice(ascii),
                     other => out.extend_from_slice(String::from_utf8_lossy(other).as_bytes()),
                 }
                 true
             }),
-            Type::Struct(of) if let Some(shape) = Shape::of(of) => self.append_collections(&shape, bytes, places),
-            Type::Struct(of) => self.append_fields(&of.fields, bytes, places),
-            Type::Enum(option) if let Some(held) = option.optional() => {
+            Shape::Ring(layout) | Shape::Map(layout) => self.append_collections(&layout, bytes, places),
+            Shape::Tuple(items) => self.append_fields(items, bytes, places),
+            Shape::Struct(of) => self.append_fields(&of.fields, bytes, places),
+            Shape::Option(held) => {
                 let places = keep(places, held.offset, |at| u32_at(bytes, at) == 1);
-                if is_option(&held.ty) {
+                if held.ty.is_option() {
                     self.children[0].append_values(&held.ty, bytes, &places);
                     self.count(&places);
                 } else {
                     self.append_values(&held.ty, bytes, &places);
                 }
             }
-            Type::Enum(of) => {
+            Shape::Enum(of) => {
                 let places = keep(places, 0, |at| (u32_at(bytes, at) as usize) < of.variants.len());
                 match self.data_type {
                     DataType::Text => self.append_variant_names(of, bytes, &places),
@@ -253,20 +247,20 @@ impl Column {
         self.count(places);
     }
 
-    fn append_collections(&mut self, shape: &Shape, bytes: &[u8], places: &[usize]) {
+    fn append_collections(&mut self, layout: &Collection, bytes: &[u8], places: &[usize]) {
         let mut end = self.children[0].len;
         self.push_offsets(places.iter().map(|at| {
-            end += if *at == NULL { 0 } else { shape.slots(&bytes[*at..]).len() };
+            end += if *at == NULL { 0 } else { layout.slots(&bytes[*at..]).len() };
             end
         }));
         let items = &mut self.children[0];
-        let parts = if shape.is_map() { &mut items.children[..] } else { std::slice::from_mut(items) };
+        let parts = if layout.is_map() { &mut items.children[..] } else { std::slice::from_mut(items) };
         for (i, part) in parts.iter_mut().enumerate() {
             let of_one = |at: &usize| {
                 let at = *at;
-                shape.slots(&bytes[at..]).map(move |slot| at + shape.offset(i, slot))
+                layout.slots(&bytes[at..]).map(move |slot| at + layout.offset(i, slot))
             };
-            part.append_in_blocks(shape.columns[i].1, bytes, places.iter().filter(|at| **at != NULL).flat_map(of_one));
+            part.append_in_blocks(layout.columns[i].1, bytes, places.iter().filter(|at| **at != NULL).flat_map(of_one));
         }
         // The entries of a map are a struct, which is never null.
         self.children[0].len = end;
@@ -309,10 +303,6 @@ impl Column {
 /// Adds an offset to the places that pass a test, and makes the others null.
 fn keep(places: &[usize], offset: u32, test: impl Fn(usize) -> bool) -> Vec<usize> {
     places.iter().map(|at| if *at != NULL && test(*at) { at + offset as usize } else { NULL }).collect()
-}
-
-fn is_option(ty: &Type) -> bool {
-    matches!(ty, Type::Enum(of) if of.optional().is_some())
 }
 
 /// Iterates over the variants that have fields, with their tags.

@@ -6,6 +6,8 @@ mod build;
 
 use std::ops::Range;
 
+use ringhold_actor::schema::Scalar;
+
 pub use arrow::{ArrowArray, ArrowSchema};
 
 use self::buffer::Buffer;
@@ -57,6 +59,24 @@ pub enum DataType {
     List,
     /// Each value is the one at the same position in every child.
     Struct,
+}
+
+impl From<Scalar> for DataType {
+    fn from(scalar: Scalar) -> DataType {
+        match scalar {
+            Scalar::Bool => DataType::Bool,
+            Scalar::U8 => DataType::U8,
+            Scalar::U16 => DataType::U16,
+            Scalar::U32 => DataType::U32,
+            Scalar::U64 => DataType::U64,
+            Scalar::I8 => DataType::I8,
+            Scalar::I16 => DataType::I16,
+            Scalar::I32 => DataType::I32,
+            Scalar::I64 => DataType::I64,
+            Scalar::F32 => DataType::F32,
+            Scalar::F64 => DataType::F64,
+        }
+    }
 }
 
 /// The numbers that a column can have.

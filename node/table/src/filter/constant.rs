@@ -9,7 +9,7 @@ use ringhold_actor::suggest;
 
 use crate::error::excerpt;
 use crate::path::{Kind, Literal, Path};
-use crate::scalar::Scalar;
+use crate::reader::Comparable;
 
 #[derive(Clone, Debug)]
 pub(super) enum Constant {
@@ -79,15 +79,15 @@ impl Constant {
 
     /// Returns how the constant is ordered against a value. NaN equals itself and is above every number.
     #[inline]
-    pub fn compare(&self, value: Scalar) -> Ordering {
+    pub fn compare(&self, value: Comparable) -> Ordering {
         match (self, value) {
-            (Constant::Integer { floor, has_fraction }, Scalar::Integer(value)) => {
+            (Constant::Integer { floor, has_fraction }, Comparable::Integer(value)) => {
                 (*floor, *has_fraction).cmp(&(value, false))
             }
-            (Constant::Float(float), Scalar::Float(value)) => {
+            (Constant::Float(float), Comparable::Float(value)) => {
                 float.partial_cmp(&value).unwrap_or_else(|| float.is_nan().cmp(&value.is_nan()))
             }
-            (Constant::Text(text), Scalar::Text(value)) => text.as_bytes().cmp(value),
+            (Constant::Text(text), Comparable::Text(value)) => text.as_bytes().cmp(value),
             _ => unreachable!("a constant has the type of its field"),
         }
     }
@@ -97,9 +97,9 @@ impl Constant {
         constants.retain(|constant| !matches!(constant, Constant::Integer { has_fraction: true, .. }));
         constants.sort_by(|a, b| {
             a.compare(match b {
-                Constant::Integer { floor, .. } => Scalar::Integer(*floor),
-                Constant::Float(float) => Scalar::Float(*float),
-                Constant::Text(text) => Scalar::Text(text.as_bytes()),
+                Constant::Integer { floor, .. } => Comparable::Integer(*floor),
+                Constant::Float(float) => Comparable::Float(*float),
+                Constant::Text(text) => Comparable::Text(text.as_bytes()),
             })
         });
     }

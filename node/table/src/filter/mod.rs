@@ -5,14 +5,14 @@ mod parse;
 
 use std::cmp::Ordering;
 
+use ringhold_actor::id::NameBuffer;
 use ringhold_actor::schema::Type;
 
 use self::constant::Constant;
 use crate::Row;
 use crate::error::Error;
-use crate::name::NameBuffer;
 use crate::path::Place;
-use crate::scalar::{Reader, Scalar};
+use crate::reader::{Comparable, Reader};
 
 /// A condition on rows, such as `balance < 0 and status != Closed`, compiled for one state type.
 ///
@@ -74,7 +74,7 @@ impl Condition {
                 Some(constants.binary_search_by(|constant| constant.compare(value)).is_ok())
             }
             Condition::Beyond { reader, constant, side, or_equal } => Some(match reader.read(row, &mut name)? {
-                Scalar::Float(float) if float.is_nan() => false,
+                Comparable::Float(float) if float.is_nan() => false,
                 value => {
                     let found = constant.compare(value).reverse();
                     found == *side || *or_equal && found.is_eq()

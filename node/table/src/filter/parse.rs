@@ -16,7 +16,7 @@ use super::Condition;
 use super::constant::{Constant, Usage};
 use crate::error::Error;
 use crate::path::{Kind, Literal, Path, PathSyntax};
-use crate::scalar::Reader;
+use crate::reader::Reader;
 use crate::tokens::{NO_ARITHMETIC, Token, Tokens};
 
 const COMPARISONS_MAX: usize = 64;
@@ -182,7 +182,7 @@ impl<'a> Parser<'a> {
         if !self.tokens.take("null") {
             return Err(self.tokens.expected("`null` (compare other values with `=`)"));
         }
-        let is_option = matches!(&path.kind, Kind::Value(Type::Enum(of)) if of.optional().is_some());
+        let is_option = matches!(&path.kind, Kind::Value(ty) if ty.is_option());
         let reader = if is_option { None } else { Reader::new(&mut path, "compared").ok() };
         let is_set = reader.map_or_else(|| Condition::Present(path.into_presence()), Condition::Readable);
         Ok(is_set.negated_if(is_null))

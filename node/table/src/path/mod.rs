@@ -3,7 +3,7 @@
 mod resolve;
 mod syntax;
 
-use ringhold_actor::schema::Type;
+use ringhold_actor::schema::{Shape, Type};
 
 pub(crate) use syntax::{Literal, PathSyntax};
 
@@ -90,11 +90,11 @@ struct Slots {
 impl Path {
     /// Goes on to the value of `Some`. Returns `false`, and changes nothing, unless the path ends at an `Option`.
     pub fn enter_option(&mut self) -> bool {
-        let Kind::Value(Type::Enum(option)) = &self.kind else { return false };
-        let Some(held) = option.optional().cloned() else { return false };
+        let Some(Shape::Option(some)) = self.kind.shape() else { return false };
+        let some = some.clone();
         self.place.push(Step::Variant(1));
-        self.place.offset += held.offset as usize;
-        self.kind = Kind::Value(held.ty);
+        self.place.offset += some.offset as usize;
+        self.kind = Kind::Value(some.ty);
         true
     }
 
@@ -108,6 +108,11 @@ impl Path {
 }
 
 impl Kind {
+    /// Returns the shape of a value in the state, or `None` for the other kinds.
+    pub fn shape(&self) -> Option<Shape<'_>> {
+        if let Kind::Value(ty) = self { Some(ty.shape()) } else { None }
+    }
+
     pub fn size(&self) -> usize {
         match self {
             Kind::Value(ty) => ty.size(),
@@ -122,7 +127,7 @@ impl Kind {
         match self {
             Kind::Value(Type::Bool) => "a bool".into(),
             Kind::Value(Type::ActorId) => "an actor id, a timer or an asker".into(),
-            Kind::Value(Type::Struct(text)) if text.text_bytes().is_some() => "text".into(),
+            Kind::Value(ty) if matches!(ty.shape(), Shape::Text(_)) => "text".into(),
             Kind::Value(ty @ (Type::Struct(_) | Type::Enum(_) | Type::Array(..))) => format!("of type {}", ty.name()),
             Kind::Value(number) => format!("a number ({})", number.name()),
             Kind::Key | Kind::ActorKey => "a key".into(),

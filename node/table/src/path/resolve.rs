@@ -1,8 +1,7 @@
 //! Follows a written path through a state's type.
 
-use ringhold_actor::collections::Shape;
 use ringhold_actor::json::{self, TypeNames};
-use ringhold_actor::schema::{Enum, Field, Struct, Type};
+use ringhold_actor::schema::{Collection, Enum, Field, Shape, Struct, Type};
 use ringhold_actor::suggest;
 use serde_json::Value;
 
@@ -70,22 +69,26 @@ impl Path {
     fn enter_member(&mut self, name: &str) -> Result<(), String> {
         if !(name == "Some" && self.enter_option()) {
             while self.enter_option() {}
-            match self.kind.clone() {
-                Kind::Value(Type::ActorId) => self.enter_actor_id(name)?,
-                Kind::Value(Type::Enum(of)) => self.enter_variant(&of, name)?,
-                Kind::Value(Type::Struct(ref of)) if let Some(shape) = Shape::of(of) => {
+            let kind = self.kind.clone();
+            match kind.shape() {
+                Some(Shape::ActorId) => self.enter_actor_id(name)?,
+                Some(Shape::Enum(of)) => self.enter_variant(of, name)?,
+                Some(Shape::Ring(layout) | Shape::Map(layout)) => {
                     if name != "len" {
-                        let example = if shape.is_map() { "an entry, `[KEY]`" } else { "an item, `[0]`" };
-                        return Err(format!("`{}` is {}: write `.len`, or {example}", self.name, self.kind.describe()));
+                        let example = if layout.is_map() { "an entry, `[KEY]`" } else { "an item, `[0]`" };
+                        return Err(format!("`{}` is {}: write `.len`, or {example}", self.name, kind.describe()));
                     }
-                    self.place.offset += slots(of, &shape).len_at;
-                    self.kind = Kind::Length { capacity: shape.capacity as u32 };
+                    self.place.offset += layout.len_at;
+                    self.kind = Kind::Length { capacity: layout.capacity as u32 };
                 }
-                Kind::Value(Type::Struct(of)) if of.text_bytes().is_none() => self.enter_field(&of.fields, name)?,
-                Kind::Value(Type::Array(..)) => {
+                Some(Shape::Tuple(items)) => self.enter_field(items, name)?,
+                Some(Shape::Struct(of)) => self.enter_field(&of.fields, name)?,
+                Some(Shape::Array(..)) => {
                     return Err(format!("`{0}` is an array: name an item by its position, `{0}[0]`", self.name));
                 }
-                other => return Err(format!("`{}` is {}, and has no fields", self.name, other.describe())),
+                Some(Shape::Scalar(_) | Shape::Text(_) | Shape::Option(_)) | None => {
+                    return Err(format!("`{}` is {}, and has no fields", self.name, kind.describe()));
+                }
             }
         }
         self.name.extend([".", name]);
@@ -133,38 +136,37 @@ impl Path {
 
     fn enter_index(&mut self, index: &Literal) -> Result<(), String> {
         while self.enter_option() {}
-        let written = match self.kind.clone() {
-            Kind::Value(Type::Array(item, len)) => {
-                let position = self.position(index, 0, len as usize)?;
-                self.enter(position as usize * item.size(), &item);
+        let kind = self.kind.clone();
+        let written = match kind.shape() {
+            Some(Shape::Array(item, len)) => {
+                let position = self.position(index, 0, len)?;
+                self.enter(position as usize * item.size(), item);
                 position.to_string()
             }
-            Kind::Value(Type::Struct(of)) if of.is_tuple() => {
-                let position = self.position(index, 0, of.fields.len())?;
+            Some(Shape::Tuple(items)) => {
+                let position = self.position(index, 0, items.len())?;
                 return self.enter_member(&position.to_string());
             }
-            Kind::Value(Type::Struct(ref of)) if let Some(shape) = Shape::of(of) => {
-                self.enter_slot(of, &shape, index)?
-            }
-            other => return Err(format!("`{}` is {}, and has no items", self.name, other.describe())),
+            Some(Shape::Ring(layout) | Shape::Map(layout)) => self.enter_slot(&layout, index)?,
+            _ => return Err(format!("`{}` is {}, and has no items", self.name, kind.describe())),
         };
         self.name.extend(["[", &written, "]"]);
         Ok(())
     }
 
-    /// Goes on to an item of a ring or a value of a map. Returns the index in its standard spelling.
-    fn enter_slot(&mut self, of: &Struct, shape: &Shape, index: &Literal) -> Result<String, String> {
-        let slots = slots(of, shape);
-        let (step, written) = if shape.is_map() {
-            let (keys_at, key_type) = shape.columns[0];
+    /// Extends the path to an item of a ring or a value of a map. Returns the index in its standard spelling.
+    fn enter_slot(&mut self, layout: &Collection, index: &Literal) -> Result<String, String> {
+        let (values_at, value) = layout.columns[layout.columns.len() - 1];
+        let slots = Slots { len_at: layout.len_at, capacity: layout.capacity, value_bytes: value.size() };
+        let (step, written) = if let Some(head_at) = layout.head_at {
+            let position = self.position(index, -(layout.capacity as i64), layout.capacity)?;
+            (Step::Item { slots, head_at, position }, position.to_string())
+        } else {
+            let (keys_at, key_type) = layout.columns[0];
             let (key, written) = self.map_key(key_type, index)?;
             (Step::Entry { slots, keys_at, key }, written)
-        } else {
-            let position = self.position(index, -(shape.capacity as i64), shape.capacity)?;
-            (Step::Item { slots, head_at: of.fields[0].offset as usize, position }, position.to_string())
         };
         self.place.push(step);
-        let (values_at, value) = shape.columns[shape.columns.len() - 1];
         self.enter(values_at, value);
         Ok(written)
     }
@@ -210,8 +212,9 @@ impl Path {
 }
 
 fn fields_of(ty: &Type) -> &[Field] {
-    match ty {
-        Type::Struct(of) if of.text_bytes().is_none() && Shape::of(of).is_none() => &of.fields,
+    match ty.shape() {
+        Shape::Struct(of) => &of.fields,
+        Shape::Tuple(items) => items,
         _ => &[],
     }
 }
@@ -224,11 +227,4 @@ fn names(fields: &[Field]) -> impl Iterator<Item = &str> + Clone {
 fn nested(field: &Field, name: &str) -> Option<String> {
     let inner = |inner: &Field| if inner.name == name { Some(name.to_owned()) } else { nested(inner, name) };
     fields_of(&field.ty).iter().find_map(inner).map(|rest| format!("{}.{rest}", field.name))
-}
-
-fn slots(of: &Struct, shape: &Shape) -> Slots {
-    // A ring begins with its head and its length, a map with its length.
-    let len = &of.fields[if shape.is_map() { 0 } else { 1 }];
-    let (_, value) = shape.columns[shape.columns.len() - 1];
-    Slots { len_at: len.offset as usize, capacity: shape.capacity, value_bytes: value.size() }
 }

@@ -4,7 +4,6 @@ use std::cmp::Ordering;
 
 use super::account::{State, Status};
 use super::*;
-use crate::name::{NameBuffer, name_of};
 use crate::{Filter, Order};
 
 /// A value as the model sees it. Every number of the model is exact in an `f64`.
@@ -151,12 +150,4 @@ fn compare(a: Option<Modelled>, b: Option<Modelled>, is_descending: bool) -> Ord
     let rank = |value: &Option<Modelled>| (value.is_none(), matches!(value, Some(Modelled::Number(n)) if n.is_nan()));
     let by_value = a.partial_cmp(&b).unwrap_or(Ordering::Equal);
     rank(&a).cmp(&rank(&b)).then(if is_descending { by_value.reverse() } else { by_value })
-}
-
-#[test]
-fn a_name_is_the_one_that_json_shows() {
-    let mut dice = Dice::new(4);
-    for key in (0..70_000).map(Key).chain((0..100_000).map(|_| dice.key())) {
-        assert_eq!(name_of(key, &mut NameBuffer::default()), json::key_to_json(key).as_str(), "{:#x}", key.0);
-    }
 }

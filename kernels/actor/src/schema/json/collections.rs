@@ -5,22 +5,21 @@ use std::collections::HashSet;
 use serde_json::Value;
 
 use super::{Encoder, Error, Step, TypeNames, decode, parse, to_bytes};
-use crate::collections::Shape;
-use crate::schema::Type;
+use crate::schema::{Collection, Type};
 
 /// Whether it is a map whose keys can be the names in an object.
-pub fn is_object(shape: &Shape) -> bool {
-    shape.is_map() && *shape.columns[0].1 != Type::ActorId
+pub fn is_object(layout: &Collection) -> bool {
+    layout.is_map() && *layout.columns[0].1 != Type::ActorId
 }
 
-pub fn decode_collection(shape: &Shape, bytes: &[u8], names: &TypeNames) -> Value {
+pub fn decode_collection(layout: &Collection, bytes: &[u8], names: &TypeNames) -> Value {
     let cell =
-        |column: usize, slot: usize| decode(shape.columns[column].1, &bytes[shape.offset(column, slot)..], names);
+        |column: usize, slot: usize| decode(layout.columns[column].1, &bytes[layout.offset(column, slot)..], names);
     let name = |key: Value| key.as_str().map_or_else(|| key.to_string(), str::to_owned);
-    let slots = shape.slots(bytes);
-    if is_object(shape) {
+    let slots = layout.slots(bytes);
+    if is_object(layout) {
         slots.map(|slot| (name(cell(0, slot)), cell(1, slot))).collect()
-    } else if shape.is_map() {
+    } else if layout.is_map() {
         slots.map(|slot| Value::Array(vec![cell(0, slot), cell(1, slot)])).collect()
     } else {
         slots.map(|slot| cell(0, slot)).collect()
@@ -28,36 +27,36 @@ pub fn decode_collection(shape: &Shape, bytes: &[u8], names: &TypeNames) -> Valu
 }
 
 impl<'a> Encoder<'a> {
-    pub(super) fn collection(&mut self, shape: &Shape<'a>, value: &'a Value, to: &mut [u8]) -> Result<(), Error> {
-        let (what, of) = if is_object(shape) { ("an object", "entries") } else { ("an array", "items") };
-        let expected = format!("{what} of up to {} {of}", shape.capacity);
+    pub(super) fn collection(&mut self, layout: &Collection<'a>, value: &'a Value, to: &mut [u8]) -> Result<(), Error> {
+        let (what, of) = if is_object(layout) { ("an object", "entries") } else { ("an array", "items") };
+        let expected = format!("{what} of up to {} {of}", layout.capacity);
         let entries: Vec<(Step, &Value)> = match value {
-            Value::Object(object) if is_object(shape) => {
+            Value::Object(object) if is_object(layout) => {
                 object.iter().map(|(name, value)| (Step::Name(name), value)).collect()
             }
-            Value::Array(items) if !is_object(shape) => {
+            Value::Array(items) if !is_object(layout) => {
                 items.iter().enumerate().map(|(at, item)| (Step::Index(at), item)).collect()
             }
             _ => return Err(self.mismatch(&expected, value)),
         };
-        if entries.len() > shape.capacity {
+        if entries.len() > layout.capacity {
             return Err(self.error(&expected, format!("one of {}", entries.len())));
         }
-        shape.set_len(to, entries.len());
-        let (last, mut keys) = (shape.columns.len() - 1, HashSet::new());
+        layout.set_len(to, entries.len());
+        let (last, mut keys) = (layout.columns.len() - 1, HashSet::new());
         for (slot, (step, value)) in entries.into_iter().enumerate() {
             let name = if let Step::Name(name) = step { Some(name) } else { None };
             self.at(step, |this| {
                 let mut value = value;
-                if shape.is_map() {
+                if layout.is_map() {
                     let key;
-                    (key, value) = this.entry(shape.columns[0].1, name, value)?;
-                    to[shape.offset(0, slot)..][..key.len()].copy_from_slice(&key);
+                    (key, value) = this.entry(layout.columns[0].1, name, value)?;
+                    to[layout.offset(0, slot)..][..key.len()].copy_from_slice(&key);
                     if !keys.insert(key) {
                         return Err(this.error("each key once", "this one again".into()));
                     }
                 }
-                this.value(shape.columns[last].1, value, &mut to[shape.offset(last, slot)..])
+                this.value(layout.columns[last].1, value, &mut to[layout.offset(last, slot)..])
             })?;
         }
         Ok(())

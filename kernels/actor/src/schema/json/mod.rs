@@ -29,10 +29,9 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Number, Value, json};
 
 use crate::asker::is_waiting;
-use crate::collections::Shape;
-use crate::id::{ActorId, Key, TypeId};
+use crate::id::{ActorId, Key, NameBuffer, TypeId};
 use crate::plain::Plain;
-use crate::schema::{Enum, Field, Schema, Struct, Type, Variant};
+use crate::schema::{Enum, Field, Scalar, ScalarValue, Schema, Shape, Type, Variant};
 use crate::suggest;
 use crate::timer::is_timer;
 
@@ -95,7 +94,7 @@ impl TypeNames {
 /// Converts a key to JSON. A key that is most likely a name becomes a string that [`Key::parse`] reads back as the same key. Any
 /// other becomes a number.
 pub fn key_to_json(key: Key) -> Value {
-    key.shown_name().map_or_else(|| json!(key.0), Value::String)
+    key.shown_name(&mut NameBuffer::default()).map_or_else(|| json!(key.0), Value::from)
 }
 
 /// Encodes a schema as text, for [`schema_from_text`].
@@ -200,28 +199,22 @@ enum Step<'a> {
 
 impl<'a> Encoder<'a> {
     fn value(&mut self, ty: &'a Type, value: &'a Value, to: &mut [u8]) -> Result<(), Error> {
-        match ty {
-            Type::Bool => match value {
+        match ty.shape() {
+            Shape::Scalar(Scalar::Bool) => match value {
                 Value::Bool(b) => to[0] = *b as u8,
                 _ => return Err(self.mismatch("true or false", value)),
             },
-            Type::U8 => self.integer::<u8>(value, to)?,
-            Type::U16 => self.integer::<u16>(value, to)?,
-            Type::U32 => self.integer::<u32>(value, to)?,
-            Type::U64 => self.integer::<u64>(value, to)?,
-            Type::I8 => self.integer::<i8>(value, to)?,
-            Type::I16 => self.integer::<i16>(value, to)?,
-            Type::I32 => self.integer::<i32>(value, to)?,
-            Type::I64 => self.integer::<i64>(value, to)?,
-            Type::F32 => self.f32(value, to)?,
-            Type::F64 => put(self.float("f64", value)?, to),
-            Type::ActorId => put(self.actor_id(value)?, to),
-            Type::Array(item, length) => self.array(item, *length as usize, value, to)?,
-            Type::Struct(s) if s.text_bytes().is_some() => self.text(s.size as usize, value, to)?,
-            Type::Struct(s) if let Some(shape) = Shape::of(s) => self.collection(&shape, value, to)?,
-            Type::Struct(s) if s.is_tuple() => self.tuple(&s.fields, value, to)?,
-            Type::Struct(s) => self.fields(&s.fields, &format!("an object, the struct {}", s.name), value, to)?,
-            Type::Enum(e) => self.variant(e, value, to)?,
+            Shape::Scalar(Scalar::F32) => self.f32(value, to)?,
+            Shape::Scalar(Scalar::F64) => put(self.float("f64", value)?, to),
+            Shape::Scalar(integer) => self.integer(integer, value, to)?,
+            Shape::ActorId => put(self.actor_id(value)?, to),
+            Shape::Array(item, length) => self.array(item, length, value, to)?,
+            Shape::Text(capacity) => self.text(capacity, value, to)?,
+            Shape::Ring(layout) | Shape::Map(layout) => self.collection(&layout, value, to)?,
+            Shape::Tuple(items) => self.tuple(items, value, to)?,
+            Shape::Struct(s) => self.fields(&s.fields, &format!("an object, the struct {}", s.name), value, to)?,
+            Shape::Option(some) => self.option(some, value, to)?,
+            Shape::Enum(e) => self.variant(e, value, to)?,
         }
         Ok(())
     }
@@ -233,24 +226,19 @@ impl<'a> Encoder<'a> {
         result
     }
 
-    fn integer<T: Integer>(&self, value: &Value, to: &mut [u8]) -> Result<(), Error> {
-        let number = match value {
-            Value::Number(n) => n.as_i64().map(i128::from).or(n.as_u64().map(i128::from)),
-            _ => None,
-        };
-        match number.and_then(|n| T::try_from(n).ok()) {
-            Some(integer) => put(integer, to),
-            None => {
-                let error =
-                    self.mismatch(&format!("a whole number from {} to {} ({})", T::MIN, T::MAX, T::NAME), value);
-                let bare = value.as_str().filter(|text| text.parse().is_ok_and(|n: i128| T::try_from(n).is_ok()));
-                return Err(match bare {
-                    Some(text) => error.hint(format!("write {text} without quotes")),
-                    None => error,
-                });
-            }
+    fn integer(&self, ty: Scalar, value: &Value, to: &mut [u8]) -> Result<(), Error> {
+        let range = ty.range().expect("the caller handles the other scalars");
+        let number = value.as_i64().map(i128::from).or(value.as_u64().map(i128::from));
+        if let Some(number) = number.filter(|number| range.contains(number)) {
+            to[..ty.size()].copy_from_slice(&number.to_le_bytes()[..ty.size()]);
+            return Ok(());
         }
-        Ok(())
+        let expected = format!("a whole number from {} to {} ({})", range.start(), range.end(), ty.name());
+        let error = self.mismatch(&expected, value);
+        Err(match value.as_str().filter(|text| text.parse().is_ok_and(|number: i128| range.contains(&number))) {
+            Some(text) => error.hint(format!("write {text} without quotes")),
+            None => error,
+        })
     }
 
     fn float(&self, name: &str, value: &Value) -> Result<f64, Error> {
@@ -370,16 +358,17 @@ impl<'a> Encoder<'a> {
         Ok(())
     }
 
+    fn option(&mut self, some: &'a Field, value: &'a Value, to: &mut [u8]) -> Result<(), Error> {
+        let inner = match value {
+            Value::Null => return Ok(()),
+            Value::Object(object) if may_be_null(&some.ty) && object.len() == 1 => object.get("Some"),
+            _ => None,
+        };
+        put(1u32, to);
+        self.value(&some.ty, inner.unwrap_or(value), &mut to[some.offset as usize..])
+    }
+
     fn variant(&mut self, e: &'a Enum, value: &'a Value, to: &mut [u8]) -> Result<(), Error> {
-        if let Some(held) = e.optional() {
-            let inner = match value {
-                Value::Null => return Ok(()),
-                Value::Object(object) if may_be_null(&held.ty) && object.len() == 1 => object.get("Some"),
-                _ => None,
-            };
-            put(1u32, to);
-            return self.value(&held.ty, inner.unwrap_or(value), &mut to[held.offset as usize..]);
-        }
         static EMPTY: LazyLock<Value> = LazyLock::new(|| Value::Object(Map::new()));
         let what = format!("a {}: one of {}", e.name, suggest::list(e.variants.iter().map(|v| v.name.as_str())));
         let (name, fields) = match value {
@@ -474,75 +463,67 @@ pub fn examples(e: &Enum) -> Vec<String> {
 }
 
 fn placeholder(ty: &Type) -> String {
-    match ty {
-        Type::Bool => "false".into(),
-        Type::U8 | Type::U16 | Type::U32 | Type::U64 | Type::I8 | Type::I16 | Type::I32 | Type::I64 => "0".into(),
-        Type::F32 | Type::F64 => "0.0".into(),
-        Type::ActorId => "{\"type\": \"TYPE\", \"key\": 0}".into(),
-        Type::Array(item, length) => format!("[{}]", vec![placeholder(item); *length as usize].join(", ")),
-        Type::Struct(s) if s.text_bytes().is_some() => "\"\"".into(),
-        Type::Struct(s) if let Some(shape) = Shape::of(s) => {
-            if collections::is_object(&shape) { "{}" } else { "[]" }.into()
-        }
-        Type::Struct(s) if s.is_tuple() => {
-            format!("[{}]", s.fields.iter().map(|f| placeholder(&f.ty)).collect::<Vec<_>>().join(", "))
-        }
-        Type::Struct(s) => {
+    match ty.shape() {
+        Shape::Scalar(Scalar::Bool) => "false".into(),
+        Shape::Scalar(number) => if number.is_float() { "0.0" } else { "0" }.into(),
+        Shape::ActorId => "{\"type\": \"TYPE\", \"key\": 0}".into(),
+        Shape::Array(item, length) => format!("[{}]", vec![placeholder(item); length].join(", ")),
+        Shape::Text(_) => "\"\"".into(),
+        Shape::Map(layout) if collections::is_object(&layout) => "{}".into(),
+        Shape::Ring(_) | Shape::Map(_) => "[]".into(),
+        Shape::Tuple(items) => format!("[{}]", items.iter().map(|f| placeholder(&f.ty)).collect::<Vec<_>>().join(", ")),
+        Shape::Struct(s) => {
             let fields: Vec<String> =
                 s.fields.iter().map(|f| format!("\"{}\": {}", f.name, placeholder(&f.ty))).collect();
             format!("{{{}}}", fields.join(", "))
         }
-        Type::Enum(e) if e.optional().is_some() => "null".into(),
-        Type::Enum(e) => e.variants.first().map_or("null".into(), variant_example),
+        Shape::Option(_) => "null".into(),
+        Shape::Enum(e) => e.variants.first().map_or("null".into(), variant_example),
     }
 }
 
 fn decode(ty: &Type, bytes: &[u8], names: &TypeNames) -> Value {
-    match ty {
-        Type::Bool => Value::Bool(bytes[0] == 1),
-        Type::U8 => json!(get::<u8>(bytes)),
-        Type::U16 => json!(get::<u16>(bytes)),
-        Type::U32 => json!(get::<u32>(bytes)),
-        Type::U64 => json!(get::<u64>(bytes)),
-        Type::I8 => json!(get::<i8>(bytes)),
-        Type::I16 => json!(get::<i16>(bytes)),
-        Type::I32 => json!(get::<i32>(bytes)),
-        Type::I64 => json!(get::<i64>(bytes)),
-        Type::F32 => decode_f32(get(bytes)),
-        Type::F64 => decode_f64(get(bytes)),
-        Type::ActorId => decode_actor_id(get(bytes), names),
-        Type::Array(item, length) => {
-            (0..*length as usize).map(|i| decode(item, &bytes[i * item.size()..], names)).collect()
-        }
-        Type::Struct(s) if s.text_bytes().is_some() => {
-            let text = bytes[..s.size as usize].split(|byte| *byte == 0).next().unwrap_or_default();
+    let field = |field: &Field| decode(&field.ty, &bytes[field.offset as usize..], names);
+    let tagged = |name: &str, value: Value| Value::Object(Map::from_iter([(name.to_owned(), value)]));
+    match ty.shape() {
+        Shape::Scalar(scalar) => scalar.read(bytes).map_or(Value::Null, scalar_to_json),
+        Shape::ActorId => decode_actor_id(get(bytes), names),
+        Shape::Array(item, length) => (0..length).map(|i| decode(item, &bytes[i * item.size()..], names)).collect(),
+        Shape::Text(capacity) => {
+            let text = bytes[..capacity].split(|byte| *byte == 0).next().unwrap_or_default();
             Value::String(String::from_utf8_lossy(text).into())
         }
-        Type::Struct(s) if let Some(shape) = Shape::of(s) => collections::decode_collection(&shape, bytes, names),
-        Type::Struct(s) if s.is_tuple() => {
-            s.fields.iter().map(|item| decode(&item.ty, &bytes[item.offset as usize..], names)).collect()
-        }
-        Type::Struct(Struct { fields, .. }) => decode_fields(fields, bytes, names),
-        Type::Enum(e) => {
+        Shape::Ring(layout) | Shape::Map(layout) => collections::decode_collection(&layout, bytes, names),
+        Shape::Tuple(items) => items.iter().map(field).collect(),
+        Shape::Struct(s) => decode_fields(&s.fields, bytes, names),
+        Shape::Option(_) if get::<u32>(bytes) == 0 => Value::Null,
+        Shape::Option(some) if may_be_null(&some.ty) => tagged("Some", field(some)),
+        Shape::Option(some) => field(some),
+        Shape::Enum(e) => {
             let variant = &e.variants[get::<u32>(bytes) as usize];
-            let held = variant.held().map(|held| decode(&held.ty, &bytes[held.offset as usize..], names));
-            match (e.optional(), held) {
-                (Some(_), None) => return Value::Null,
-                (Some(of), Some(value)) if !may_be_null(&of.ty) => return value,
-                (_, Some(value)) => return Value::Object(Map::from_iter([(variant.name.clone(), value)])),
-                (None, None) => {}
-            }
-            match variant.fields.as_slice() {
-                [] => Value::String(variant.name.clone()),
-                fields => Value::Object(Map::from_iter([(variant.name.clone(), decode_fields(fields, bytes, names))])),
+            match variant.held() {
+                Some(only) => tagged(&variant.name, field(only)),
+                None if variant.fields.is_empty() => Value::String(variant.name.clone()),
+                None => tagged(&variant.name, decode_fields(&variant.fields, bytes, names)),
             }
         }
     }
 }
 
-/// Returns whether a value of the type can be `null`, in which case `null` cannot mean that it is absent.
-fn may_be_null(ty: &Type) -> bool {
-    matches!(ty, Type::ActorId) || matches!(ty, Type::Enum(e) if e.optional().is_some())
+/// Converts a boolean or a number to JSON.
+pub fn scalar_to_json(value: ScalarValue) -> Value {
+    match value {
+        ScalarValue::Bool(flag) => flag.into(),
+        ScalarValue::Unsigned(number) => number.into(),
+        ScalarValue::Signed(number) => number.into(),
+        ScalarValue::F32(number) => decode_f32(number),
+        ScalarValue::F64(number) => decode_f64(number),
+    }
+}
+
+/// Returns whether a value of this type can be `null` in JSON. An `Option` of such a type wraps its value in `{"Some": …}`.
+pub fn may_be_null(ty: &Type) -> bool {
+    matches!(ty.shape(), Shape::ActorId | Shape::Option(_))
 }
 
 fn decode_fields(fields: &[Field], bytes: &[u8], names: &TypeNames) -> Value {
@@ -576,23 +557,6 @@ fn decode_f32(float: f32) -> Value {
     // Rounding twice (decimal to f64 to f32) can, rarely, miss by one.
     decode_f64(if shortest as f32 == float { shortest } else { f64::from(float) })
 }
-
-trait Integer: Plain + TryFrom<i128> + fmt::Display {
-    const NAME: &str;
-    const MIN: Self;
-    const MAX: Self;
-}
-
-macro_rules! integer {
-    ($($ty:ident)*) => {$(
-        impl Integer for $ty {
-            const NAME: &str = stringify!($ty);
-            const MIN: $ty = $ty::MIN;
-            const MAX: $ty = $ty::MAX;
-        }
-    )*};
-}
-integer!(u8 u16 u32 u64 i8 i16 i32 i64);
 
 fn put<T: Plain>(value: T, to: &mut [u8]) {
     let to = &mut to[..T::SIZE];

@@ -1,6 +1,7 @@
 //! Tests JSON to bytes and back, and the errors for wrong JSON.
 
 use super::*;
+use crate::schema::Struct;
 
 fn field(name: &str, offset: u32, ty: Type) -> Field {
     Field { name: name.into(), offset, ty }

@@ -13,58 +13,6 @@ pub use ring::Ring;
 
 use crate::schema::{Field, Struct, Type};
 
-/// A `Ring` or a `Map` as its schema describes it: for what reads and writes one as bytes.
-pub struct Shape<'a> {
-    head: Option<&'a Field>,
-    len: &'a Field,
-    pub capacity: usize,
-    /// The items of a ring; the keys and the values of a map. Each with the offset of its array.
-    pub columns: Vec<(usize, &'a Type)>,
-}
-
-impl<'a> Shape<'a> {
-    /// The shape of this struct, if it is a `Ring` or a `Map`. No struct of a user's has such a name.
-    pub fn of(of: &'a Struct) -> Option<Shape<'a>> {
-        let (head, len, arrays) = match &of.fields[..] {
-            [head, len, items] if of.name.starts_with("Ring<") => (Some(head), len, std::slice::from_ref(items)),
-            [len, arrays @ ..] if of.name.starts_with("Map<") && arrays.len() == 2 => (None, len, arrays),
-            _ => return None,
-        };
-        let mut shape = Shape { head, len, capacity: 0, columns: Vec::new() };
-        for array in arrays {
-            let Type::Array(item, capacity @ 1..) = &array.ty else { return None };
-            shape.capacity = *capacity as usize;
-            shape.columns.push((array.offset as usize, item));
-        }
-        Some(shape)
-    }
-
-    pub fn is_map(&self) -> bool {
-        self.head.is_none()
-    }
-
-    /// The slots that have items, the oldest first.
-    pub fn slots(&self, bytes: &[u8]) -> impl ExactSizeIterator<Item = usize> + use<> {
-        let count = |field: &Field| {
-            let word = bytes[field.offset as usize..].first_chunk().expect("a count has four bytes");
-            u32::from_le_bytes(*word) as usize
-        };
-        let (head, capacity) = (self.head.map_or(0, count), self.capacity);
-        (0..count(self.len).min(capacity)).map(move |position| (head + position) % capacity)
-    }
-
-    /// Where a column has this slot.
-    pub fn offset(&self, column: usize, slot: usize) -> usize {
-        let (start, item) = self.columns[column];
-        start + slot * item.size()
-    }
-
-    /// Records that the first `len` slots have items, in bytes that were zero.
-    pub fn set_len(&self, bytes: &mut [u8], len: usize) {
-        bytes[self.len.offset as usize..][..4].copy_from_slice(&(len as u32).to_le_bytes());
-    }
-}
-
 fn describe(name: String, size: usize, align: usize, fields: [(&str, usize, Type); 3]) -> Type {
     let fields = fields.map(|(name, offset, ty)| Field { name: name.into(), offset: offset as u32, ty });
     Type::Struct(Struct { name, size: size as u32, align: align as u32, fields: fields.into() })

@@ -1,0 +1,189 @@
+//! Classifies types for the code that reads and writes their values.
+//!
+//! A stored [`Type`] describes `Text`, `Ring`, `Map`, tuples and `Option` as structs and enums with reserved names, which no
+//! user-defined type can have. Only this module interprets those names.
+
+use super::{Enum, Field, Scalar, Struct, Type};
+
+/// The kind of a [`Type`], with the information needed to read and write its values.
+#[derive(Clone, Debug)]
+pub enum Shape<'a> {
+    /// A boolean or a number.
+    Scalar(Scalar),
+    /// An `ActorId`, an `Asker` or a `Timer`. All three have the same layout.
+    ActorId,
+    /// An array: the type of its items, and its length.
+    Array(&'a Type, usize),
+    /// A `Text`, with its capacity in bytes. Unused bytes are zero.
+    Text(usize),
+    /// A `Ring`.
+    Ring(Collection<'a>),
+    /// A `Map`.
+    Map(Collection<'a>),
+    /// A tuple, with its items.
+    Tuple(&'a [Field]),
+    /// A user-defined struct.
+    Struct(&'a Struct),
+    /// An `Option`, with the field of `Some`. The tag is 0 for `None` and 1 for `Some`.
+    Option(&'a Field),
+    /// A user-defined enum, or a `Result`.
+    Enum(&'a Enum),
+}
+
+/// The layout of a `Ring` or a `Map`.
+#[derive(Clone, Debug)]
+pub struct Collection<'a> {
+    /// The offset of a ring's head, the `u32` slot number of its oldest item. `None` for a map.
+    pub head_at: Option<usize>,
+    /// The offset of the `u32` number of items.
+    pub len_at: usize,
+    /// The number of slots, which is at least 1.
+    pub capacity: usize,
+    /// The offset and item type of each array: a ring's items, or a map's keys and then its values.
+    pub columns: Vec<(usize, &'a Type)>,
+}
+
+impl Type {
+    /// Classifies the type.
+    #[inline]
+    pub fn shape(&self) -> Shape<'_> {
+        match self {
+            Type::Array(item, length) => Shape::Array(item, *length as usize),
+            Type::Struct(of) => of.shape(),
+            Type::Enum(of) => of.optional().map_or(Shape::Enum(of), Shape::Option),
+            other => other.scalar().map_or(Shape::ActorId, Shape::Scalar),
+        }
+    }
+
+    /// Returns the type as a [`Scalar`], if it is one.
+    #[inline]
+    pub fn scalar(&self) -> Option<Scalar> {
+        Some(match self {
+            Type::Bool => Scalar::Bool,
+            Type::U8 => Scalar::U8,
+            Type::U16 => Scalar::U16,
+            Type::U32 => Scalar::U32,
+            Type::U64 => Scalar::U64,
+            Type::I8 => Scalar::I8,
+            Type::I16 => Scalar::I16,
+            Type::I32 => Scalar::I32,
+            Type::I64 => Scalar::I64,
+            Type::F32 => Scalar::F32,
+            Type::F64 => Scalar::F64,
+            Type::ActorId | Type::Array(..) | Type::Struct(_) | Type::Enum(_) => return None,
+        })
+    }
+
+    /// Returns whether this is an `Option`.
+    pub fn is_option(&self) -> bool {
+        matches!(self.shape(), Shape::Option(_))
+    }
+}
+
+// The hidden methods were public in earlier releases. New code matches on `Type::shape`.
+impl Struct {
+    fn shape(&self) -> Shape<'_> {
+        let collection = match &self.fields[..] {
+            [head, len, items] if self.name.starts_with("Ring<") => {
+                Collection::new(Some(head), len, &[items]).map(Shape::Ring)
+            }
+            [len, keys, values] if self.name.starts_with("Map<") => {
+                Collection::new(None, len, &[keys, values]).map(Shape::Map)
+            }
+            _ => None,
+        };
+        let other = || if self.is_tuple() { Shape::Tuple(&self.fields) } else { Shape::Struct(self) };
+        collection.or_else(|| self.text_bytes().map(Shape::Text)).unwrap_or_else(other)
+    }
+
+    #[doc(hidden)]
+    pub fn text_bytes(&self) -> Option<usize> {
+        self.name.starts_with("Text<").then_some(self.size as usize)
+    }
+
+    #[doc(hidden)]
+    pub fn is_tuple(&self) -> bool {
+        self.name.starts_with('(')
+    }
+}
+
+impl Enum {
+    #[doc(hidden)]
+    pub fn optional(&self) -> Option<&Field> {
+        self.name.starts_with("Option<").then(|| self.variants.get(1)?.fields.first()).flatten()
+    }
+}
+
+impl<'a> Collection<'a> {
+    /// Returns `None` unless all of `arrays` are arrays with at least one item.
+    fn new(head: Option<&Field>, len: &Field, arrays: &[&'a Field]) -> Option<Collection<'a>> {
+        let (mut capacity, mut columns) = (0, Vec::new());
+        for &array in arrays {
+            let Type::Array(item, length @ 1..) = &array.ty else { return None };
+            capacity = *length as usize;
+            columns.push((array.offset as usize, &**item));
+        }
+        let head_at = head.map(|head| head.offset as usize);
+        Some(Collection { head_at, len_at: len.offset as usize, capacity, columns })
+    }
+
+    /// Returns whether this is a `Map`.
+    pub fn is_map(&self) -> bool {
+        self.head_at.is_none()
+    }
+
+    /// Returns the occupied slots of the collection that starts at `bytes`, the oldest first.
+    pub fn slots(&self, bytes: &[u8]) -> impl ExactSizeIterator<Item = usize> + use<> {
+        let count =
+            |at: usize| u32::from_le_bytes(*bytes[at..].first_chunk().expect("a count has four bytes")) as usize;
+        let (head, capacity) = (self.head_at.map_or(0, count), self.capacity);
+        (0..count(self.len_at).min(capacity)).map(move |position| (head + position) % capacity)
+    }
+
+    /// Returns the offset of a slot in one of the [columns](Collection::columns).
+    pub fn offset(&self, column: usize, slot: usize) -> usize {
+        let (start, item) = self.columns[column];
+        start + slot * item.size()
+    }
+
+    /// Marks the first `len` slots as occupied. The head in `bytes` must be zero.
+    pub fn set_len(&self, bytes: &mut [u8], len: usize) {
+        bytes[self.len_at..][..4].copy_from_slice(&(len as u32).to_le_bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::collections::{Map, Ring};
+    use crate::plain::Plain;
+    use crate::text::Text;
+
+    #[test]
+    fn built_in_types_have_their_own_shapes() {
+        assert!(matches!(Text::<5>::describe().shape(), Shape::Text(5)));
+        assert!(matches!(<[u8; 3]>::describe().shape(), Shape::Array(Type::U8, 3)));
+        assert!(matches!(<(u8, u32)>::describe().shape(), Shape::Tuple([_, Field { offset: 4, .. }])));
+        assert!(matches!(Option::<u64>::describe().shape(), Shape::Option(Field { offset: 8, ty: Type::U64, .. })));
+        assert!(matches!(Result::<u8, u8>::describe().shape(), Shape::Enum(_)));
+
+        let ring = Ring::<u16, 3>::describe();
+        let Shape::Ring(layout) = ring.shape() else { panic!("not a ring") };
+        let bytes = (1..=4).collect::<Ring<u16, 3>>().to_bytes();
+        let items: Vec<u8> = layout.slots(&bytes).map(|slot| bytes[layout.offset(0, slot)]).collect();
+        assert_eq!(items, [2, 3, 4]);
+
+        let map = Map::<u8, u64, 2>::describe();
+        let Shape::Map(layout) = map.shape() else { panic!("not a map") };
+        assert_eq!((layout.capacity, layout.columns), (2, vec![(4, &Type::U8), (8, &Type::U64)]));
+    }
+
+    #[test]
+    fn a_user_type_with_a_similar_name_is_an_ordinary_struct_or_enum() {
+        for name in ["Text", "Ring", "Map", "Texture"] {
+            assert!(matches!(Type::structure(name, 1, 1, &[("0", 0, u8::describe)]).shape(), Shape::Struct(_)));
+        }
+        let options = Type::enumeration("Options", 8, 4, &[("None", &[]), ("Some", &[("0", 4, u8::describe)])]);
+        assert!(matches!(options.shape(), Shape::Enum(_)));
+    }
+}
