@@ -74,8 +74,13 @@ impl Blocks for InMemory {
     }
 
     fn sync(&self) -> Result<(), Error> {
+        self.sync_prefix(&[])
+    }
+
+    fn sync_prefix(&self, prefix: &[u8]) -> Result<(), Error> {
         let mut memory = hold(&self.0);
-        for (key, mut writes) in std::mem::take(&mut memory.unsynced) {
+        let due: Vec<_> = memory.unsynced.extract_if(prefix.to_vec().., |key, _| key.starts_with(prefix)).collect();
+        for (key, mut writes) in due {
             let last = writes.pop().expect("a key is there for a write");
             memory.settle(key, last);
         }

@@ -186,8 +186,9 @@ impl Catalog {
     pub(super) fn take_unwanted(&mut self, device: &str, kept: usize) -> Vec<u64> {
         let Some(found) = self.devices.get_mut(device).filter(|found| found.unpruned) else { return Vec::new() };
         found.unpruned = false;
-        // For each checkpoint that is not damaged, its base and the full checkpoint in which its chain ends.
-        let mut links: Vec<(u64, Option<(Option<u64>, u64)>)> = Vec::with_capacity(found.epochs.len());
+        // The base of a checkpoint, and the full checkpoint in which its chain ends. A damaged checkpoint has no link.
+        type Link = (Option<u64>, u64);
+        let mut links: Vec<(u64, Option<Link>)> = Vec::with_capacity(found.epochs.len());
         for (epoch, stored) in &found.epochs {
             let link = stored.manifest.as_ref().filter(|_| stored.damage.is_none()).and_then(|manifest| {
                 let Some(base) = manifest.base else { return Some((None, *epoch)) };
@@ -198,7 +199,7 @@ impl Catalog {
             links.push((*epoch, link));
         }
         // For each restore point, the next checkpoint of its chain, and the last.
-        let (mut points, mut unwanted) = (Vec::<(Option<u64>, u64)>::new(), Vec::new());
+        let (mut points, mut unwanted) = (Vec::<Link>::new(), Vec::new());
         for (epoch, link) in links.into_iter().rev() {
             match (points.iter().position(|(next, _)| *next == Some(epoch)), link) {
                 (Some(point), Some(link)) => points[point] = link,

@@ -96,7 +96,7 @@ fn the_evidence_of_a_deleted_log_stays_until_its_records_are_cancelled() {
     logs[0].writer().cancel(&[3..=3], &[0]).unwrap();
     logs[0].remove_obsolete_files().unwrap();
     assert!(logs[0].writer().is_empty() && !witness.exists());
-    assert_eq!(replayed(directory.path()).0, []);
+    assert_eq!(replayed(directory.path()).0, [0; 0]);
 }
 
 #[test]

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use ringhold_storage::blocks::{self, Blocks, InMemory};
 use ringhold_storage::checkpoints::{Checkpoints, Error, Options};
+use ringhold_storage::commit_log::PAGE_KEY_PREFIX;
 
-use crate::model::{Content, Device, Random, about, read};
+use crate::model::{Content, Device, Random, about, keys, read};
 
 /// A disk that fails for good after a number of calls.
 struct Failing {
@@ -45,6 +46,11 @@ impl Blocks for Failing {
     fn sync(&self) -> Result<(), blocks::Error> {
         self.call()?;
         self.disk.sync()
+    }
+
+    fn sync_prefix(&self, prefix: &[u8]) -> Result<(), blocks::Error> {
+        self.call()?;
+        self.disk.sync_prefix(prefix)
     }
 
     fn bytes_on_disk(&self) -> u64 {
@@ -124,13 +130,13 @@ fn work(store: &Checkpoints, tracked: &mut [Tracked; 2], random: &mut Random) ->
     Ok(())
 }
 
-pub fn keys(disk: &InMemory) -> usize {
-    let (mut count, mut from) = (0, Vec::new());
-    while let Some(key) = disk.first_from(&from).unwrap() {
-        count += 1;
-        from = [key.as_slice(), &[0]].concat();
-    }
-    count
+/// Checks that nothing is left of drafts or of removed checkpoints. `others` is the number of keys that belong to no checkpoint.
+pub fn assert_no_garbage(disk: &InMemory, store: &Checkpoints, others: u64, seed: u64) {
+    let (in_blocks, logged): (Vec<_>, Vec<_>) = store.manifests().into_iter().partition(|found| found.is_in_blocks());
+    let (pages, values): (Vec<_>, Vec<_>) = keys(disk).into_iter().partition(|key| key.starts_with(PAGE_KEY_PREFIX));
+    let held: u64 = in_blocks.iter().map(|manifest| manifest.chunks() + 1).sum();
+    assert_eq!(values.len() as u64, held + others, "seed {seed}");
+    assert_eq!(pages.is_empty(), logged.is_empty(), "seed {seed}");
 }
 
 #[test]
@@ -155,12 +161,10 @@ fn what_was_committed_survives_a_power_failure_at_any_point() {
             for verified in store.verify(&mut |_| ()).unwrap() {
                 assert_eq!(verified.damage, None, "seed {seed}");
             }
-            // Nothing is left of drafts, or of what was removed.
             for name in store.devices() {
                 store.compact(&name, &mut |_| ()).unwrap();
             }
-            let held: u64 = store.manifests().iter().map(|manifest| manifest.chunks() + 1).sum();
-            assert_eq!(keys(&disk) as u64, held + 1, "seed {seed}");
+            assert_no_garbage(&disk, &store, 1, seed);
         }
     }
     assert!(crashes > 1_500, "{crashes}");

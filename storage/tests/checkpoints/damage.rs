@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::{Checkpoints, Error, Options};
+use ringhold_storage::commit_log::PAGE_KEY_PREFIX;
 
-use crate::model::{Content, Device, Random, about, read};
+use crate::crash::assert_no_garbage;
+use crate::model::{Content, Device, Random, about, keys, read};
 
 /// Writes two restore points of two checkpoints each, 1 ← 2 and 3 ← 4, and returns their contents.
 fn filled(disk: &Arc<InMemory>) -> Vec<Content> {
@@ -28,13 +30,9 @@ fn open(disk: &Arc<InMemory>) -> Result<Checkpoints, Error> {
     Checkpoints::open(disk.clone(), Options::default())
 }
 
-fn keys(disk: &InMemory) -> Vec<Vec<u8>> {
-    let (mut keys, mut from) = (Vec::new(), Vec::new());
-    while let Some(key) = disk.first_from(&from).unwrap() {
-        from = [key.as_slice(), &[0]].concat();
-        keys.push(key);
-    }
-    keys
+/// Returns the keys of the snapshots and of the format, or those of the log.
+fn keys_of(disk: &InMemory, of_log: bool) -> Vec<Vec<u8>> {
+    keys(disk).into_iter().filter(|key| key.starts_with(PAGE_KEY_PREFIX) == of_log).collect()
 }
 
 /// Returns the epoch that a key belongs to, by its set or its name, or `None` for the format's key.
@@ -84,7 +82,7 @@ fn a_damaged_byte_anywhere_is_found_and_named() {
     let disk = Arc::new(InMemory::default());
     let contents = filled(&disk);
     let mut bytes = 0;
-    for key in keys(&disk) {
+    for key in keys_of(&disk, false) {
         let good = disk.get(&key).unwrap().unwrap();
         for at in 0..good.len() {
             let mut bad = good.clone();
@@ -105,7 +103,26 @@ fn a_damaged_byte_anywhere_is_found_and_named() {
         }
         disk.put(&key, &good).unwrap();
     }
-    assert!(bytes > 1_500, "{bytes}");
+    // The witness comes first. The records are enough without it.
+    let log = keys_of(&disk, true);
+    let pages: Vec<Vec<u8>> = log.iter().map(|key| disk.get(key).unwrap().unwrap()).collect();
+    let second_record = pages[1..].concat().windows(4).rposition(|bytes| bytes == b"rhlg").unwrap() - 4;
+    let mut offset = 0;
+    for (index, (key, good)) in log.iter().zip(&pages).enumerate() {
+        for at in 0..good.len() {
+            let mut bad = good.clone();
+            bad[at] ^= 1 << (at % 8);
+            disk.put(key, &bad).unwrap();
+            if index == 0 {
+                check_whole(&disk, &contents);
+                continue;
+            }
+            check(&open(&disk).unwrap(), if offset < second_record { 2 } else { 4 }, &contents);
+            offset += 1;
+        }
+        disk.put(key, good).unwrap();
+    }
+    assert!(bytes > 750 && offset > 750, "{bytes} {offset}");
     check_whole(&disk, &contents);
 }
 
@@ -148,9 +165,9 @@ fn chunks_stay_as_long_as_a_manifest_cannot_be_read_and_go_with_it() {
         store.begin("cpu0", epoch, None).unwrap().commit(about(epoch)).unwrap();
     }
     drop(store);
-    open(&disk).unwrap();
-    let left: BTreeSet<u64> = keys(&disk).iter().filter_map(|key| epoch_of(key)).collect();
-    assert_eq!(left, BTreeSet::from([5, 6]));
+    let store = open(&disk).unwrap();
+    assert_no_garbage(&disk, &store, 1, 0);
+    assert_eq!(store.manifests().iter().map(|manifest| manifest.epoch).collect::<Vec<_>>(), [5, 6]);
 }
 
 #[test]
@@ -181,6 +198,7 @@ fn a_torn_manifest_is_told_apart_from_a_damaged_one() {
     let damaged_after = |change: &dyn Fn(&mut Vec<u8>)| {
         let disk = Arc::new(InMemory::default());
         filled(&disk);
+        open(&disk).unwrap().begin("cpu0", 5, None).unwrap().commit(about(5)).unwrap();
         let key = keys(&disk).into_iter().rfind(|key| key[0] == b'm').unwrap();
         let mut value = disk.get(&key).unwrap().unwrap();
         change(&mut value);
@@ -190,9 +208,9 @@ fn a_torn_manifest_is_told_apart_from_a_damaged_one() {
         let found = store.latest("cpu0").unwrap();
         (found.checkpoint.unwrap().epoch, found.passed_over.len())
     };
-    assert_eq!(damaged_after(&|_| ()), (4, 0));
+    assert_eq!(damaged_after(&|_| ()), (5, 0));
     for length in [0, 39, 40, 55] {
-        assert_eq!(damaged_after(&|value| value.truncate(length)), (3, 0), "{length} bytes");
+        assert_eq!(damaged_after(&|value| value.truncate(length)), (4, 0), "{length} bytes");
     }
-    assert_eq!(damaged_after(&|value| value[20] ^= 1), (3, 1));
+    assert_eq!(damaged_after(&|value| value[20] ^= 1), (4, 1));
 }

@@ -1,11 +1,10 @@
 //! sled on a real file system: killed processes, truncated files, disk space.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{BufRead, BufReader};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ringhold_storage::blocks::{self, Blocks, Sled};
@@ -53,7 +52,7 @@ fn ten_thousand_checkpoints_stay_within_bounds_on_disk() {
     let scratch = tempfile::tempdir().unwrap();
     let store = open(scratch.path()).unwrap();
     let (mut device, random) = (Device::default(), &mut Random::new(3));
-    let made = files(scratch.path());
+    let made = files(&scratch.path().join("sled"));
     let (mut largest, mut compactions) = (0, 0);
     for n in 0..10_000 {
         // Two chains in three are left to compaction.
@@ -74,8 +73,8 @@ fn ten_thousand_checkpoints_stay_within_bounds_on_disk() {
     println!("at most {largest} bytes on disk, {compactions} compactions, {} checkpoints of {bytes} bytes", kept.len());
     assert!(largest < 64 << 20, "{largest}");
     assert!(compactions > 10 && kept.len() < 2_000, "{compactions} {}", kept.len());
-    // A file that is not fsynced by name could be lost. So no file or blob may have been created since the store was opened.
-    assert_eq!(files(scratch.path()), made);
+    // A file that is not fsynced by name could be lost. So sled may have created no file or blob since it was opened.
+    assert_eq!(files(&scratch.path().join("sled")), made);
     assert_eq!(read(&store, "cpu0", device.epoch).unwrap(), device.content);
 }
 
@@ -148,23 +147,27 @@ fn a_file_cut_short_or_damaged_is_told_and_never_taken_for_whole() {
             }
         }
     }
-    let log = "sled/db";
-    let length = fs::metadata(whole.join(log)).unwrap().len();
+    // The snapshots, and the last file of the commit log.
+    let newest_log = PathBuf::from(files(&whole.join("log")).pop().unwrap());
+    let victims = [Path::new("sled/db"), newest_log.strip_prefix(&whole).unwrap()];
     let random = &mut Random::new(7);
     let (mut refused, mut recovered) = (0, 0);
-    for n in 0..30 {
+    for (victim, n) in victims.into_iter().flat_map(|victim| (0..30).map(move |n| (victim, n))) {
         let copy = scratch.path().join("copy");
         let _ = fs::remove_dir_all(&copy);
-        fs::create_dir_all(copy.join("sled/blobs")).unwrap();
+        for directory in ["sled/blobs", "log"] {
+            fs::create_dir_all(copy.join(directory)).unwrap();
+        }
         for name in files(&whole).iter().filter(|name| !Path::new(name).is_dir()) {
             fs::copy(name, copy.join(Path::new(name).strip_prefix(&whole).unwrap())).unwrap();
         }
-        let mut bytes = fs::read(copy.join(log)).unwrap();
+        let mut bytes = fs::read(copy.join(victim)).unwrap();
+        let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
         match n % 2 {
-            0 => bytes.truncate((length as usize / 15) * (n / 2)),
-            _ => bytes[random.below(length as usize)] ^= 0x10,
+            0 => bytes.truncate((used / 15) * (n / 2)),
+            _ => bytes[random.below(used)] ^= 0x10,
         }
-        fs::write(copy.join(log), bytes).unwrap();
+        fs::write(copy.join(victim), bytes).unwrap();
         let store = match open(&copy) {
             Ok(store) => store,
             Err(error) => {
@@ -194,119 +197,4 @@ fn a_folder_that_another_has_open_is_refused() {
     let begun = Instant::now();
     assert!(matches!(Sled::open(scratch.path()), Err(blocks::Error::InUse(_))));
     assert!(begun.elapsed() > Duration::from_secs(1), "one that is closing is waited for");
-}
-
-/// Prints what a commit costs, beside a bare fsync on the same disk: `cargo test --release -- --ignored --nocapture`.
-#[test]
-#[ignore = "a measurement: run it by name, in release"]
-fn what_a_commit_costs() {
-    let scratch = tempfile::tempdir_in(std::env::var_os("RINGHOLD_BENCH_DIR").unwrap_or(".".into())).unwrap();
-    let print = |what: &str, mut times: Vec<Duration>| {
-        times.sort();
-        let at = |percent: usize| times[(times.len() - 1) * percent / 100].as_micros();
-        println!("{what}: p50 {} µs, p90 {}, p99 {}, max {}", at(50), at(90), at(99), at(100));
-    };
-    let measure = |count: usize, mut step: Box<dyn FnMut() + '_>| -> Vec<Duration> {
-        let timed = |_| {
-            let begun = Instant::now();
-            step();
-            begun.elapsed()
-        };
-        (0..count).map(timed).collect()
-    };
-    use std::os::unix::fs::FileExt;
-    let file = OpenOptions::new().create_new(true).write(true).open(scratch.path().join("bare")).unwrap();
-    let mut end = 0;
-    let mut append = || {
-        file.write_all_at(&[7; 4_096], end).unwrap();
-        file.sync_data().unwrap();
-        end += 4_096;
-    };
-    print("4 KiB appended to a bare file and fsynced", measure(2_000, Box::new(&mut append)));
-    let twice = || {
-        append();
-        append();
-    };
-    print("the same twice", measure(2_000, Box::new(twice)));
-
-    let sled = Sled::open(&scratch.path().join("sled")).unwrap();
-    let mut n = 0u64;
-    let put = || {
-        n += 1;
-        sled.put(&(n % 100).to_be_bytes(), &[n as u8; 4_096]).unwrap();
-        sled.sync().unwrap();
-    };
-    print("4 KiB put into sled and synced", measure(2_000, Box::new(put)));
-    drop(sled);
-
-    for (bytes, count) in [(4usize << 10, 2_000), (64 << 10, 1_000), (1 << 20, 200), (16 << 20, 20)] {
-        for compacting in [false, true] {
-            let path = scratch.path().join(format!("store-{bytes}-{compacting}"));
-            let store = open(&path).unwrap();
-            let mut ring_pair = Vec::new();
-            let mut epoch = 0;
-            let over = Arc::new(AtomicBool::new(false));
-            // Meanwhile another device of 64 MiB is compacted repeatedly, at half the possible speed.
-            let beside = compacting.then(|| {
-                let (store, over) = (store.clone(), over.clone());
-                fill(&store, "cpu1", 1, 64 << 20, None);
-                std::thread::spawn(move || {
-                    let mut epoch = 1;
-                    while !over.load(Ordering::Relaxed) {
-                        epoch += 1;
-                        fill(&store, "cpu1", epoch, 1_000, Some(epoch - 1));
-                        let (mut rested, mut begun) = (0, Instant::now());
-                        let rest = &mut |done: u64| {
-                            if done - rested >= 256 << 10 {
-                                std::thread::sleep(begun.elapsed());
-                                (rested, begun) = (done, Instant::now());
-                            }
-                        };
-                        store.compact("cpu1", rest).unwrap();
-                    }
-                    epoch
-                })
-            });
-            let step = || {
-                epoch += 1;
-                ring_pair.clear();
-                actors(&mut ring_pair, epoch, bytes);
-                let mut draft = store.begin("cpu0", epoch, None).unwrap();
-                draft.append(ringhold_storage::checkpoints::Part::RingPair(0), &ring_pair).unwrap();
-                draft.commit(about(epoch)).unwrap();
-            };
-            let before = written();
-            let times = measure(count, Box::new(step));
-            let times_written = (written() - before) as f64 / (bytes * count) as f64;
-            over.store(true, Ordering::Relaxed);
-            let beside =
-                beside.map_or(String::new(), |thread| format!(" beside {} compactions", thread.join().unwrap()));
-            let wrote = if compacting { String::new() } else { format!(", {times_written:.1} bytes written for each") };
-            print(&format!("a commit of {} KiB{beside}{wrote}", bytes >> 10), times);
-        }
-    }
-}
-
-/// Returns how many bytes this process has written to files.
-fn written() -> u64 {
-    let io = fs::read_to_string("/proc/self/io").unwrap();
-    io.lines().find_map(|line| line.strip_prefix("wchar: ")).unwrap().parse().unwrap()
-}
-
-fn actors(out: &mut Vec<u8>, epoch: u64, bytes: usize) {
-    use ringhold_kernels::checkpoint::push_actor;
-    use ringhold_kernels::id::{ActorId, Key, TypeId};
-    let mut key = 0;
-    while out.len() < bytes {
-        push_actor(out, ActorId::new(TypeId(1), Key(key)), epoch, 0, 224).fill(epoch as u8);
-        key += 1;
-    }
-}
-
-fn fill(store: &Checkpoints, device: &str, epoch: u64, bytes: usize, base: Option<u64>) {
-    let mut ring_pair = Vec::new();
-    actors(&mut ring_pair, epoch, bytes);
-    let mut draft = store.begin(device, epoch, base).unwrap();
-    draft.append(ringhold_storage::checkpoints::Part::RingPair(0), &ring_pair).unwrap();
-    draft.commit(about(epoch)).unwrap();
 }

@@ -5,17 +5,20 @@ use std::sync::Arc;
 use ringhold_kernels::id::TypeId;
 use ringhold_storage::blocks::{Blocks, InMemory, VALUE_BYTES_MAX};
 use ringhold_storage::checkpoints::{Checkpoints, Error, Options, Piece, Replica, Taken, replica_name};
+use ringhold_storage::commit_log::PAGE_KEY_PREFIX;
 use ringhold_storage::{backup, export};
 use uuid::Uuid;
 
 use crate::fuzzer::{self, Mutator};
-use crate::model::{Device, NAME, Random, about, read};
+use crate::model::{Device, NAME, Random, about, keys, read};
 
 const DEVICE: &str = "cpu0";
 const NUMBER: u16 = 7;
 const NEWEST: u64 = 5;
 /// The name that a piece's checksum covers.
 const PIECE: &[u8] = b"piece";
+
+type Entry = (Vec<u8>, Vec<u8>);
 
 fn empty() -> Checkpoints {
     Checkpoints::open(Arc::new(InMemory::default()), Options::default()).unwrap()
@@ -62,23 +65,43 @@ fn read_all(store: &Checkpoints, device: &str) -> Result<(), Error> {
     found.passed_over.into_iter().next().map_or(Ok(()), |damage| Err(damage.into()))
 }
 
+/// Returns the entries of a disk that belong to the commit log, and the others.
+fn log_and_values(disk: &InMemory) -> (Vec<Entry>, Vec<Entry>) {
+    let entries = keys(disk).into_iter().map(|key| (key.clone(), disk.get(&key).unwrap().unwrap()));
+    entries.partition(|(key, _)| key.starts_with(PAGE_KEY_PREFIX))
+}
+
+/// Opens a store with these entries, reads it, and replaces its content. Returns whether it was intact.
+fn is_read_and_written_again<'a>(entries: impl Iterator<Item = &'a Entry>) -> bool {
+    let disk = Arc::new(InMemory::default());
+    entries.for_each(|(key, value)| disk.put(key, value).unwrap());
+    let Ok(store) = Checkpoints::open(disk.clone(), Options::default()) else { return false };
+    let is_whole = store.verify(&mut |_| ()).is_ok_and(|all| all.iter().all(|looked| looked.damage.is_none()));
+    let is_readable = read_all(&store, DEVICE).and(Replica::open(&store, NUMBER)).is_ok();
+    let (random, mut device) = (&mut Random::new(1), Device::default());
+    for is_full in [true, false] {
+        device.step(random, 6, 60);
+        let mut draft = if is_full { store.begin_instead(DEVICE, 1) } else { store.begin(DEVICE, 2, Some(1)) }.unwrap();
+        device.write(&mut draft, is_full, random).unwrap();
+        draft.commit(about(device.epoch)).unwrap();
+    }
+    store.compact(DEVICE, &mut |_| ()).unwrap();
+    assert!(read(&store, DEVICE, 2).unwrap() == device.content, "the damage has reached a new checkpoint");
+    is_whole && is_readable
+}
+
 #[test]
 fn a_damaged_store_is_refused_or_read_and_can_be_written_again() {
     let (disk, _) = filled();
-    let keys =
-        std::iter::successors(disk.first_from(&[]).unwrap(), |key| disk.first_from(&[key, &[0][..]].concat()).unwrap());
-    let entries: Vec<(Vec<u8>, Vec<u8>)> = keys.map(|key| (key.clone(), disk.get(&key).unwrap().unwrap())).collect();
+    let (log, entries) = log_and_values(&disk);
     // The checksum of a chunk also covers the key of its manifest.
-    let prefix_of = |(key, value): &(Vec<u8>, Vec<u8>)| {
+    let prefix_of = |(key, value): &Entry| {
         let mut prefixes = entries.iter().map(|(key, _)| key.as_slice()).chain([&[][..]]);
         let covers =
             |prefix: &&[u8]| backup::crc32(&[prefix, &key[..], &value[4..]].concat()).to_le_bytes() == value[..4];
         prefixes.find(covers).expect("every value is sealed").to_vec()
     };
     let prefixes: Vec<Vec<u8>> = entries.iter().map(prefix_of).collect();
-    let mut device = Device::default();
-    device.step(&mut Random::new(1), 6, 60);
-
     fuzzer::run(4_000, |mutator| {
         let mut entries = entries.clone();
         let at = mutator.below(entries.len());
@@ -87,18 +110,46 @@ fn a_damaged_store_is_refused_or_read_and_can_be_written_again() {
         mutator.bytes(part);
         value.truncate(VALUE_BYTES_MAX);
         seal(&[&prefixes[at][..], key].concat(), value);
-        let disk = Arc::new(InMemory::default());
-        entries.iter().for_each(|(key, value)| disk.put(key, value).unwrap());
+        is_read_and_written_again(entries.iter().chain(&log))
+    });
+}
 
-        let Ok(store) = Checkpoints::open(disk, Options::default()) else { return false };
-        let is_whole = store.verify(&mut |_| ()).is_ok_and(|all| all.iter().all(|looked| looked.damage.is_none()));
-        let is_readable = read_all(&store, DEVICE).and(Replica::open(&store, NUMBER)).is_ok();
-        let mut draft = store.begin_instead(DEVICE, 1).unwrap();
-        device.write(&mut draft, true, &mut Random::new(1)).unwrap();
-        draft.commit(about(1)).unwrap();
-        store.compact(DEVICE, &mut |_| ()).unwrap();
-        assert!(read(&store, DEVICE, 1).unwrap() == device.content, "the damage has reached a new checkpoint");
-        is_whole && is_readable
+#[test]
+fn a_commit_log_with_any_records_is_refused_or_read_and_can_be_written_again() {
+    const PAGE_BYTES: usize = 1_024;
+    let (log, values) = log_and_values(&filled().0);
+    let (witness, pages) = log.split_first().unwrap();
+    // The key of a page ends with the numbers of its log, its file and the page.
+    let (file_key, _) = pages[0].0.split_last_chunk::<2>().unwrap();
+    let file: Vec<u8> = pages.iter().flat_map(|(_, page)| page.clone()).collect();
+    let mut starts: Vec<usize> = (0..file.len()).step_by(8).filter(|at| file[at + 4..].starts_with(b"rhlg")).collect();
+    starts.push(file.len());
+    let records: Vec<Vec<u8>> = starts.windows(2).map(|ends| file[ends[0]..ends[1]].to_vec()).collect();
+    let join = |records: &[Vec<u8>]| {
+        let mut file = Vec::new();
+        for record in records {
+            let start = file.len();
+            let place: Vec<u8> = file_key[1..].chunks(8).flat_map(|word| word.iter().rev().copied()).collect();
+            file.extend(record);
+            file.resize(file.len().next_multiple_of(8), 0);
+            seal(&[&place[..], &(start as u64).to_le_bytes()].concat(), &mut file[start..]);
+        }
+        file
+    };
+    assert_eq!((records.len(), &join(&records)), (3, &file));
+
+    fuzzer::run(4_000, |mutator| {
+        let (mut records, mut witness) = (records.clone(), witness.clone());
+        if mutator.below(8) == 0 {
+            mutator.bytes(&mut witness.1);
+            witness.1.truncate(VALUE_BYTES_MAX);
+            seal(&[], &mut witness.1);
+        } else {
+            mutator.items(&mut records, |_| ());
+        }
+        let page = |(number, page): (u16, &[u8])| ([file_key, &number.to_be_bytes()].concat(), page.to_vec());
+        let pages: Vec<Entry> = (0..).zip(join(&records).chunks(PAGE_BYTES)).map(page).collect();
+        is_read_and_written_again(values.iter().chain(&pages).chain([&witness]))
     });
 }
 

@@ -8,6 +8,7 @@ use ringhold_kernels::checkpoint::{self, Cut, Kind, Record};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{self, Header};
+use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::{About, Checkpoints, Draft, Error, Part, Type};
 
 pub const RING_PAIRS: u32 = 2;
@@ -123,6 +124,12 @@ fn message(epoch: u64, n: u64) -> (Header, Vec<u8>) {
 pub fn about(epoch: u64) -> About {
     let kept = Type { name: NAME.into(), type_id: TYPE, layout_hash: 17, state_bytes: 8, actors: 0, messages: 0 };
     About { at_us: epoch * 1_000, ring_pairs: RING_PAIRS, types: vec![kept], node: epoch.to_le_bytes().to_vec() }
+}
+
+/// Returns all keys of a disk, in order.
+pub fn keys(disk: &InMemory) -> Vec<Vec<u8>> {
+    let next = |key: &Vec<u8>| disk.first_from(&[key, &[0][..]].concat()).unwrap();
+    std::iter::successors(disk.first_from(&[]).unwrap(), next).collect()
 }
 
 /// Reads the content of a checkpoint from the store.

@@ -400,7 +400,7 @@ fn while_a_copy_is_in_sync_it_has_all_that_is_committed() {
 fn nothing_of_a_copy_is_left_when_it_is_forgotten() {
     let [(_, store), (disk, there)] = stores();
     let (random, mut device) = (&mut Random::new(9), Device::default());
-    let before = crate::crash::keys(&disk);
+    let before = crate::model::keys(&disk).len();
     let mut replica = Replica::open(&there, DEVICE).unwrap();
     for base in [None, Some(1), Some(2)] {
         commit(&store, &mut device, base, random).unwrap();
@@ -409,7 +409,7 @@ fn nothing_of_a_copy_is_left_when_it_is_forgotten() {
     there.put_adoption(&replica_name(DEVICE), 1, b"something").unwrap();
     drop(replica);
     there.forget_replica(DEVICE).unwrap();
-    assert_eq!(crate::crash::keys(&disk), before);
+    assert_eq!(crate::model::keys(&disk).len(), before);
     assert!(Checkpoints::open(disk, Options::default()).unwrap().replicas().is_empty());
 }
 

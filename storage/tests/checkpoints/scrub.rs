@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use ringhold_storage::blocks::{Blocks, InMemory, Reopening};
 use ringhold_storage::checkpoints::{Checkpoints, Options};
+use ringhold_storage::commit_log::witnessed;
 use ringhold_storage::scrub::Findings;
 
-use crate::model::{Device, Random, about, read};
+use crate::model::{Device, Random, about, keys, read};
 
 /// A device that commits to a store.
 struct Writer {
@@ -129,6 +130,32 @@ fn damage_anywhere_in_the_files_is_found_and_repaired_from_the_cache() {
 }
 
 #[test]
+fn damage_to_the_commit_log_is_found_and_replaced_by_a_full_checkpoint() {
+    type Damage = fn(&Path);
+    let damages: [(&str, Damage); 5] = [
+        ("the first record", |log| flip(log, 21)),
+        ("the middle", |log| flip(log, used(log) / 2)),
+        ("the last record", |log| flip(log, used(log) - 1)),
+        ("truncated", |log| OpenOptions::new().write(true).open(log).unwrap().set_len(1_000).unwrap()),
+        ("deleted", |log| fs::remove_file(log).unwrap()),
+    ];
+    for (what, damage) in damages {
+        let (_directory, path) = scratch();
+        let mut writer = Writer::new(open(&path));
+        writer.commit_chain(10);
+        damage(&fs::read_dir(path.join("log")).unwrap().next().unwrap().unwrap().path());
+        let found = findings(&writer.store);
+        assert!(found.damage().is_some_and(|damage| damage.contains("commit log")), "{what}: {found:?}");
+        assert!(!writer.store.repair(&found).unwrap(), "{what}: the newest checkpoint is damaged");
+        writer.commit(true, 20, 100);
+        assert!(writer.store.repair(&findings(&writer.store)).unwrap(), "{what}");
+        assert_eq!(findings(&writer.store).damage(), None, "{what}");
+        writer.commit(false, 20, 100);
+        assert!(writer.survives_restart(&path), "{what}");
+    }
+}
+
+#[test]
 fn values_that_no_cache_has_are_reported_as_lost_and_replaced_by_a_full_checkpoint() {
     let (_directory, path) = scratch();
     let mut writer = Writer::new(open(&path));
@@ -200,13 +227,14 @@ fn commits_during_checks_and_rewrites_are_neither_reported_as_damage_nor_lost() 
 
 #[test]
 fn every_damaged_or_missing_value_is_found_and_repaired() {
-    let mut from = Vec::new();
     for case in 0.. {
         let disk = Arc::new(InMemory::default());
         let mut writer = Writer::new(Checkpoints::open(disk.clone(), Options::default()).unwrap());
         writer.commit_chain(2);
         writer.commit_chain(2);
-        let Some(key) = disk.first_from(&from).unwrap() else {
+        // The witness of a log is rewritten by each commit, and is not checked.
+        let is_checked = |key: &Vec<u8>| witnessed(key, &disk.get(key).unwrap().unwrap()).is_none();
+        let Some(key) = keys(&disk).into_iter().filter(is_checked).nth(case / 2) else {
             assert!(case > 20, "{case}");
             return;
         };
@@ -216,7 +244,6 @@ fn every_damaged_or_missing_value_is_found_and_repaired() {
             disk.put(&key, &value).unwrap();
         } else {
             disk.remove(&key).unwrap();
-            from = [key.as_slice(), &[0]].concat();
         }
         let found = findings(&writer.store);
         assert!(found.damage().is_some(), "{key:?}");

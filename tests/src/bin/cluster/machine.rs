@@ -15,7 +15,7 @@ use ringhold_wire::wire::admin::{self, Migrated, Status};
 use ringhold_wire::wire::{Request, Response};
 
 use crate::Failure;
-use crate::actors::{cell, pair, wallet};
+use crate::actors;
 
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -31,7 +31,7 @@ pub struct Cluster {
 #[derive(Clone)]
 pub struct Settings {
     pub lease: Duration,
-    /// Whether cells and wallets are of committed types.
+    /// Whether the types in [`actors::COMMITTED`] are `committed`.
     pub committed: bool,
     /// The workers of each node's device.
     pub workers: u32,
@@ -90,7 +90,7 @@ impl Cluster {
         let name = format!("n{number}");
         let path = |what: &str| self.folder.path().join(format!("{name}{what}"));
         let (config, data, log) = (path(".toml"), path(""), path(".log"));
-        let committed = if self.settings.committed { "\"cell\", \"wallet\"" } else { "" };
+        let committed = if self.settings.committed { actors::COMMITTED } else { "" };
         fs::write(
             &config,
             format!(
@@ -219,8 +219,7 @@ fn options(node: &Node) -> Result<Options, Failure> {
 
 /// Returns the options of an operator's client for the node with this address and data folder.
 pub fn options_at(address: &str, data: &Path) -> Result<Options, Failure> {
-    let mut options =
-        Options::for_operator(address, data)?.with::<cell::Actor>().with::<pair::Actor>().with::<wallet::Actor>();
+    let mut options = actors::with_types(Options::for_operator(address, data)?);
     options.ask_deadline = PATIENCE;
     Ok(options)
 }

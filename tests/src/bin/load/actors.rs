@@ -163,5 +163,10 @@ pub mod slow {
     }
 }
 
-/// The nodes' module, shared with the program `cluster`, registers a second type with each client under this name.
-pub use guest as pair;
+/// The types that a cluster may configure as `committed`, as the items of a TOML array.
+pub const COMMITTED: &str = r#""cell""#;
+
+/// Adds the types that the clients of a cluster use.
+pub fn with_types(options: ringhold::client::Options) -> ringhold::client::Options {
+    options.with::<cell::Actor>().with::<guest::Actor>()
+}

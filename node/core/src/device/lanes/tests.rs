@@ -367,7 +367,7 @@ impl Owning {
         let mut records = Vec::new();
         self.lanes.note(|kind, body| records.push((kind, body.to_vec())));
         self.lanes.write_answers(|kind, body| records.push((kind, body.to_vec())));
-        self.lanes.commit();
+        self.lanes.commit(1);
         self.durable = (self.did.clone(), records);
         self.adoptions.clear();
     }
