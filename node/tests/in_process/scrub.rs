@@ -8,6 +8,7 @@ use ringhold::node::Node;
 use ringhold::shipped::counter;
 use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::{Checkpoints, Options};
+use ringhold_storage::commit_log::PAGE_KEY_PREFIX;
 use ringhold_wire::tls::Role;
 use ringhold_wire::wire::{Request, Response, admin};
 
@@ -19,9 +20,12 @@ fn keys(disk: &dyn Blocks) -> Vec<Vec<u8>> {
     std::iter::successors(disk.first_from(&[]).unwrap(), after).collect()
 }
 
-/// Removes the chunks of all checkpoints.
+/// Removes the chunks of all checkpoints, including those in the commit logs.
 pub fn lose_chunks(disk: &dyn Blocks) {
-    keys(disk).iter().filter(|key| key[0] == b'c').for_each(|key| disk.remove(key).unwrap());
+    keys(disk)
+        .iter()
+        .filter(|key| key[0] == b'c' || key.starts_with(PAGE_KEY_PREFIX))
+        .for_each(|key| disk.remove(key).unwrap());
 }
 
 /// Returns whether a node that started from this disk now would find intact checkpoints with this name, and no damaged ones.

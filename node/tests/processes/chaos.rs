@@ -23,7 +23,7 @@ use ringhold_wire::wire::{DeviceState, Request, Response};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::watch;
 
-use crate::testkit::{self, Node, PATIENCE, SmallDisk, device, ringhold, run};
+use crate::testkit::{self, Node, PATIENCE, SmallDisk, StoreFile, device, ringhold, run};
 
 const CONFIG: &str = r#"
 [actors]
@@ -380,14 +380,14 @@ async fn a_damaged_disk_is_told_of_and_never_believed() {
     client.close().await.unwrap();
     node.stop();
 
-    let store = folder.path().join("data/checkpoints/sled/db");
-    let whole = fs::read(&store).unwrap();
     let (mut refused, mut older, mut unharmed) = (0, 0, 0);
     let mut random = Random::seeded();
-    // Where anything was ever written: sled's file grows by segments, and the rest of one is zeros.
-    let used: Vec<usize> =
-        whole.chunks(4096).enumerate().filter(|(_, c)| c.iter().any(|b| *b != 0)).map(|c| c.0).collect();
     for round in 0..12 {
+        let store = StoreFile::BOTH[round % 2].path(&folder.path().join("data"));
+        let whole = fs::read(&store).unwrap();
+        // The blocks to which anything was written. Files grow in large steps, and the rest is zeros.
+        let used: Vec<usize> =
+            whole.chunks(4096).enumerate().filter(|(_, c)| c.iter().any(|b| *b != 0)).map(|c| c.0).collect();
         let at = used[random.below(used.len() as u64) as usize] * 4096 + random.below(4096) as usize;
         let mut bytes = whole.clone();
         match round % 3 {
@@ -398,7 +398,7 @@ async fn a_damaged_disk_is_told_of_and_never_believed() {
         let place = tempfile::tempdir().unwrap();
         let copied = Command::new("cp").arg("-a").arg(folder.path().join("data")).arg(place.path()).status().unwrap();
         assert!(copied.success());
-        fs::write(place.path().join("data/checkpoints/sled/db"), bytes).unwrap();
+        fs::write(place.path().join(store.strip_prefix(folder.path()).unwrap()), bytes).unwrap();
         let (started, is_loss_accepted) = start_accepting_loss(place.path());
         let node = match started {
             Ok(node) => node,

@@ -272,3 +272,28 @@ impl Drop for SmallDisk {
         let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
     }
 }
+
+/// The two kinds of file in which a node stores checkpoints.
+#[derive(Clone, Copy, Debug)]
+pub enum StoreFile {
+    Snapshots,
+    /// The file of a commit log that contains the most data.
+    Log,
+}
+
+impl StoreFile {
+    pub const BOTH: [StoreFile; 2] = [StoreFile::Snapshots, StoreFile::Log];
+
+    pub fn path(self, data: &Path) -> PathBuf {
+        let logs = || fs::read_dir(data.join("checkpoints/log")).unwrap().map(|entry| entry.unwrap().path());
+        match self {
+            StoreFile::Snapshots => data.join("checkpoints/sled/db"),
+            StoreFile::Log => logs().max_by_key(|path| used_bytes(&fs::read(path).unwrap_or_default())).unwrap(),
+        }
+    }
+}
+
+/// Returns the length of a file's content without the zeros at its end.
+pub fn used_bytes(bytes: &[u8]) -> usize {
+    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
+}

@@ -74,7 +74,7 @@ impl Draft {
         let set = hold(&store.catalog).new_set();
         let (parts, counts) = Default::default();
         let reopened = store.blocks.reopened();
-        let in_memory = base.map(|_| 0);
+        let in_memory = base.filter(|_| !store.has_old_format() || matches!(place, Placement::Nowhere)).map(|_| 0);
         Draft { store, place, device: device.into(), epoch, base, set, reopened, in_memory, parts, counts }
     }
 
@@ -173,7 +173,7 @@ impl Draft {
 
     /// Stores the full chunks of all parts, and at the end also the last chunks.
     fn store_chunks(&mut self, is_end: bool) -> Result<(), Error> {
-        let blocks = &*self.store.blocks;
+        let (blocks, compresses) = (&*self.store.blocks, !self.store.has_old_format());
         for (number, part) in &mut self.parts {
             let ready = part.unstored.len() - if is_end { 0 } else { part.unstored.len() % CHUNK_BYTES };
             for chunk in part.unstored[..ready].chunks(CHUNK_BYTES) {
@@ -184,7 +184,7 @@ impl Draft {
                 }
                 let key = chunk_key(self.set, *number, part.chunks);
                 part.chunks += 1;
-                blocks.put(&key, &pack(&chunk_name(&self.device, self.epoch, &key), chunk))?;
+                blocks.put(&key, &pack(&chunk_name(&self.device, self.epoch, &key), chunk, compresses))?;
             }
             part.unstored.drain(..ready);
             if is_end {
@@ -232,7 +232,6 @@ impl Written {
         if let Place::Memory(content) = &manifest.place {
             return store.append(&manifest, content);
         }
-        store.upgrade_format()?;
         store.blocks.sync()?;
         store.check_open(self.draft.reopened)?;
         let published = store.publish(&manifest, self.draft.place, self.draft.reopened);

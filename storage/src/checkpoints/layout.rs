@@ -12,7 +12,7 @@ use ringhold_kernels::registry::ActorType;
 use crate::blocks::VALUE_BYTES_MAX;
 use crate::commit_log::Location;
 
-/// The format that this build writes. Format 1 had no commit log and no compressed chunks, and is read as it is.
+/// The format of a new store. Format 1 has no commit log and no compressed chunks.
 pub const FORMAT: u32 = 2;
 /// The layout of a manifest is the same in both formats.
 const MANIFEST_FORMAT: u32 = 1;
@@ -284,11 +284,10 @@ pub(super) fn empty_chunk() -> Vec<u8> {
     chunk
 }
 
-/// Returns the value that stores a chunk under a name. It is compressed with LZ4, unless that saves nothing.
-pub(super) fn pack(name: &[u8], chunk: &[u8]) -> Vec<u8> {
-    let compressed = lz4_flex::block::compress(chunk);
-    let mut value =
-        [&[0; CRC_BYTES][..], if compressed.len() < chunk.len() { &compressed[..] } else { chunk }].concat();
+/// Returns the value that stores a chunk under a name. If `compresses` is set and it saves anything, that is in LZ4's block format.
+pub(super) fn pack(name: &[u8], chunk: &[u8], compresses: bool) -> Vec<u8> {
+    let compressed = compresses.then(|| lz4_flex::block::compress(chunk)).filter(|bytes| bytes.len() < chunk.len());
+    let mut value = [&[0; CRC_BYTES][..], compressed.as_deref().unwrap_or(chunk)].concat();
     seal(name, &mut value);
     value
 }

@@ -120,7 +120,6 @@ impl Store {
 
     /// Commits a checkpoint whose record is in memory. It needs no lock that a snapshot holds while it waits for the disk.
     pub(super) fn append(&self, pending: &Arc<Manifest>, content: &[u8]) -> Result<Arc<Manifest>, Error> {
-        self.upgrade_format()?;
         let log = self.log(&pending.device);
         let mut writer = log.writer();
         hold(&self.catalog).admit(&pending.device, pending.epoch, pending.base)?;

@@ -8,7 +8,7 @@ use super::catalog::Catalog;
 use super::layout::{FORMAT_KEY, SET_MAX, chunk_key, format_value, manifest_key, manifest_of, set_of, unseal};
 use super::logged::{self, Logged};
 use super::{Checkpoints, Damage, Error, FORMAT, Manifest, Options, Store, keys};
-use crate::blocks::Blocks;
+use crate::blocks::{Blocks, hold};
 use crate::commit_log::{self, Pages};
 
 /// A manifest with its device and epoch, or why it cannot be read.
@@ -51,17 +51,32 @@ impl Checkpoints {
     }
 }
 
-impl Store {
-    /// Raises the format number before the first commit, so that earlier releases refuse a store whose log they would ignore.
-    pub(super) fn upgrade_format(&self) -> Result<(), Error> {
-        if self.format.load(SeqCst) < FORMAT {
-            let reopened = self.blocks.reopened();
-            self.blocks.put(FORMAT_KEY, &format_value(FORMAT))?;
-            self.blocks.sync()?;
-            self.check_open(reopened)?;
-            self.format.store(FORMAT, SeqCst);
+impl Checkpoints {
+    /// Raises the store to the current [`FORMAT`], which earlier releases refuse. Until then it is written in the format in which it
+    /// was found, so that a rolling upgrade can be rolled back. No existing checkpoint has to be converted.
+    pub fn upgrade_format(&self) -> Result<(), Error> {
+        let store = &*self.0;
+        // A repair writes the format number too.
+        let _manifests = hold(&store.manifests);
+        if store.has_old_format() {
+            let reopened = store.blocks.reopened();
+            store.blocks.put(FORMAT_KEY, &format_value(FORMAT))?;
+            store.blocks.sync()?;
+            store.check_open(reopened)?;
+            store.format.store(FORMAT, SeqCst);
         }
         Ok(())
+    }
+
+    /// Returns whether the store has yet to be [upgraded](Checkpoints::upgrade_format).
+    pub fn has_old_format(&self) -> bool {
+        self.0.has_old_format()
+    }
+}
+
+impl Store {
+    pub(super) fn has_old_format(&self) -> bool {
+        self.format.load(SeqCst) < FORMAT
     }
 }
 

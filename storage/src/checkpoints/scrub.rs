@@ -252,7 +252,7 @@ impl Store {
         let manifests = stored.filter_map(|(_, stored)| stored.manifest.as_ref());
         let values =
             manifests.filter(|manifest| manifest.is_in_blocks()).map(|manifest| (manifest.key(), manifest.to_value()));
-        values.chain([(FORMAT_KEY.to_vec(), format_value(FORMAT))]).collect()
+        values.chain([(FORMAT_KEY.to_vec(), format_value(self.format.load(SeqCst)))]).collect()
     }
 
     fn has_value(&self, key: &[u8], expected: &[u8]) -> Result<bool, Error> {

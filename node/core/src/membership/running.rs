@@ -50,7 +50,7 @@ impl Cluster {
             why = self.left_out() => why,
             successor = self.fenced() => Dismissed::Fenced(successor.explain()),
             () = feed_watchdog => return,
-            () = self.forget_copies() => return,
+            () = self.maintain_store() => return,
             () = self.forget_addresses() => return,
             () = self.end_removed() => return,
             () = self.notify_old_nodes() => return,
@@ -145,12 +145,10 @@ impl Cluster {
         }
     }
 
-    /// Deletes copies that the cluster no longer wants here. Never returns.
-    async fn forget_copies(&self) {
-        match &self.options.held {
-            Some(held) => held.forget_unwanted(self.control()).await,
-            None => std::future::pending().await,
-        }
+    /// Upgrades the store's format when that is due, and deletes replicas that the cluster no longer wants here. Never returns.
+    async fn maintain_store(&self) {
+        let Some(held) = &self.options.held else { return std::future::pending().await };
+        tokio::join!(held.upgrade_format(self.control()), held.forget_unwanted(self.control()));
     }
 
     /// Closes connections to nodes once their certificates are revoked, and calls `end_sessions` to do so for clients. Never

@@ -58,6 +58,28 @@ fn a_node_starts_with_the_data_folder_of_every_release() {
 }
 
 #[test]
+fn the_data_directory_of_every_release_continues_in_the_commit_log() {
+    each_release(|release, folder| {
+        unpack(&release.join("data.tar.gz"), folder);
+        let data = folder.join("d");
+        let add = |node: &Node| {
+            let to = ["--json", "--address", &node.address, "--data-dir", data.to_str().unwrap()];
+            let ask = ["actor", "ask", "counter", "99", r#"{"Add": {"amount": 1}}"#];
+            run(folder, &[&ask[..], &to[..]].concat()).ends(0).json()["Count"]["count"].as_u64().unwrap()
+        };
+        let node = Node::try_start(folder, &data, CONFIG).unwrap();
+        testkit::until("a commit in the log", || {
+            (add(&node) > 0 && data.join("checkpoints/log").exists()).then_some(())
+        });
+        let count = add(&node);
+        node.kill();
+        run(folder, &["storage", "verify", "--data-dir", "d"]).ends(0);
+        has_all(folder, &data, CONFIG);
+        assert_eq!(add(&Node::try_start(folder, &data, CONFIG).unwrap()), count + 1);
+    });
+}
+
+#[test]
 fn a_cluster_begins_with_the_backup_of_every_release() {
     each_release(|release, folder| {
         unpack(&release.join("backup.tar.gz"), folder);

@@ -20,7 +20,7 @@ use ringhold_storage::folder::DataFolder;
 use serde_json::{Value, json};
 
 use super::{Ran, command, run};
-use crate::testkit::Node;
+use crate::testkit::{Node, StoreFile};
 
 /// 2026-11-25, 12:00:05 UTC.
 const AT_US: u64 = 1_795_608_005_000_000;
@@ -200,19 +200,22 @@ fn damage_is_named_with_what_it_costs_and_the_exit_code_says_so() {
     assert_eq!(ran.stderr, "");
     assert_eq!(scratch.json(0, &["verify"])["whole"], true);
 
-    damage(&scratch.path("ringhold-data"), 2);
+    let log = StoreFile::Log.path(&scratch.path("ringhold-data"));
+    let mut bytes = std::fs::read(&log).unwrap();
+    bytes[100] ^= 1;
+    std::fs::write(log, bytes).unwrap();
     let ran = scratch.run(&["verify"]);
-    assert!(ran.stdout.contains("damaged: chunk 0 of"), "{}", ran.stdout);
+    assert!(ran.stdout.contains("damaged: its record in the commit log"), "{}", ran.stdout);
     ran.fails(
         1,
         &[
-            "error: cpu0: checkpoint 2 of `cpu0` is damaged: chunk 0 of",
-            "Everything that was committed after checkpoint 1, up to 2, is lost: 2 ms of work.",
+            "error: cpu0: checkpoint 2 of `cpu0` is damaged: its record in the commit log",
+            "Everything that was committed after checkpoint 1, up to 2, is lost.",
         ],
     );
     let value = scratch.json(1, &["verify"]);
     assert_eq!((&value["whole"], &value["checkpoints"][0]["damage"]), (&json!(false), &Value::Null));
-    assert!(value["checkpoints"][1]["damage"].as_str().unwrap().contains("checksum"), "{value}");
+    assert!(value["checkpoints"][1]["damage"].as_str().unwrap().contains("commit log"), "{value}");
     // What is left is shown, and the rest said.
     let ran =
         scratch.run(&["show", "cpu0", "account", "alice"]).prints_lines(&[&["checkpoint 1"], &["balance", "500"]]);
@@ -220,6 +223,9 @@ fn damage_is_named_with_what_it_costs_and_the_exit_code_says_so() {
 
     damage(&scratch.path("ringhold-data"), 1);
     scratch.run(&["show", "cpu0"]).fails(1, &["no checkpoint of `cpu0` is whole", "the actors start anew"]);
+    let value = scratch.json(1, &["verify"]);
+    let said = value["checkpoints"][0]["damage"].as_str().unwrap();
+    assert!(said.contains("chunk 0 of") && said.contains("checksum"), "{value}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::*;
+use crate::testkit::{StoreFile, used_bytes};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const ADD: [&str; 5] = ["actor", "ask", "counter", "7", r#"{"Add": {"amount": 1}}"#];
@@ -32,17 +33,17 @@ fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap().success());
 }
 
-/// Changes the file of a node's checkpoint store. The second argument is how much of the file is in use.
-fn change_store(place: &Place, name: &str, change: impl Fn(&mut Vec<u8>, usize)) {
-    let file = place.folder(name).join("checkpoints/sled/db");
+/// Changes a file of a node's checkpoint store. The second argument is how much of the file is in use.
+fn change_store(place: &Place, name: &str, file: StoreFile, change: impl Fn(&mut Vec<u8>, usize)) {
+    let file = file.path(&place.folder(name));
     let mut bytes = fs::read(&file).unwrap();
-    let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+    let used = used_bytes(&bytes);
     change(&mut bytes, used);
     fs::write(file, bytes).unwrap();
 }
 
 fn flip_a_bit(place: &Place, name: &str) {
-    change_store(place, name, |bytes, used| bytes[used * 6 / 10] ^= 4);
+    change_store(place, name, StoreFile::Log, |bytes, used| bytes[used * 6 / 10] ^= 4);
 }
 
 /// Returns three stopped nodes that have a counter at 30. `NAME.old` has each one's checkpoints from when it was at 10.
@@ -88,7 +89,14 @@ fn a_rolled_back_disk_does_not_overwrite_the_replicas() {
 #[test]
 fn a_store_that_is_cut_short_is_repaired_from_the_replicas() {
     let place = stopped_with_old_copies();
-    change_store(&place, "a", |bytes, used| bytes.truncate(used / 8));
+    change_store(&place, "a", StoreFile::Snapshots, |bytes, used| bytes.truncate(used / 8));
+    all_copies_are_good_again(&place);
+}
+
+#[test]
+fn a_deleted_commit_log_is_repaired_from_the_replicas() {
+    let place = stopped_with_old_copies();
+    fs::remove_dir_all(place.folder("a").join("checkpoints/log")).unwrap();
     all_copies_are_good_again(&place);
 }
 
@@ -129,15 +137,15 @@ fn a_single_node_continues_with_a_loss_only_once_an_operator_accepts_it() {
     let a = place.start("a", &[]);
     (1..=10).for_each(|count| assert_eq!(add_at(&a), count));
     a.stop();
-    copy(&place.folder("a").join("checkpoints/sled"), &place.folder("old"));
+    copy(&place.folder("a").join("checkpoints/log"), &place.folder("old"));
     let a = place.start("a", &[]);
     (11..=20).for_each(|count| assert_eq!(add_at(&a), count));
     a.stop();
     // The disk loses writes that it had synced.
-    copy(&place.folder("old"), &place.folder("a").join("checkpoints/sled"));
+    copy(&place.folder("old"), &place.folder("a").join("checkpoints/log"));
     let waits = |a: &Node| {
         a.until_ready("it says why it waits", |code, said| {
-            code == 1 && said.contains("has lost the last") && said.contains("`ringhold storage accept-loss 0`")
+            code == 1 && said.contains("commit log") && said.contains("`ringhold storage accept-loss 0`")
         });
     };
     waits(&place.start_waiting("a"));

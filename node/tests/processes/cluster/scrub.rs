@@ -4,6 +4,7 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 
 use super::*;
+use crate::testkit::{StoreFile, used_bytes};
 
 const ADD: [&str; 5] = ["actor", "ask", "counter", "7", r#"{"Add": {"amount": 1}}"#];
 
@@ -13,11 +14,10 @@ fn scrub_often(place: &Place, name: &str) {
     fs::write(config, text + "[checkpoints]\nscrub_interval = \"200ms\"\n").unwrap();
 }
 
-/// Flips a bit in the middle of what a store has written.
-fn flip_a_bit(node: &Node, store: &str) {
-    let path = node.folder.join(store).join("sled/db");
-    let bytes = fs::read(&path).unwrap();
-    let at = bytes.iter().rposition(|byte| *byte != 0).unwrap() / 2;
+/// Flips a bit in the middle of the data in a file.
+fn flip_a_bit(path: &Path) {
+    let bytes = fs::read(path).unwrap();
+    let at = used_bytes(&bytes) / 2;
     OpenOptions::new().write(true).open(path).unwrap().write_all_at(&[bytes[at] ^ 4], at as u64).unwrap();
 }
 
@@ -43,12 +43,14 @@ fn a_single_node_repairs_flipped_bits_and_then_restarts_with_everything() {
     let (code, well) = health(&a, "a scrub", |health| scrub_of(health, "a")["age_ms"].is_u64());
     assert!(code == 0 && scrub_of(&well, "a")["found"] == 0 && well["warnings"] == serde_json::json!([]), "{well}");
 
-    flip_a_bit(&a, "checkpoints");
-    flip_a_bit(&a, "control");
+    flip_a_bit(&StoreFile::Snapshots.path(&a.folder));
+    flip_a_bit(&a.folder.join("control/sled/db"));
     let (code, repaired) = health(&a, "two repairs", |health| scrub_of(health, "a")["repaired"] == 2);
     assert!(code == 0 && scrub_of(&repaired, "a")["found"] == 2, "{repaired}");
     let (_, said, _) = a.run(&["health", "cluster"]);
     assert!(said.contains("node 1 (a): scrubbed ") && said.contains("damage found 2 times, 2 repairs"), "{said}");
+    flip_a_bit(&StoreFile::Log.path(&a.folder));
+    health(&a, "the repair of the log", |health| scrub_of(health, "a")["repaired"] == 3);
     assert_eq!(a.json(&ADD)["Count"]["count"], 11);
     a.kill();
     assert_eq!(place.start("a", &[]).json(&ADD)["Count"]["count"], 12);
@@ -67,7 +69,7 @@ fn a_replica_is_out_of_sync_until_its_file_is_repaired() {
     // A file in the place of its directory makes the repair fail.
     let obstacle = b.folder.join("checkpoints/rewrite");
     fs::write(&obstacle, "").unwrap();
-    flip_a_bit(&b, "checkpoints");
+    flip_a_bit(&StoreFile::Snapshots.path(&b.folder));
     a.until("the damaged replica is out of sync", |status| in_sync(status) == [1]);
     let has = |health: &Value, text: &str| health["reasons"].to_string().contains(text);
     let (code, damaged) =

@@ -53,17 +53,20 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
         }
     };
     let mut nodes = [("a", a), ("b", b), ("c", c)];
-    for at in 0..nodes.len() {
+    // The first node is rolled back once, after it has stored commits.
+    for (at, binary) in [(0, &new), (0, &old), (0, &new), (1, &new), (2, &new)] {
         asked_by_both([&nodes[0].1, &nodes[1].1, &nodes[2].1]);
         // Its address has to be free before it starts again.
         let (name, node) = &mut nodes[at];
         node.signal(Signal::TERM);
         node.wait_for_success();
-        place.binary.clone_from(&new);
+        place.binary.clone_from(binary);
         *node = place.start(name, &[]);
         node.until("it votes, and a copy is in sync", |status| in_sync(status).len() == 2 && three_voters(status));
     }
     asked_by_both([&nodes[0].1, &nodes[1].1, &nodes[2].1]);
+    let has_log = |(_, node): &(&str, Node)| node.folder.join("checkpoints/log").exists();
+    testkit::until("commits go to the log", || nodes.iter().any(has_log).then_some(()));
 
     over.store(true, SeqCst);
     let rounds = runtime.block_on(load).unwrap();

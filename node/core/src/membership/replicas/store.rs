@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_cluster::control::Control;
 use ringhold_cluster::jobs::{Jobs, on};
-use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
+use ringhold_cluster::state::{COPIES_SINCE, DeviceNumber, NodeNumber, State};
 use ringhold_storage::checkpoints::{Checkpoints, Error, Mark, Piece, Pinned, Replica, Taken, replica_name};
 use tokio::time::sleep;
 
@@ -201,6 +201,23 @@ impl ReplicaStore {
 
     fn copy(&self, device: DeviceNumber) -> Arc<StoredCopy> {
         self.copies.lock().entry(device).or_default().clone()
+    }
+
+    /// Upgrades the format of the node's checkpoints once no node of an earlier release is left. Until then, this node may be rolled
+    /// back to that release.
+    pub async fn upgrade_format(&self, control: &Control) {
+        while self.store.has_old_format() {
+            let seen = control.changes();
+            if control.state().version() < Some(COPIES_SINCE) {
+                control.changed(seen).await;
+                continue;
+            }
+            let store = self.store.clone();
+            if let Err(why) = on(&*self.jobs, move || store.upgrade_format()).await {
+                tracing::warn!("cannot upgrade the format of the checkpoints: {why}");
+                sleep(LOOK_EVERY).await;
+            }
+        }
     }
 
     /// Deletes copies that the cluster no longer wants here, for as long as the node runs.
