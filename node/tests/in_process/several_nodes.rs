@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use ringhold::client::{Client, Options};
 use ringhold::config;
 use ringhold::device::host::{DeviceHost, Devices, Planned, RealDevices};
+use ringhold::membership::MigrationRequest;
 use ringhold::membership::shards::{ELSEWHERE, ShardSet};
 use ringhold::node::Node;
 use ringhold::{ActorId, Key, Registry};
@@ -565,6 +566,38 @@ async fn a_copy_that_was_lost_is_made_anew_though_its_device_is_idle() {
     assert_eq!(read(&client, 7).await, (10, 0));
     assert_eq!(b.cluster().unwrap().state().devices[&0].node, 2);
     client.close().await.unwrap();
+    drop((b, c));
+}
+
+/// Otherwise its messages would take a detour through the source, and later ones would overtake them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_device_that_is_taken_over_during_a_move_defers_its_messages_until_the_move_is_decided() {
+    let authority = authority();
+    let places = ["a", "b", "c"].map(|name| place(&authority, name, Duration::from_secs(2)));
+    let [a, b, c] = three_with_a_copy(&authority, &places).await;
+    let shard = (shard_of(Key(7)) + 1) % SHARDS;
+    let moving: ShardSet = [shard].into_iter().collect();
+    let defers = |number: u16| {
+        let device = b.router().devices().iter().find(|device| device.number == number).unwrap();
+        device.gateway.lock().journal.unnumbered.has_deferred(&moving)
+    };
+    a.migrator().migrate_to(moving.clone(), 2).await.unwrap();
+    until(&b, "the shard is on c", |control| control.state().shards[shard].owner == Some(2) && !defers(1)).await;
+
+    // Begin a move from c to b, and leave it undecided. The target's node waits for the outcome without a time limit.
+    let leader = c.cluster().unwrap().clone();
+    let (run, shards) = (leader.state().nodes[&3].incarnation, ranges(std::iter::once(shard as u32)));
+    leader.ask_moving(2, MigrationRequest::Hold { id: 1, run, shards, from: 2, to: 1 }, PATIENCE).await.unwrap();
+    drop((a, leader));
+    let client = client_of(&authority, &[&b, &c]).await;
+    assert_eq!(read(&client, 7).await, (10, 0));
+    assert!(defers(0), "the device that b has taken over numbers messages for the moving shard");
+    client.close().await.unwrap();
+
+    // A restart of the leader cancels the move.
+    drop(c);
+    let c = places[2].start_member(Some(&b)).await;
+    until(&b, "the device numbers messages for the shard again", |_| !defers(0)).await;
     drop((b, c));
 }
 

@@ -77,7 +77,10 @@ impl Cluster {
     }
 
     /// Sends another node a migration request. Stops waiting if that node is given up.
-    pub(crate) async fn ask_moving(
+    ///
+    /// # Errors
+    /// If the node refuses the request, or does not answer in time.
+    pub async fn ask_moving(
         &self,
         node: NodeNumber,
         asked: MigrationRequest,

@@ -18,6 +18,9 @@ pub(crate) struct MovingShards {
     pub held: Mutex<HeldMessages>,
     /// Those that a device of this node is about to receive.
     pub arriving: Arrivals,
+    /// The moves for which this node's devices number no messages, by id. Includes moves that this node leads. Locked before any
+    /// gateway.
+    pub undecided: Mutex<Vec<(u64, ShardSet)>>,
 }
 
 impl MovingShards {

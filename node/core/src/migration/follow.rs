@@ -126,9 +126,8 @@ impl Migrator {
 
     /// Prepares this node for a move. Returns the number of the adoption if the target is here, and 0 otherwise.
     async fn begin(&self, following: &mut Following) -> Result<u64, String> {
-        let Following { id, leader: (leader, run), shards, from, target, still, .. } = following;
-        let is_target = |device: &Device| target.as_ref().is_some_and(|target| target.index == device.index);
-        self.defer(self.router.routes.present().filter(|device| !is_target(device)), *id, shards, *from).await;
+        let Following { id, leader: (leader, run), shards, from, to, target, still, .. } = following;
+        self.defer(*id, shards, *from, *to).await;
         // That may have waited for the source's node, which has restarted since: then this node would never learn the outcome.
         let until = Instant::now() + BUSY_LIMIT;
         while incarnation(&self.router.cluster.state(), *leader) != Some(*run) {

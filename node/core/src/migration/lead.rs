@@ -277,11 +277,9 @@ impl Move<'_> {
         let shards = ranges(self.shards.iter().map(|shard| shard as u32));
         let hold =
             MigrationRequest::Hold { id: self.id, run: self.runs.0, shards, from: self.source.number, to: self.to };
-        let others_here =
-            self.router.routes.present().filter(|device| ![self.source.number, self.to].contains(&device.number));
         let ((), adoptions) = tokio::join!(
             biased;
-            self.migrator.defer(others_here, self.id, &self.shards, self.source.number),
+            self.migrator.defer(self.id, &self.shards, self.source.number, self.to),
             hold_elsewhere(self.cluster, &state, &hold),
         );
         let adoptions = adoptions?;

@@ -26,7 +26,8 @@
 //!
 //! - From the source's actors to the shards: it is in the cut, and later messages are parked.
 //! - From the target's actors: it has been at the source since step 2, and later messages are parked.
-//! - From others and from clients: it is blocked at the source and goes along, or is held until the new owner is known.
+//! - From others and from clients: it is blocked at the source and goes along, or is held until the new owner is known. A device
+//!   that a node takes over during the move holds its messages, too.
 //! - From the shards to others: it had arrived, and is durable there, or goes along. What other workers of the source had of it
 //!   runs before anything else is admitted (`kernels/src/worker/switch.rs`).
 //!
@@ -155,10 +156,12 @@ impl Migrator {
         let _ = self.tasks.send(Box::pin(task));
     }
 
-    /// Prepares these devices for a move between others: see [`Device::defer`].
-    async fn defer(&self, devices: impl Iterator<Item = &Arc<Device>>, id: u64, shards: &ShardSet, from: u16) {
+    /// Prepares all devices except the source and the target for a move: see [`Device::defer`].
+    async fn defer(&self, id: u64, shards: &ShardSet, from: u16, to: u16) {
+        // Before the devices are listed, so that a device that is added meanwhile is not missed.
+        self.router.moving.undecided.lock().push((id, shards.clone()));
         let mut deferring = JoinSet::new();
-        for device in devices {
+        for device in self.router.routes.present().filter(|device| device.number != from && device.number != to) {
             let (device, router, shards) = (device.clone(), self.router.clone(), shards.clone());
             deferring.spawn(async move { device.defer(id, &shards, from, &*router).await });
         }
@@ -169,6 +172,7 @@ impl Migrator {
 
     /// Has the devices number what they have for shards whose owner is known now.
     fn decide(&self, id: u64) {
+        self.router.moving.undecided.lock().retain(|(other, _)| *other != id);
         for device in self.router.routes.present() {
             let mut gateway = device.gateway.lock();
             gateway.journal.unnumbered.decide(id);

@@ -552,6 +552,11 @@ impl Router {
         self.ledger.add_device(device)?;
         nodes.insert(device.number, self.cluster.number());
         drop(nodes);
+        // The device missed the start of these moves. A message that it numbered for their source would be forwarded from there,
+        // and overtaken by later messages that it numbers for the target.
+        for (id, shards) in self.moving.undecided.lock().iter() {
+            device.gateway.lock().journal.unnumbered.defer(*id, shards);
+        }
         self.release_covered_before_start(device);
         for (envelope, header, payload) in elsewhere {
             self.pass_on_one(envelope, &header, &payload, letters);
