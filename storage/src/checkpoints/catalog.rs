@@ -1,6 +1,6 @@
 //! What a store knows about its checkpoints, in memory. Nothing here touches the disk.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, Weak};
 
@@ -18,6 +18,8 @@ pub(super) struct Catalog {
     devices: BTreeMap<String, Device>,
     /// For each device, the checkpoint that is written and is being made durable.
     pending: BTreeMap<String, Arc<Manifest>>,
+    /// The devices and epochs of manifests that may be on the disk although their commits have failed.
+    failed: BTreeSet<(String, u64)>,
     next_set: u64,
     /// Chunks to be removed.
     garbage: VecDeque<Garbage>,
@@ -85,7 +87,8 @@ impl Catalog {
             device.epochs.insert(epoch, stored);
         }
         devices.values_mut().for_each(Device::spread_damage);
-        Catalog { devices, pending: BTreeMap::new(), next_set, garbage: VecDeque::new(), histories: HashMap::new() }
+        let (pending, failed, garbage, histories) = Default::default();
+        Catalog { devices, pending, failed, next_set, garbage, histories }
     }
 
     /// Returns the number for a new set of chunks.
@@ -250,6 +253,18 @@ impl Catalog {
         }
     }
 
+    pub(super) fn failed_manifests(&self, device: &str) -> Vec<u64> {
+        self.failed.iter().filter(|(of, _)| of == device).map(|(_, epoch)| *epoch).collect()
+    }
+
+    pub(super) fn set_failed(&mut self, device: &str, epoch: u64, has_failed: bool) {
+        if has_failed {
+            self.failed.insert((device.into(), epoch));
+        } else {
+            self.failed.retain(|(of, failed)| (of.as_str(), *failed) != (device, epoch));
+        }
+    }
+
     /// Returns the entries of a device's history, which are empty if it had none.
     pub(super) fn history(&mut self, device: &str) -> Arc<Mutex<Entries>> {
         let entries = self.histories.get(device).and_then(Weak::upgrade).unwrap_or_default();
@@ -276,6 +291,7 @@ impl Catalog {
         let stored = Stored { manifest: Some(manifest.clone()), damage: None };
         let old = device.epochs.insert(manifest.epoch, stored);
         self.clear_pending(manifest);
+        self.set_failed(&manifest.device, manifest.epoch, false);
         over.extend(old.map(|entry| (manifest.epoch, entry.manifest)));
         over.into_values().flatten().for_each(|manifest| self.discard(manifest));
     }

@@ -1,7 +1,7 @@
 //! Reclaims space: compacts chains, prunes manifests that are no longer kept, and sweeps their chunks.
 
 use super::layout::{self, chunk_key};
-use super::{Checkpoints, Draft, Error, Manifest, Store, draft, logged};
+use super::{Checkpoints, Draft, Error, Manifest, Store, draft};
 use crate::blocks::hold;
 
 /// A chain this long is due to be compacted, whatever it holds, because its manifests are in memory.
@@ -150,7 +150,7 @@ impl Store {
         }
         let ranges = hold(&self.catalog).ranges(device, epochs);
         // Even a failed record may exist, so nothing may build on these checkpoints any more. That also frees a full disk.
-        let forgotten = logged::forget(&mut self.log(device).writer(), &ranges);
+        let forgotten = self.forget_logged(device, &ranges);
         for epochs in epochs.chunks(REMOVED_AT_ONCE) {
             let in_blocks: Vec<u64> = {
                 let catalog = hold(&self.catalog);

@@ -294,6 +294,15 @@ impl Store {
                 }
             }
         }
+        if let Placement::Newest = place {
+            // At the next start, the record of a failed commit would outrank this checkpoint.
+            let may_have_newer = self.log(&manifest.device).writer().may_have(manifest.epoch);
+            if may_have_newer {
+                self.forget_logged(&manifest.device, &[manifest.epoch..=u64::MAX])?;
+            }
+            // Until it has succeeded.
+            hold(&self.catalog).set_failed(&manifest.device, manifest.epoch, true);
+        }
         for (epoch, _) in over.iter().filter(|(_, old)| old.as_ref().is_none_or(|old| old.is_in_blocks())) {
             self.blocks.remove(&manifest_key(&manifest.device, *epoch))?;
         }
@@ -303,7 +312,7 @@ impl Store {
         hold(&self.catalog).commit(manifest, over);
         if let Placement::Alone = place {
             // If a power failure prevents this, the old increments show up as damaged, because their base is gone.
-            logged::forget(&mut self.log(&manifest.device).writer(), &[0..=u64::MAX])?;
+            self.forget_logged(&manifest.device, &[0..=u64::MAX])?;
         }
         Ok(())
     }

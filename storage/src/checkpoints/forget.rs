@@ -2,7 +2,7 @@
 
 use super::layout::manifest_key;
 use super::tag::tag_key;
-use super::{Checkpoints, Error, Manifest, Store, hold, logged};
+use super::{Checkpoints, Error, Manifest, Store, hold};
 
 impl Checkpoints {
     /// Forgets all checkpoints and adoptions of a device that now runs elsewhere, from the data there. A new device of the same
@@ -50,7 +50,7 @@ impl Store {
         self.remove(device, &epochs)?;
         // The log may also have records that the catalog lacks: those of failed commits, and those that snapshots have replaced.
         let first = epoch.map_or(0, |epoch| epoch.saturating_add(1));
-        logged::forget(&mut self.log(device).writer(), &[first..=u64::MAX])?;
+        self.forget_logged(device, &[first..=u64::MAX])?;
         if epoch.is_none() {
             hold(&self.catalog).remove_device(device);
         }

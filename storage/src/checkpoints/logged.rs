@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::layout::{CHUNK_BYTES, CRC_BYTES, PartInfo, Place, Reader, chunk_key, chunk_name, seal};
+use super::layout::{CHUNK_BYTES, CRC_BYTES, PartInfo, Place, Reader, chunk_key, chunk_name, manifest_key, seal};
 use super::{Error, Manifest, Store};
-use crate::blocks::hold;
-use crate::commit_log::{CommitLog, Replayed, Writer};
+use crate::blocks::{self, hold};
+use crate::commit_log::{CommitLog, Replayed};
 
 const CHECKPOINT: u32 = 1;
 const FORGET: u32 = 2;
@@ -59,6 +59,7 @@ pub(super) fn encode<'a>(manifest: &Manifest, base_at_us: u64, parts: impl Itera
 pub(super) fn replay(logged: &mut Logged, device: &str, replayed: Replayed<'_>) {
     let (epoch, found) = match replayed {
         Replayed::Lost(epoch) => (epoch, None),
+        Replayed::Newest(epoch) => (epoch, logged.remove(&epoch).flatten()),
         Replayed::Record(content, location) => {
             let mut from = Reader(content);
             let kind = from.u32();
@@ -96,16 +97,6 @@ fn decode(device: &str, epoch: u64, mut from: Reader<'_>, place: Place) -> Optio
     (base < epoch).then_some((manifest, base_at_us))
 }
 
-/// Durably forgets the logged checkpoints with these epochs.
-pub(super) fn forget(writer: &mut Writer<'_>, epochs: &[RangeInclusive<u64>]) -> Result<(), Error> {
-    if writer.is_empty() || epochs.is_empty() {
-        return Ok(());
-    }
-    let words = epochs.iter().flat_map(|epochs| [*epochs.start(), *epochs.end()]);
-    let content: Vec<u8> = FORGET.to_le_bytes().into_iter().chain(words.flat_map(u64::to_le_bytes)).collect();
-    Ok(writer.cancel(epochs, &content)?)
-}
-
 impl Store {
     /// Returns the log of a device or replica.
     pub(super) fn log(&self, device: &str) -> Arc<CommitLog> {
@@ -120,6 +111,7 @@ impl Store {
 
     /// Commits a checkpoint whose record is in memory. It needs no lock that a snapshot holds while it waits for the disk.
     pub(super) fn append(&self, pending: &Arc<Manifest>, content: &[u8]) -> Result<Arc<Manifest>, Error> {
+        self.remove_failed_manifests(&pending.device)?;
         let log = self.log(&pending.device);
         let mut writer = log.writer();
         hold(&self.catalog).admit(&pending.device, pending.epoch, pending.base)?;
@@ -129,6 +121,44 @@ impl Store {
         catalog.commit(&manifest, BTreeMap::new());
         catalog.clear_pending(pending);
         Ok(manifest)
+    }
+
+    /// Durably forgets the logged checkpoints with these epochs. The catalog may still have them.
+    pub(super) fn forget_logged(&self, device: &str, epochs: &[RangeInclusive<u64>]) -> Result<(), Error> {
+        let log = self.log(device);
+        let mut writer = log.writer();
+        if writer.is_empty() || epochs.is_empty() {
+            return Ok(());
+        }
+        let stays = |epoch: &u64| !epochs.iter().any(|range| range.contains(epoch));
+        let newest = (hold(&self.catalog).checkpoints(device).rev())
+            .find_map(|(epoch, stored)| stays(epoch).then(|| (*epoch, stored.manifest.clone())));
+        let newest = newest.filter(|(epoch, manifest)| match manifest {
+            Some(manifest) => !manifest.is_in_blocks(),
+            None => matches!(self.blocks.get(&manifest_key(device, *epoch)), Ok(None)),
+        });
+        let newest = newest.map(|(epoch, _)| epoch);
+        let words = epochs.iter().flat_map(|epochs| [*epochs.start(), *epochs.end()]);
+        let content: Vec<u8> = FORGET.to_le_bytes().into_iter().chain(words.flat_map(u64::to_le_bytes)).collect();
+        match writer.cancel(newest, &content) {
+            // The log continues in a new file.
+            Err(blocks::Error::Gone(_)) => Ok(writer.cancel(newest, &content)?),
+            cancelled => Ok(cancelled?),
+        }
+    }
+
+    /// Removes the manifests that failed commits of a device may have left. At the next start they would hide newer records.
+    fn remove_failed_manifests(&self, device: &str) -> Result<(), Error> {
+        if hold(&self.catalog).failed_manifests(device).is_empty() {
+            return Ok(());
+        }
+        let _manifests = hold(&self.manifests);
+        let (epochs, reopened) = (hold(&self.catalog).failed_manifests(device), self.blocks.reopened());
+        epochs.iter().try_for_each(|epoch| self.blocks.remove(&manifest_key(device, *epoch)))?;
+        self.blocks.sync()?;
+        self.check_open(reopened)?;
+        epochs.iter().for_each(|epoch| hold(&self.catalog).set_failed(device, *epoch, false));
+        Ok(())
     }
 
     pub(super) fn remove_obsolete_log_files(&self) -> Result<(), Error> {

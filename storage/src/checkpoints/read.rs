@@ -116,13 +116,13 @@ impl Store {
                     done += info.bytes;
                     continue;
                 };
-                let mut rest = Vec::new();
+                let (mut rest, is_last) = (Vec::new(), manifest.base.is_none() && Some(info) == manifest.parts.last());
                 self.records(manifest, *info, |record, whole| {
                     done += whole.len() as u64;
                     progress(done);
                     let is_newest = match record {
-                        // A full checkpoint has each actor once, and nothing older is read.
-                        Record::Actor { id, .. } if manifest.base.is_none() => !seen.contains(&hashed(id)),
+                        // A part has each actor once.
+                        Record::Actor { id, .. } if is_last => !seen.contains(&hashed(id)),
                         Record::Actor { id, .. } => seen.insert(hashed(id)),
                         Record::Removed { id } => seen.insert(hashed(id)) && is_increment,
                         _ => {

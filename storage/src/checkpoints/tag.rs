@@ -29,7 +29,7 @@ impl Checkpoints {
         names.find(|name| self.tag(name, cluster) == Some(number))
     }
 
-    /// Records the device's number. The next sync makes it durable.
+    /// Records the device's number durably.
     ///
     /// # Errors
     /// If the disk fails.
@@ -41,6 +41,7 @@ impl Checkpoints {
         value.extend(cluster);
         value.extend(u32::from(number).to_le_bytes());
         seal(&key, &mut value);
-        Ok(self.0.blocks.put(&key, &value)?)
+        self.0.blocks.put(&key, &value)?;
+        Ok(self.0.blocks.sync()?)
     }
 }

@@ -17,14 +17,14 @@ mod record;
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::blocks::{Error, hold};
 pub(crate) use directory::Directory;
 pub(crate) use pages::Pages;
 pub use pages::{PAGE_KEY_PREFIX, witnessed};
-use record::Position;
+use record::{Label, Position};
 
 /// How much a check of a record reads at least, so that small records do not each cost a read from the disk.
 const CHECK_BYTES_MIN: u64 = 256 << 10;
@@ -84,8 +84,10 @@ struct Tail {
     number: u64,
     /// Whether the next record may follow the last one in its file.
     is_open: bool,
-    /// The epoch of the last record, if that record is lost. The witness is the only evidence, so it must stay.
-    lost: Option<u64>,
+    /// Whether the last record or the witness may be the only evidence of a lost record, so that it must stay.
+    is_evidence: bool,
+    /// The highest epoch whose append has failed since the last one that succeeded. Its record may exist.
+    failed: Option<u64>,
 }
 
 /// Where a record is. Its file is not removed while this value exists.
@@ -103,6 +105,20 @@ pub(crate) enum Replayed<'a> {
     Record(&'a [u8], Location),
     /// A record with this epoch was durable, and is damaged or missing.
     Lost(u64),
+    /// At this point the newest record that counts has this epoch. If there is none, it is lost.
+    Newest(u64),
+}
+
+impl Label {
+    /// Returns what follows from a durable record with this label that cannot be read.
+    fn lost(self) -> Option<Replayed<'static>> {
+        let replayed = if self.is_cancellation { Replayed::Newest } else { Replayed::Lost };
+        (self.epoch > 0).then(|| replayed(self.epoch))
+    }
+
+    fn is_evidence(self) -> bool {
+        self.is_cancellation && self.epoch > 0
+    }
 }
 
 /// The exclusive right to append to a log.
@@ -161,19 +177,23 @@ fn replay(
         for found in record::records(*file, &bytes) {
             let name = name.get_or_insert_with(|| found.name.to_string());
             // Files before the first one were removed because they were obsolete.
-            if found.previous > tail.last && found.previous.file >= kept[0].number && found.previous.epoch > 0 {
-                each(name, Replayed::Lost(found.previous.epoch));
+            if found.previous > tail.last && found.previous.file >= kept[0].number {
+                found.previous.label.lost().into_iter().for_each(|lost| each(name, lost));
             }
             let (offset, content, end) = (found.offset as u32, found.content.start as u32, found.end as u32);
             each(name, Replayed::Record(&bytes[found.content], Location { file: file.clone(), offset, content, end }));
-            tail.last = Position { file: file.number, end: end.into(), epoch: found.epoch };
+            (tail.last, tail.is_evidence) =
+                (Position { file: file.number, end, label: found.label }, found.label.is_evidence());
+            if tail.is_evidence {
+                each(name, Replayed::Newest(found.label.epoch));
+            }
         }
     }
     let Some(name) = name.filter(|name| id_of(name) == listed[0].log) else { return Ok(None) };
     if witnessed > tail.last {
         (tail.last, tail.number) = (witnessed, tail.number.max(witnessed.file));
-        tail.lost = (witnessed.epoch > 0).then_some(witnessed.epoch);
-        tail.lost.into_iter().for_each(|epoch| each(&name, Replayed::Lost(epoch)));
+        tail.is_evidence = witnessed.label.epoch > 0;
+        witnessed.label.lost().into_iter().for_each(|lost| each(&name, lost));
     }
     Ok(Some(CommitLog { tail: Mutex::new(tail), kept: Mutex::new(kept), ..CommitLog::new(files.clone(), &name) }))
 }
@@ -215,7 +235,7 @@ impl CommitLog {
             return Ok(());
         }
         let mut tail = hold(&self.tail);
-        if let (Some((file, true)), None) = (oldest(), tail.lost) {
+        if let (Some((file, true)), false) = (oldest(), tail.is_evidence) {
             tail.is_open = false;
             self.files.remove(FileId { number: 0, ..file })?;
             self.files.remove(file)?;
@@ -232,20 +252,36 @@ impl Writer<'_> {
         self.tail.last == Position::default() && hold(&self.log.kept).is_empty()
     }
 
-    /// Appends a record and makes it durable. If the record is ever lost, `epoch` is reported, unless it is 0.
+    /// Returns whether the append of a record with this epoch or a higher one has failed, so that the record may exist.
+    pub fn may_have(&self, epoch: u64) -> bool {
+        self.tail.failed >= Some(epoch)
+    }
+
+    /// Appends a record and makes it durable. If the record is ever lost, `epoch` is reported.
     ///
     /// # Errors
     /// If the disk fails. The record may then exist.
     pub fn append(&mut self, epoch: u64, content: &[u8]) -> Result<Location, Error> {
+        let written = self.write(Label { epoch, is_cancellation: false }, content);
+        self.tail.failed = self.tail.failed.max(Some(epoch)).filter(|_| written.is_err());
+        written
+    }
+
+    /// Appends a record that cancels earlier ones. `newest` is the epoch of the newest record that still counts.
+    pub fn cancel(&mut self, newest: Option<u64>, content: &[u8]) -> Result<(), Error> {
+        self.write(Label { epoch: newest.unwrap_or(0), is_cancellation: true }, content).map(drop)
+    }
+
+    fn write(&mut self, label: Label, content: &[u8]) -> Result<Location, Error> {
         let (log, tail) = (self.log, &mut *self.tail);
-        let continues = tail.is_open && tail.last.end < log.files.file_bytes_max();
+        let continues = tail.is_open && u64::from(tail.last.end) < log.files.file_bytes_max();
         if !continues {
             tail.number += 1;
             hold(&log.kept).push_back(Arc::new(FileId { log: log.id, number: tail.number }));
         }
         let file = hold(&log.kept).back().expect("an open log has a file").clone();
-        let offset = if continues { tail.last.end } else { 0 };
-        let (bytes, content_at) = record::encode(*file, offset, &log.name, tail.last, epoch, content);
+        let offset = if continues { tail.last.end.into() } else { 0 };
+        let (bytes, content_at) = record::encode(*file, offset, &log.name, tail.last, label, content);
         tail.is_open = false;
         if let Err(why) = log.files.append(*file, offset, &bytes) {
             // Otherwise each attempt on a full disk would leave a file behind.
@@ -254,19 +290,12 @@ impl Writer<'_> {
             }
             return Err(why);
         }
-        let end = offset + bytes.len() as u64;
-        (tail.last, tail.is_open, tail.lost) = (Position { file: file.number, end, epoch }, true, None);
+        let end = (offset + bytes.len() as u64) as u32;
+        tail.last = Position { file: file.number, end, label };
+        (tail.is_open, tail.is_evidence) = (true, label.is_evidence());
         // The record is durable whether or not this succeeds.
         let _ = log.files.witness(FileId { number: 0, ..*file }, &record::encode_witness(&log.name, tail.last));
-        Ok(Location { file, offset: offset as u32, content: (offset + content_at as u64) as u32, end: end as u32 })
-    }
-
-    /// Appends a record that cancels the records with these epochs.
-    pub fn cancel(&mut self, epochs: &[RangeInclusive<u64>], content: &[u8]) -> Result<(), Error> {
-        let lost = self.tail.lost.filter(|lost| !epochs.iter().any(|epochs| epochs.contains(lost)));
-        self.append(0, content)?;
-        self.tail.lost = lost;
-        Ok(())
+        Ok(Location { file, offset: offset as u32, content: (offset + content_at as u64) as u32, end })
     }
 }
 

@@ -17,10 +17,12 @@ const FILE_BYTES_MAX: u64 = 32 << 10;
 
 pub(crate) struct Pages(pub Arc<dyn Blocks>);
 
-/// If a key and a value are a witness, returns the name of its log and the epoch of the last durable record.
+/// If a key and a value are a witness, returns the name of its log and the epoch of the last durable record,
+/// which is 0 for a cancellation.
 pub fn witnessed<'a>(key: &[u8], value: &'a [u8]) -> Option<(&'a str, u64)> {
     parse_key(key).filter(|(file, _)| file.number == 0)?;
-    record::read_witness(value).map(|(name, last)| (name, last.epoch))
+    let (name, last) = record::read_witness(value)?;
+    Some((name, if last.label.is_cancellation { 0 } else { last.label.epoch }))
 }
 
 fn prefix(file: FileId) -> Vec<u8> {

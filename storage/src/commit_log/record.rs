@@ -6,6 +6,7 @@ use super::FileId;
 use crate::checkpoints::Reader;
 
 const MAGIC: &[u8; 4] = b"rhlg";
+const CANCELLATION_MAGIC: &[u8; 4] = b"rhlc";
 /// Records begin at multiples of this.
 const ALIGNMENT_BYTES: usize = 8;
 /// The checksum, the magic number, the lengths of the name and of the content, the epoch, and the previous position.
@@ -13,18 +14,26 @@ const HEADER_BYTES: usize = 48;
 /// No log has a file with a higher number.
 pub(super) const FILE_NUMBER_MAX: u64 = u64::MAX / 2;
 
-/// The end of a record, and its epoch.
+/// What the loss of a record means.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Label {
+    /// The record's own epoch. For a cancellation it is the newest epoch that remains in the log, or 0.
+    pub epoch: u64,
+    pub is_cancellation: bool,
+}
+
+/// The end of a record, and its label.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     pub file: u64,
-    pub end: u64,
-    pub epoch: u64,
+    pub end: u32,
+    pub label: Label,
 }
 
 /// A valid record. Its offsets count from the start of the bytes in which it was found.
 pub(super) struct Found<'a> {
     pub name: &'a str,
-    pub epoch: u64,
+    pub label: Label,
     pub previous: Position,
     pub offset: usize,
     pub content: Range<usize>,
@@ -33,12 +42,14 @@ pub(super) struct Found<'a> {
 
 impl Position {
     fn write(self, out: &mut Vec<u8>) {
-        [self.file, self.end, self.epoch].iter().for_each(|word| out.extend(word.to_le_bytes()));
+        out.extend(self.file.to_le_bytes());
+        [self.end, self.label.is_cancellation.into()].iter().for_each(|word| out.extend(word.to_le_bytes()));
+        out.extend(self.label.epoch.to_le_bytes());
     }
 
     fn read(from: &mut Reader<'_>) -> Option<Position> {
-        let position = Position { file: from.u64()?, end: from.u64()?, epoch: from.u64()? };
-        (position.file <= FILE_NUMBER_MAX).then_some(position)
+        let (file, end, is_cancellation, epoch) = (from.u64()?, from.u32()?, from.u32()? != 0, from.u64()?);
+        (file <= FILE_NUMBER_MAX).then_some(Position { file, end, label: Label { epoch, is_cancellation } })
     }
 }
 
@@ -48,16 +59,16 @@ pub(super) fn encode(
     offset: u64,
     name: &str,
     previous: Position,
-    epoch: u64,
+    label: Label,
     content: &[u8],
 ) -> (Vec<u8>, usize) {
     let content_at = HEADER_BYTES + name.len();
     let length = (content_at + content.len()).next_multiple_of(ALIGNMENT_BYTES);
     let mut out = Vec::with_capacity(length);
     out.extend([0; 4]);
-    out.extend(MAGIC);
+    out.extend(if label.is_cancellation { CANCELLATION_MAGIC } else { MAGIC });
     [name.len() as u32, content.len() as u32].iter().for_each(|word| out.extend(word.to_le_bytes()));
-    out.extend(epoch.to_le_bytes());
+    out.extend(label.epoch.to_le_bytes());
     previous.write(&mut out);
     out.extend_from_slice(name.as_bytes());
     out.extend_from_slice(content);
@@ -79,9 +90,7 @@ fn checksum(file: FileId, offset: u64, bytes: &[u8]) -> u32 {
 fn decode(file: FileId, offset: u64, bytes: &[u8]) -> Option<Found<'_>> {
     let mut from = Reader(bytes);
     let crc = from.u32()?;
-    if from.take(MAGIC.len())? != MAGIC {
-        return None;
-    }
+    let magic = from.take(MAGIC.len()).filter(|magic| magic == MAGIC || magic == CANCELLATION_MAGIC)?;
     let (name_bytes, content_bytes) = (from.u32()? as usize, from.u32()? as usize);
     let (epoch, previous) = (from.u64()?, Position::read(&mut from)?);
     let name = str::from_utf8(from.take(name_bytes)?).ok()?;
@@ -89,7 +98,7 @@ fn decode(file: FileId, offset: u64, bytes: &[u8]) -> Option<Found<'_>> {
     let end = content.end.next_multiple_of(ALIGNMENT_BYTES);
     (checksum(file, offset, bytes.get(4..end)?) == crc).then_some(Found {
         name,
-        epoch,
+        label: Label { epoch, is_cancellation: magic == CANCELLATION_MAGIC },
         previous,
         offset: 0,
         content,

@@ -26,10 +26,11 @@ fn replayed(path: &Path) -> (Vec<i64>, Vec<CommitLog>) {
     let mut epochs = Vec::new();
     let logs = open(&files(path), |name, replayed| {
         assert_eq!(name, NAME);
-        epochs.push(match replayed {
-            Replayed::Record(content, _) => content[0].into(),
-            Replayed::Lost(epoch) => -(epoch as i64),
-        });
+        match replayed {
+            Replayed::Record(content, _) => epochs.extend(content.first().copied().map(i64::from)),
+            Replayed::Newest(epoch) if epochs.contains(&(epoch as i64)) => {}
+            Replayed::Lost(epoch) | Replayed::Newest(epoch) => epochs.push(-(epoch as i64)),
+        }
     });
     (epochs, logs.unwrap())
 }
@@ -63,7 +64,7 @@ fn a_torn_tail_is_no_damage_and_a_truncated_file_is() {
     assert_eq!(replayed(directory.path()).0, [1, 2, -3]);
 
     // A record that is torn was never witnessed.
-    let second = Position { file: 1, end: locations[1].end.into(), epoch: 2 };
+    let second = Position { file: 1, end: locations[1].end, label: Label { epoch: 2, is_cancellation: false } };
     fs::write(&witness, record::encode_witness(NAME, second)).unwrap();
     let (epochs, logs) = replayed(directory.path());
     assert_eq!(epochs, [1, 2]);
@@ -92,11 +93,27 @@ fn the_evidence_of_a_deleted_log_stays_until_its_records_are_cancelled() {
         assert_eq!(epochs, [-3]);
         logs[0].remove_obsolete_files().unwrap();
     }
-    let (_, logs) = replayed(directory.path());
-    logs[0].writer().cancel(&[3..=3], &[0]).unwrap();
+    // Older records are cancelled.
+    replayed(directory.path()).1[0].writer().cancel(Some(3), &[]).unwrap();
+    replayed(directory.path()).1[0].remove_obsolete_files().unwrap();
+    let (epochs, logs) = replayed(directory.path());
+    assert_eq!(epochs, [-3]);
+    logs[0].writer().cancel(None, &[]).unwrap();
     logs[0].remove_obsolete_files().unwrap();
     assert!(logs[0].writer().is_empty() && !witness.exists());
     assert_eq!(replayed(directory.path()).0, [0; 0]);
+}
+
+#[test]
+fn a_lost_cancellation_is_no_damage_unless_earlier_records_are_lost_too() {
+    let directory = tempfile::tempdir().unwrap();
+    filled(directory.path());
+    replayed(directory.path()).1[0].writer().cancel(Some(3), &[]).unwrap();
+    let file = |number: u64| directory.path().join(format!("log/{:016x}.{number:010}", id_of(NAME)));
+    fs::remove_file(file(2)).unwrap();
+    assert_eq!(replayed(directory.path()).0, [1, 2, 3]);
+    fs::remove_file(file(1)).unwrap();
+    assert_eq!(replayed(directory.path()).0, [-3]);
 }
 
 #[test]

@@ -169,3 +169,31 @@ fn what_was_committed_survives_a_power_failure_at_any_point() {
     }
     assert!(crashes > 1_500, "{crashes}");
 }
+
+/// A replica may be sent another checkpoint with the same or a lower epoch after a failover.
+#[test]
+fn a_failed_commit_that_reached_the_disk_does_not_hide_a_later_one() {
+    for (failed_base, base) in [(Some(1), None), (None, Some(1))] {
+        for (failed_epoch, calls) in [2, 5].into_iter().flat_map(|epoch| (0..12).map(move |calls| (epoch, calls))) {
+            let disk = Arc::new(InMemory::default());
+            let failing = Arc::new(Failing { disk: disk.clone(), left: AtomicI64::new(i64::MAX) });
+            let store = Checkpoints::open(failing.clone(), Options::default()).unwrap();
+            let commit = |epoch, base, at| store.begin("cpu0", epoch, base)?.commit(about(at));
+            commit(1, None, 1).unwrap();
+            failing.left.store(calls, Ordering::Relaxed);
+            if commit(failed_epoch, failed_base, 7).is_ok() {
+                continue;
+            }
+            failing.left.store(i64::MAX, Ordering::Relaxed);
+            let committed = commit(2, base, 8).unwrap();
+            disk.sync().unwrap();
+            let found = open(&disk, usize::MAX >> 1).unwrap().latest("cpu0").unwrap();
+            let newest = found.checkpoint.map(|manifest| (manifest.epoch, manifest.at_us));
+            assert_eq!(
+                (newest, found.passed_over),
+                (Some((2, committed.at_us)), vec![]),
+                "{failed_base:?}, {calls} calls"
+            );
+        }
+    }
+}

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringhold_storage::blocks::{self, Blocks, Sled};
+use ringhold_storage::blocks::{self, Sled};
 use ringhold_storage::checkpoints::{Checkpoints, Error, Options};
 
 use crate::model::{Device, Random, about, read};

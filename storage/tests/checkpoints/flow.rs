@@ -66,6 +66,7 @@ fn a_long_chain_is_due_and_shrinks_to_what_it_stands_for() {
         let base = device.epoch;
         commit(&store, &mut device, Some(base));
     }
+    disk.sync().unwrap();
     let (before, mut told) = (disk.bytes_on_disk(), 0);
     let bytes: u64 = store.manifests().iter().map(|manifest| manifest.bytes()).sum();
     let Compacted { checkpoints, bytes_before, bytes_after, .. } =

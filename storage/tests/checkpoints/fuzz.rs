@@ -122,7 +122,7 @@ fn a_commit_log_with_any_records_is_refused_or_read_and_can_be_written_again() {
     // The key of a page ends with the numbers of its log, its file and the page.
     let (file_key, _) = pages[0].0.split_last_chunk::<2>().unwrap();
     let file: Vec<u8> = pages.iter().flat_map(|(_, page)| page.clone()).collect();
-    let mut starts: Vec<usize> = (0..file.len()).step_by(8).filter(|at| file[at + 4..].starts_with(b"rhlg")).collect();
+    let mut starts: Vec<usize> = (0..file.len()).step_by(8).filter(|at| file[at + 4..].starts_with(b"rhl")).collect();
     starts.push(file.len());
     let records: Vec<Vec<u8>> = starts.windows(2).map(|ends| file[ends[0]..ends[1]].to_vec()).collect();
     let join = |records: &[Vec<u8>]| {

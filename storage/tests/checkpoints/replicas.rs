@@ -81,9 +81,9 @@ fn a_copy_is_brought_up_to_date_with_what_it_lacks_and_no_more() {
     send(&store, &mut replica, 1).unwrap();
     assert_eq!(newest(&there), (device.epoch, device.content.clone()));
 
-    // The copy's checkpoint is no longer in the chain, so the whole chain is sent.
+    // The copy's checkpoint is no longer in the chain, so the whole chain is sent: the snapshot, and the merged increments.
     let behind = Some(Mark { epoch: 3, at_us: 3_000 });
-    assert_eq!(store.lacks("cpu0", behind).unwrap().len(), 3);
+    assert_eq!(store.lacks("cpu0", behind).unwrap().len(), 2);
     // Copies are not listed as the store's own devices.
     assert_eq!((there.devices().len(), there.replicas()), (0, vec![DEVICE]));
     assert_eq!((replica_of(&name), replica_of("cpu0")), (Some(DEVICE), None));
