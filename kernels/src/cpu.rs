@@ -16,6 +16,10 @@ use crate::worker::{Bells, Worker, workers};
 /// Idle steps before a worker parks. It polls for about a microsecond, so that it is awake for a reply to what it just sent, but
 /// never burns a core to wait.
 const IDLE_STEPS_MAX: u32 = 16;
+/// How long a worker stays awake after a message if it [expects a cut](CutForecast).
+const LINGER_US: u64 = 200;
+/// A cut that comes this soon after a message was probably requested for that message's output.
+const CUT_FOLLOWS_US: u64 = 1_000;
 
 /// Threads that run a device. Dropping it does not stop them: the segment's stop word does.
 pub struct Host {
@@ -74,14 +78,45 @@ impl Host {
     }
 }
 
+/// Predicts whether the node is about to request a cut, as it does after each message to a `committed` type. Waking a worker for
+/// that would take longer than the cut itself.
+#[derive(Default)]
+struct CutForecast {
+    cuts: u64,
+    /// When the last message ran, unless a cut has followed it.
+    ran_us: Option<u64>,
+    /// Whether the last cut followed a message closely.
+    follows: bool,
+}
+
+impl CutForecast {
+    fn observe(&mut self, cuts: u64, has_run: bool, now_us: u64) {
+        if cuts != self.cuts {
+            self.cuts = cuts;
+            self.follows = self.ran_us.take().is_some_and(|ran_us| now_us.saturating_sub(ran_us) < CUT_FOLLOWS_US);
+        }
+        if has_run {
+            self.ran_us = Some(now_us);
+        }
+    }
+
+    /// Returns whether a cut is worth waiting for. After a wrong prediction there is none until the next cut.
+    fn expects_cut(&mut self, now_us: u64) -> bool {
+        let Some(ran_us) = self.ran_us else { return false };
+        self.follows &= now_us.saturating_sub(ran_us) < LINGER_US;
+        self.follows
+    }
+}
+
 fn run(mut worker: Worker, bell: &EventBell, clock: &dyn Clock) {
-    let mut idle_steps = 0;
+    let (mut idle_steps, mut forecast) = (0, CutForecast::default());
     loop {
         let now_us = clock.now_us();
         let step = worker.step(now_us);
         if worker.may_end(step.idle) {
             return worker.end();
         }
+        forecast.observe(worker.cuts_made(), step.ran > 0, now_us);
         if step.ran > 0 {
             idle_steps = 0;
             continue;
@@ -89,6 +124,8 @@ fn run(mut worker: Worker, bell: &EventBell, clock: &dyn Clock) {
         idle_steps += 1;
         if idle_steps < IDLE_STEPS_MAX {
             std::hint::spin_loop();
+        } else if forecast.expects_cut(now_us) {
+            std::thread::yield_now();
         } else if !step.idle {
             // Output is waiting for room at its receiver, and no bell signals that: poll again soon.
             std::thread::sleep(Duration::from_micros(50));
@@ -97,5 +134,27 @@ fn run(mut worker: Worker, bell: &EventBell, clock: &dyn Clock) {
             worker.unpark();
             idle_steps = 0;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_waits_for_a_cut_only_while_cuts_follow_its_messages() {
+        let mut forecast = CutForecast::default();
+        forecast.observe(0, true, 0);
+        assert!(!forecast.expects_cut(1));
+        forecast.observe(1, false, 100);
+        assert!(!forecast.expects_cut(101), "no message has run since the cut");
+        forecast.observe(1, true, 5_000);
+        assert!(forecast.expects_cut(5_001));
+        assert!(!forecast.expects_cut(5_000 + LINGER_US));
+        forecast.observe(1, true, 6_000);
+        assert!(!forecast.expects_cut(6_001), "the last prediction was wrong");
+        forecast.observe(2, false, 6_000 + CUT_FOLLOWS_US);
+        forecast.observe(2, true, 9_000);
+        assert!(!forecast.expects_cut(9_001), "the last cut came late");
     }
 }

@@ -165,6 +165,11 @@ impl Changes {
 }
 
 impl Worker {
+    /// Returns how many cuts this worker has taken part in.
+    pub(crate) fn cuts_made(&self) -> u64 {
+        self.cuts.count
+    }
+
     /// Does the checkpoint work that comes before anything else. Returns a step if the worker has to stay paused.
     #[cold]
     pub(super) fn step_for_cuts(&mut self, now_us: u64) -> Option<Step> {

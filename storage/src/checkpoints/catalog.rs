@@ -11,6 +11,9 @@ use super::layout::PartInfo;
 use super::{Damage, Error, Manifest, Mark};
 use crate::blocks::hold;
 
+/// An older restore point with more increments than this is reduced to its snapshot, which saves disk space and time at a start.
+const OLD_INCREMENTS_BYTES_MAX: u64 = 16 << 20;
+
 /// The checkpoints that a store has, and the chunks that it has yet to remove.
 ///
 /// A checkpoint whose base is damaged or missing is itself marked as damaged.
@@ -34,6 +37,16 @@ struct Device {
     unpruned: bool,
     /// The size of the newest checkpoint's chain, if it is known. Each commit needs it, and must not walk the chain for it.
     size: Option<ChainSize>,
+}
+
+/// The place of an intact checkpoint in its chain.
+#[derive(Clone, Copy)]
+struct Link {
+    base: Option<u64>,
+    /// The full checkpoint in which the chain ends.
+    full: u64,
+    /// The size of the chain's increments, up to this one.
+    increments_bytes: u64,
 }
 
 /// The size of a chain.
@@ -189,25 +202,30 @@ impl Catalog {
     pub(super) fn take_unwanted(&mut self, device: &str, kept: usize) -> Vec<u64> {
         let Some(found) = self.devices.get_mut(device).filter(|found| found.unpruned) else { return Vec::new() };
         found.unpruned = false;
-        // The base of a checkpoint, and the full checkpoint in which its chain ends. A damaged checkpoint has no link.
-        type Link = (Option<u64>, u64);
+        // A damaged checkpoint has no link.
         let mut links: Vec<(u64, Option<Link>)> = Vec::with_capacity(found.epochs.len());
         for (epoch, stored) in &found.epochs {
             let link = stored.manifest.as_ref().filter(|_| stored.damage.is_none()).and_then(|manifest| {
-                let Some(base) = manifest.base else { return Some((None, *epoch)) };
+                let Some(base) = manifest.base else {
+                    return Some(Link { base: None, full: *epoch, increments_bytes: 0 });
+                };
                 let below = links.last().filter(|(last, _)| *last == base);
-                let below = below.or_else(|| links.get(links.binary_search_by_key(&base, |link| link.0).ok()?))?;
-                Some((Some(base), below.1?.1))
+                let below = below.or_else(|| links.get(links.binary_search_by_key(&base, |link| link.0).ok()?))?.1?;
+                Some(Link { base: Some(base), increments_bytes: below.increments_bytes + manifest.bytes(), ..below })
             });
             links.push((*epoch, link));
         }
-        // For each restore point, the next checkpoint of its chain, and the last.
+        // For each restore point, the link to the next checkpoint of its chain.
         let (mut points, mut unwanted) = (Vec::<Link>::new(), Vec::new());
         for (epoch, link) in links.into_iter().rev() {
-            match (points.iter().position(|(next, _)| *next == Some(epoch)), link) {
+            match (points.iter().position(|point| point.base == Some(epoch)), link) {
                 (Some(point), Some(link)) => points[point] = link,
                 _ if points.len() >= kept.max(1) => unwanted.push(epoch),
-                (_, Some((_, full))) if points.iter().any(|(_, last)| *last == full) => unwanted.push(epoch),
+                (_, Some(link)) if points.iter().any(|point| point.full == link.full) => unwanted.push(epoch),
+                (_, Some(link)) if !points.is_empty() && link.increments_bytes > OLD_INCREMENTS_BYTES_MAX => {
+                    points.push(Link { base: Some(link.full), ..link });
+                    unwanted.push(epoch);
+                }
                 (_, Some(link)) => points.push(link),
                 // It stays until there are enough newer ones, because an operator may want to inspect it.
                 (_, None) => {}

@@ -70,7 +70,7 @@ impl Checkpoints {
             let newest = &chain[0];
             let mut draft = Draft::new(self.0.clone(), draft::Placement::Own, device, newest.epoch, None);
             let bytes_before = chain.iter().map(|manifest| manifest.bytes()).sum();
-            let copied = self.0.visit(&chain, progress, &mut |part, _, record| draft.append(part, record));
+            let copied = draft.append_chain(&chain, progress);
             let about = copied.and_then(|()| self.about(newest));
             if let Err(Error::Damaged(damage)) = &about {
                 hold(&self.0.catalog).mark_damaged(damage);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ringhold_kernels::checkpoint::{self, Record, Splitter};
 use ringhold_kernels::id::TypeId;
+use rustc_hash::FxHashMap;
 
 use super::layout::{ABOUT, CHUNK_BYTES, PartInfo, Place, chunk_key, chunk_name, manifest_key, pack};
 use super::{About, Error, Manifest, Mark, PARTS_MAX, Part, Store, logged};
@@ -24,7 +25,7 @@ pub struct Draft {
     in_memory: Option<usize>,
     parts: BTreeMap<u32, Writing>,
     /// Actors, and messages to them.
-    counts: BTreeMap<TypeId, (u64, u64)>,
+    counts: FxHashMap<TypeId, (u64, u64)>,
 }
 
 /// A checkpoint that is completely written, but may not be durable. Dropping it leaves nothing behind.
@@ -91,7 +92,7 @@ impl Draft {
         if bytes.is_empty() {
             return Ok(());
         }
-        if !self.parts.contains_key(&part.number()) && self.parts.len() + 1 == PARTS_MAX {
+        if self.parts.len() + 1 == PARTS_MAX && !self.parts.contains_key(&part.number()) {
             return Err(Error::Parts { device: self.device.clone(), epoch: self.epoch });
         }
         let counts = &mut self.counts;
@@ -111,6 +112,20 @@ impl Draft {
         });
         counted.map_err(|source| self.no_records(part, source))?;
         self.write(part.number(), bytes)
+    }
+
+    /// Appends the contents of a chain, with each actor once. `progress` receives the bytes done, out of the chain's total.
+    pub(super) fn append_chain(&mut self, chain: &[Arc<Manifest>], progress: &mut dyn FnMut(u64)) -> Result<(), Error> {
+        let (store, mut gathered, mut of) = (self.store.clone(), Vec::new(), Part::Node);
+        store.visit(chain, progress, &mut |part, _, record| {
+            if part != of || gathered.len() >= CHUNK_BYTES {
+                self.append(std::mem::replace(&mut of, part), &gathered)?;
+                gathered.clear();
+            }
+            gathered.extend_from_slice(record);
+            Ok::<_, Error>(())
+        })?;
+        self.append(of, &gathered)
     }
 
     /// Calls [`Draft::finish`], then [`Written::commit`] and [`Checkpoints::sweep`](super::Checkpoints::sweep).

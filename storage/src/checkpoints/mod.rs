@@ -49,6 +49,7 @@ pub(crate) use layout::{ABOUT, Reader};
 pub use layout::{About, DEVICE_NAME_BYTES_MAX, FORMAT, Manifest, PARTS_MAX, Part, Type};
 pub use mismatch::{Mismatch, mismatches};
 pub use pinned::{Following, Item, Pinned};
+pub use read::States;
 pub use replica::{Mark, Piece, Replica, Sending, Taken, replica_name, replica_of};
 pub use scan::{Chain, Scan, Seen};
 pub use verify::{Found, Looked};
@@ -137,6 +138,17 @@ impl Checkpoints {
         mut each: impl FnMut(Part, Record<'_>, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         self.0.visit(&self.chain(device, epoch)?, &mut |_| (), &mut each)
+    }
+
+    /// Like [`Checkpoints::visit`], with a choice of the states.
+    pub fn visit_states<E: From<Error>>(
+        &self,
+        device: &str,
+        epoch: u64,
+        states: States,
+        mut each: impl FnMut(Part, Record<'_>, &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.0.visit_states(&self.chain(device, epoch)?, states, &mut |_| (), &mut each)
     }
 
     /// Returns how many syncs the disk has lost: see [`Blocks::lost_syncs`].

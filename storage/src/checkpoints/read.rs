@@ -10,6 +10,14 @@ use super::layout::{ABOUT, CHUNK_BYTES, CRC_BYTES, PartInfo, Place, chunk_key, c
 use super::logged::{chunk_offset, logged_chunk_name};
 use super::{About, Damage, Error, Manifest, Part, Store};
 
+/// Which states of an actor a visit of a chain includes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum States {
+    Newest,
+    /// Also outdated states, and those of removed actors. This is several times as fast.
+    All,
+}
+
 impl Store {
     pub(super) fn chunk(&self, manifest: &Manifest, part: PartInfo, number: u32) -> Result<Vec<u8>, Error> {
         let damage = |what: String| {
@@ -106,6 +114,16 @@ impl Store {
         progress: &mut dyn FnMut(u64),
         each: &mut impl FnMut(Part, Record<'_>, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
+        self.visit_states(chain, States::Newest, progress, each)
+    }
+
+    pub(super) fn visit_states<E: From<Error>>(
+        &self,
+        chain: &[Arc<Manifest>],
+        states: States,
+        progress: &mut dyn FnMut(u64),
+        each: &mut impl FnMut(Part, Record<'_>, &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
         let is_increment = chain.last().is_some_and(|oldest| oldest.base.is_some());
         // Keys are mixed, because users choose them and this hash function is weak.
         let hashed = |id: ActorId| (id.key.mix(), id.type_id);
@@ -121,6 +139,7 @@ impl Store {
                     done += whole.len() as u64;
                     progress(done);
                     let is_newest = match record {
+                        Record::Actor { .. } if states == States::All => true,
                         // A part has each actor once.
                         Record::Actor { id, .. } if is_last => !seen.contains(&hashed(id)),
                         Record::Actor { id, .. } => seen.insert(hashed(id)),

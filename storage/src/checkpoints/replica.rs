@@ -154,7 +154,7 @@ impl Sending {
         let [newest, .., oldest] = &self.manifests[..] else { return Ok(()) };
         let store = &self.store.0;
         let mut draft = Draft::new(store.clone(), Placement::Nowhere, &newest.device, newest.epoch, oldest.base);
-        store.visit(&self.manifests, &mut |_| (), &mut |part, _, record| draft.append(part, record))?;
+        draft.append_chain(&self.manifests, &mut |_| ())?;
         self.manifests = vec![draft.finish(store.about(newest)?)?.manifest()];
         Ok(())
     }

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-use rustix::fs::Advice;
+use rustix::fs::{Advice, AtFlags, CWD, StatxFlags, makedev, statx};
 
 use super::record::FILE_NUMBER_MAX;
 use super::{FileId, LogFiles};
@@ -82,7 +82,11 @@ impl Directory {
 
     /// Checks that the next start would find this file, and the snapshots on which its records build.
     fn check_in_place(&self, open: &OpenFile) -> Result<(), Error> {
-        let is_named = fs::metadata(&open.path).is_ok_and(|named| (named.dev(), named.ino()) == open.identity);
+        // A query of the file's times would make Linux update them at the next write, and the sync would then write the inode too.
+        let is_named = match statx(CWD, &open.path, AtFlags::empty(), StatxFlags::INO) {
+            Ok(named) => (makedev(named.stx_dev_major, named.stx_dev_minor), named.stx_ino) == open.identity,
+            Err(_) => fs::metadata(&open.path).is_ok_and(|named| (named.dev(), named.ino()) == open.identity),
+        };
         if is_named && self.snapshots.exists() { Ok(()) } else { Err(Error::Gone(self.path.clone())) }
     }
 }

@@ -138,6 +138,22 @@ fn a_full_checkpoint_is_next_where_most_actors_have_changed() {
 }
 
 #[test]
+fn an_older_restore_point_with_a_large_log_is_reduced_to_its_snapshot() {
+    let (disk, store) = store();
+    let mut state = Vec::new();
+    checkpoint::push_actor(&mut state, ActorId::new(TypeId(1), Key(1)), 1, 0, 1 << 20);
+    for epoch in 1..=20 {
+        let mut draft = store.begin("cpu0", epoch, (epoch > 1).then(|| epoch - 1)).unwrap();
+        draft.append(Part::RingPair(0), &state).unwrap();
+        draft.commit(about(epoch)).unwrap();
+    }
+    assert_eq!(epochs(&store).len(), 20);
+    store.compact("cpu0", &mut |_| ()).unwrap().unwrap();
+    assert_eq!(epochs(&store), [1, 20]);
+    crate::crash::assert_no_garbage(&disk, &store, 1, 0);
+}
+
+#[test]
 fn a_large_part_leaves_no_key_that_is_not_its_own() {
     let (disk, store) = store();
     let mut states = Vec::new();

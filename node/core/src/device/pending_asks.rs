@@ -1,12 +1,13 @@
 //! The asks that wait for an answer at a device's gateway, and where the output of the device goes.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 
 use ringhold_kernels::asker::read_answer;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, Reason, append};
 use ringhold_kernels::outbox::shard_of;
 use ringhold_wire::frame::client_id;
+use rustc_hash::FxHashSet;
 
 use super::faults::FaultReport;
 use super::gateway::{Outcome, Undelivered};
@@ -17,7 +18,7 @@ use crate::membership::shards::ShardSet;
 #[derive(Default)]
 pub(super) struct PendingAsks {
     /// Asks and inspects that were admitted and have no answer yet, by the keys of their askers.
-    pub asks: HashSet<u64>,
+    pub asks: FxHashSet<u64>,
     /// Those that an actor has handed on, or keeps: their answers may come later, and from other devices. With the shard of the actor
     /// that was asked.
     pub later: BTreeMap<u64, u16>,

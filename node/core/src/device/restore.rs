@@ -10,7 +10,7 @@ use ringhold_kernels::checkpoint::{self, Cut, Kind as RecordKind, Record};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::Kind as MessageKind;
 use ringhold_kernels::registry::Registry;
-use ringhold_storage::checkpoints::{self, Checkpoints};
+use ringhold_storage::checkpoints::{self, Checkpoints, States};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -183,7 +183,9 @@ pub(super) fn restore_gateway(
     store.check_types(device, epoch, registry)?;
     gateway.adoptions.restore(adopted(&store.about(&*store.manifest(device, epoch)?)?));
     let former = Conversion::of(store, device, epoch, registry, now_us)?;
-    store.visit(device, epoch, |_, record, bytes| {
+    // The gateway looks only at the keys of actors, but an outdated state must not fail a conversion.
+    let states = if former.is_needed() { States::Newest } else { States::All };
+    store.visit_states(device, epoch, states, |_, record, bytes| {
         if let Record::Cut(cut) = &record {
             latest = latest.max(Hlc(cut.hlc));
         }

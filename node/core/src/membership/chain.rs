@@ -10,8 +10,12 @@ use tokio::time::{Instant, sleep};
 
 /// How much of a chain is compacted before the disk is left to other jobs for a while.
 const COMPACT_BYTES: u64 = 1 << 20;
-/// The pause between two compactions of a chain. Without it, a small state would be rewritten many times a second.
-const COMPACTION_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest pause between two compactions of a chain. Without it, a small state would be rewritten many times a second.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// The longest pause, which bounds the growth of the log.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The pause is this many times as long as the compaction before it. Under full load, compactions then take a sixth of a core.
+const PAUSE_FACTOR: u32 = 2;
 
 /// Returns the number of the last adoption that a checkpoint covers, or 0 if it was written by an older build, which did not
 /// record it.
@@ -53,8 +57,9 @@ impl Compactor {
         let (compactor, weak) = (self.clone(), Arc::downgrade(self));
         let compaction = self.jobs.run(Box::new(move || compactor.compact()));
         tokio::spawn(async move {
+            let began = Instant::now();
             compaction.await;
-            sleep(COMPACTION_INTERVAL).await;
+            sleep((began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
             if let Some(compactor) = weak.upgrade() {
                 compactor.is_running.store(false, SeqCst);
                 compactor.compact_if_due();

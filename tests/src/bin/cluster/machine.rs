@@ -58,7 +58,8 @@ impl Cluster {
     pub async fn start(count: usize, settings: Settings) -> Result<Cluster, Failure> {
         let mut cluster = Cluster { nodes: Vec::new(), folder: tempfile::tempdir()?, settings };
         for number in 1..=count {
-            let node = cluster.start_node(number as NodeNumber).await.map_err(|e| cluster.with_logs(e))?;
+            let node =
+                cluster.start_node(number as NodeNumber, "127.0.0.1:0").await.map_err(|e| cluster.with_logs(e))?;
             if number == 1 {
                 // Shards must move only when a measurement moves them.
                 let manual = admin::Request::Set { name: "rebalance".into(), value: "manual".into() };
@@ -76,17 +77,17 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Kills the only node with SIGKILL and starts it again, on a new port. Returns the time at which it was started.
+    /// Kills the only node with SIGKILL and starts it again. Returns the time at which it was started.
     pub async fn restart(&mut self) -> Result<Instant, Failure> {
-        assert_eq!(self.nodes.len(), 1, "other nodes would not know the new port");
+        let address = self.nodes[0].address.clone();
         self.nodes.clear();
         let started = Instant::now();
-        let node = self.start_node(1).await.map_err(|e| self.with_logs(e))?;
+        let node = self.start_node(1, &address).await.map_err(|e| self.with_logs(e))?;
         self.nodes.push(node);
         Ok(started)
     }
 
-    async fn start_node(&self, number: NodeNumber) -> Result<Node, Failure> {
+    async fn start_node(&self, number: NodeNumber, listen: &str) -> Result<Node, Failure> {
         let name = format!("n{number}");
         let path = |what: &str| self.folder.path().join(format!("{name}{what}"));
         let (config, data, log) = (path(".toml"), path(""), path(".log"));
@@ -102,7 +103,7 @@ impl Cluster {
             ),
         )?;
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["node", "start", "--json", "--listen", "127.0.0.1:0", "--data-dir"]).arg(&data);
+        command.args(["node", "start", "--json", "--listen", listen, "--data-dir"]).arg(&data);
         command.arg("--config").arg(&config);
         if let Some(first) = self.nodes.first() {
             let client = first.client().await?;

@@ -1,13 +1,12 @@
 //! What a gateway does when the host of its device ends, and when another starts.
 
-use std::collections::HashSet;
-
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::link::{Link, Reading};
 use ringhold_kernels::message::{Header, Reason};
 use ringhold_kernels::suspects::{self, Suspect};
 use ringhold_kernels::telemetry::Pulse;
 use ringhold_storage::dead_letters::Strike;
+use rustc_hash::FxHashSet;
 
 use super::{DeviceGateway, Loss, Outcome, is_ask};
 
@@ -44,7 +43,7 @@ impl DeviceGateway {
 
     /// Returns the asks that the lost host had taken, and forgets those of them that actors had kept for later.
     fn take_lost_asks(&mut self) -> Vec<u64> {
-        let mut queued = HashSet::new();
+        let mut queued = FxHashSet::default();
         let mut note = |header: &Header, _: &[u8]| {
             if is_ask(header) {
                 queued.insert(header.from().key.0);

@@ -13,6 +13,7 @@ use ringhold_kernels::id::TypeId;
 use ringhold_kernels::link::{Link, Refused};
 use ringhold_kernels::message::{Header, Kind};
 use ringhold_kernels::outbox::{SHARDS, shard_of};
+use rustc_hash::FxHashSet;
 use tokio::time::Instant;
 
 use super::moves::ShardMove;
@@ -119,7 +120,7 @@ pub(super) struct CutContext<'a> {
     pub lanes: &'a mut DeviceLanes,
     pub moving: Option<&'a ShardMove>,
     /// The asks that have no answer yet.
-    pub asks: &'a HashSet<u64>,
+    pub asks: &'a FxHashSet<u64>,
     /// The last adoption that the cut contains.
     pub adopted: u64,
 }
@@ -291,7 +292,8 @@ impl Journal {
 
     /// Whether a type has the grade `committed`.
     pub(crate) fn commits(&self, type_id: TypeId) -> bool {
-        self.retention.committed.contains(&type_id)
+        // Few types are committed, so this is faster than hashing.
+        self.retention.committed.iter().any(|committed| *committed == type_id)
     }
 
     /// Holds all output from now on for the checkpoint from which the device is to continue: what is sent after the cut is

@@ -357,15 +357,13 @@ impl ClientLanes {
     /// Drops the answers to asks up to this one, which the client does not need any more.
     pub fn release(&mut self, client: u32, number: u64) {
         let Some(lane) = self.lanes.get_mut(client) else { return };
-        while let Some((first, _)) = lane.answers.first_key_value()
-            && *first <= number
-        {
-            let first = *first;
-            lane.let_go(first);
+        while let Some(oldest) = lane.answers.first_entry().filter(|oldest| *oldest.key() <= number) {
+            let (first, (_, payload)) = oldest.remove_entry();
+            lane.answer_bytes -= payload.len();
             lane.unrecorded.released = lane.unrecorded.released.max(first);
         }
         // Numbers behind one whose answer is retained go later: there are no more of them than asks that wait.
-        while lane.given.front().is_some_and(|number| !lane.answers.contains_key(number)) {
+        while lane.given.front().is_some_and(|given| *given <= number || !lane.answers.contains_key(given)) {
             lane.given.pop_front();
         }
     }

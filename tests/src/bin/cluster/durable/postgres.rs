@@ -113,7 +113,9 @@ impl Bank for Postgres {
         if self.plan.quick {
             pgbench.args(["-t", "2"]);
         } else {
-            pgbench.arg("-T").arg(span.as_secs_f64().ceil().max(1.0).to_string());
+            // The time limit includes connecting, which the rate does not.
+            let seconds = span.as_secs_f64().ceil().max(1.0) as usize + load.callers(BATCH_CLIENTS) / 32;
+            pgbench.arg("-T").arg(seconds.to_string());
         }
         let output = self.server.output(&mut pgbench)?;
         let per_second =
