@@ -1,4 +1,4 @@
-//! Answers to other nodes: requests, and nodes that want to join.
+//! Answers requests from other nodes, including requests to join.
 
 use std::net::SocketAddr;
 use std::sync::Weak;
@@ -20,15 +20,15 @@ use super::issue::{Issue, Issued, IssuedTo};
 use super::protocol::{Join, Joined, Message, NotJoined, Reply};
 use super::{Cluster, protocol};
 
-/// What other nodes are answered once this one stops.
+/// The error returned to other nodes once this node is stopping.
 const STOPPING: &str = "the node is stopping";
-/// How long a member may take to answer at an address that another node claims.
+/// The timeout for a member to answer at an address that a joining node claims.
 const ADDRESS_LIMIT: Duration = Duration::from_secs(1);
-/// How long a node that joins may take to answer at its address.
+/// The timeout for a joining node to answer at its address.
 const REACH_LIMIT: Duration = Duration::from_millis(3_500);
-/// How long the members may take to admit a node.
+/// The timeout for the cluster to admit a node.
 pub(super) const JOIN_LIMIT: Duration = Duration::from_secs(4);
-/// How long the cluster may take to record that a token was used.
+/// The timeout for the cluster to record that a token was used.
 const TOKEN_LIMIT: Duration = Duration::from_secs(5);
 
 impl PeerService for Cluster {
@@ -89,7 +89,7 @@ impl PeerService for Cluster {
 
     fn take_lane(&self, stream: LaneStream) -> BoxFuture<'_, Result<(), Fault>> {
         Box::pin(async move {
-            // Until both are known, the stream ends, and the other node opens a new one.
+            // If the inlet or the sender is not known yet, close the stream. The other node will open a new one.
             let Some(inlet) = self.inlet.get().and_then(Weak::upgrade) else { return Ok(()) };
             let node = self.state().by_id(&stream.node.id).map(|(number, _)| number);
             let Some(node) = node else { return Ok(()) };
@@ -203,13 +203,13 @@ impl Cluster {
         }
     }
 
-    /// Returns a refusal if another member answers at the address of a node that joins. If none does, the node may take the
+    /// Returns a refusal if another member answers at a joining node's address. Otherwise the joining node may use the
     /// address.
     pub(super) async fn address_taken(&self, state: &State, member: &Member) -> Option<Refused> {
         let others = state.nodes.iter().filter(|(_, other)| other.id != member.id && other.address == member.address);
         let others: Vec<(NodeNumber, [u8; 16])> = others.map(|(number, other)| (*number, other.id)).collect();
         for (other, id) in others {
-            // Calls this address, not the member's current one: two members may have swapped addresses.
+            // Call this address rather than the member's current one, because two members may have swapped addresses.
             let asked = call(&self.peers, &member.address, Some(id), &Message::Present, ADDRESS_LIMIT).await;
             let is_there = match asked {
                 Ok(_) => true,
@@ -223,7 +223,7 @@ impl Cluster {
         None
     }
 
-    /// Returns why this node cannot let another one join yet: it does not reach it at the address that the node names.
+    /// Returns a temporary refusal if a joining node is unreachable at its advertised address.
     async fn unreached(&self, member: &Member) -> Option<NotJoined> {
         let Member { address, name, .. } = member;
         let why = call(&self.peers, address, Some(member.id), &Message::Present, REACH_LIMIT).await.err()?;
@@ -240,7 +240,7 @@ impl Cluster {
         )))
     }
 
-    /// Returns what a node that is starting answers to one that wants to join.
+    /// Returns the refusal that a joining node gets while this node is still starting.
     fn is_starting(&self) -> NotJoined {
         let waits = self.known.lock().belongs.is_none() && !self.options.join.is_empty();
         NotJoined::NotNow(match waits {
@@ -253,7 +253,7 @@ impl Cluster {
         })
     }
 
-    /// Admits another node as a member, or one that was admitted and has never been sent the log.
+    /// Admits a new member, or readmits a member that has never received the Raft log.
     async fn let_join(
         &self,
         from: &PeerName,
@@ -263,7 +263,7 @@ impl Cluster {
         let control = self.control.get().ok_or_else(|| self.is_starting())?;
         let state = control.read(JOIN_LIMIT).await.map_err(|e| not_now(&e.to_string()))?;
         let founded = state.cluster.as_ref().filter(|_| !state.nodes.is_empty());
-        // The first member gets the founder's number.
+        // Wait for the founder to be admitted, because the first member gets the founder's number.
         let cluster = founded.ok_or_else(|| not_now("its cluster is being founded"))?;
         if cluster.name != cluster_name {
             return Err(NotJoined::OtherName { wanted: cluster_name, actual: cluster.name.clone() });

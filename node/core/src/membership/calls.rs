@@ -12,14 +12,14 @@ use super::protocol::{BackupRequest, BackupResponse, MigrationRequest, Migration
 use super::protocol::{Message, Reply, TableRequest, TableResponse};
 use super::{Cluster, protocol};
 
-/// How long the node that owns an actor may take to answer. The actor's state may come in many parts, each of which waits for a
-/// commit. The client has its own deadline.
+/// The timeout for the node that owns an actor to answer. The actor's state may arrive in many parts, each of which
+/// waits for a commit. The client has its own deadline.
 const OWNER_LIMIT: Duration = Duration::from_secs(30);
-/// In effect no limit: a migration continues even if no caller waits, and its node either completes it or is lost, which ends
-/// the call.
+/// Effectively no timeout. A migration continues even if no caller waits, and the call returns when the other node
+/// either completes the migration or fails.
 const MIGRATION_LIMIT: Duration = Duration::from_secs(30 * 86_400);
 
-/// Calls the node at this address. With `expect`, only a node with this id is called.
+/// Calls the node at `address`. If `expect` is set, the node must have that id.
 pub(super) async fn call(
     peers: &Peers,
     address: &str,
@@ -76,7 +76,7 @@ impl Cluster {
         }
     }
 
-    /// Sends another node a migration request. Stops waiting if that node is given up.
+    /// Sends a migration request to another node. Stops waiting if that node is declared dead.
     pub(crate) async fn ask_moving(
         &self,
         node: NodeNumber,
@@ -98,7 +98,7 @@ impl Cluster {
         }
     }
 
-    /// Sends another node its part of an import or a deletion. Stops waiting if that node is given up.
+    /// Sends another node its part of an import or a deletion. Stops waiting if that node is declared dead.
     pub(crate) async fn ask_editing(&self, node: NodeNumber, request: Request) -> Result<Response, String> {
         let state = self.state();
         let member = state.nodes.get(&node).ok_or_else(|| Refused::NoSuchNode(node).to_string())?;
@@ -132,7 +132,7 @@ impl Cluster {
         }
     }
 
-    /// Sends another node a request for tables.
+    /// Sends a table request to another node.
     pub(crate) async fn ask_table(
         &self,
         node: NodeNumber,
@@ -146,7 +146,7 @@ impl Cluster {
         }
     }
 
-    /// Resolves once a node runs no devices: other nodes have taken them over.
+    /// Resolves once all devices of `node` have failed over to other nodes.
     async fn is_given_up(&self, node: NodeNumber) {
         let mut seen = self.changes();
         while self.state().devices_of(node).next().is_some() {
@@ -154,8 +154,8 @@ impl Cluster {
         }
     }
 
-    /// Forwards a request to the node whose device owns a shard. Returns `None` if that is this node, or if the shard has no
-    /// owner.
+    /// Forwards a request to the node whose device owns a shard. Returns `None` if that is this node, or if the shard
+    /// has no owner.
     pub async fn ask_owner(&self, shard: usize, request: Request) -> Option<Result<Response, Failed>> {
         let state = self.state();
         let device = state.devices.get(&state.shards.get(shard)?.owner?)?;
@@ -170,7 +170,7 @@ impl Cluster {
         call(&self.peers, address, None, message, within).await
     }
 
-    /// Calls a member of this state at its current address. Another node that now has that address is not called.
+    /// Calls a member at its current address. Fails if a different node now has that address.
     pub(crate) async fn call_member(
         &self,
         state: &State,

@@ -1,5 +1,5 @@
-//! Compares this machine's clock with those of the cluster's other nodes, so that a wrong one is noticed before its timestamps
-//! are everywhere.
+//! Compares this machine's clock with the other nodes' clocks, to detect a wrong clock before its timestamps spread
+//! through the cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,28 +13,28 @@ use super::calls::call;
 use super::protocol::{Message, Reply};
 use crate::runtime::signal::WaitsFor;
 
-/// How far the clocks of two machines may differ. Any time service keeps them far closer, and a quartz without one needs months
-/// for it.
+/// The maximum clock skew between two machines. Any time service keeps clocks far closer, and an unsynchronized clock
+/// takes months to drift this far.
 pub const APART_MAX: Duration = Duration::from_secs(300);
-/// How long another node may take to tell its time.
+/// The timeout for another node to report its time.
 const ASK_LIMIT: Duration = Duration::from_millis(500);
-/// How many other nodes are asked.
+/// The maximum number of other nodes to ask.
 const ASKED_MAX: usize = 7;
-/// How often a node whose clock does not agree compares it while it starts.
+/// The interval between comparisons while a starting node waits for the clocks to agree.
 const AGAIN: Duration = Duration::from_secs(1);
-/// How often a running node compares its clock.
+/// The interval between comparisons on a running node.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 
-/// This machine's clock differs from those of most other nodes that answer.
+/// This machine's clock differs from the clocks of most nodes that answered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this machine's clock is {} s {} that of {}", ahead_us.unsigned_abs() / 1_000_000, if *ahead_us > 0 { "ahead of" } else { "behind" }, nodes.join(", "))]
 pub struct ClockDiffers {
     pub ahead_us: i64,
-    /// The nodes from which it differs.
+    /// The nodes whose clocks differ from this machine's.
     pub nodes: Vec<String>,
 }
 
-/// Judges this machine's clock by how far it is ahead of each other node's.
+/// Decides whether this machine's clock is wrong, given how far it is ahead of each other node's clock.
 fn judge(mut ahead: Vec<(i64, String)>) -> Option<ClockDiffers> {
     let all = ahead.len();
     ahead.retain(|(ahead_us, _)| ahead_us.unsigned_abs() > APART_MAX.as_micros() as u64);
@@ -45,14 +45,15 @@ fn judge(mut ahead: Vec<(i64, String)>) -> Option<ClockDiffers> {
 }
 
 impl Cluster {
-    /// Compares this machine's clock with those of some other nodes. Nodes that do not answer, or are only starting, do not count.
+    /// Compares this machine's clock with the clocks of some other nodes. Ignores nodes that do not answer or are still
+    /// starting.
     ///
     /// # Errors
-    /// If it is far from most of them.
+    /// If this machine's clock is far from most of the other clocks.
     pub async fn compare_clocks(&self) -> Result<(), ClockDiffers> {
         let (state, own) = (self.state(), self.number());
         let mut asked = JoinSet::new();
-        // Those with the next numbers, so that each node of a large cluster is asked by a few.
+        // Ask the nodes with the next numbers, so that each node of a large cluster is asked by only a few others.
         let others = state.nodes.range(own + 1..).chain(state.nodes.range(..own)).take(ASKED_MAX);
         for (number, member) in others {
             let (peers, network, member) = (self.peers.clone(), self.options.network.clone(), member.clone());
@@ -78,10 +79,11 @@ impl Cluster {
         judge(ahead).map_or(Ok(()), Err)
     }
 
-    /// Waits until this machine's clock agrees with those of the other nodes, before anything here has a timestamp of it.
+    /// Waits until this machine's clock agrees with the other nodes' clocks. Call this before anything is timestamped.
     ///
     /// # Errors
-    /// If it did not agree at first. A process takes the time once, when it starts, so the node has to be started again.
+    /// If the clocks disagreed at first. A process reads the wall clock only once, at startup, so the node must
+    /// restart.
     pub(crate) async fn agree_on_time(&self, waits_for: &WaitsFor) -> Result<(), ClockDiffers> {
         let mut first = None;
         while let Err(differs) = self.compare_clocks().await {
@@ -99,7 +101,7 @@ impl Cluster {
         first.map_or(Ok(()), Err)
     }
 
-    /// Compares the clocks for as long as the node runs, for its health and its log.
+    /// Compares the clocks periodically while the node runs, for the health report and the log.
     pub async fn follow_clocks(self: Arc<Cluster>) {
         loop {
             sleep(LOOK_EVERY).await;
@@ -113,7 +115,7 @@ impl Cluster {
         }
     }
 
-    /// Returns how this machine's clock differs from those of the other nodes, if it does.
+    /// Returns the clock skew between this machine and the other nodes, if it exceeds the limit.
     pub fn clock_differs(&self) -> Option<ClockDiffers> {
         self.clock.lock().clone()
     }

@@ -1,4 +1,4 @@
-//! Tests whether the node's disk answers, and how fast.
+//! Tests whether the node's disk responds, and how fast.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -16,7 +16,8 @@ pub struct DiskProbe {
     /// `None` if the node stores nothing in files: then only the storage threads are tested.
     directory: Option<PathBuf>,
     jobs: Arc<dyn Jobs>,
-    /// Held until the disk has answered, even if the caller no longer waits: a hung disk must not collect threads.
+    /// Held until the write completes, even if the caller no longer waits, so that threads do not pile up on a hung
+    /// disk.
     turn: Arc<Mutex<()>>,
 }
 
@@ -25,7 +26,7 @@ impl DiskProbe {
         DiskProbe { directory, jobs, turn: Arc::default() }
     }
 
-    /// Writes and syncs a few bytes. Takes as long as the disk does.
+    /// Writes and syncs a few bytes. There is no timeout.
     pub async fn run(&self) -> io::Result<()> {
         let (turn, directory) = (self.turn.clone().lock_owned().await, self.directory.clone());
         on(&*self.jobs, move || {

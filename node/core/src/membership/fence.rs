@@ -1,11 +1,11 @@
 //! Fences a cluster that `cluster recover` has replaced.
 //!
-//! A node learns that its cluster was replaced from the [cluster id](lineage) in a handshake with another node, whichever of the two
-//! has connected. It records that beside its Raft log, stops, and refuses to start again. Only nodes can cause this, because a
-//! handshake needs a node certificate.
+//! A node learns that its cluster was replaced from the [cluster id](lineage) in a handshake with another node,
+//! whichever side opened the connection. The node records the successor beside its Raft log, stops, and refuses to
+//! start again. Only nodes can cause this, because a handshake requires a node certificate.
 //!
-//! The recovered cluster may run at addresses that the old nodes do not know, so its first node also calls them. Before all that,
-//! `cluster recover` uses [`probe`] to check that the old cluster is really lost.
+//! The recovered cluster may run at addresses that the old nodes do not know, so its first node also calls the old
+//! nodes. Before it recovers a cluster, `cluster recover` uses [`probe`] to check that the old cluster is really lost.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -34,25 +34,25 @@ use crate::runtime::signal::Signal;
 const SUCCESSOR: &str = "successor";
 /// The log's record of the [`OldNodes`], on the first node of a recovered cluster.
 const OLD_NODES: &str = "old-nodes";
-/// The pause between two calls of the old nodes.
+/// The interval between calls to the old nodes.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(1);
 /// For how long after a recovery the old nodes are called: 30 days.
 const NOTIFY_PERIOD_US: u64 = 30 * 86_400 * 1_000_000;
-/// How long a call may take, including the handshake.
+/// The timeout for a call, including the handshake.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
-/// How long a probed node may take to confirm that it has a quorum.
+/// The timeout for a probed node to confirm that it has a quorum.
 const QUORUM_TIMEOUT_MS: u64 = 2_000;
 
-/// The cluster that has replaced the cluster of a node.
+/// The cluster that has replaced a node's cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Successor {
     pub cluster: ClusterId,
-    /// The address of the node that reported it.
+    /// The address of the node that reported the successor.
     pub address: String,
 }
 
 impl Successor {
-    /// Explains why the node does not serve, and what to do.
+    /// Explains why the node does not serve, and how to proceed.
     pub(super) fn explain(&self) -> String {
         format!(
             "this node's cluster was replaced by cluster {} (`ringhold cluster recover`), which was seen at {}. The node no longer \
@@ -68,11 +68,11 @@ impl Successor {
 #[derive(Serialize, Deserialize)]
 struct OldNodes {
     addresses: BTreeSet<String>,
-    /// When the calls end, in microseconds since the Unix epoch.
+    /// When to stop calling the old nodes, in microseconds since the Unix epoch.
     until_us: u64,
 }
 
-/// Reads which cluster has replaced the cluster of the node with this log, if the node has learned of one.
+/// Reads from a node's log which cluster has replaced the node's cluster, if the node has learned of one.
 ///
 /// # Errors
 /// The log cannot be read.
@@ -150,7 +150,8 @@ impl Cluster {
 
     async fn call_old_nodes(self: &Arc<Cluster>, OldNodes { mut addresses, until_us }: OldNodes) {
         let network = &self.options.network;
-        // A separate pool, so that the back-off after these calls does not delay a new node that joins at an old address.
+        // A separate pool, so that the back-off after these calls does not delay a new node that joins at an old
+        // address.
         let service: Weak<Cluster> = Arc::downgrade(self);
         let peers = Peers::new(network.clone(), self.options.identity.clone(), service);
         while !addresses.is_empty() && network.wall_us() < until_us {
@@ -176,11 +177,12 @@ pub struct Reached {
     pub address: String,
     pub cluster: ClusterId,
     pub number: NodeNumber,
-    /// Whether a quorum of its cluster has just answered it.
+    /// Whether the node has just confirmed that its cluster has a quorum.
     pub has_quorum: bool,
 }
 
-/// Returns the cluster members that run at these addresses, including those that are still starting. `identity` must be a node's.
+/// Returns the cluster members that run at these addresses, including those that are still starting. `identity` must be
+/// a node's.
 pub async fn probe(network: Arc<dyn Network>, identity: Identity, addresses: BTreeSet<String>) -> Vec<Reached> {
     let mut probes = JoinSet::new();
     for address in addresses {
@@ -206,7 +208,8 @@ async fn probe_one(network: Arc<dyn Network>, identity: Identity, address: Strin
     Some(Reached { address, cluster: hello.cluster?, number: hello.node.number?, has_quorum })
 }
 
-/// Introduces itself as a node without a cluster, which the members of any cluster answer, and stores the other node's hello.
+/// Introduces itself as a node without a cluster, which the members of any cluster answer, and stores the other node's
+/// hello.
 struct Prober {
     name: PeerName,
     hello: Mutex<Option<PeerHello>>,

@@ -1,4 +1,5 @@
-//! Issues certificates and join tokens with the authority's key: on this node if it has the key, otherwise on one that does.
+//! Issues certificates and join tokens with the authority's key: on this node if it has the key, otherwise on one that
+//! does.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,12 +17,12 @@ use crate::membership::Cluster;
 use crate::membership::calls::call;
 use crate::membership::protocol::{Message, Reply};
 
-/// How long a node may take to say whether it has the key, and to issue something with it.
+/// The timeouts for another node to report whether it has the key, and to issue a certificate or token.
 const HAS_KEY_LIMIT: Duration = Duration::from_secs(1);
 const ISSUE_LIMIT: Duration = Duration::from_secs(2);
-/// The first version of the agreed state whose release answers [`Issue`]. Nodes of the release before it all have the key.
+/// The first version of the agreed state in which nodes answer [`Issue`]. In earlier releases, every node has the key.
 const ANSWERS_SINCE: u16 = 2;
-/// The first version whose release hands the authority's key over.
+/// The first version of the agreed state in which nodes can hand over the authority's key.
 const HANDED_OVER_SINCE: u16 = 3;
 
 /// A request to a node that may have the authority's key.
@@ -30,13 +31,13 @@ pub enum Issue {
     /// Asks whether the node has the key.
     HasKey,
     Certificates(Vec<SigningRequest>),
-    /// With `for_holder`, the token is for a node that is to have the key.
+    /// With `for_holder`, the token is for a node that will also receive the authority's key.
     Token {
         valid_s: u64,
         for_holder: bool,
     },
-    /// Asks for the authority's key itself, because the node that is asked is about to be removed and has the only copy. Understood
-    /// from version [`HANDED_OVER_SINCE`] on.
+    /// Asks for the authority's key itself, because the receiver has the only copy and is about to be removed.
+    /// Supported since version [`HANDED_OVER_SINCE`].
     Key,
 }
 
@@ -55,7 +56,7 @@ pub enum Issued {
     Key(Secret),
 }
 
-/// A text that does not appear in logs.
+/// A string that is redacted in logs.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Secret(pub String);
 
@@ -65,31 +66,31 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Where the authority's key is once a node has been removed, if Ringhold has it at all.
+/// Which node will hold the authority's key after a node is removed, if the cluster has the key at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyStays {
-    /// On this node or another one, or on none that answers.
+    /// No further handover is needed: the key is on a remaining node, or on no node that answers.
     Here,
-    /// This node is removed, and this other one can fetch the key from it.
+    /// This node is being removed, and the given node can fetch the key from it.
     With(NodeNumber),
 }
 
-/// What another node was issued here, for the audit log.
+/// An audit log entry for certificates or tokens issued to another node.
 pub struct IssuedTo {
     pub subject: String,
-    /// The serial number of the join token that it has shown.
+    /// The serial number of the join token that the other node presented.
     pub serial: Option<String>,
     pub from: String,
     pub what: &'static str,
-    /// The serial numbers of what was issued.
+    /// The serial numbers of the issued certificates or token.
     pub issued: Value,
 }
 
-/// Writes to the audit log what other nodes are issued.
+/// Writes an entry to the audit log when something is issued to another node.
 pub(super) type Record = Box<dyn Fn(IssuedTo) + Send + Sync>;
 
 impl Cluster {
-    /// Sets what records the certificates and tokens that other nodes are issued here. Call it once.
+    /// Sets the callback that records certificates and tokens issued to other nodes. Call this only once.
     pub(crate) fn record_issued(&self, record: impl Fn(IssuedTo) + Send + Sync + 'static) {
         let _ = self.record.set(Box::new(record));
     }
@@ -114,7 +115,7 @@ impl Cluster {
             (authority, Issue::HasKey) => return Ok(Issued::HasKey(authority.is_ok())),
             (authority, _) => authority?,
         };
-        // A node that is still joining uses its join token for that.
+        // A node that is still joining gets its certificates with its join token instead.
         if self.state().by_id(&from.id).is_none() {
             return Err("certificates and tokens are issued only to members".into());
         }
@@ -167,11 +168,11 @@ impl Cluster {
         }
     }
 
-    /// Makes sure that the authority's key does not leave the cluster with a node that is about to be removed: if that node has the
-    /// only copy, as far as can be told, this one fetches it.
+    /// Ensures that the cluster keeps the authority's key when `leaving` is removed. If that node appears to have the
+    /// only copy, this node fetches the key.
     ///
     /// # Errors
-    /// Why the key would be gone, and what to do.
+    /// If the key would be lost. The message includes the remedy.
     pub(crate) async fn keep_key(&self, state: &State, leaving: NodeNumber) -> Result<KeyStays, String> {
         let (own, has_it_here) = (self.number(), self.authority().is_ok());
         let Some(member) = state.nodes.get(&leaving) else { return Ok(KeyStays::Here) };
@@ -229,7 +230,7 @@ impl Cluster {
         for member in has_it {
             let asked = match (&wanted, answers(&member)) {
                 (_, true) => self.call(&member.address, &Message::Issue(wanted.clone()), ISSUE_LIMIT).await,
-                // The last release issues tokens, but certificates only for a token.
+                // Older releases issue tokens on request, but certificates only in exchange for a token.
                 (Issue::Token { valid_s, for_holder: false }, false) => {
                     let token = Request::Cluster(admin::Request::Token { valid_s: *valid_s });
                     self.call(&member.address, &Message::Request(Box::new(token)), ISSUE_LIMIT).await
@@ -296,9 +297,9 @@ impl Cluster {
     }
 }
 
-/// The other members, as far as they may have the authority's key.
+/// The other members that have, or may have, the authority's key.
 struct Holders {
-    /// The members that have the key. Those of the last release come last, because they can do less.
+    /// The members that have the key. Members on an older release come last, because they support fewer requests.
     has_it: Vec<Member>,
     /// Names and addresses of the members that did not answer.
     silent: Vec<String>,

@@ -1,8 +1,8 @@
-//! A node's membership in its cluster: how it founds or joins one, and what it does there.
+//! Cluster membership: how a node founds or joins a cluster, and the node's duties as a member.
 //!
-//! Every node belongs to a cluster. A node that was not told to join one founds its own, with itself as the only member, so
-//! there is only one mode of operation. [`ringhold_cluster::control`] holds what the cluster agrees on. This module proposes
-//! changes to it, carries its messages between nodes, and answers operators.
+//! Every node belongs to a cluster. A node that is not configured to join one founds a single-node cluster, so there is
+//! only one mode of operation. [`ringhold_cluster::control`] holds the cluster's agreed state. This module proposes
+//! changes to that state, carries the control plane's messages between nodes, and answers operators.
 
 mod answers;
 mod calls;
@@ -56,12 +56,12 @@ pub(crate) use table::has;
 
 use crate::runtime::signal::{Signal, WaitsFor};
 
-/// How a node takes part in a cluster.
+/// The options for a node's membership in a cluster.
 pub struct Options {
-    /// The node's id; `node` has it as text.
+    /// The node's id. `node` contains the same id as text.
     pub id: [u8; 16],
     pub node: NodeName,
-    /// Whether the user chose the node's name. If not, it may take another one.
+    /// Whether the user chose the node's name. If not, the node may rename itself to avoid a conflict.
     pub named: bool,
     pub zone: String,
     /// Addresses of nodes to join.
@@ -69,7 +69,7 @@ pub struct Options {
     pub identity: Identity,
     pub network: Arc<dyn Network>,
     pub log: Arc<RaftLog>,
-    /// Runs the jobs that wait for the log's disk.
+    /// Runs the jobs that block on the Raft log's disk.
     pub jobs: Arc<dyn Jobs>,
     pub disk: DiskProbe,
     /// The layout hashes of the node's actor types, by name.
@@ -77,19 +77,21 @@ pub struct Options {
     /// The actor types of grade `committed`.
     pub committed: BTreeSet<String>,
     pub devices: Vec<AboutDevice>,
-    /// Devices that it had, and that its configuration has no longer.
+    /// Devices that the node used to run, but that were removed from its configuration.
     pub left_out: Vec<LeftOut>,
-    /// The devices to which the others of the node have sent messages that these may not have. Only known if there are some of those.
+    /// The devices that may not have received all messages from this node's remaining devices. Only filled in if
+    /// `left_out` is not empty.
     pub sends_to: BTreeSet<DeviceNumber>,
-    /// Whether its devices start without any state from before.
+    /// Whether the node's devices start without any earlier state.
     pub fresh: bool,
     /// How long the node may run its devices without hearing from the leader.
     pub lease: Duration,
-    /// How many shards a cluster has that this node founds.
+    /// The number of shards, if this node founds the cluster.
     pub shards: u32,
-    /// The copies of checkpoints of other nodes' devices. `None` if the node keeps none.
+    /// The replicas of other nodes' checkpoints. `None` if the node stores no replicas.
     pub held: Option<ReplicaStore>,
-    /// The data directory, where an operator can [accept a loss](ringhold_storage::accepted_loss). `None` if there is none.
+    /// The data directory, where an operator can [accept a loss](ringhold_storage::accepted_loss). `None` if there is
+    /// none.
     pub data_dir: Option<PathBuf>,
 }
 
@@ -101,27 +103,27 @@ pub struct Cluster {
     control: OnceLock<Control>,
     /// Answers clients' requests, once the node is open.
     requests: OnceLock<Weak<dyn Requests>>,
-    /// Accepts what actors of other nodes send to actors of this one, once the node is open.
+    /// Accepts messages from actors on other nodes, once the node is open.
     inlet: OnceLock<Weak<dyn Inlet>>,
     known: Mutex<StartState>,
-    /// How the cluster's shards are spread, as the node last saw it.
+    /// The latest known distribution of the cluster's shards over its nodes.
     pub(crate) spread: Mutex<spread::Spread>,
-    /// Records what other nodes are issued, once there is an audit log.
+    /// Records the certificates and tokens issued to other nodes, once there is an audit log.
     record: OnceLock<issue::Record>,
-    /// Why the node has to stop, once it does.
+    /// The reason why the node must stop, once there is one.
     dismissed: (OnceLock<Dismissed>, Notify),
     fence: fence::Fence,
-    /// How this machine's clock differs from those of the other nodes, if it does.
+    /// The clock skew between this machine and the other nodes, if it exceeds the limit.
     clock: Mutex<Option<ClockDiffers>>,
-    /// Set when the node stops: it accepts nothing more for its actors.
+    /// Set when the node stops accepting requests and messages for its actors.
     closed: Signal,
-    /// Set once the node runs no device and keeps no replica up to date.
+    /// Set once the node no longer runs devices or updates replicas.
     over: AtomicBool,
     /// Set while the log records that the checkpoint store has lost data.
     has_store_damage: AtomicBool,
-    /// The devices that have failed over to this node and have no good copy yet, with what each waits for.
+    /// The devices that have failed over to this node but have no good replica yet, each with the reason for the wait.
     pub(crate) waiting_devices: Mutex<BTreeMap<DeviceNumber, String>>,
-    /// Limits the log lines about nodes that want to join and are not reached, by their ids.
+    /// Rate-limits the log lines about joining nodes that are unreachable, by node id.
     unreached: LogLimit<[u8; 16]>,
 }
 
@@ -132,15 +134,15 @@ pub trait Requests: Send + Sync {
     fn request(&self, request: Request) -> BoxFuture<'_, Response>;
 }
 
-/// Accepts what other nodes send to actors of this one.
+/// Accepts messages and requests from other nodes for this node's actors.
 pub trait Inlet: Send + Sync {
-    /// Accepts what arrives on a stream of a node, until the stream ends.
+    /// Accepts the messages on another node's stream, until the stream closes.
     fn take_from(&self, node: NodeNumber, stream: LaneStream) -> BoxFuture<'_, Result<(), Fault>>;
 
-    /// Answers a node that migrates shards.
+    /// Answers a migration request from another node.
     fn moving(&self, node: NodeNumber, asked: MigrationRequest) -> BoxFuture<'_, Result<MigrationResponse, String>>;
 
-    /// Answers a node that makes a backup of the cluster.
+    /// Answers a request from the node that is backing up the cluster.
     fn backing(&self, asked: BackupRequest) -> BoxFuture<'_, Result<BackupResponse, String>>;
 
     /// Answers a node that takes a snapshot, or forwards a client's request for a table.
@@ -150,30 +152,30 @@ pub trait Inlet: Send + Sync {
     fn serves(&self) -> bool;
 }
 
-/// What a node learns about itself while it starts.
+/// The facts that a node learns about itself during startup.
 struct StartState {
     name: String,
-    /// The address at which other nodes reach it.
+    /// The address at which other nodes reach this node.
     address: String,
     /// Set once the node belongs to a cluster.
     belongs: Option<MembershipRecord>,
-    /// The numbers of its devices, by place.
+    /// The numbers of the node's devices, by place (the device's index on this node).
     devices: Vec<DeviceNumber>,
-    /// How often it had been given up when it learned the numbers of its devices.
+    /// How many times the node had been declared dead when it learned its device numbers.
     given_up: u64,
 }
 
-/// A node's cluster, and its number there: stored beside its log.
+/// The node's cluster and its number in that cluster. Stored beside the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct MembershipRecord {
     cluster: [u8; 16],
     cluster_name: String,
     number: NodeNumber,
-    /// Whether the node founds the cluster.
+    /// Whether the node is the cluster's founder.
     founder: bool,
 }
 
-/// How long the cluster may take to agree on retiring a device.
+/// The timeout for the cluster to agree on retiring a device.
 const RETIRE_LIMIT: Duration = Duration::from_secs(3);
 impl Cluster {
     /// Returns when the node's certificate expires, in seconds since the Unix epoch.
@@ -213,8 +215,10 @@ impl Cluster {
         })
     }
 
-    /// Founds, joins or rejoins a cluster. Returns the numbers of the node's devices, in their order, once the cluster has
-    /// admitted it. Other nodes reach it at `address`; it already listens on `port`. `waits_for` is told what this waits for.
+    /// Founds, joins or rejoins a cluster. Once the cluster has admitted the node, returns its device numbers in order.
+    ///
+    /// Other nodes reach this node at `address`, and it already listens on `port`. The reason for any wait is reported
+    /// to `waits_for`.
     pub async fn start(&self, address: String, port: u16, waits_for: &WaitsFor) -> Result<Vec<DeviceNumber>, Error> {
         self.known.lock().address = address;
         let devices = self.unless_fenced(join::start(self, port, waits_for)).await?;
@@ -222,14 +226,14 @@ impl Cluster {
         Ok(devices)
     }
 
-    /// From now on, answers requests that other nodes forward from their clients, and accepts messages of their actors.
+    /// Starts answering client requests that other nodes forward, and accepting messages from their actors.
     pub fn open(&self, requests: &Arc<dyn Requests>, inlet: &Arc<dyn Inlet>) {
-        // They are set only here.
+        // These cannot fail, because the cells are set only here.
         let _ = self.requests.set(Arc::downgrade(requests));
         let _ = self.inlet.set(Arc::downgrade(inlet));
     }
 
-    /// Returns a counter that grows with each change of the agreed state that this node learns of.
+    /// Returns a counter that increases whenever this node learns of a change to the agreed state.
     pub fn changes(&self) -> u64 {
         self.control().changes()
     }
@@ -239,7 +243,7 @@ impl Cluster {
         self.control().changed(seen).await
     }
 
-    /// Returns the agreed state of the cluster, as far as this node has learned it.
+    /// Returns this node's latest view of the cluster's agreed state.
     pub fn state(&self) -> Arc<State> {
         self.control().state()
     }
@@ -249,37 +253,37 @@ impl Cluster {
         self.known.lock().belongs.as_ref().expect("the cluster was started").number
     }
 
-    /// Returns the cluster's numbers of the node's devices, in the order of their places.
+    /// Returns the cluster-wide numbers of the node's devices, ordered by place.
     pub fn own_devices(&self) -> Vec<DeviceNumber> {
         self.known.lock().devices.clone()
     }
 
-    /// Returns the place of a device that this node runs.
+    /// Returns a device's place (its index on this node), if this node runs the device.
     pub fn place_of(&self, device: DeviceNumber) -> Option<u16> {
         let known = self.known.lock();
         known.devices.iter().position(|own| *own == device).map(|place| place as u16)
     }
 
-    /// Records that the node runs a device at its next place.
+    /// Records that the node runs a device at the next free place.
     pub(crate) fn runs(&self, device: DeviceNumber, place: u16) {
         let devices = &mut self.known.lock().devices;
         assert_eq!(devices.len(), usize::from(place), "devices get their places in turn");
         devices.push(device);
     }
 
-    /// Records that the device which was given the last place does not run after all.
+    /// Undoes the last call of `runs`, because the device did not start.
     pub(crate) fn cancel_last(&self, device: DeviceNumber) {
         let last = self.known.lock().devices.pop();
         assert_eq!(last, Some(device), "it was given its place just now");
     }
 
-    /// Returns the names of the node's devices whose stored state now belongs to another node, because this one was given up.
-    /// That state is to be deleted before [`Cluster::keep_devices`].
+    /// Returns the names of the devices that failed over to other nodes while this node was declared dead. The caller
+    /// must delete their stored state before calling [`Cluster::keep_devices`].
     pub fn devices_lost(&self) -> Result<Vec<String>, Error> {
         join::devices_lost(&self.options.log, &self.named_devices())
     }
 
-    /// Records that the state stored here belongs to the devices that the node has now.
+    /// Records that the state stored here belongs to the node's current devices.
     pub fn keep_devices(&self) -> Result<(), Error> {
         if let Some(held) = &self.options.held {
             held.tag(&self.state(), &self.named_devices());
@@ -324,15 +328,15 @@ impl Cluster {
         &self.peers
     }
 
-    /// Returns the state of the connections to other nodes, with the names that these have in the cluster. Leaves out addresses at
-    /// which this node only looked for others.
+    /// Returns the status of the connections to other nodes, with their member names. Omits addresses that this node
+    /// only used for discovery.
     pub fn peer_status(&self) -> Vec<PeerStatus> {
         let state = self.state();
         let places = self.addresses();
         let mut all = self.peers.status();
         all.retain(|peer| peer.state == PeerState::Connected || places.contains(&peer.address));
         for peer in &mut all {
-            // If several members were last seen at one address, the connected one is there now.
+            // If several members were last seen at one address, prefer the connected member.
             let mut there =
                 state.nodes.values().filter(|member| member.address == peer.address).map(|member| &member.name);
             if let Some(name) = there.clone().find(|name| **name == peer.node).or_else(|| there.next()) {
@@ -342,8 +346,8 @@ impl Cluster {
         all
     }
 
-    /// Returns the devices of other nodes for which the cluster counts this node as in sync, although it had no copy of them
-    /// when it started. The copies were on a disk that the node has lost, or does not use.
+    /// Returns the other nodes' devices for which the cluster considers this node in sync, although it had no replica
+    /// of them at startup. Those replicas were on a disk that the node has lost or no longer uses.
     pub async fn copies_lost(&self) -> Result<Vec<DeviceNumber>, checkpoints::Error> {
         let (state, own) = (self.state(), self.number());
         let in_sync = state.devices.iter().filter(|(_, device)| device.node != own && device.in_sync.contains(&own));
@@ -351,20 +355,21 @@ impl Cluster {
         match &self.options.held {
             Some(held) if !in_sync.is_empty() => held.never_had(in_sync).await,
             Some(_) => Ok(Vec::new()),
-            // The node does not use what is on its disk.
+            // The node ignores any replicas on its disk.
             None => Ok(in_sync),
         }
     }
 
-    /// Returns whether the devices of a member may ever have had anything. A node that joined and could not be reached since has yet to
-    /// learn that it is a member, and does not start its devices before.
+    /// Returns whether a member's devices may ever have held state or messages. A node that has been unreachable since
+    /// it joined does not yet know that it is a member, and so has not started its devices.
     pub(crate) fn has_taken_part(&self, state: &State, node: NodeNumber) -> bool {
         let owns = |device| state.shards_of(device).next().is_some();
         self.control().members().addresses.contains_key(&node.into())
             || state.devices_of(node).any(|(device, _)| owns(device))
     }
 
-    /// Closes the copy of a device that starts here in this term: accepts nothing more from the node that ran it before.
+    /// Closes the replica of a device that starts on this node in `term`, so that writes from its previous node are
+    /// refused.
     pub async fn close_copy(&self, device: DeviceNumber, term: u64) -> Result<(), checkpoints::Error> {
         match &self.options.held {
             Some(held) => held.close(device, term).await,
@@ -372,7 +377,7 @@ impl Cluster {
         }
     }
 
-    /// Proposes to retire a device, which this node runs in this term.
+    /// Proposes to retire a device that this node runs in `term`.
     pub(crate) async fn retire(&self, device: DeviceNumber, term: u64) -> Result<(), String> {
         match self.control().propose(Command::Retire { device, term }, RETIRE_LIMIT).await {
             Ok(Ok(_)) => Ok(()),
@@ -386,7 +391,7 @@ impl Cluster {
         self.control.get().map(Control::lease)
     }
 
-    /// Returns why the node currently takes no part in consensus, if it does not: its disk is full, for example.
+    /// Returns the reason why the node cannot currently take part in consensus, if any: a full disk, for example.
     pub fn interrupted(&self) -> Option<String> {
         self.control.get().and_then(Control::interrupted)
     }
@@ -394,12 +399,12 @@ impl Cluster {
     /// Returns the control plane, through which the agreed state is read and changed.
     ///
     /// # Panics
-    /// Before [`Cluster::start`].
+    /// If called before [`Cluster::start`].
     pub fn control(&self) -> &Control {
         self.control.get().expect("the cluster was started")
     }
 
-    /// Returns the agreed addresses of all members, and those at which this node calls them.
+    /// Returns the agreed addresses of all members, and the addresses at which this node actually calls them.
     fn addresses(&self) -> BTreeSet<String> {
         let (control, state) = (self.control(), self.state());
         let both = |(number, member): (&NodeNumber, &Member)| {
@@ -412,7 +417,7 @@ impl Cluster {
         self.known.lock().address.clone()
     }
 
-    /// Returns how long ago the leader heard from each node, in milliseconds, if this node leads. A node that shut down cleanly
+    /// On the leader, returns the milliseconds since each node was last heard from. A node that shut down cleanly
     /// counts as down, however recently it was heard from.
     pub(crate) fn heard_here(&self) -> BTreeMap<NodeNumber, u64> {
         let control = self.control();

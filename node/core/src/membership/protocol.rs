@@ -1,4 +1,4 @@
-//! The messages between nodes of a cluster, apart from those of Raft, which are opaque here.
+//! The messages between the nodes of a cluster. Raft messages are carried as opaque bytes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,7 +24,7 @@ pub enum Message {
     Heard,
     /// Forwards a client's request that only this node can answer.
     Request(Box<wire::Request>),
-    /// Sent by the node that runs a device, in this term, to one of its replicas.
+    /// Sent to a replica by the node that runs `device` in `term`.
     Replica { device: DeviceNumber, term: u64, asked: ReplicaRequest },
     /// Sent by a node that takes part in a migration.
     MigrationRequest(MigrationRequest),
@@ -32,26 +32,28 @@ pub enum Message {
     Backup(BackupRequest),
     /// Asks whether the node with this number was removed, as far as the receiver knows.
     WasRemoved(NodeNumber),
-    /// Asks for a certificate or token, which takes the authority's key.
+    /// Asks for a certificate or token, which requires the authority's key.
     Issue(Issue),
-    /// Asks whether the node serves clients, from one that cannot and looks for others to take over its devices.
+    /// Asks whether the receiver serves clients. Sent by a node that cannot serve, and looks for nodes to take over its
+    /// devices.
     Serves,
-    /// Sent by a node that takes a snapshot, or that forwards a request for a table. Only in version 3 of the agreed state and later.
+    /// Sent by a node that takes a snapshot or forwards a table request. Requires version 3 of the agreed state.
     Table(TableRequest),
 }
 
-/// What the node that makes a backup asks of those that run devices: see `admin/backup/`. `id` identifies the backup.
+/// A request from the node that makes a backup to a node that runs devices: see `admin/backup/`. `id` identifies the
+/// backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupRequest {
-    /// Stops all commits of the node's devices until [`BackupRequest::Release`], or until a limit of some seconds.
+    /// Pauses all commits of the node's devices until [`BackupRequest::Release`], or until a timeout of a few seconds.
     Hold { id: u64 },
-    /// Pins the newest checkpoint of each device. Sent once all nodes hold.
+    /// Pins the newest checkpoint of each device. Sent once all nodes have paused their commits.
     Pin { id: u64 },
-    /// Lets devices commit again, and asks whether none did since the node has held.
+    /// Resumes commits, and asks whether they stayed paused since `Hold`.
     Release { id: u64 },
-    /// Fetches the item of this number from the pinned checkpoint of a device.
+    /// Fetches item `number` of a device's pinned checkpoint.
     Part { id: u64, device: DeviceNumber, number: u64 },
-    /// Ends the backup: the checkpoints need not stay pinned.
+    /// Ends the backup and unpins its checkpoints.
     End { id: u64 },
 }
 
@@ -60,7 +62,7 @@ pub enum BackupRequest {
 pub enum BackupResponse {
     Holds,
     Pinned(Vec<PinnedDevice>),
-    /// Whether nothing was committed since the node has held.
+    /// True if nothing was committed since `Hold`.
     Released(bool),
     /// `None` after the last item.
     Part(#[serde(with = "serde_bytes")] Option<Vec<u8>>),
@@ -73,12 +75,14 @@ pub struct PinnedDevice {
     pub device: DeviceNumber,
     /// The term in which the node runs the device.
     pub term: u64,
-    /// The epoch of its checkpoint, and the time of the cut in microseconds since the Unix epoch. `None` if it has none.
+    /// The checkpoint's epoch, and the time of its cut in microseconds since the Unix epoch. `None` if the device has
+    /// no checkpoint.
     pub checkpoint: Option<(u64, u64)>,
     pub bytes: u64,
 }
 
-/// What nodes ask each other for tables: see `admin/table/`. `id` identifies an attempt at a snapshot.
+/// A request between nodes for tables and snapshots: see `admin/table/`. `id` identifies one attempt to take a
+/// snapshot.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum TableRequest {
     /// Asks the leader for a snapshot.
@@ -90,7 +94,7 @@ pub enum TableRequest {
         id: u64,
         step: SnapshotStep,
     },
-    /// Ends an attempt. What it has pinned is kept as these snapshots, each of a tenant.
+    /// Ends an attempt. Its pinned checkpoints are kept as `snapshots`, each given by its id and its tenant.
     End {
         id: u64,
         snapshots: Vec<(u64, u8)>,
@@ -103,7 +107,7 @@ pub enum TableRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum TableResponse {
     Led(Result<wire::table::Snapshot, String>),
-    /// `None` while the step is under way.
+    /// `None` while the step is in progress.
     Reached(Result<Option<StepReached>, String>),
     /// The snapshots for which the node has no room.
     Refused(Vec<u64>),
@@ -119,21 +123,21 @@ pub enum SnapshotStep {
     Pin,
 }
 
-/// How far the devices of a node have got in a snapshot.
+/// The progress of a node's devices in a snapshot.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct StepReached {
-    /// Those that take no further part, and why.
+    /// The devices that have dropped out of the snapshot, with the reasons.
     pub left_out: BTreeMap<DeviceNumber, String>,
-    /// Those whose checkpoint is pinned, each with its term and its shards.
+    /// The devices whose checkpoint is pinned, each with its term and its shards.
     pub pinned: Vec<(DeviceNumber, u64, Vec<Range<u32>>)>,
 }
 
-/// What nodes ask each other during a migration: see `migration/mod.rs`, and `migration/retire.rs` for the last request. `id`
+/// A request between nodes during a migration: see `migration/mod.rs`, and `migration/retire.rs` for `Keeps`. `id`
 /// identifies the migration.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum MigrationRequest {
-    /// Asks a node to hold what it would send to these shards, and to answer once everything sent before has arrived. The
-    /// target's node also prepares for the shards. `run` is the incarnation of the node that asks.
+    /// Asks a node to hold back its messages for these shards, and to answer once all earlier messages have arrived.
+    /// The target node also prepares to receive the shards. `run` is the sender's incarnation.
     Hold { id: u64, run: u64, shards: Vec<Range<u32>>, from: DeviceNumber, to: DeviceNumber },
     /// The next part of the transferred shards, at offset `at`.
     Carry {
@@ -143,19 +147,20 @@ pub enum MigrationRequest {
         bytes: Vec<u8>,
         last: bool,
     },
-    /// Asks the target's node, which now owns the shards, to answer once they run there.
+    /// Asks the target node, which now owns the shards, to answer once they are running.
     Arrive { id: u64 },
-    /// Asks the source's node, from one that holds messages, whether it still has to.
+    /// Asks the source node whether the sender must continue to hold back messages.
     Look { id: u64 },
-    /// Asks how many messages a node's devices retain for this one, once the node knows the agreed state of this version.
+    /// Asks how many messages the receiver's devices retain for `device`. The receiver answers once it has seen
+    /// `version` of the agreed state.
     Keeps { device: DeviceNumber, version: u64 },
 }
 
 /// The answer to a [`MigrationRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MigrationResponse {
-    /// Nothing is in flight any more. `adoption` is the number that the target's node gives to the transferred shards; 0 from
-    /// other nodes.
+    /// No messages are in flight any more. `adoption` is the number that the target node assigns to this transfer;
+    /// other nodes send 0.
     Holds {
         adoption: u64,
     },
@@ -167,13 +172,13 @@ pub enum MigrationResponse {
     },
 }
 
-/// The stage of a migration, as the source's node knows it.
+/// The stage of a migration, as known to the source node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
     UnderWay,
     CalledOff,
     Moved,
-    /// The source's node has restarted since, or has led many other migrations.
+    /// The source node has since restarted, or has led so many other migrations that it has forgotten this one.
     Unknown,
 }
 
@@ -192,7 +197,7 @@ pub enum Reply {
     Raft(#[serde(with = "serde_bytes")] Vec<u8>),
     Joined(Result<Joined, NotJoined>),
     Present,
-    /// How long ago each node was last heard from, in milliseconds. `None` if the node that answers does not lead.
+    /// The milliseconds since each node was last heard from. `None` if the responding node is not the leader.
     Heard(Option<Vec<(NodeNumber, u64)>>),
     Response(Box<wire::Response>),
     Replica(ReplicaResponse),
@@ -204,7 +209,7 @@ pub enum Reply {
     Table(TableResponse),
 }
 
-/// A node that has become a member.
+/// The result of a successful join.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Joined {
     pub number: NodeNumber,
@@ -212,7 +217,7 @@ pub struct Joined {
     pub cluster_name: String,
 }
 
-/// Why a node has not become a member.
+/// The reason why a node was not admitted.
 #[derive(Clone, Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum NotJoined {
     #[error(

@@ -1,4 +1,4 @@
-//! Renews the node's certificate before it expires, and says so once it has.
+//! Renews the node's certificate before it expires, and reports if it has expired.
 
 use std::fs;
 use std::path::Path;
@@ -12,32 +12,33 @@ use tokio::time::sleep;
 use super::Cluster;
 use super::issue::{Issue, Issued};
 
-/// How often the node checks whether its certificate is to be renewed.
+/// The interval between checks of whether the certificate is due for renewal.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The earliest that a certificate is renewed before it expires.
+/// A certificate is renewed at most this long before it expires.
 const BEFORE_MAX_S: u64 = 31 * 86_400;
-/// The longest pause after an attempt that failed.
+/// The maximum delay before a failed renewal is retried.
 const PAUSE_MAX_S: u64 = 3_600;
 
-/// Returns whether a certificate is to be renewed: once half of its time has passed, but not earlier than [`BEFORE_MAX_S`] before
-/// its end.
+/// Returns whether a certificate is due for renewal: half of its lifetime has passed, and it expires within
+/// [`BEFORE_MAX_S`].
 fn is_due(issued_s: u64, expires_s: u64, now_s: u64) -> bool {
     now_s + BEFORE_MAX_S.min(expires_s.saturating_sub(issued_s) / 2) >= expires_s
 }
 
-/// Returns the pause after an attempt that failed, when so much is left of the certificate's time.
+/// Returns the retry delay for a certificate that expires in `left_s` seconds.
 fn pause_s(left_s: u64) -> u64 {
     (left_s / 20).clamp(1, PAUSE_MAX_S)
 }
 
-/// Returns when a file was written: a certificate does not contain when it was issued.
+/// Returns a file's modification time. It stands in for the issue time, which the certificate does not contain.
 fn written_s(file: &Path) -> Option<u64> {
     let written = fs::metadata(file).and_then(|about| about.modified()).ok()?;
     Some(written.duration_since(UNIX_EPOCH).ok()?.as_secs())
 }
 
 impl Cluster {
-    /// Renews the certificate in the node's data folder in good time, for as long as the node runs. The server then reads it.
+    /// Renews the certificate in the data directory whenever it is due, for as long as the node runs. The server then
+    /// reloads the certificate.
     pub(crate) async fn renew_certificate(self: Arc<Cluster>) {
         let identity = &self.options.identity;
         let Some((certificate, _)) = identity.files.own.clone() else { return };
@@ -46,7 +47,7 @@ impl Cluster {
             sleep(LOOK_EVERY).await;
             let now_s = u64::from(self.now_s());
             let Some(expires_s) = identity.expires_s().filter(|_| now_s >= again_s) else { continue };
-            // On a thread of its own: a disk that does not respond must not block anything else.
+            // Use a blocking thread, so that an unresponsive disk does not block other tasks.
             let file = certificate.clone();
             let issued_s = spawn_blocking(move || written_s(&file)).await.ok().flatten().unwrap_or(0);
             if !is_due(issued_s, expires_s, now_s) {
@@ -58,7 +59,7 @@ impl Cluster {
                         "the node has renewed its certificate, which would have expired at {}",
                         utc(expires_s)
                     );
-                    // The server reads it first.
+                    // Give the server time to reload the certificate before the next check.
                     (again_s, said) = (now_s + 2, String::new());
                 }
                 Err(why) => {
@@ -75,7 +76,7 @@ impl Cluster {
         }
     }
 
-    /// Replaces the node's certificate by one that is valid for this long.
+    /// Replaces the node's certificate with one that is valid for `valid_s` seconds.
     async fn renewed(&self, valid_s: u64) -> Result<(), String> {
         let network = self.options.network.clone();
         let (mut request, key) = SigningRequest::of_role(Role::Node, &*network).map_err(|why| why.to_string())?;
@@ -89,7 +90,7 @@ impl Cluster {
         replaced.map_err(|why| why.to_string())?.map_err(|why| why.to_string())
     }
 
-    /// Returns what to do about the node's certificate, if it has expired.
+    /// Returns an explanation and a remedy if the node's certificate has expired.
     pub fn certificate_expired(&self) -> Option<String> {
         let expired_s = self.options.identity.expires_s().filter(|expires_s| *expires_s < self.now_s().into())?;
         Some(format!(

@@ -1,4 +1,4 @@
-//! What a member does while it runs, and how it ends.
+//! A member's background tasks, and its shutdown.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,22 +14,22 @@ use tokio::time::{sleep, timeout};
 use super::Cluster;
 use super::protocol::{Message, Reply};
 
-/// How often connections to former addresses of members are closed.
+/// The interval at which connections to members' former addresses are closed.
 const FORGET_AGAIN: Duration = Duration::from_secs(30);
-/// How long a leader that stops may take to hand over leadership.
+/// The timeout for a stopping leader to hand over leadership.
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(2);
-/// How long a node that stops may take to tell the cluster so.
+/// The timeout for a node to tell the cluster that it has stopped.
 const ENDED_LIMIT: Duration = Duration::from_millis(1_500);
-/// How often a node that has no leader asks whether it is still a member.
+/// The interval at which a node without a leader asks whether it is still a member.
 const LEFT_OUT_EVERY: Duration = Duration::from_secs(1);
-/// How long another node may take to answer that.
+/// The timeout for the answer to that question.
 const LEFT_OUT_LIMIT: Duration = Duration::from_secs(1);
-/// How long another node may take to become leader until it is asked again.
+/// How long to wait for another node to become leader before retrying the handover.
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(500);
-/// How long connections with a certificate last after it was revoked.
+/// How long connections stay open after their certificate is revoked.
 const REVOKED_GRACE: Duration = Duration::from_millis(100);
-/// How often the control runtime checks that the node's other tasks still run, and after how many missed checks they count as
-/// hung. Checks are counted instead of time, so that a pause of the whole process is not taken for a hang.
+/// How often the control runtime checks that the node's other tasks still run, and after how many missed checks they
+/// count as hung. Checks are counted instead of time, so that a pause of the whole process is not taken for a hang.
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 const WATCHDOG_MISSES_MAX: u32 = 10;
 
@@ -88,7 +88,7 @@ impl Cluster {
             let hung_s = (WATCHDOG_INTERVAL * WATCHDOG_MISSES_MAX).as_secs();
             tracing::error!("the node's tasks have not run for {hung_s} s: it stops renewing its lease until they do");
             while misses.load(SeqCst) > 0 {
-                // A leader never declares itself dead.
+                // Hand over leadership, because a leader never declares itself dead.
                 let _ = timeout(HAND_OVER_LIMIT, self.hand_over()).await;
                 sleep(WATCHDOG_INTERVAL).await;
             }
@@ -108,8 +108,8 @@ impl Cluster {
         }
     }
 
-    /// Closes the connections of nodes that were removed, once they have their last answers: one that was just starting would
-    /// wait for the cluster for ever. Never returns.
+    /// Closes the connections of removed nodes, after a delay that lets them receive their last answers. Otherwise a
+    /// removed node that was just starting would wait for the cluster forever. Never returns.
     async fn end_removed(&self) {
         loop {
             let state = self.state();
@@ -118,8 +118,8 @@ impl Cluster {
         }
     }
 
-    /// Resolves once another node says that this one is no longer a member. Asks the others only while there is no leader: a
-    /// node that was removed or replaced is not sent the cluster's log, so it would not learn of that otherwise.
+    /// Resolves once another node reports that this node is no longer a member. A removed or replaced node is not sent
+    /// the Raft log, so it has to ask. It asks only while it knows no leader.
     async fn left_out(&self) -> Dismissed {
         let (control, own) = (self.control(), self.number());
         let mut turn = 0;
@@ -145,7 +145,7 @@ impl Cluster {
         }
     }
 
-    /// Deletes copies that the cluster no longer wants here. Never returns.
+    /// Deletes replicas that the cluster no longer assigns to this node. Never returns.
     async fn forget_copies(&self) {
         match &self.options.held {
             Some(held) => held.forget_unwanted(self.control()).await,
@@ -153,8 +153,8 @@ impl Cluster {
         }
     }
 
-    /// Closes connections to nodes once their certificates are revoked, and calls `end_sessions` to do so for clients. Never
-    /// returns.
+    /// Closes connections to nodes whose certificates are revoked, and calls `end_sessions` to do the same for clients.
+    /// Never returns.
     pub(crate) async fn end_changed(self: Arc<Cluster>, end_sessions: impl Fn(&State)) {
         let (mut seen, mut before) = (self.changes(), Arc::new(State::default()));
         loop {
@@ -162,7 +162,8 @@ impl Cluster {
             // Numbers are not reused, so these two counts change whenever a tenant is added or removed.
             let tenants = |state: &State| (state.tenants().len(), state.removed_tenants().len());
             if !state.revoked().eq(before.revoked()) || tenants(&state) != tenants(&before) {
-                // The client that asked for it may use the certificate itself, and is to have its answer.
+                // The client that requested the revocation may itself use that certificate, and should still get its
+                // response.
                 sleep(REVOKED_GRACE).await;
                 self.peers.end_revoked();
                 end_sessions(&state);
@@ -172,8 +173,8 @@ impl Cluster {
         }
     }
 
-    /// Resolves once the node has been given up or removed, or can no longer take part. Its devices may then run elsewhere, and
-    /// it has to stop.
+    /// Resolves once the node has been declared dead or removed, or can no longer take part in the cluster. The node
+    /// must then stop, because its devices may run elsewhere.
     pub async fn dismissed(&self) -> Dismissed {
         loop {
             let told = self.dismissed.1.notified();
@@ -184,12 +185,13 @@ impl Cluster {
         }
     }
 
-    /// Prepares the node to stop: it is given nothing more, and hands over leadership. If it is to leave the cluster, another
-    /// node also votes in its place.
+    /// Prepares the node to stop: it is assigned no more work, and hands over leadership. If the node is leaving the
+    /// cluster, another node also replaces it as a voter.
     pub async fn prepare_to_end(&self) {
         let control = self.control();
         control.will_end();
-        // Said now, so that the node is given nothing more, and again to the leader that it has handed over to.
+        // Announce the shutdown now, so that the node is assigned no more work, and again to the new leader after the
+        // handover.
         control.say_that_it_ends(self.this_start()).await;
         let leaves = self.state().nodes.get(&self.number()).is_some_and(|member| member.draining);
         if leaves && let Ok(Err(why)) = timeout(HAND_OVER_LIMIT, control.maintain_voters()).await {
@@ -199,8 +201,8 @@ impl Cluster {
         control.say_that_it_ends(self.this_start()).await;
     }
 
-    /// Stops accepting requests and messages from other nodes for this node's actors. Consensus, and copies of checkpoints,
-    /// continue.
+    /// Stops accepting requests and messages from other nodes for this node's actors. Consensus and checkpoint
+    /// replication continue.
     pub fn close(&self) {
         self.closed.set();
     }
@@ -210,8 +212,9 @@ impl Cluster {
         self.closed.is_set()
     }
 
-    /// Ends the node's part in the cluster as it stops. If it leads, it hands over leadership, so that there is no need to wait
-    /// for an election. If `nothing_runs`, it says so, so that other nodes need not wait for its lease to expire.
+    /// Ends the node's participation in the cluster at shutdown. A leader hands over leadership, to avoid the wait for
+    /// an election. If `nothing_runs`, the node reports that it has stopped, so that other nodes need not wait for its
+    /// lease to expire.
     pub async fn end(&self, nothing_runs: bool) {
         let control = self.control();
         self.over.store(true, SeqCst);
@@ -235,7 +238,7 @@ impl Cluster {
         };
         tokio::select! {
             biased;
-            // Other nodes may stop too, and have only this one to tell.
+            // Keep serving as leader: other nodes may be stopping too, and need a leader to report to.
             () = control.keep_leases() => {}
             () = ending => {}
         }
@@ -247,7 +250,7 @@ impl Cluster {
         Start { run: self.incarnation, given_up: self.known.lock().given_up }
     }
 
-    /// Returns once another node leads, or none can.
+    /// Returns once another node is the leader, or no other node can be.
     async fn hand_over(&self) {
         let control = self.control();
         while self.leads() && control.members().voters.len() > 1 {

@@ -1,7 +1,7 @@
-//! The owners of shards, as this node knows them.
+//! This node's view of which device owns each shard.
 //!
-//! The cluster agrees on the owners (`table.rs`). The router, the gateways and the segments of new hosts look them up in
-//! [`Shards`]. What a device's checkpoints have of other devices' shards is ignored.
+//! The cluster agrees on the owners (`table.rs`). The router, the gateways and the segments of new hosts look them up
+//! in [`Shards`]. If a device's checkpoints contain state of shards that another device owns, that state is ignored.
 
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering::Relaxed};
 
@@ -10,7 +10,7 @@ use ringhold_cluster::state::{DeviceNumber, Shard};
 use ringhold_kernels::id::Key;
 use ringhold_kernels::outbox::{AWAY, Owner, Owners, SHARDS, shard_of};
 
-/// The place of the owner if that is a device of another node.
+/// The place (index on this node) that stands for a device on another node.
 pub const ELSEWHERE: u16 = u16::MAX;
 /// The term of a shard's first owner.
 const FIRST_TERM: u32 = 1;
@@ -51,12 +51,12 @@ impl ShardSet {
         self.0.iter().map(|word| word.count_ones() as usize).sum()
     }
 
-    /// Returns the shards that are in both sets.
+    /// Returns the intersection of the two sets.
     pub fn and(&self, other: &ShardSet) -> ShardSet {
         ShardSet(Box::new(std::array::from_fn(|word| self.0[word] & other.0[word])))
     }
 
-    /// Returns the shards that are in either set.
+    /// Returns the union of the two sets.
     pub fn or(&self, other: &ShardSet) -> ShardSet {
         ShardSet(Box::new(std::array::from_fn(|word| self.0[word] | other.0[word])))
     }
@@ -80,7 +80,7 @@ impl ShardSet {
 
 impl FromIterator<usize> for ShardSet {
     /// # Panics
-    /// One of the numbers is not a shard.
+    /// If a number is not a valid shard.
     fn from_iter<I: IntoIterator<Item = usize>>(shards: I) -> ShardSet {
         let mut set = [0u64; SHARDS / 64];
         shards.into_iter().for_each(|shard| set[shard / 64] |= 1 << (shard % 64));
@@ -97,13 +97,13 @@ impl std::fmt::Debug for ShardSet {
 /// The owner of each shard, as this node knows it. Shared between threads; a lookup costs one load.
 pub struct Shards {
     owners: Box<[AtomicU16]>,
-    /// The cluster's number of the device that owns each shard; [`ELSEWHERE`] if the owner is unknown.
+    /// The cluster-wide number of the device that owns each shard, or [`ELSEWHERE`] if the owner is unknown.
     numbers: Box<[AtomicU16]>,
     /// The numbers of the node's own devices, by place.
     own: RwLock<Vec<u16>>,
     /// Whether each shard has ever changed its owner.
     moved: Box<[AtomicBool]>,
-    /// The term of each shard's owner: anything known of an earlier term is outdated.
+    /// The term of each shard's owner. Information from an earlier term is outdated.
     terms: Box<[AtomicU32]>,
 }
 
@@ -114,7 +114,7 @@ impl std::fmt::Debug for Shards {
 }
 
 impl Shards {
-    /// Starts with the owners on which the cluster has agreed, for a node whose devices have the numbers `own`, by place.
+    /// Creates the table from the agreed owners. `own` lists the numbers of this node's devices, by place.
     pub fn new(agreed: &[Shard], own: Vec<DeviceNumber>) -> Shards {
         assert_eq!(agreed.len(), SHARDS, "every shard has an owner");
         let place = |owner: DeviceNumber| own.iter().position(|own| *own == owner).map(|place| place as u16);
@@ -127,7 +127,7 @@ impl Shards {
         }
     }
 
-    /// Distributes the shards over this many devices of one node, round robin.
+    /// Distributes the shards round robin over the devices of a single node.
     #[cfg(test)]
     pub fn of_devices(devices: u16) -> Shards {
         let dealt = |shard| Shard { owner: Some(shard as u16 % devices), term: FIRST_TERM.into(), moved_s: 0 };
@@ -149,28 +149,28 @@ impl Shards {
         self.numbers[shard_of(key)].load(Relaxed)
     }
 
-    /// Records that the node runs a device of this number at its next place.
+    /// Records that the node runs the device `number` at the next free place.
     pub fn runs(&self, number: u16) {
         self.own.write().push(number);
     }
 
-    /// Records that the device which was given the last place does not run after all.
+    /// Undoes the last call of `runs`, because the device did not start.
     pub fn cancel_last(&self) {
         self.own.write().pop();
     }
 
-    /// Records which device of another node owns a shard since this term, unless a device of this node owns it.
+    /// Records that a device on another node owns a shard since `term`. Does nothing if a local device owns the shard.
     pub fn has_elsewhere(&self, shard: usize, number: Option<u16>, term: u32) {
         if self.of_shard(shard) == ELSEWHERE && term >= self.terms[shard].load(Relaxed) {
             self.terms[shard].store(term, Relaxed);
             self.numbers[shard].store(number.unwrap_or(ELSEWHERE), Relaxed);
-            // What a device that starts here has of the shard may be older than that.
+            // A device that starts here later may have state of this shard from before the move.
             self.moved[shard].fetch_or(term > FIRST_TERM, Relaxed);
         }
     }
 
-    /// Returns whether the shard of this key has ever moved. If so, a device that does not own it may still have outdated state
-    /// of it.
+    /// Returns whether the shard of this key has ever moved. If so, a device that does not own it may still have
+    /// outdated state of it.
     pub fn has_moved(&self, key: Key) -> bool {
         self.moved[shard_of(key)].load(Relaxed)
     }
@@ -193,16 +193,16 @@ impl Shards {
         }
     }
 
-    /// Transfers shards from a device of another node to one of this node, in these terms. The caller holds the lock of its
-    /// gateway.
+    /// Transfers shards from a remote device to the local device `to`. `term` returns each shard's new term. The caller
+    /// holds the lock of that device's gateway.
     pub fn take(&self, shards: &ShardSet, to: u16, term: impl Fn(usize) -> u32) {
         self.give(shards, to);
         shards.iter().for_each(|shard| self.terms[shard].store(term(shard), Relaxed));
     }
 
-    /// Transfers shards from the device `from` of this node to the device of this number, which was on another node when the
-    /// cluster agreed on that. If it has started on this node since, it already owns them. The caller holds the lock of the
-    /// gateway of `from`.
+    /// Transfers shards from the local device `from` to the device `number`, which was on another node when the cluster
+    /// agreed on the move. If that device has since started on this node, it already owns the shards. The caller holds
+    /// the lock of the gateway of `from`.
     pub fn give_elsewhere(&self, shards: &ShardSet, from: u16, number: u16) {
         for shard in shards.iter().filter(|shard| self.of_shard(*shard) == from) {
             self.numbers[shard].store(number, Relaxed);
@@ -245,7 +245,7 @@ mod tests {
     fn what_a_device_that_begins_here_has_is_not_given_elsewhere() {
         let shards = Shards::of_devices(2);
         let given: ShardSet = [1, 3, 5].into_iter().collect();
-        // Agreed on when device 7 ran on another node, which it no longer does.
+        // The move was agreed while device 7 still ran on another node.
         shards.take(&[3].into_iter().collect(), 2, |_| 9);
         shards.give_elsewhere(&given, 1, 7);
         assert_eq!([1, 3, 5].map(|shard| shards.of_shard(shard)), [ELSEWHERE, 2, ELSEWHERE]);

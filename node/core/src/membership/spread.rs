@@ -1,4 +1,4 @@
-//! How the cluster's shards are spread over its nodes, as this node sees it: for status, health and metrics.
+//! This node's view of how the shards are distributed over the nodes, for status, health and metrics.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,29 +7,29 @@ use std::time::Duration;
 use ringhold_cluster::balancer::{Balancing, NodeShare, shares};
 use ringhold_cluster::state::{NodeNumber, Rebalance, State};
 
-/// How long a node may have far more than its share before its health mentions it: moves take their time.
+/// How long a node may own far more than its share of shards before its health reports it. Migrations take time.
 const UNEVEN_FOR: Duration = Duration::from_secs(600);
-/// How long shards may be out of reach before that is mentioned: a failover takes less.
+/// How long shards may be unreachable before the node's health reports it. A failover takes less time.
 const AWAY_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Default)]
 pub struct Spread {
-    /// By node.
+    /// Each node's share of the shards.
     pub shares: Vec<NodeShare>,
-    /// What the balancer does, if this node leads.
+    /// The balancer's status, if this node is the leader.
     pub balancing: Option<Balancing>,
-    /// Shards of nodes that are silent, if this node leads: no other node has a complete copy of them.
+    /// On the leader, the number of shards on unresponsive nodes. No other node has a complete replica of these shards.
     pub away: Option<u32>,
-    /// Since when this node has far more than its share, and since when shards are away.
+    /// Since when this node has owned far more than its share, and since when shards have been unreachable.
     uneven_since: Option<Duration>,
     away_since: Option<Duration>,
     now: Duration,
-    /// What the shares are those of.
+    /// The agreed state from which `shares` was computed.
     state: Arc<State>,
 }
 
 impl Spread {
-    /// Updates what the node sees at this time. `silent` are nodes that are silent, if this one leads.
+    /// Updates the view. On the leader, `silent` lists the unresponsive nodes.
     pub fn update(
         &mut self,
         now: Duration,
@@ -55,7 +55,7 @@ impl Spread {
         self.shares.iter().find(|share| share.node == node)
     }
 
-    /// Returns what operators should know, once it has lasted.
+    /// Returns the problems that have lasted long enough to report to operators.
     pub fn reasons(&self, own: NodeNumber) -> Vec<String> {
         let lasts = |since: Option<Duration>, long: Duration| since.is_some_and(|since| self.now >= since + long);
         let mut reasons = Vec::new();

@@ -1,4 +1,4 @@
-//! Whether other nodes can take over what this one runs, while it still runs it.
+//! Checks whether other nodes could take over this node's devices, while this node still runs them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use super::Cluster;
 use super::calls::call;
 use super::protocol::{Message, Reply};
 
-/// The first version of the agreed state whose release answers [`Message::Serves`].
+/// The first version of the agreed state in which nodes answer [`Message::Serves`].
 const ANSWERS_SINCE: u16 = 3;
 
 impl Cluster {
-    /// Returns whether every device of this node that has shards could start on another node, which has a complete copy of it and
-    /// serves clients itself. That is so only if there is such a device. Only nodes that answer `within` this time count, and a
-    /// node writes to its disk before it answers.
+    /// Returns whether every local device that owns shards could fail over to a node that has a complete replica and
+    /// serves clients. Returns false if no local device owns shards. Only nodes that answer `within` the timeout count,
+    /// and each node tests its disk with a write before it answers.
     pub(crate) async fn has_successors(&self, within: Duration) -> bool {
         let (state, own) = (self.state(), self.number());
         let has_shards = |device| state.shards_of(device).next().is_some();

@@ -1,4 +1,4 @@
-//! The shard table, on which the cluster agrees: it says which device owns which shard.
+//! Changes the cluster's shard table, which maps each shard to the device that owns it.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use crate::membership::shards::ShardSet;
 #[error("the shard table has not changed: {0}")]
 pub struct NotMoved(pub String);
 
-/// How long the members may take to agree until they are asked again.
+/// The timeout for one proposal, after which it is retried.
 const AGREE_LIMIT: Duration = Duration::from_secs(5);
-/// How long a majority may take to answer.
+/// The timeout for a quorum to answer.
 const READY_LIMIT: Duration = Duration::from_secs(2);
 /// The pause before checking again whether a change with an unknown outcome was made.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
@@ -27,8 +27,8 @@ impl Cluster {
         self.control().read(READY_LIMIT).await.map(drop).map_err(|why| NotMoved(why.to_string()))
     }
 
-    /// Proposes the command that gives these shards to a device. If this returns an error, the shards have not moved and will
-    /// not: while the outcome is unknown, this keeps trying.
+    /// Proposes the command that assigns these shards to a device. An error means that the shards have not moved and
+    /// never will: while the outcome is unknown, this method keeps retrying.
     pub(crate) async fn agree_on_move(
         &self,
         moved: Command,
@@ -36,7 +36,7 @@ impl Cluster {
         to: DeviceNumber,
     ) -> Result<(), NotMoved> {
         let control = self.control();
-        // After a proposal with an unknown outcome there is no way back: it may still be applied.
+        // A proposal with an unknown outcome may still be applied, so the move cannot be abandoned after one.
         let mut may_be = false;
         loop {
             match control.propose(moved.clone(), AGREE_LIMIT).await {
@@ -66,7 +66,7 @@ impl Cluster {
     }
 }
 
-/// Returns whether a device owns all of these shards in a state.
+/// Returns whether `device` owns all of these shards in `state`.
 pub(crate) fn has(state: &State, shards: &ShardSet, device: DeviceNumber) -> bool {
     shards.iter().all(|shard| state.shards.get(shard).is_some_and(|shard| shard.owner == Some(device)))
 }

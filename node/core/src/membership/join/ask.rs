@@ -1,4 +1,4 @@
-//! How a node asks others to admit it to their cluster.
+//! Asks other nodes to admit this node to their cluster.
 
 use ringhold_cluster::peers::CallError;
 use ringhold_cluster::state::Refused;
@@ -19,7 +19,7 @@ impl Joining<'_> {
             let (mut failed, mut strangers) = (Vec::new(), Vec::new());
             let mut present = self.present_at(&self.options.join);
             while let Some(Ok((address, reached))) = present.join_next().await {
-                // One after the other: two nodes that admit this one would do it twice.
+                // Ask one node at a time, or two nodes could both admit this one.
                 let asked = match reached {
                     Ok(()) => self.ask_to_join(&address).await,
                     Err(why) => Err(why),
@@ -61,7 +61,7 @@ impl Joining<'_> {
         }
     }
 
-    /// Connects to all of these addresses at once. Returns them as they answer, or fail to.
+    /// Connects to all of these addresses concurrently. Yields the results in the order of completion.
     fn present_at(&self, addresses: &[String]) -> JoinSet<(String, Result<(), CallError>)> {
         let mut present = JoinSet::new();
         for address in addresses.iter().cloned() {
@@ -84,10 +84,11 @@ impl Joining<'_> {
         }
     }
 
-    /// Tells the cluster where this node is now, which has joined and was never sent the log: no member may have reached it at the
-    /// address with which it joined. Returns what it waits for.
+    /// Sends the cluster the current address of a node that has joined but never received the Raft log. The members may
+    /// have been unable to reach the address with which it joined. Returns the reason for the wait.
     ///
-    /// Only for a node without a log. It has run no devices yet, so there is nothing that the cluster could take for lost.
+    /// Call this only on a node without a log. Such a node has run no devices yet, so the cluster cannot mistake any
+    /// state for lost.
     pub(super) async fn ask_for_log(&self, belongs: &MembershipRecord) -> Result<String, Error> {
         let own = self.cluster.address();
         let waits = format!(

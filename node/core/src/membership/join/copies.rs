@@ -1,4 +1,5 @@
-//! Checks the copies on a starting node's disk against the cluster, before the node runs a device or asks for its lease.
+//! Checks the checkpoints and replicas on a starting node's disk against the cluster, before the node runs a device or
+//! requests its lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;
@@ -13,11 +14,13 @@ use super::super::Cluster;
 use super::super::replicas::Comparison;
 use super::{Error, Joining, PAUSE};
 
-/// The log's record of damage to the checkpoint store that cannot be attributed to a device; empty if there is none. The store
-/// reports such damage only until its next sync, and a restart must not make a device start from a damaged copy.
+/// The log's record of damage to the checkpoint store that cannot be attributed to a device; empty if there is none.
+/// The store reports such damage only until its next sync, and a restart must not make a device start from a damaged
+/// copy.
 const STORE_DAMAGE: &str = "store-damage";
 
-/// Records that any copy in the checkpoint store may have lost data, until all devices of the node have found a good copy.
+/// Records that any copy in the checkpoint store may have lost data, until all devices of the node have found a good
+/// copy.
 ///
 /// # Errors
 /// If the log cannot be written.
@@ -57,9 +60,9 @@ impl Cluster {
 }
 
 impl Joining<'_> {
-    /// Compares this node's copy of each device that it ran with the in-sync replicas, and hands the device over if a replica is
-    /// newer. This must happen before the node is admitted again: from then on its devices start from what is stored here, and
-    /// overwrite their replicas.
+    /// Compares this node's copy of each device that it ran with the in-sync replicas, and hands the device over if a
+    /// replica is newer. This must happen before the node is readmitted, because its devices then start from the local
+    /// checkpoints and overwrite their replicas.
     pub(super) async fn compare_copies(&self) -> Result<(), Error> {
         let mut comparisons = BTreeMap::new();
         loop {
@@ -85,7 +88,7 @@ impl Joining<'_> {
                     "node `{to}` has a complete copy, and this node has not: the device fails over to it"
                 );
             }
-            // That run of the node has ended, because this one uses the same data folder.
+            // The previous incarnation must have exited, because this one uses the same data directory.
             let (run, times) = (before.incarnation, state.times_given_up(own));
             let command = Command::Ended { node: own, run, times, devices };
             match self.propose(command, "for other nodes to take over its devices").await {
@@ -97,8 +100,8 @@ impl Joining<'_> {
         }
     }
 
-    /// Returns the devices of this node of which another node has a better copy, and that node. Returns an error with what to wait
-    /// for if that is not known yet.
+    /// Returns the local devices for which another node has a better replica, each with that node. If this is not known
+    /// yet, the error contains the reason to wait.
     async fn find_better_copies(
         &self,
         state: &State,
@@ -122,8 +125,8 @@ impl Joining<'_> {
         if waits.is_empty() { Ok(found) } else { Err(waits.join("; and for ")) }
     }
 
-    /// Keeps the checkpoints of devices that have failed over from this node as replicas, while the node is in sync with them. It
-    /// may have the only good copy.
+    /// For devices that have failed over from this node, keeps their local checkpoints as replicas while this node is
+    /// in sync. This node may have the only good copy.
     pub(super) async fn keep_former_copies(&self, state: &State) {
         let (Some(held), own) = (&self.options.held, self.cluster.number()) else { return };
         for (number, device) in
@@ -135,8 +138,8 @@ impl Joining<'_> {
         }
     }
 
-    /// Tells the cluster which replicas this node has lost, although it counted as in sync with their devices: their disk was
-    /// emptied. This must happen before the node asks for its lease: from then on, those devices may fail over to it.
+    /// Tells the cluster which in-sync replicas this node has lost because its disk was wiped. This must happen before
+    /// the node requests its lease, because from then on those devices may fail over to it.
     pub(super) async fn give_up_lost_copies(&self) -> Result<(), Error> {
         let own = self.cluster.number();
         for number in self.cluster.copies_lost().await? {

@@ -1,4 +1,4 @@
-//! Devices that the node had, and that its configuration has no longer.
+//! Devices that were removed from the node's configuration.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,27 +11,27 @@ use super::super::protocol::{Message, MigrationRequest, MigrationResponse, Reply
 use super::record::had_devices;
 use super::{Error, Joining, PAUSE};
 
-/// How long another node may take to say what it retains for a device.
+/// The timeout for another node to report how many messages it retains for a device.
 const ASK_LIMIT: Duration = Duration::from_secs(3);
-/// How long the others may need for what they retain for a device that goes.
+/// How long to wait for other nodes to release the messages that they retain for a removed device.
 const FINISH_LIMIT: Duration = Duration::from_secs(10);
 
-/// A device that has checkpoints here, and is not among those that the node starts with.
+/// A device that has checkpoints on this node, but is no longer configured.
 pub struct LeftOut {
     pub name: String,
-    /// The devices to which it has sent messages that these may not have.
+    /// The devices that may not have received all messages from this device.
     pub sends_to: BTreeSet<DeviceNumber>,
 }
 
-/// Returns whether the node has run a device of this name in its cluster. If not, its checkpoints were brought here in another way, and
-/// nothing else has what is in them.
+/// Returns whether the node has run a device with this name in its cluster. If not, the device's checkpoints came from
+/// elsewhere, and no other device has their state.
 pub fn has_run(log: &RaftLog, name: &str) -> Result<bool, Error> {
     Ok(had_devices(log)?.iter().any(|(had, _)| had == name))
 }
 
 impl Joining<'_> {
-    /// Checks that nothing is lost without the devices that the configuration has no longer. This must happen before the node is
-    /// admitted: the cluster then forgets them.
+    /// Checks that nothing is lost by dropping the devices that are no longer configured. This must happen before the
+    /// node is admitted, because the cluster then forgets them.
     pub(super) async fn let_devices_go(&self) -> Result<(), Error> {
         if self.options.left_out.is_empty() {
             return Ok(());
@@ -40,7 +40,7 @@ impl Joining<'_> {
         let Some((own, _)) = state.by_id(&self.options.id) else { return Ok(()) };
         for LeftOut { name, sends_to } in &self.options.left_out {
             let found = state.devices_of(own).find(|(_, device)| !device.adopted && device.about.name == *name);
-            // Otherwise it runs on another node now.
+            // A device that is not found has failed over to another node.
             let Some((number, _)) = found else { continue };
             let shards = state.shards_of(number).count() as u32;
             if shards > 0 {
@@ -67,7 +67,7 @@ impl Joining<'_> {
         Ok(())
     }
 
-    /// Checks that no other node retains a message for a device of this one.
+    /// Checks that no other node retains a message for the local `device`.
     async fn is_owed_nothing(&self, state: &State, own: NodeNumber, device: DeviceNumber) -> Result<(), String> {
         let version = self.cluster.control().state_at().0.unwrap_or(0);
         let others = state.nodes.keys().copied().filter(|node| *node != own);

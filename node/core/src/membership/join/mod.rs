@@ -27,20 +27,20 @@ pub use record::keep_devices;
 pub use record::{StoppedMember, found, restore, stopped_member};
 use record::{begins_with, found_as, record};
 
-/// How long a node tries to join before it gives up: the nodes that it is to join may only be starting.
+/// How long a node keeps trying to join. The nodes that it contacts may still be starting.
 const JOIN_LIMIT: Duration = Duration::from_secs(60);
-/// How long one attempt at one node may take.
+/// The timeout for one attempt with one node.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(5);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How long another process may take to say that it has this node's id.
+/// The timeout for another process to report that it has this node's id.
 const PRESENT_LIMIT: Duration = Duration::from_secs(1);
 /// How long a node waits for the log before it asks whether it is still a member.
 const LOG_LIMIT: Duration = Duration::from_secs(2);
-/// How long a node waits before it logs for what, and how often it does so from then on.
+/// How long a node waits before it first logs the reason for the wait, and the interval between repeats.
 const SAY_AFTER: Duration = Duration::from_secs(1);
 const SAY_EVERY: Duration = Duration::from_secs(5);
-/// What to do if a node does not find the other members.
+/// The advice for a node that cannot find the other members.
 const MOVED: &str = ". If they have other addresses now, name one of them in `node.join`, and start this node again";
 
 /// Why a node cannot found, join or rejoin its cluster.
@@ -125,7 +125,7 @@ pub(super) async fn start(cluster: &Cluster, port: u16, waits_for: &WaitsFor) ->
     .await?;
     control.advertise(&cluster.address());
     control.look_at(options.join.clone());
-    // It is set only here.
+    // This cannot fail, because the cell is set only here.
     let _ = cluster.control.set(control);
     let coming = async {
         if belongs.founder {
@@ -158,9 +158,9 @@ struct Joining<'a> {
     options: &'a Options,
     port: u16,
     waits_for: &'a WaitsFor,
-    /// When the node logs next what it waits for.
+    /// When the node next logs the reason for its wait.
     said: Mutex<Option<Instant>>,
-    /// When a member last agreed to send it the log.
+    /// When a member last agreed to send the Raft log to this node.
     asked: Mutex<Option<Instant>>,
 }
 
@@ -213,7 +213,7 @@ impl Joining<'_> {
             }
             let is_known = state.by_id(&self.options.id).is_some();
             let mut waits = "for the cluster's log".to_owned();
-            // A node that has just joined is in the cluster's log, and will learn so from it.
+            // A node that has just joined is already in the cluster's log, and only has to wait for that entry.
             if is_known || belongs.founder {
                 self.compare_copies().await?;
                 self.let_devices_go().await?;
@@ -244,11 +244,12 @@ impl Joining<'_> {
         }
     }
 
-    /// Returns an error if the node was removed, or replaced by another process. Such a node is not sent the log, but members
-    /// that are called say so. The answer of a node outside the cluster that now has a member's address does not matter.
+    /// Returns an error if the node was removed, or replaced by another process. Such a node is not sent the Raft log,
+    /// so it calls the members to find out. Ignores the answer of a foreign node that now has a member's address.
     async fn refuse_where_refused(&self, state: &State) -> Result<(), Error> {
         let others = state.nodes.values().filter(|member| member.id != self.options.id).map(|member| &member.address);
-        // A node that has just started knows the others by Raft's log only: the agreed state comes once there is a leader.
+        // A node that has just started knows the other members only from the Raft log. The agreed state arrives once
+        // there is a leader.
         let members = self.cluster.control().members().addresses;
         let own = self.cluster.number();
         let voters = members.iter().filter(|(number, _)| **number != u64::from(own)).map(|(_, address)| address);
@@ -276,7 +277,8 @@ impl Joining<'_> {
                 _ => {}
             }
         }
-        // A node that does not understand this one may be of any cluster.
+        // A node that cannot complete the handshake may belong to any cluster, so its refusal counts only if no node
+        // answered.
         unwanted.filter(|_| !answered).map_or(Ok(()), Err)
     }
 
@@ -303,14 +305,14 @@ impl Joining<'_> {
         }
     }
 
-    /// Proposes a change until it is decided: without a majority of the voters, the node waits.
+    /// Retries a proposal until it is decided. Without a quorum, the node waits.
     async fn propose(&self, command: Command, what_for: &str) -> Result<Outcome, Error> {
         loop {
             match self.cluster.control().propose(command.clone(), ATTEMPT_LIMIT).await {
                 Ok(applied) => return Ok(applied?),
                 Err(why @ (control::Error::Stopped(_) | control::Error::TooLarge { .. })) => return Err(why.into()),
                 Err(why) => {
-                    // A removed node gets no answer, except that it was removed.
+                    // A removed node's proposals are never answered, so check for a removal.
                     self.refuse_where_refused(&self.cluster.state()).await?;
                     self.say(&format!("{what_for}: {why}{MOVED}"));
                 }
@@ -319,7 +321,7 @@ impl Joining<'_> {
         }
     }
 
-    /// Returns an error if another process runs as this node, as happens with a copied data folder.
+    /// Returns an error if another process runs as this node, as happens with a copied data directory.
     async fn refuse_to_be_two(&self) -> Result<(), Error> {
         let state = self.cluster.state();
         // No other process can listen at this node's own address.
@@ -354,8 +356,8 @@ impl Joining<'_> {
         }
     }
 
-    /// Takes another name if the configuration has none. Such a node is named after its host, and also after its port if other
-    /// nodes run on that host.
+    /// Appends the port to the node's name after a name conflict, unless the user chose the name. The default name is
+    /// the host name, which other nodes on the same host share. Returns whether the name changed.
     fn takes_another_name(&self) -> bool {
         let port = self.port;
         let other = format!("{}-{port}", self.options.node.name);
@@ -367,7 +369,7 @@ impl Joining<'_> {
         takes
     }
 
-    /// Tells clients at once, and the log now and then, what the node waits for.
+    /// Reports the reason for a wait: to clients immediately, and to the log periodically.
     fn say(&self, what: &str) {
         self.waits_for.set(format!("it waits {what}"));
         let mut said = self.said.lock();

@@ -1,4 +1,4 @@
-//! What the log records of the node's membership, and making a data folder that of a cluster's first node.
+//! The membership records beside the Raft log, and preparing a data directory for a cluster's first node.
 
 use ringhold_cluster::control;
 use ringhold_cluster::control::offline::{LastKnown, last_known};
@@ -16,12 +16,12 @@ const RECORD: &str = "member";
 const JOINED_THROUGH: &str = "joined-through";
 /// The log's record of the numbers of the node's devices, by name.
 const DEVICES: &str = "devices";
-/// The log's record of the state that a restored cluster begins with: the number of its pieces, u32. It is absent if the
-/// cluster begins empty. Each piece is a record of its own, with its number after this name.
+/// The log's record of a restored cluster's initial state: the number of pieces, as a `u32`. Absent if the cluster
+/// starts empty. Each piece is a separate record, named with this prefix and its index.
 const BEGINS_WITH: &str = "begins-with";
 
-/// Returns those of these devices whose stored state now belongs to another node: this one was given up, and the device that
-/// has the name here now has another number.
+/// Returns the names of the devices whose stored state now belongs to another node. This happens when this node was
+/// declared dead, so that the local device with the same name has a new number.
 pub fn devices_lost(log: &RaftLog, devices: &[(String, DeviceNumber)]) -> Result<Vec<String>, Error> {
     let before = had_devices(log)?;
     let other = |(name, number): &(String, DeviceNumber)| before.iter().any(|(had, was)| had == name && was != number);
@@ -40,15 +40,15 @@ pub fn keep_devices(log: &RaftLog, devices: &[(String, DeviceNumber)]) -> Result
     Ok(log.set_record(DEVICES, &bytes)?)
 }
 
-/// What a node that does not run knows of its cluster.
+/// A stopped node's last knowledge of its cluster.
 pub struct StoppedMember {
     pub number: NodeNumber,
     pub known: LastKnown,
-    /// The devices whose state is stored under their names, and their numbers.
+    /// The names and numbers of the devices whose state the node stores.
     pub devices: Vec<(String, DeviceNumber)>,
 }
 
-/// Reads what a node that is not running, and has this log, knows of its cluster; `None` if it belongs to none.
+/// Reads the cluster membership from a stopped node's log. Returns `None` if the node belongs to no cluster.
 ///
 /// # Errors
 /// The log cannot be read.
@@ -63,7 +63,7 @@ pub fn stopped_member(log: &RaftLog) -> Result<Option<StoppedMember>, Error> {
     Ok(Some(StoppedMember { number: belongs.number, known, devices: had_devices(log)? }))
 }
 
-/// Reads which cluster the node of a data folder belongs to.
+/// Reads which cluster the node belongs to.
 pub(super) fn record(log: &RaftLog) -> Result<Option<MembershipRecord>, Error> {
     let Some(bytes) = log.record(RECORD)? else { return Ok(None) };
     protocol::decode(&bytes).map(Some).map_err(Error::Record)
@@ -84,7 +84,7 @@ pub(super) fn keep_joined_through(log: &RaftLog, address: &str) -> Result<(), Er
     Ok(log.set_record(JOINED_THROUGH, address.as_bytes())?)
 }
 
-/// Makes a node the founder of a cluster of its own.
+/// Makes a node the founder of a new cluster.
 pub(super) fn found_as(log: &RaftLog, cluster_name: &str, network: &dyn Network) -> Result<MembershipRecord, Error> {
     let mut cluster = [0; 16];
     network.random(&mut cluster);
@@ -93,7 +93,7 @@ pub(super) fn found_as(log: &RaftLog, cluster_name: &str, network: &dyn Network)
     Ok(belongs)
 }
 
-/// Makes a node that is not running, and has this log, the founder of a cluster of its own. Returns the cluster's id.
+/// Makes the stopped node with this log the founder of a new cluster. Returns the cluster's id.
 ///
 /// # Errors
 /// The node already belongs to a cluster.
@@ -104,8 +104,8 @@ pub fn found(log: &RaftLog, cluster_name: &str, network: &dyn Network) -> Result
     }
 }
 
-/// Makes a node that is not running, has this log and belongs to no cluster, the founder of a cluster that begins with this
-/// state: see [`State::for_new_cluster`].
+/// Makes the stopped node with this log the founder of a cluster that starts with `state`: see
+/// [`State::for_new_cluster`].
 ///
 /// # Errors
 /// The node already belongs to a cluster.
@@ -121,12 +121,12 @@ pub fn restore(log: &RaftLog, state: &State) -> Result<(), Error> {
         log.set_record(&format!("{BEGINS_WITH}/{number}"), piece)?;
     }
     log.set_record(BEGINS_WITH, &count.to_le_bytes())?;
-    // Written last: without it the node belongs to no cluster.
+    // Write this record last: without it, the node belongs to no cluster.
     let (id, name) = (cluster.id, cluster.name.clone());
     keep(log, &MembershipRecord { cluster: id, cluster_name: name, number: state.next_node(), founder: true })
 }
 
-/// Returns the state that the cluster of a founder begins with, or `None` if it begins empty.
+/// Returns the initial state of a founder's cluster, or `None` if the cluster starts empty.
 pub(super) fn begins_with(log: &RaftLog) -> Result<Option<State>, Error> {
     let Some(count) = log.record(BEGINS_WITH)? else { return Ok(None) };
     let missing = || Error::Record("a part of the restored cluster state is missing".into());
