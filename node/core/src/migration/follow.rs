@@ -1,8 +1,9 @@
-//! What a node does while another one leads a move of shards: it holds what it would send to them, and receives them if the target
-//! is one of its devices. [`crate::migration`] has the steps.
+//! The follower's side of a move. While another node leads a move, this node holds back its messages for the shards,
+//! and receives the shards if the target is a local device. [`crate::migration`] describes the steps.
 //!
-//! A node that holds messages learns of the outcome from the agreed state, or polls the node that leads. If it cannot reach that
-//! one for [`LOST_LIMIT`], and is not the target's, it goes on. Only then may what it sends to these shards arrive out of order.
+//! A follower learns the outcome from the agreed state, or by polling the leading node. If that node is unreachable for
+//! [`LOST_LIMIT`], a follower other than the target node releases its messages. Only in this case can its messages to
+//! the shards arrive out of order.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -23,16 +24,16 @@ use crate::membership::shards::ShardSet;
 use crate::membership::{MigrationRequest, MigrationResponse, Stage, has};
 use crate::messaging::arrivals::Transfer;
 
-/// How long a node waits for other moves of the target, or for a backup, to end.
+/// How long a node waits for a backup, or for the target's other moves, to finish.
 const BUSY_LIMIT: Duration = Duration::from_secs(1);
-/// How often a node that holds messages asks whether it still has to.
+/// The interval at which a follower polls the leading node for the stage of the move.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// How long it asks without an answer until the target makes checkpoints again,
+/// How long the leading node may be unreachable before the target resumes its checkpoints.
 const SILENT_LIMIT: Duration = Duration::from_millis(500);
-/// and until it goes on.
+/// How long the leading node may be unreachable before a follower releases the held messages.
 const LOST_LIMIT: Duration = Duration::from_secs(10);
 const BUSY: &str = "it is busy with another migration or a backup: try again";
-/// Why a node that is stopping accepts no shards.
+/// The error with which a stopping node refuses shards.
 const STOPS: &str = "it is stopping, and accepts no shards";
 
 /// A move that another node leads.
@@ -45,14 +46,14 @@ struct Following {
     to: DeviceNumber,
     /// The target, if it is a device of this node.
     target: Option<Arc<Device>>,
-    /// Keeps the target from making checkpoints of its own.
+    /// Suspends the target's periodic checkpoints.
     still: Option<OwnedMutexGuard<()>>,
-    /// Keep backups from beginning, and the target from taking part in another move.
+    /// These guards prevent backups from starting, and the target from taking part in another move.
     _alone: (OwnedRwLockReadGuard<()>, Option<OwnedMutexGuard<()>>),
 }
 
 impl Migrator {
-    /// Answers a node that moves shards, or one that holds messages for shards that leave this one.
+    /// Answers a request from a node that leads a move, or from a follower of a move that this node leads.
     pub(crate) async fn answer_moving(
         self: Arc<Migrator>,
         from: NodeNumber,
@@ -63,7 +64,8 @@ impl Migrator {
                 let shards = shards.into_iter().flatten().map(|shard| shard as usize).collect();
                 let migrator = self.clone();
                 let (done, holds) = oneshot::channel();
-                // Runs on if the other node stops waiting: what is held must be released in any case.
+                // The task continues if the other node stops waiting, because the held messages must be released in any
+                // case.
                 self.run_with_node(async move {
                     let _ = done.send(migrator.hold((from, run), id, shards, device, to).await);
                 });
@@ -84,7 +86,8 @@ impl Migrator {
         }
     }
 
-    /// Holds what this node sends to these shards. Once it has answered, it does so until they have moved or the move is cancelled.
+    /// Holds back this node's messages for these shards. After a successful answer, they stay held until the shards
+    /// have moved or the move is cancelled.
     async fn hold(
         self: Arc<Migrator>,
         leader: (NodeNumber, u64),
@@ -97,10 +100,11 @@ impl Migrator {
         if target.is_some() && !self.makes_checkpoints {
             return Err("it makes no checkpoints (checkpoints.enabled)".into());
         }
-        // With a limit, so that two nodes that wait for each other cannot deadlock.
+        // Use a timeout, so that two nodes that wait for each other cannot deadlock.
         let alone = timeout(BUSY_LIMIT, async {
-            // This node may not have learned yet that an earlier move of these shards was cancelled. What the target's actors have
-            // sent to them since would be delivered after what they send once the shards are here.
+            // This node may not have learned yet that an earlier move of these shards was cancelled. The messages
+            // deferred for that move would be delivered after the ones that the target's actors send once the shards
+            // are here.
             while target.as_ref().is_some_and(|target| target.gateway.lock().journal.unnumbered.has_deferred(&shards)) {
                 sleep(POLL_EVERY).await;
             }
@@ -124,12 +128,12 @@ impl Migrator {
         }
     }
 
-    /// Prepares this node for a move. Returns the number of the adoption if the target is here, and 0 otherwise.
+    /// Prepares this node for a move. Returns the adoption number if the target is a local device, and 0 otherwise.
     async fn begin(&self, following: &mut Following) -> Result<u64, String> {
         let Following { id, leader: (leader, run), shards, from, target, still, .. } = following;
         let is_target = |device: &Device| target.as_ref().is_some_and(|target| target.index == device.index);
         self.defer(self.router.routes.present().filter(|device| !is_target(device)), *id, shards, *from).await;
-        // That may have waited for the source's node, which has restarted since: then this node would never learn the outcome.
+        // The source node may have restarted while `defer` waited for it. This node would then never learn the outcome.
         let until = Instant::now() + BUSY_LIMIT;
         while incarnation(&self.router.cluster.state(), *leader) != Some(*run) {
             if Instant::now() >= until {
@@ -139,7 +143,7 @@ impl Migrator {
         }
         let mut adoption = 0;
         if let Some(target) = target {
-            // The shards would have to leave again at once.
+            // A stopping node would have to give the shards away again immediately.
             let stops = || self.router.draining.load(SeqCst);
             if stops() {
                 return Err(STOPS.into());
@@ -175,8 +179,7 @@ impl Migrator {
         loop {
             let (seen, state) = (cluster.changes(), cluster.state());
             let Following { id, shards, from, to, .. } = &following;
-            // The cluster refuses a change that was begun before its node restarted, or by a node that no longer runs the
-            // device.
+            // The cluster refuses a move whose leading node has since restarted, or no longer runs the source device.
             let gives = state.devices.get(from).is_some_and(|device| device.node == leader);
             if has(&state, shards, *to) {
                 return self.arrive_or_release(following, &state).await;
@@ -206,7 +209,8 @@ impl Migrator {
         }
     }
 
-    /// Completes a move: the shards arrive if the target is a device of this node; otherwise what was held for them is sent there.
+    /// Completes a move. If the target is a local device, it takes over the shards. Otherwise the held messages are
+    /// sent to the target node.
     async fn arrive_or_release(self: &Arc<Migrator>, mut following: Following, state: &State) {
         let Some(target) = following.target.clone() else {
             self.router.follow();
@@ -222,7 +226,7 @@ impl Migrator {
         let (mut letters, mut others) = (Vec::new(), Vec::new());
         loop {
             let is_beginning = {
-                // Everything held is admitted before anything new.
+                // Admit all held messages before any new ones.
                 let mut held = self.router.moving.held.lock();
                 let mut gateway = target.gateway.lock();
                 // A host that is starting uses the old table, and admits nothing for the shards.
@@ -233,7 +237,7 @@ impl Migrator {
                     for (envelope, header, payload) in held.release(id) {
                         match envelope.numbered {
                             None => gateway.pass_on(&header, &payload, &mut letters),
-                            // The source's node, for whose device it was numbered, has yet to accept it.
+                            // The message was numbered for the source device, so the source node must accept it first.
                             Some(numbered) if numbered.to != target.number => others.push((envelope, header, payload)),
                             Some(numbered) => {
                                 if !self.router.let_in_numbered(
@@ -269,7 +273,8 @@ impl Migrator {
         {
             let mut gateway = target.gateway.lock();
             gateway.adoptions.mark_taken(adoption);
-            // If its host has ended, the next one starts with the shards, and then handles what is admitted meanwhile.
+            // If the target's host has exited, the next host starts with the shards, and then handles the messages
+            // admitted in the meantime.
             gateway.open_shards();
         }
         self.decide(id);
@@ -278,7 +283,7 @@ impl Migrator {
         tracing::info!(device = target.name, shards = shards.len(), "shards have arrived from another node");
     }
 
-    /// Sends what was held to the owner of the shards, and discards what this node was to receive.
+    /// Sends the held messages to the shards' owner, and discards any transfer that this node was receiving.
     async fn release_held(&self, following: &Following) {
         let Following { id, shards, target, still, .. } = following;
         if let Some(Transfer { target, adoption, .. }) = self.router.moving.arriving.remove(*id) {
@@ -289,7 +294,7 @@ impl Migrator {
                 Some(_) => None,
                 None => Some(target.checkpointing.hold().await),
             };
-            // Its workers send to the shards again, if they had stopped.
+            // If the target's workers were parking messages for the shards, let them send again.
             let away = table_of(target, shards, |_| AWAY);
             if (target.is_quiesced() || target.gateway.lock().link().segment().owners() != away)
                 && let Err(e) = target.switch(&*self.router, &mut Switch::new(away)).await

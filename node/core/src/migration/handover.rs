@@ -1,4 +1,4 @@
-//! Hands over a node's actors, when it shuts down, to the nodes that run its devices next.
+//! At shutdown, hands the node's actors over to the nodes that will run its devices next.
 
 use std::time::Duration;
 
@@ -10,13 +10,15 @@ use super::Migrator;
 use crate::messaging::SETTLE_EVERY;
 
 impl Migrator {
-    /// Returns whether the node's devices can resume from checkpoints, so that they need not drain before it shuts down.
+    /// Returns whether the node's devices can resume from checkpoints, so that they need not drain before it shuts
+    /// down.
     pub fn hands_over(&self) -> bool {
         self.router.routes.present().all(|device| device.checkpointing.is_on())
     }
 
-    /// Makes the last checkpoint of each device, and waits until other nodes also have what its actors had sent them before.
-    /// Returns false if a part of that was not possible within `limit`. The node must not admit anything any more.
+    /// Makes the last checkpoint of each device, and waits until other nodes have received all messages that local
+    /// actors sent them. Returns false if any of this did not succeed within `limit`. The node must already have
+    /// stopped admitting messages.
     pub async fn hand_over(&self, limit: Duration) -> bool {
         self.router.lanes.finish_taking();
         self.router.routes.present().for_each(|device| device.hold_to_end());
@@ -38,7 +40,7 @@ impl Migrator {
         ended && sent.is_ok()
     }
 
-    /// Describes what [`Migrator::sent_all`] still waits for.
+    /// Describes the messages that [`Migrator::sent_all`] is still waiting for.
     fn on_its_way(&self) -> String {
         let state = self.router.cluster.state();
         let name = |node: NodeNumber| match state.nodes.get(&node) {
@@ -56,7 +58,7 @@ impl Migrator {
         }
     }
 
-    /// Waits until nothing is in flight to other nodes that can be reached, or held for shards that migrate there.
+    /// Waits until no message is in flight to a reachable node, or held for migrating shards.
     async fn sent_all(&self) {
         while self.router.moving.is_under_way() || !self.router.lanes.are_quiet() {
             sleep(SETTLE_EVERY).await;

@@ -1,4 +1,4 @@
-//! A move of shards, as the node of the source leads it. [`crate::migration`] has its steps.
+//! The source node's side of a move, which leads it. [`crate::migration`] describes the steps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,22 +23,22 @@ use crate::membership::shards::{ELSEWHERE, ShardSet};
 use crate::membership::{Cluster, MigrationRequest, MigrationResponse, NotMoved, Stage};
 use crate::messaging::Router;
 
-/// How long the other nodes may take until nothing is in flight any more.
+/// The timeout for the other nodes' in-flight messages to arrive.
 pub(super) const HOLD_LIMIT: Duration = Duration::from_secs(5);
-/// How long a node may take to store a part of the transfer, or to confirm that the shards run there.
+/// The timeout for the target node to store a part of the transfer, or to confirm that the shards are running.
 const CARRY_LIMIT: Duration = Duration::from_secs(30);
-/// How long admitted asks may take to be handled.
+/// The timeout for the admitted asks to be handled.
 const HANDLED_LIMIT: Duration = Duration::from_secs(2);
-/// Bytes of the transfer in one request.
+/// The maximum number of transferred bytes in one request.
 const PART_BYTES: usize = 8 << 20;
 const _: () = assert!(PART_BYTES < PEER_REQUEST_BYTES_MAX / 2);
 
 impl Migrator {
-    /// Moves shards, all owned by one device of this node, to another of its devices, given by name. The move runs until it is
-    /// complete or cancelled, even if the caller stops waiting.
+    /// Moves shards from one local device to the local device named `to`. All shards must have the same owner. The move
+    /// runs until it is complete or cancelled, even if the caller stops waiting.
     ///
     /// # Errors
-    /// The shards stay where they were.
+    /// On any error, the shards stay where they were.
     pub async fn migrate(self: &Arc<Migrator>, shards: ShardSet, to: &str) -> Result<Moved, Error> {
         let Some(to) = self.router.devices().iter().find(|device| device.name == to) else {
             let names: Vec<&str> = self.router.devices().iter().map(|device| device.name.as_str()).collect();
@@ -47,14 +47,14 @@ impl Migrator {
         self.migrate_to(shards, to.number).await
     }
 
-    /// As [`Migrator::migrate`], to any device of the cluster.
+    /// Like [`Migrator::migrate`], but the target may be any device of the cluster.
     ///
     /// # Errors
-    /// The shards stay where they were.
+    /// On any error, the shards stay where they were.
     pub async fn migrate_to(self: &Arc<Migrator>, shards: ShardSet, to: DeviceNumber) -> Result<Moved, Error> {
         let (migrator, (done, moved)) = (self.clone(), oneshot::channel());
         self.run_with_node(async move {
-            // A caller that has stopped waiting has dropped the receiver.
+            // This fails if the caller has stopped waiting.
             let _ = done.send(migrator.lead(shards, to).await);
         });
         moved.await.unwrap_or_else(|_| Err(Error::Node("the node is stopping".into())))
@@ -110,8 +110,8 @@ impl Migrator {
         Ok(moved)
     }
 
-    /// Returns the device that owns these shards, and the target if it is of this node too, once neither takes part in another
-    /// move. None does until the guards are dropped.
+    /// Returns the device that owns these shards, and the target if it is local. Waits until neither takes part in
+    /// another move, and excludes other moves of both devices until the guards are dropped.
     async fn devices_alone(
         &self,
         shards: &ShardSet,
@@ -125,7 +125,7 @@ impl Migrator {
                 return Err(Error::ThereAlready(first, source.name.clone(), to));
             }
             let mut devices: Vec<_> = std::iter::once(&source).chain(&here).collect();
-            // In one order, so that two moves cannot wait for each other.
+            // Lock in a fixed order, so that two moves cannot deadlock.
             devices.sort_by_key(|device| device.index);
             let mut alone = Vec::new();
             for device in devices {
@@ -156,7 +156,8 @@ impl Migrator {
         Ok(self.router.devices()[usize::from(of(first))].clone())
     }
 
-    /// Records the stage of a move that this node leads, for nodes that ask. Forgets the move that ended first if there are too many.
+    /// Records the stage of a move that this node leads, for followers that poll it. If there are too many records,
+    /// forgets the oldest finished move.
     fn leads(&self, id: u64, stage: Stage) {
         let mut led = self.led.lock();
         led.retain(|(other, _)| *other != id);
@@ -179,19 +180,19 @@ struct Move<'a> {
     here: Option<Arc<Device>>,
     node: NodeNumber,
     to: DeviceNumber,
-    /// The incarnations of both nodes.
+    /// The incarnations of the source node and the target node.
     runs: (u64, u64),
     shards: ShardSet,
-    /// Keep the source, and the target if it is here, from making checkpoints of their own.
+    /// These guards suspend the periodic checkpoints of the source, and of the target if it is local.
     source_still: Option<OwnedMutexGuard<()>>,
     target_still: Option<OwnedMutexGuard<()>>,
-    /// The number by which the target takes the shards over.
+    /// The number of the adoption with which the target takes over the shards.
     adoption: Option<u64>,
-    /// The table that the source's workers used.
+    /// The owner table that the source's workers used before the move.
     before: Option<Owners>,
-    /// Since when nothing is admitted for the shards.
+    /// When the shards stopped admitting messages.
     closed: Option<Instant>,
-    /// What the source's workers had of the shards, once these have left them.
+    /// The shards' data from each of the source's workers, once the shards have left the workers.
     left: Option<Vec<LeavingPart>>,
 }
 
@@ -226,7 +227,7 @@ impl Move<'_> {
         self.close().await?;
         let parked = table_of(&self.source, &self.shards, |_| PARKED);
         let (mut switch, carried) = Switch::leaving(parked, self.shards.clone(), adoption);
-        // Waits for both, even if one fails, so that nothing of a cancelled move is still in flight.
+        // Wait for both, even if one fails, so that nothing of a cancelled move is still in flight.
         let (cut, carried) = tokio::join!(biased; self.cut(&self.source, &mut switch), self.carry(adoption, carried));
         self.left = Some(switch.left).filter(|_| switch.done);
         if self.left.is_none() {
@@ -241,16 +242,17 @@ impl Move<'_> {
         Ok(carried)
     }
 
-    /// Holds what the shards' actors send from now on. What they had sent before has arrived once this has returned. Returns the
-    /// incarnation of each node that has it.
+    /// Starts holding back the messages that the shards' actors send, and waits until their earlier messages have
+    /// arrived. Returns the incarnation of each node that has received them.
     async fn prepare(&self) -> Result<BTreeMap<NodeNumber, u64>, Error> {
         {
             let _still = self.source.checkpointing.hold().await;
-            // The next checkpoint would number some of it.
+            // Make a checkpoint first, because the next one would number some of the shards' messages.
             if self.source.gateway.lock().journal.unnumbered.has_decided() {
                 self.checkpoint().await?;
             }
-            // What the pump had taken out before has reached its destination, or waits here for another move.
+            // Once the pump is held, every message that it took earlier has reached its destination, or is held here
+            // for another move.
             let _carry = self.source.pump.hold();
             let mut held = self.router.moving.held.lock();
             self.source.gateway.lock().prepare_to_leave(&self.shards, held.take_from(&self.shards));
@@ -271,7 +273,7 @@ impl Move<'_> {
         Ok(runs)
     }
 
-    /// Has all others hold what they would send to the shards, or block it. Returns the number of the adoption.
+    /// Makes all other devices and nodes hold back or block their messages for the shards. Returns the adoption number.
     async fn hold(&mut self, runs: &BTreeMap<NodeNumber, u64>) -> Result<u64, Error> {
         let state = self.cluster.state();
         let shards = ranges(self.shards.iter().map(|shard| shard as u32));
@@ -285,7 +287,8 @@ impl Move<'_> {
             hold_elsewhere(self.cluster, &state, &hold),
         );
         let adoptions = adoptions?;
-        // One that restarts lacks what it had not made durable, and this node may learn of that only now.
+        // A node that has restarted lacks the messages that it had not made durable, and this node may notice the
+        // restart only now.
         let has_restarted = |node: &&NodeNumber| {
             let address = state.nodes.get(node).map(|member| member.address.as_str()).unwrap_or_default();
             let address = self.cluster.control().address_of(u64::from(**node), address);
@@ -306,11 +309,11 @@ impl Move<'_> {
         Ok(adopted + 1)
     }
 
-    /// Admits nothing more for the shards. Once this has returned, the source's workers have all that was admitted.
+    /// Stops admitting messages for the shards. Returns once the source's workers have consumed all admitted messages.
     async fn close(&mut self) -> Result<(), Error> {
         self.source_still = Some(self.source.checkpointing.hold().await);
         movable(&self.source)?;
-        // The cut, for which the shards wait, then has little to write.
+        // Make a checkpoint first, so that the cut, during which the shards are paused, has little to write.
         self.checkpoint().await?;
         let leaves_node = self.here.is_none();
         let mut asks = {
@@ -332,7 +335,8 @@ impl Move<'_> {
         }
     }
 
-    /// Transfers what has left the source to the target, which has then made it durable. Returns `None` if there was no cut.
+    /// Transfers the shards' data to the target, and waits until it is durable there. Returns `None` if there was no
+    /// cut.
     async fn carry(&self, adoption: u64, carried: oneshot::Receiver<Carried>) -> Result<Option<Carried>, Error> {
         let Ok(carried) = carried.await else { return Ok(None) };
         if let Some(target) = &self.here {
@@ -348,7 +352,8 @@ impl Move<'_> {
         Ok(Some(carried))
     }
 
-    /// Completes a move within the node. Nothing can cancel it from here on. Returns when the shards were open again.
+    /// Completes a move within the node, which can no longer be cancelled. Returns the time at which the shards
+    /// reopened.
     async fn arrive_here(&mut self, target: &Arc<Device>, carried: Carried) -> Instant {
         let adoption = self.adoption.expect("the target has prepared for it");
         let arrived = table_with(target, &self.shards);
@@ -371,14 +376,15 @@ impl Move<'_> {
             {
                 let mut gateway = target.gateway.lock();
                 gateway.adoptions.mark_taken(adoption);
-                // If its host has ended, the next one starts with the shards, and then handles what is admitted meanwhile.
+                // If the target's host has exited, the next host starts with the shards, and then handles the messages
+                // admitted in the meantime.
                 gateway.open_shards();
             }
             Outlet::room(self.router);
             switch.opened.unwrap_or_else(Instant::now)
         };
         let opened = match self.source.is_quiesced() {
-            // What it sends to the shards before they accept messages is blocked at the target's gateway.
+            // Messages that the source sends to the shards before they reopen are blocked at the target's gateway.
             true => tokio::join!(biased; arrives, self.go_on(gone)).0,
             false => {
                 let opened = arrives.await;
@@ -391,13 +397,13 @@ impl Move<'_> {
         opened
     }
 
-    /// Completes a move to another node. Nothing can cancel it from here on. Returns when the shards were open again, as far as
-    /// that is known here.
+    /// Completes a move to another node, which can no longer be cancelled. Returns the time at which the shards
+    /// reopened, as far as this node knows.
     async fn arrive_there(&mut self) -> Instant {
         let gone = table_of(&self.source, &self.shards, |_| AWAY);
         let (router, index) = (self.router, self.source.index);
         let leave = || self.source.gateway.lock().hand_over_elsewhere(index, self.to, gone.clone());
-        // The target's node may have died since, and the target have started on another node, or on this one.
+        // The target node may have died since, and the target device may have failed over to this node or a third one.
         match router.routes.place_of(self.to) {
             None => router.lanes.push_first(router.node_of(self.to).unwrap_or(self.node), leave),
             Some(_) => {
@@ -412,7 +418,7 @@ impl Move<'_> {
         Outlet::room(router);
         self.go_on(gone).await;
         self.source_still = None;
-        // A node that has lost the target since cannot confirm anything.
+        // If the target has failed over since, its former node cannot confirm anything.
         if router.node_of(self.to) == Some(self.node)
             && let Err(why) =
                 self.cluster.ask_moving(self.node, MigrationRequest::Arrive { id: self.id }, CARRY_LIMIT).await
@@ -425,15 +431,15 @@ impl Move<'_> {
         Instant::now()
     }
 
-    /// Has the source's workers send on what its actors have sent to the shards since they left.
+    /// Makes the source's workers forward the messages that they have parked for the shards.
     async fn go_on(&self, gone: Owners) {
         if let Err(e) = self.cut(&self.source, &mut Switch::new(gone)).await {
             tracing::warn!(device = self.source.name, "shards have left, but the checkpoint failed: {e}");
         }
     }
 
-    /// Cancels the move: the shards return to the source's workers if they had left them. If its host has ended meanwhile, the
-    /// next one has them.
+    /// Cancels the move. If the shards had left the source's workers, they return. If the source's host has exited in
+    /// the meantime, the next host starts with the shards.
     async fn call_off(&mut self) {
         if self.source_still.is_none() {
             self.source_still = Some(self.source.checkpointing.hold().await);
@@ -448,7 +454,7 @@ impl Move<'_> {
         }
         let mut out = Outcome::default();
         {
-            // After what the pump is handling, and before anything that comes out from now on.
+            // Hold the pump, so that these messages follow the ones that it is handling, and precede all later output.
             let _carry = self.source.pump.hold();
             self.source.gateway.lock().call_off(&mut out);
             self.router.carry(&self.source, &mut out);
@@ -470,7 +476,7 @@ impl Move<'_> {
         Outlet::room(self.router);
     }
 
-    /// Makes a checkpoint of the source, which makes none of its own now.
+    /// Makes a checkpoint of the source while its periodic checkpoints are suspended.
     async fn checkpoint(&self) -> Result<(), Error> {
         let made = self.source.checkpoint_while_held(self.router).await;
         made.map_err(|e| Error::Cut(self.source.name.clone(), e))
@@ -496,9 +502,9 @@ fn both_gateways<'a>(
     }
 }
 
-/// Makes all other nodes hold what they would send to shards of this one, until these have moved or the move is cancelled. What
-/// they had sent has then arrived here. Returns the number of the adoption for the node that is to receive the shards, and 0 for
-/// the others.
+/// Makes all other nodes hold back their messages for the shards until the move completes or is cancelled. On return,
+/// their earlier messages have arrived here. Returns each node's adoption number, which is 0 except for the target
+/// node.
 async fn hold_elsewhere(
     cluster: &Arc<Cluster>,
     state: &State,

@@ -1,43 +1,47 @@
 //! Moves shards from one device to another, and hands over a node's actors when it shuts down.
 //!
-//! | what | file |
+//! | topic | file |
 //! |---|---|
-//! | a move, as the node of the source leads it | `lead.rs` |
-//! | what the other nodes do meanwhile, that of the target among them | `follow.rs` |
-//! | handing over to the nodes that run the devices next, when this one shuts down | `handover.rs` |
+//! | the source node, which leads a move | `lead.rs` |
+//! | the other nodes during a move, including the target node | `follow.rs` |
+//! | handing devices over to their next nodes at shutdown | `handover.rs` |
 //! | removal of devices that are no longer needed | `retire.rs` |
 //!
 //! # How shards move
 //!
-//! `docs/internals/protocols.md` numbers the steps, and the comments here use its numbers. In step 2 the target's workers begin to *park* what
-//! its actors send to the shards, and in step 4 the source's do. Other nodes hold messages for the shards, and
-//! [number](crate::device::gateway::Unnumbered::defer) none. In step 6 the cluster agrees that the target owns the shards; until
-//! then a failure cancels the move.
+//! The comments here use the step numbers of `docs/internals/protocols.md`. In step 2 the target's workers begin to
+//! *park* the messages that their actors send to the shards, and in step 4 the source's workers do the same. Other
+//! nodes hold back their messages for the shards, and do not [number](crate::device::gateway::Unnumbered::defer) them.
+//! In step 6 the cluster agrees that the target owns the shards. Until then, any failure cancels the move.
 //!
-//! If both devices are of one node, its router needs to hold nothing. What it has for the shards is blocked at the source's
-//! gateway and goes along.
+//! If both devices are on one node, that node's router holds nothing back. Its messages for the shards are blocked at
+//! the source's gateway and move with the shards.
 //!
-//! **Who waits.** Only the two devices make no checkpoints of their own, from the cut that parks or closes until the shards have
-//! arrived. All others go on, and several moves do, if they have no device in common.
+//! **Which devices wait.** Only the source and the target suspend their periodic checkpoints, from the cut that parks
+//! or closes the shards until the shards have arrived. All other devices continue. Several moves can run at once if
+//! they have no device in common.
 //!
-//! **Why messages stay in order.** The old route is empty before the new one is used: in step 6 nothing is in flight to the shards
-//! anywhere, and nothing of theirs to others. A node that has restarted is first sent again what it had not made durable, and if one
-//! restarts in the meantime, the move is cancelled.
+//! **Why messages stay in order.** The old route is drained before the new one is used: in step 6 no message to or from
+//! the shards is in flight anywhere. If a node restarted before the move, the messages that it had not made durable are
+//! resent first. If a node restarts during the move, the move is cancelled.
 //!
-//! - From the source's actors to the shards: it is in the cut, and later messages are parked.
-//! - From the target's actors: it has been at the source since step 2, and later messages are parked.
-//! - From others and from clients: it is blocked at the source and goes along, or is held until the new owner is known.
-//! - From the shards to others: it had arrived, and is durable there, or goes along. What other workers of the source had of it
-//!   runs before anything else is admitted (`kernels/src/worker/switch.rs`).
+//! - Messages from the source's actors to the shards are in the cut, and later messages are parked.
+//! - Messages from the target's actors reached the source in step 2, and later messages are parked.
+//! - Messages from other devices and from clients are either blocked at the source and move with the shards, or are
+//!   held back until the new owner is known.
+//! - Messages from the shards to other actors have either arrived and are durable there, or move with the shards. Such
+//!   messages that are queued at the source's other workers run before anything else is admitted
+//!   (`kernels/src/worker/switch.rs`).
 //!
-//! **Why nothing is lost or done twice.** Until step 6 the source's checkpoints have everything. From then on the target has its
-//! checkpoint and the adoption, whatever happens. The cluster refuses a move that is still undecided when either node ends
-//! ([`Command::Move`](ringhold_cluster::state::Command::Move)). So a target that restarts may forget what it does not own,
-//! and a source that restarts has its shards. No message to the shards has a sequence number between steps 2 and 6, so none is
-//! numbered for the wrong device.
+//! **Why nothing is lost or handled twice.** Until step 6 the source's checkpoints contain everything. From then on the
+//! target's checkpoint and its adoption (the stored transfer) do, whatever happens. The cluster refuses a move that is
+//! still undecided when either node exits ([`Command::Move`](ringhold_cluster::state::Command::Move)). So a target that
+//! restarts may discard shards that it does not own, and a source that restarts still has its shards. No message to the
+//! shards gets a sequence number between steps 2 and 6, so none is numbered for the wrong device.
 //!
-//! **Clients.** If the shards leave their node, the asks that it has admitted are handled before the cut, because their replies go
-//! out where they came in. What is known of clients moves with the shards: their marks, and replies that they may not have.
+//! **Clients.** If the shards leave their node, the asks that the node has admitted are handled before the cut, because
+//! a reply leaves through the node that received the ask. The per-client state moves with the shards: the clients'
+//! marks, and the replies that they may not have received.
 
 mod follow;
 mod handover;
@@ -61,11 +65,12 @@ use crate::membership::shards::ShardSet;
 use crate::membership::{Cluster, NotMoved, Stage};
 use crate::messaging::Router;
 
-/// How long a device may need to accept what was admitted for it.
+/// The timeout for a device's workers to consume the admitted messages.
 const TAKEN_LIMIT: Duration = Duration::from_secs(2);
-/// How often a condition is polled.
+/// The interval at which conditions are polled.
 const POLL_EVERY: Duration = Duration::from_millis(1);
-/// How many moves a node remembers the outcome of. The target of a cancelled move waits until it has learned the outcome.
+/// The number of moves whose outcome a node remembers. The target of a cancelled move waits until it has learned the
+/// outcome.
 const REMEMBERED_MAX: usize = 1024;
 
 /// A task that outlives its caller, and ends with the node.
@@ -74,11 +79,11 @@ type Task = BoxFuture<'static, ()>;
 /// Moves shards to and from the devices of a node.
 pub struct Migrator {
     router: Arc<Router>,
-    /// Whether the node makes checkpoints. If not, nothing can move.
+    /// Whether the node makes checkpoints. Without checkpoints, shards cannot move.
     makes_checkpoints: bool,
-    /// Shared by moves. Locked alone while a backup begins, or a device is retired.
+    /// Moves hold this lock shared. Starting a backup or retiring a device holds it exclusively.
     pub(crate) moves: Arc<RwLock<()>>,
-    /// The stages of the moves that this node leads or has led, with their ids, from the least recently updated.
+    /// The id and stage of each move that this node leads or has led, least recently updated first.
     led: Mutex<Vec<(u64, Stage)>>,
     tasks: UnboundedSender<Task>,
 }
@@ -89,9 +94,9 @@ pub struct Moved {
     pub shards: usize,
     /// Bytes transferred.
     pub bytes: u64,
-    /// How long nothing was admitted for the shards.
+    /// How long the shards admitted no messages.
     pub stood: Duration,
-    /// From the start of the move to its end.
+    /// The duration of the whole move.
     pub took: Duration,
 }
 
@@ -132,30 +137,30 @@ pub enum Error {
 }
 
 impl Migrator {
-    /// Returns it with the future that runs its tasks, for as long as the node runs.
+    /// Returns the migrator, and a future that runs its tasks for as long as the node runs.
     pub fn new(router: Arc<Router>, makes_checkpoints: bool) -> (Arc<Migrator>, impl Future<Output = ()> + use<>) {
         let (tasks, taken) = unbounded_channel();
         let migrator = Migrator { router, makes_checkpoints, moves: Arc::default(), led: Mutex::default(), tasks };
         (Arc::new(migrator), run(taken))
     }
 
-    /// Returns whether the node makes checkpoints, without which nothing can move.
+    /// Returns whether the node makes checkpoints. Without checkpoints, shards cannot move.
     pub fn makes_checkpoints(&self) -> bool {
         self.makes_checkpoints
     }
 
-    /// Returns whether shards move now, as far as this node takes part.
+    /// Returns whether this node is taking part in a move.
     pub(crate) fn is_moving(&self) -> bool {
         self.router.moving.is_under_way() || self.led.lock().iter().any(|(_, stage)| *stage == Stage::UnderWay)
     }
 
     /// Runs a task that outlives its caller, and ends with the node.
     pub(crate) fn run_with_node(&self, task: impl Future<Output = ()> + Send + 'static) {
-        // If the node has ended, the task is dropped, and its caller learns of that.
+        // If the node has stopped, the task is dropped, which its caller notices.
         let _ = self.tasks.send(Box::pin(task));
     }
 
-    /// Prepares these devices for a move between others: see [`Device::defer`].
+    /// Prepares these devices for a move between two other devices: see [`Device::defer`].
     async fn defer(&self, devices: impl Iterator<Item = &Arc<Device>>, id: u64, shards: &ShardSet, from: u16) {
         let mut deferring = JoinSet::new();
         for device in devices {
@@ -167,7 +172,7 @@ impl Migrator {
         }
     }
 
-    /// Has the devices number what they have for shards whose owner is known now.
+    /// Lets the devices number the messages that they deferred for this move, now that the shards' owner is known.
     fn decide(&self, id: u64) {
         for device in self.router.routes.present() {
             let mut gateway = device.gateway.lock();
@@ -176,8 +181,8 @@ impl Migrator {
         }
     }
 
-    /// Waits until this run of a node has received everything that was sent to it so far, or until `gives_up` returns why that is
-    /// hopeless.
+    /// Waits until this incarnation of a node has received everything sent to it so far, or until `gives_up` returns a
+    /// reason to stop waiting.
     async fn arrived_at(
         &self,
         (node, run): (NodeNumber, u64),
@@ -209,13 +214,13 @@ async fn run(mut tasks: UnboundedReceiver<Task>) {
     }
 }
 
-/// Returns the table that a device's workers use, with other owners for these shards.
+/// Returns the owner table of a device's workers, with the entries of these shards replaced by `owner`.
 fn table_of(device: &Device, shards: &ShardSet, mut owner: impl FnMut(usize) -> Owner) -> Owners {
     let now = device.gateway.lock().link().segment().owners();
     Owners::from_fn(|shard| if shards.contains(shard) { owner(shard) } else { now.of_shard(shard) })
 }
 
-/// Returns the table that a device's workers use, with these shards dealt out to them.
+/// Returns the owner table of a device's workers, with these shards distributed over the workers round robin.
 fn table_with(device: &Device, shards: &ShardSet) -> Owners {
     let (mut next, workers) = (0, device.gateway.lock().link().segment().shape().workers as usize);
     table_of(device, shards, |_| {
@@ -224,20 +229,19 @@ fn table_with(device: &Device, shards: &ShardSet) -> Owners {
     })
 }
 
-/// Returns the incarnation of a node, as agreed: it changes with each start.
+/// Returns a node's agreed incarnation, which changes with each start.
 fn incarnation(state: &State, node: NodeNumber) -> Option<u64> {
     state.nodes.get(&node).map(|member| member.incarnation)
 }
 
-/// Returns the other nodes that may have messages in flight. A node that runs no device was given up, and has not come back
-/// since: it has no lease under which it could send anything, and what its devices had in flight is sent again from where they
-/// run now.
+/// Returns the other nodes that may have messages in flight. A node without devices was declared dead and has not
+/// returned. It has no lease under which to send, and its devices resend their in-flight messages from their new nodes.
 fn others(state: &State, cluster: &Cluster) -> impl Iterator<Item = NodeNumber> {
     let own = cluster.number();
     state.nodes.keys().copied().filter(move |node| *node != own && state.devices_of(*node).next().is_some())
 }
 
-/// Checks that a device can give or take shards now.
+/// Checks that a device can currently send or receive shards.
 fn movable(device: &Device) -> Result<(), Error> {
     match device.has_running_host() {
         true => Ok(()),

@@ -1,11 +1,11 @@
-//! Retires devices that this node took over from a failed node, once they have nothing left.
+//! Retires stand-ins (devices that this node took over from a failed node) once they are empty.
 //!
-//! Such a device runs beside the node's own ([`crate::node::adopt`]), until a rebalance moves its shards to others. What may
-//! then remain are messages that it has sent and their receivers have not made durable yet, and the reverse. The sender retains
-//! each of them until a checkpoint covers it. Once nothing is retained on either side, nothing ever will be, provided that the
-//! other nodes know the current owners of the shards: messages are numbered for the owner of their shard. Then only a process
-//! and copies are left, and they are removed. The device's place in the node's table, and its gateway, stay for as long as the
-//! node runs.
+//! A stand-in runs beside the node's own devices ([`crate::node::adopt`]) until a rebalance moves its shards away.
+//! After that, there may still be messages to or from it that the receiver has not made durable. The sender retains
+//! each such message until a checkpoint covers it. Messages are numbered for the owner of their shard, so once neither
+//! side retains any, none will be retained again, provided that the other nodes know the current owners. Then only the
+//! host process and the replicas remain, and both are removed. The device's entry in the node's table, and its gateway,
+//! stay for as long as the node runs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,14 +19,15 @@ use super::{Migrator, others};
 use crate::device::Device;
 use crate::membership::{Cluster, MigrationRequest, MigrationResponse};
 
-/// How often the node looks for such devices.
+/// The interval between checks for empty stand-ins.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How long a device must have had no shards before it is retired, so that moving shards back and forth restarts no processes.
+/// How long a device must have had no shards before it is retired, so that moving shards back and forth restarts no
+/// processes.
 const EMPTY_MIN: Duration = Duration::from_secs(5);
-/// How long another node may take to say what it retains.
+/// The timeout for another node to report how many messages it retains.
 const ASK_LIMIT: Duration = Duration::from_secs(3);
-/// How long the others may need for what they retain for a node that is removed, how long one may take to answer, and how often they are
-/// asked. Together less than a command waits for its answer.
+/// For the removal of a node: how long to wait for other nodes to release the messages that they retain for it, the
+/// timeout for one answer, and the polling interval. The total must be less than a command's timeout.
 const FINISH_LIMIT: Duration = Duration::from_secs(3);
 const FINISH_ASK_LIMIT: Duration = Duration::from_millis(1_500);
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
@@ -82,21 +83,21 @@ impl Migrator {
             return left("another device is about to start here");
         }
         self.is_owed_nothing(device.number, None, ASK_LIMIT).await?;
-        // It had no shards, so nothing should have been sent to it meanwhile.
+        // The device had no shards, so it should not have received any message in the meantime.
         if !device.has_nothing() {
             return left("it has received messages");
         }
         cluster.retire(device.number, agreed.term).await
     }
 
-    /// Waits until no other node retains anything for the devices of a node that is about to be removed, and owns nothing any more.
-    /// Otherwise that would be sent to the new owners of its shards, which may have it.
+    /// Waits until no other node retains messages for the devices of a node that is about to be removed and owns no
+    /// shards. Otherwise those messages would be resent to the shards' new owners, which may already have them.
     ///
     /// # Errors
-    /// Another node retains something for too long, or does not answer.
+    /// If another node retains messages for too long, or does not answer.
     pub(crate) async fn finish_with(&self, node: NodeNumber) -> Result<(), String> {
         let (state, until) = (self.router.cluster.state(), Instant::now() + FINISH_LIMIT);
-        // The cluster refuses to remove a node that owns something, and says so.
+        // Skip devices with shards: the cluster refuses to remove their node, with its own error.
         for (device, _) in state.devices_of(node).filter(|(device, _)| state.shards_of(*device).next().is_none()) {
             while let Err(why) = self.is_owed_nothing(device, Some(node), FINISH_ASK_LIMIT).await {
                 if Instant::now() >= until {
@@ -111,7 +112,7 @@ impl Migrator {
         Ok(())
     }
 
-    /// Checks that no device, except those of the node `without`, retains a message for this one.
+    /// Checks that no device retains a message for `device`, ignoring the devices of the node `without`.
     async fn is_owed_nothing(
         &self,
         device: DeviceNumber,
@@ -137,8 +138,8 @@ impl Migrator {
         }
     }
 
-    /// Answers a node that asks how many messages devices here retain for one of its own, once this node knows what was agreed
-    /// on up to `version`.
+    /// Reports how many messages local devices retain for another node's device, once this node has seen `version` of
+    /// the agreed state.
     pub(crate) async fn keeps_by(&self, device: DeviceNumber, version: u64) -> Result<MigrationResponse, String> {
         let cluster = &self.router.cluster;
         let known = async {
