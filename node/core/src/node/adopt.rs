@@ -1,8 +1,8 @@
 //! Devices that the cluster assigns to the node while it runs.
 //!
-//! When a node is gone, its devices continue where their checkpoints are. Such a device keeps its number, its marks and
-//! its lanes, and starts from its last checkpoint, as after the end of any host. What differs is that it has to be
-//! added to the devices that already run here.
+//! When a node fails, each of its devices fails over to a node that has its checkpoints. The device keeps its number,
+//! its marks and its lanes, and starts from its last checkpoint, as after any host restart. The only difference is that
+//! it has to be added to the devices that already run here.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -23,7 +23,7 @@ use crate::node;
 use crate::node::factory::{self, DeviceFactory, NewDevice};
 use crate::runtime::critical::CriticalTasks;
 
-/// The delay before starting a device is retried.
+/// The delay before a failed device start is retried.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// Starts the devices that the cluster assigns to the node.
@@ -51,7 +51,7 @@ impl DeviceAdopter {
         self.start(&mut BTreeMap::new()).await;
     }
 
-    /// `comparisons` has the progress of devices that wait for a good copy.
+    /// `comparisons` tracks the progress of devices that are waiting for a good replica.
     async fn start(&self, comparisons: &mut BTreeMap<DeviceNumber, Comparison>) {
         let (state, own) = (self.cluster.state(), self.cluster.own_devices());
         let Some(router) = self.router.upgrade().filter(|router| !router.draining.load(SeqCst)) else { return };
@@ -98,7 +98,8 @@ impl DeviceAdopter {
         }
     }
 
-    /// Makes sure that this node's copy of a device has everything that was committed. Returns what to wait for if it cannot.
+    /// Ensures that this node's replica of a device contains everything that was committed. Otherwise returns the
+    /// reason to wait.
     async fn find_copy(
         &self,
         state: &State,
@@ -113,7 +114,8 @@ impl DeviceAdopter {
     /// Starts a device. Returns the epoch that it starts from.
     async fn begin(&self, number: DeviceNumber, given: &state::Device, shards: &ShardSet) -> Result<u64, node::Error> {
         let Some(router) = self.router.upgrade() else { return Ok(0) };
-        // Nothing else adds devices while the node runs, and nothing finds this one until it is in its place.
+        // No other task adds devices while the node runs, and no other task can see this device until it is added to
+        // the table.
         let place = router.devices().next()?;
         self.cluster.runs(number, place);
         router.shards().runs(number);
@@ -122,10 +124,11 @@ impl DeviceAdopter {
         router.shards().take(shards, place, term);
         let mut copying = None;
         let begun = async {
-            // Its checkpoints may be large, and renewing the node's lease must not wait for them.
+            // The checkpoints may be large, and reading them must not delay the renewal of the node's lease.
             let (maker, begins) = (self.maker.clone(), given.clone());
             let made = on(&*self.maker.jobs, move || make(&maker, number, &begins, place)).await?;
-            // This is one of the tasks. If it held them while it waits, dropping the node would end none of them.
+            // This code runs in one of `tasks`. If it kept a strong reference while waiting, dropping the node would
+            // abort none of them.
             copying = self.tasks.upgrade().and_then(|tasks| made.copy(&tasks));
             let (device, name) = (&made.device, &given.about.name);
             let say = |why| tracing::warn!(device = name, "the device waits for copies of its first state: {why}");
@@ -163,8 +166,9 @@ fn make(
     given: &state::Device,
     index: u16,
 ) -> Result<NewDevice, node::Error> {
-    // A ring kernel needs GPU memory that other devices already have, so a device that is added later runs on the CPU.
-    // A program that runs its devices in its own process may be unable to act as a device host as well.
+    // A ring kernel needs GPU memory that other devices already use, so a stand-in runs on the CPU. It uses the same
+    // kind of host as the node's first device, because a program with in-process devices may be unable to act as a
+    // device host.
     let host = maker.config.devices.0.first().map_or(config::Host::Process, |own| own.host);
     let cpu = config::Device { kind: DeviceKind::Cpu, host, ..config::Device::default() };
     let planned = maker.makers.plan(&config::Devices(vec![cpu]))?;
@@ -172,7 +176,8 @@ fn make(
     maker.make(factory::About { name, kept_as, index, number }, &planned[0])
 }
 
-/// Introduces a device and those that already run here to each other, and the connected clients to it.
+/// Synchronizes the lanes between a new device and the running devices, and registers the new device's clients with the
+/// session table.
 fn introduce(router: &Router, device: &Device) {
     for other in router.devices() {
         for (from, to) in [(&**other, device), (device, &**other)] {

@@ -1,5 +1,5 @@
-//! The node's services for scheduled backups: requests without a connection, and the cluster's agreement on who makes the
-//! next backup. The schedule itself is `ringhold::backup::Schedule`, which runs on another thread.
+//! The node's services for scheduled backups: requests without a connection, and the cluster's agreement on who makes
+//! the next backup. The schedule itself is `ringhold::backup::Schedule`, which runs on another thread.
 
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{Arc, Weak};
@@ -16,7 +16,7 @@ use crate::admin::Admin;
 use crate::membership::Requests;
 use crate::messaging::Router;
 
-/// How long the quorum may take to answer.
+/// The timeout for a quorum to answer.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 const RENEWAL_INTERVAL: Duration = Duration::from_micros(BACKUP_CLAIM_US / 4);
 
@@ -30,7 +30,7 @@ pub struct Coordinator {
 
 /// The right to make the next backup. It is renewed until it is released or dropped.
 pub struct Claim {
-    /// When it was granted, in microseconds since the Unix epoch.
+    /// When the claim was granted, in microseconds since the Unix epoch.
     pub at_us: u64,
     /// The cluster's UUID.
     pub cluster: String,
@@ -38,7 +38,7 @@ pub struct Claim {
 }
 
 impl Coordinator {
-    /// Call it on the node's runtime. From now on the node reports the metrics of scheduled backups.
+    /// Creates the coordinator, and enables the node's metrics for scheduled backups. Call this on the node's runtime.
     pub fn new(node: &Node, interval: Duration) -> Coordinator {
         let interval_us = (interval.as_micros() as u64).max(1);
         node.router.backups.interval_us.store(interval_us, Relaxed);
@@ -46,10 +46,10 @@ impl Coordinator {
         Coordinator { router, admin, runtime: Handle::current(), interval_us }
     }
 
-    /// Claims the next backup. Returns `None` if none is due, or another node makes it.
+    /// Claims the next backup. Returns `None` if none is due, or if another node has claimed it.
     ///
     /// # Errors
-    /// A backup is due, and the cluster cannot agree on it.
+    /// If a backup is due, but the cluster cannot agree on the claim.
     pub async fn claim(&self) -> Result<Option<Claim>, Failed> {
         let (router, interval_us) = (self.router.upgrade().ok_or_else(stopped)?, self.interval_us);
         self.on_node(async move {
@@ -67,7 +67,7 @@ impl Coordinator {
             if state.backup_claimant(at_us) != Some(node) {
                 return Ok(None);
             }
-            // The first state may have been stale.
+            // Check again, because the state read before the claim may have been stale.
             if !state.is_backup_due(at_us, interval_us) {
                 return propose(&router, Command::ReleaseBackup { node, good_us: None }).await.map(|()| None);
             }
@@ -79,10 +79,10 @@ impl Coordinator {
         .await
     }
 
-    /// Ends a claim, and records a good backup.
+    /// Releases a claim, and records the backup if `is_good`.
     ///
     /// # Errors
-    /// The cluster may not know of the backup, and then makes another.
+    /// If the release was not confirmed. The cluster may then not know of the backup, and make another.
     pub async fn release(&self, mut claim: Claim, is_good: bool) -> Result<(), Failed> {
         claim.renewal.abort_all();
         let (router, good_us) = (self.router.upgrade().ok_or_else(stopped)?, is_good.then_some(claim.at_us));
@@ -113,7 +113,7 @@ impl Coordinator {
         }
     }
 
-    /// Runs work on the node's runtime. Dropping the future aborts it.
+    /// Runs `work` on the node's runtime. Dropping the returned future aborts the work.
     async fn on_node<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, Failed>> + Send + 'static,

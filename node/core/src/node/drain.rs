@@ -1,4 +1,4 @@
-//! How a node ends, from `SIGTERM` on.
+//! Graceful shutdown of a node, as on `SIGTERM`.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use crate::device::LEAVE_TIMEOUT;
 
 use super::{Drained, Node};
 
-/// The part of the time reserved for the last checkpoints, however long clients wait for their answers; at most half of
-/// it.
+/// The time reserved for the last checkpoints, however long pending asks take. At most half of the drain timeout is
+/// reserved.
 const LAST_CHECKPOINT: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// Drains the node: it accepts nothing new, answers open asks, and ends. Actors continue from the last checkpoint,
-    /// here or on another node; without checkpoints, the node finishes their work first. After the configured time it
-    /// ends regardless.
+    /// Drains the node: it stops accepting messages, answers pending asks, and shuts down. Actors resume from the last
+    /// checkpoint, here or on another node. Without checkpoints, the node first waits for the actors to finish their
+    /// work. After the drain timeout the node shuts down regardless.
     pub fn drain(self) -> BoxFuture<'static, Drained> {
         Box::pin(async move {
             let started = Instant::now();
@@ -25,8 +25,8 @@ impl Node {
             self.router.draining.store(true, SeqCst);
             self.cluster.prepare_to_end().await;
             self.router.devices().iter().for_each(|device| device.will_end());
-            // With checkpoints, actors that keep themselves busy continue from the last one, and the node does not wait for
-            // them.
+            // With checkpoints, actors that keep themselves busy continue from the last one, and the node does not wait
+            // for them.
             let hands_over = self.migrator.hands_over();
             let kept_back = if hands_over { LAST_CHECKPOINT.min(self.drain_timeout / 2) } else { Duration::ZERO };
             let drained = self.server.finish(self.drain_timeout - kept_back).await;
@@ -53,7 +53,7 @@ impl Node {
             };
             let in_order = timeout(limit, ended()).await.is_ok();
             let mut nothing_runs = in_order;
-            // Workers whose handler never returns do not end by themselves; they are killed with the tasks.
+            // Workers with a stuck handler never exit, so they are killed along with the tasks.
             if !in_order && self.router.devices().iter().filter(|device| device.leave()).count() > 0 {
                 nothing_runs = timeout(LEAVE_TIMEOUT, ended()).await.is_ok();
             }

@@ -1,4 +1,4 @@
-//! What a node needs from its surroundings, and what it stores there.
+//! A node's environment: its network, its devices and its storage.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,30 +22,30 @@ use super::Error;
 /// How many dead letters are kept in memory.
 const LETTERS_IN_MEMORY: u64 = 1_000;
 
-/// A node's surroundings: the real machine, or the simulator.
+/// A node's environment: the real machine, or the simulator.
 pub struct Environment {
     pub network: Arc<dyn Network>,
     pub devices: Arc<dyn Devices>,
     pub storage: Storage,
 }
 
-/// What a node stores, and its identity.
+/// A node's stores and its identity.
 pub struct Storage {
     pub node_id: String,
     pub identity: Identity,
     pub dead_letters: Arc<dyn DeadLetters>,
     /// `None` if the configuration turns checkpoints off.
     pub checkpoints: Option<Checkpoints>,
-    /// Runs the writing of checkpoints.
+    /// Runs the jobs that write checkpoints.
     pub jobs: Arc<dyn Jobs>,
     /// The Raft log of the node's cluster.
     pub control: Arc<RaftLog>,
-    /// Holds the data folder's lock for as long as the node runs.
+    /// Holds the data directory's lock for as long as the node runs.
     pub folder: Option<DataFolder>,
 }
 
-/// Keeps the stores of a node open beyond its end. Closing a store waits for the disk, which may hang; without this, that would
-/// block whichever task happens to drop the store last.
+/// Keeps a node's stores open after the node is dropped. Closing a store waits for the disk, which may hang. Without
+/// this handle, that would block whichever task happens to drop the store last.
 pub struct OpenStores {
     control: Arc<RaftLog>,
     dead_letters: Arc<dyn DeadLetters>,
@@ -53,7 +53,7 @@ pub struct OpenStores {
 }
 
 impl OpenStores {
-    /// How long the tasks of a node that was dropped may take to end.
+    /// How long to wait for the tasks of a dropped node to release the stores.
     const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
     pub(super) fn of(storage: &Storage) -> OpenStores {
@@ -72,7 +72,7 @@ impl OpenStores {
 }
 
 impl Environment {
-    /// Uses the machine's network and devices, and the configured data folder.
+    /// Uses the machine's network and devices, and the configured data directory.
     pub fn real(config: &Config) -> Result<Environment, Error> {
         let network: Arc<dyn Network> = Arc::new(RealNetwork);
         let storage = Storage::open(config, &*network)?;
@@ -80,11 +80,12 @@ impl Environment {
         Ok(Environment { network, devices: Arc::new(RealDevices { kernels }), storage })
     }
 
-    /// Uses the machine's network and devices, keeps everything in memory, and makes no checkpoints: for a node that ends with its
-    /// program, as in tests. The other value is what a client connects with.
+    /// Uses the machine's network and devices, keeps everything in memory, and makes no checkpoints. This suits a node
+    /// whose state need not outlive its program, as in tests. Also returns the identity with which a client can
+    /// connect.
     ///
     /// # Errors
-    /// If no certificates can be made.
+    /// If the certificates cannot be generated.
     pub fn in_memory() -> Result<(Environment, Identity), Error> {
         let network: Arc<dyn Network> = Arc::new(RealNetwork);
         let authority = Authority::in_memory(&*network)?;
@@ -95,7 +96,8 @@ impl Environment {
 }
 
 impl Storage {
-    /// Keeps everything in memory, and makes no checkpoints: for a node that ends with its program, as in tests.
+    /// Keeps everything in memory, and makes no checkpoints. This suits a node whose state need not outlive its
+    /// program, as in tests.
     pub fn in_memory(node_id: &str, identity: Identity) -> Storage {
         let log = RaftLog::open(Arc::new(blocks::InMemory::default()), Path::new("memory"));
         Storage {
@@ -109,7 +111,7 @@ impl Storage {
         }
     }
 
-    /// Opens the data folder and creates what is missing.
+    /// Opens the data directory, and creates any missing files.
     pub fn open(config: &Config, network: &dyn Network) -> Result<Storage, Error> {
         let folder = DataFolder::open(&config.node.data_dir, || {
             let mut bytes = [0; 16];
@@ -144,8 +146,8 @@ impl Storage {
     }
 }
 
-/// Opens the checkpoint store. If it is too damaged for that and other nodes may have replicas, it is moved aside, and the node
-/// starts with an empty one that is repaired from them.
+/// Opens the checkpoint store. If the store is too damaged to open and other nodes may have replicas, it is moved
+/// aside, and the node starts with an empty store that is repaired from the replicas.
 fn open_checkpoints(config: &Config, folder: &DataFolder, log: &RaftLog) -> Result<Checkpoints, Error> {
     let open = || {
         let blocks = Arc::new(Reopening::open_from_disk(&folder.checkpoints_path())?);
@@ -170,7 +172,7 @@ fn open_checkpoints(config: &Config, folder: &DataFolder, log: &RaftLog) -> Resu
     Ok(open()?)
 }
 
-/// Loads the configured certificates, or those of the node's own authority.
+/// Loads the configured certificates, or else the certificates from the node's own authority.
 fn identity(config: &Config, own: &Path, network: &dyn Network) -> Result<Identity, Error> {
     let tls = &config.tls;
     let files = match (&tls.ca_file, &tls.certificate_file, &tls.key_file) {
@@ -190,10 +192,10 @@ fn identity(config: &Config, own: &Path, network: &dyn Network) -> Result<Identi
     Ok(Identity::load(files, Role::Node, network)?)
 }
 
-/// Makes a data folder that of the first node of a new cluster, and returns the cluster's id.
+/// Prepares a data directory for the first node of a new cluster, and returns the cluster's id.
 ///
 /// # Errors
-/// The folder already belongs to a cluster.
+/// If the directory already belongs to a cluster.
 pub fn found(config: &Config, storage: &Storage, network: &dyn Network) -> Result<String, Error> {
     Ok(cluster::found(&storage.control, &config.node.cluster, network)?)
 }

@@ -12,8 +12,8 @@ pub(super) type Exporter = crate::telemetry::otlp::Otlp;
 #[cfg(not(feature = "otlp"))]
 pub(super) type Exporter = std::convert::Infallible;
 
-/// Begins to export telemetry, if the configuration or the environment says where to. What is wrong with that is logged: the node
-/// serves its clients without it.
+/// Starts exporting telemetry if the configuration or the environment names a collector. Errors are only logged, and
+/// the node then serves its clients without the export.
 #[cfg(feature = "otlp")]
 pub(super) fn start(config: &Config, router: &Arc<Router>, read: Read) -> Option<Exporter> {
     use super::start::ids_of;
@@ -34,7 +34,8 @@ pub(super) fn start(config: &Config, router: &Arc<Router>, read: Read) -> Option
     Some(otlp)
 }
 
-/// Logs an error if the configuration or the environment names a collector: the node serves its clients without it.
+/// Logs an error if the configuration or the environment names a collector, because this build cannot export. The node
+/// still serves its clients.
 #[cfg(not(feature = "otlp"))]
 pub(super) fn start(config: &Config, _: &Arc<Router>, _: Read) -> Option<Exporter> {
     let is_set =

@@ -1,4 +1,4 @@
-//! Creates a node's devices and the tasks that run them, when the node starts and while it runs.
+//! Creates a node's devices and the tasks that run them, at startup and on failover.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::membership::{Cluster, Replicator};
 use crate::node::Error;
 use crate::runtime::critical::CriticalTasks;
 
-/// What is needed to create a device.
+/// The dependencies needed to create a device.
 pub struct DeviceFactory {
     pub config: Config,
     pub makers: Arc<dyn Devices>,
@@ -41,36 +41,36 @@ pub struct DeviceFactory {
     pub cluster: Arc<Cluster>,
 }
 
-/// What the configuration says of single actor types.
+/// The configuration of individual actor types.
 pub struct ByType {
-    /// Those whose outputs wait for the checkpoint that covers them.
+    /// The types whose output is held back until a checkpoint covers it.
     pub committed: HashSet<TypeId>,
     /// How long a handler may take for one message.
     pub deadlines: BTreeMap<TypeId, Duration>,
-    /// Those of which all tenants have the same actors.
+    /// The types whose actors are shared by all tenants.
     pub shared: Arc<[TypeId]>,
 }
 
 /// Describes the device to create.
 pub struct About {
     pub name: String,
-    /// The name under which its checkpoints are stored.
+    /// The name under which the device's checkpoints are stored.
     pub kept_as: String,
-    /// Its index on this node, and its number: see [`Device`].
+    /// The device's index on this node, and its cluster-wide number: see [`Device`].
     pub index: u16,
     pub number: u16,
 }
 
-/// A device that does not run yet.
+/// A device that has been created but is not running yet.
 pub struct NewDevice {
     pub device: Arc<Device>,
-    /// Replicates its checkpoints; `None` for a node without checkpoints.
+    /// Replicates the device's checkpoints. `None` on a node without checkpoints.
     copies: Option<Arc<Replicator>>,
-    /// The backends that it may run on, the preferred one first.
+    /// The backends that the device may run on, in order of preference.
     pub backends: Vec<Backend>,
 }
 
-/// Returns how long a device may take until its workers are up: longer if a ring kernel may have to be compiled.
+/// Returns the timeout for a device's workers to start. It is longer if a ring kernel may have to be compiled.
 pub fn start_timeout(kind: DeviceKind) -> Duration {
     Duration::from_secs(match kind {
         DeviceKind::Auto | DeviceKind::Cpu => 20,
@@ -89,8 +89,8 @@ impl DeviceFactory {
             Some(store) => Some(self.keeps(&kept_as, number, store)?),
             None => None,
         };
-        // A device with a checkpoint may fall back, so that its actors stay available; a new device must run on what
-        // was configured.
+        // A device with a checkpoint may use a fallback, so that its actors stay available. A new device must run on
+        // the configured backend.
         let falls_back = !planned.fallbacks.is_empty() && keeps.as_ref().is_some_and(|(_, kept)| kept.epoch > 0);
         if let Some(why) = planned.unusable.clone().filter(|_| !falls_back) {
             return Err(device::Error::Gpu { name, gpu: device.gpu, why }.into());
@@ -120,7 +120,7 @@ impl DeviceFactory {
         Ok(NewDevice { device, copies, backends })
     }
 
-    /// Returns how a device makes checkpoints, and the checkpoint that it starts from.
+    /// Returns a device's checkpoint options, and its retention settings with the epoch that it starts from.
     fn keeps(
         &self,
         device: &str,
@@ -128,7 +128,8 @@ impl DeviceFactory {
         store: &Checkpoints,
     ) -> Result<(checkpointer::Options, Retention), Error> {
         let found = store.latest(device)?;
-        // Damage that was found when the copies were compared has been dealt with. This is new, and the next attempt compares again.
+        // Any damage found when the replicas were compared has been repaired, so this damage is new. The next attempt
+        // compares the replicas again.
         if let Some(damage) = found.passed_over.first() {
             return Err(Error::Checkpoints(damage.clone().into()));
         }
@@ -206,7 +207,7 @@ impl NewDevice {
     }
 }
 
-/// Returns the layout of the shared memory of a device of this kind with this many workers.
+/// Returns the layout of a device's shared memory segment, given its kind and its number of workers.
 pub fn shape(config: &Config, registry: &Registry, kind: DeviceKind, workers: usize) -> Shape {
     let queues = &config.queues;
     let workers = workers as u32;
@@ -243,7 +244,7 @@ pub fn actors_bytes(config: &Config, registry: &Registry, device: &DeviceConfig)
     }
 }
 
-/// Pairs of rings between a node and a ring kernel, which has many workers.
+/// The maximum number of ring pairs between a node and a ring kernel, which has many workers.
 const KERNEL_RING_PAIRS_MAX: u32 = 4;
 
 /// The size of each staging ring of a ring pair.

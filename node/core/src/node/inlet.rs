@@ -1,4 +1,4 @@
-//! Passes what other nodes send to the responsible part of this node.
+//! Dispatches messages and requests from other nodes to the responsible part of this node.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::messaging::{Router, lanes};
 use crate::migration::Migrator;
 use crate::telemetry::health::{self, Pulse};
 
-/// Receives what other nodes send.
+/// Receives messages and requests from other nodes.
 pub(super) struct PeerInlet {
     pub router: Arc<Router>,
     pub migrator: Arc<Migrator>,

@@ -1,17 +1,17 @@
-//! A node: devices, the router between them, and the server in front.
+//! A node: its devices, the router between them, and the server in front of them.
 //!
-//! | idea | file |
+//! | topic | file |
 //! |---|---|
-//! | its surroundings, and what it stores there | `environment.rs` |
-//! | from a configuration to a running node | `start.rs` |
-//! | which devices it has, as GPUs come and go | `returning_devices.rs` |
-//! | making devices, and the tasks that run them | `factory.rs` |
-//! | devices that the cluster assigns to it while it runs | `adopt.rs` |
-//! | its part in scheduled backups | `backups.rs` |
+//! | the node's environment and storage | `environment.rs` |
+//! | startup | `start.rs` |
+//! | keeping the same devices when GPUs are added or removed | `returning_devices.rs` |
+//! | creating devices and their tasks | `factory.rs` |
+//! | devices that fail over to the running node | `adopt.rs` |
+//! | support for scheduled backups | `backups.rs` |
 //! | requests from other nodes | `inlet.rs` |
-//! | whether a configuration lets it start here | `preflight.rs` |
-//! | from `SIGTERM` to its end | `drain.rs` |
-//! | what a node does that cannot do its work | `unfit.rs` |
+//! | checking a configuration before startup | `preflight.rs` |
+//! | graceful shutdown | `drain.rs` |
+//! | stepping down when the node cannot do its work | `unfit.rs` |
 
 pub mod adopt;
 #[doc(hidden)]
@@ -123,7 +123,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns whether the cluster has no place for the node any more, so that no later start can succeed either.
+    /// Returns whether the cluster has permanently rejected the node, so that no later start can succeed either.
     #[doc(hidden)]
     pub fn is_final(&self) -> bool {
         use membership::Error::{Duplicate, Removed, Unwanted};
@@ -135,13 +135,13 @@ impl Error {
     }
 }
 
-/// A running node. Dropping it ends its tasks and kills its device hosts: call [`Node::drain`] first.
+/// A running node. Dropping it aborts its tasks and kills its device hosts, so call [`Node::drain`] first.
 pub struct Node {
     server: Server,
     router: Arc<Router>,
     migrator: Arc<Migrator>,
     admin: Arc<Admin>,
-    /// Keeps the inlet alive for other nodes: their connections do not.
+    /// Keeps the inlet alive, because the connections of other nodes hold only weak references to it.
     _inlet: Arc<dyn Inlet>,
     tasks: Arc<CriticalTasks>,
     /// Reports the node's health, over HTTP if configured.
@@ -154,10 +154,10 @@ pub struct Node {
     drain_timeout: Duration,
 }
 
-/// How a node ended.
+/// The result of a node's shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Drained {
-    /// All asks were answered, and everything else that was admitted was handled or is in the last checkpoint.
+    /// Whether all asks were answered, and all other admitted messages were handled or are in the last checkpoint.
     pub complete: bool,
     pub unanswered: u64,
     pub took: Duration,
@@ -174,10 +174,10 @@ impl Node {
         self.reporter.address()
     }
 
-    /// Returns whether the node serves clients, or the reasons why it does not: what `/serving` says.
+    /// Checks whether the node serves clients, as the `/serving` endpoint does.
     ///
     /// # Errors
-    /// The reasons.
+    /// The reasons why the node does not serve clients.
     pub fn serves(&self) -> Result<(), String> {
         let serving = self.reporter.reports().report().serving;
         if serving.ok { Ok(()) } else { Err(serving.reasons.join("; ")) }
@@ -206,10 +206,10 @@ impl Node {
         Some(&self.cluster)
     }
 
-    /// Moves shards, all of which belong to one device, to the device of this name: see [`Migrator::migrate`].
+    /// Moves shards to the device named `to`. All shards must have the same owner: see [`Migrator::migrate`].
     ///
     /// # Errors
-    /// The shards stay where they were.
+    /// On any error, the shards stay where they were.
     pub async fn migrate(&self, shards: ShardSet, to: &str) -> Result<Moved, migration::Error> {
         self.migrator.migrate(shards, to).await
     }
@@ -219,16 +219,20 @@ impl Node {
         self.admin.drain_asked.notified().await;
     }
 
-    /// Resolves, with the reason, once the node cannot continue: a task that it needs has panicked, or a handler does
-    /// not return on a device with `host = "in-process"`, whose threads cannot be killed. Drop the node then, and start
-    /// another, which continues from its last checkpoints. A stuck thread ends only with the process.
+    /// Resolves with the reason once the node cannot continue. Either a critical task has panicked, or a handler is
+    /// stuck on a device with `host = "in-process"`, whose threads cannot be killed.
+    ///
+    /// Drop the node then, and start a new one, which resumes from the last checkpoints. A stuck thread exits only with
+    /// the process.
     pub async fn failed(&self) -> String {
         self.tasks.failed().await
     }
 
-    /// Resolves once the cluster has given up the node, because it was silent for longer than its lease, or has removed
-    /// it: its devices may now run on other nodes. Drop the node then, since nothing that it does counts any more. If
-    /// it was given up, start another; that one gets new devices.
+    /// Resolves once the cluster has removed the node, or has declared it dead because it was unresponsive for longer
+    /// than its lease. Its devices may now run on other nodes.
+    ///
+    /// Drop the node then, because its work no longer has any effect. If it was declared dead, start a new node, which
+    /// gets new devices.
     pub async fn dismissed(&self) -> Dismissed {
         self.cluster.dismissed().await
     }

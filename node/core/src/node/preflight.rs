@@ -1,5 +1,5 @@
-//! Checks whether a node with these actor types can start with a configuration on this machine, beyond the rules of the
-//! single fields. The checks change nothing.
+//! Checks whether a node can start on this machine with a given configuration and actor types, beyond the rules for
+//! individual fields. The checks have no side effects.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -16,14 +16,14 @@ use crate::config::rule::{Names, Rule, quoted};
 use crate::config::{Checks, Config, CoreList, Cores, Device, DeviceKind, Error, Invalid, Overrides, Problem, Source};
 use crate::device::{cuda, topology};
 
-/// Loads a configuration as [`Config::load`] does, and checks whether a node with these actor types can start with it. Its GPUs are
-/// left to [`check_gpus`], because their driver may take long to answer.
+/// Loads a configuration like [`Config::load`], and checks whether a node with these actor types can start with it.
+/// GPUs are left to [`check_gpus`], because their driver may be slow to answer.
 pub fn load(file: Option<&Path>, overrides: &Overrides, registry: &Registry) -> Result<Config, Error> {
     let source = file.map(Source::open).transpose()?;
     Config::check_all(source, overrides, Checks::Also(&|config| check_without_gpus(config, registry)))
 }
 
-/// Checks whether the configured GPUs can run their devices. `file` is the configuration's.
+/// Checks whether the configured GPUs can run their devices. `file` is the configuration file, for error messages.
 pub fn check_gpus(config: &Config, file: Option<PathBuf>) -> Result<(), Error> {
     let problems = gpus(config);
     if problems.is_empty() { Ok(()) } else { Err(Error::Invalid(Invalid { file, problems })) }
@@ -35,7 +35,7 @@ pub fn check(config: &Config, registry: &Registry) -> Vec<Problem> {
     problems
 }
 
-/// Does the same while a node runs with that configuration: its addresses are in use.
+/// Like `check`, but skips the addresses, because a running node already uses them.
 pub fn check_beside(config: &Config, registry: &Registry) -> Vec<Problem> {
     let mut problems = check_of_node(config, registry);
     problems.extend(gpus(config));
@@ -64,7 +64,7 @@ fn problem(field: &str, value: impl ToString, rule: impl Into<String>, fix: impl
     Problem { field: field.into(), line: None, value: value.to_string(), rule: rule.into(), fix: fix.into() }
 }
 
-/// Finds names that are no actor types: a misspelt one would otherwise be silently ignored, and its type would stay
+/// Finds names of unknown actor types. A misspelt name would otherwise be silently ignored, and its type would stay
 /// `fast`.
 fn unknown_types(config: &Config, registry: &Registry) -> Vec<Problem> {
     let known = || registry.types().iter().map(|actor| actor.schema.name.as_str());
@@ -125,7 +125,7 @@ fn probed(listen: SocketAddr) -> SocketAddr {
     SocketAddr::new(listen.ip(), if listen.port() < UNPRIVILEGED { listen.port() } else { 0 })
 }
 
-/// Finds a data folder that belongs to another program or another release.
+/// Finds a data directory that belongs to another program or another release.
 fn data_dir(config: &Config) -> Option<Problem> {
     let path = &config.node.data_dir;
     match DataFolder::check(path) {
@@ -143,7 +143,7 @@ fn data_dir(config: &Config) -> Option<Problem> {
     }
 }
 
-/// Finds certificates that can be read but do not match each other, or are not a node's.
+/// Finds certificates that are readable, but do not match each other or lack the node role.
 fn certificates(config: &Config) -> Option<Problem> {
     let tls = &config.tls;
     let (ca, certificate, key) = (tls.ca_file.clone()?, tls.certificate_file.clone()?, tls.key_file.clone()?);
@@ -154,7 +154,7 @@ fn certificates(config: &Config) -> Option<Problem> {
     Some(problem("tls.certificate_file", value, rule, error.to_string()))
 }
 
-/// Finds devices that could run on no core.
+/// Finds devices that are pinned only to cores that the node cannot use.
 fn cores(config: &Config, allowed: &str) -> Vec<Problem> {
     let allowed = CoreList::parse(allowed).unwrap_or_default();
     let missing = |(index, device): (usize, &Device)| {
@@ -168,7 +168,7 @@ fn cores(config: &Config, allowed: &str) -> Vec<Problem> {
     config.devices.0.iter().enumerate().filter_map(missing).collect()
 }
 
-/// Finds an emulated device whose program is not compiled yet while no compiler is available.
+/// Finds an emulated device whose program still has to be compiled, although no compiler is available.
 fn compiler(config: &Config) -> Option<Problem> {
     let index = config.devices.0.iter().position(|device| device.kind == DeviceKind::Emulated)?;
     if config.node.data_dir.join("kernels").exists() {

@@ -1,4 +1,4 @@
-//! Which devices a node has, as GPUs come and go.
+//! Keeps a node's existing devices when GPUs are added or removed.
 
 use std::collections::HashSet;
 
@@ -6,9 +6,12 @@ use crate::config::{self, DeviceKind};
 use crate::device::cuda;
 use crate::device::host::Planned;
 
-/// Returns the devices of a node with `auto` tables if some devices have checkpoints and are not planned now. Either a
-/// GPU has gone, and its device continues without it; or one was added, and its device runs beside the CPU's, which
-/// keeps its shards. Returns `None` if all are planned, or if no added or removed GPU explains what is missing.
+/// Expands the `auto` tables of a configuration so that they include the devices that have checkpoints (`kept`) but are
+/// not planned now.
+///
+/// There are two causes. If a GPU was removed, its device continues without the GPU. If a GPU was added, its device
+/// runs beside the CPU device, which keeps its shards. Returns `None` if all devices with checkpoints are planned, or
+/// if neither cause explains the missing ones.
 pub(super) fn as_they_were(devices: &config::Devices, planned: &[Planned], kept: &[String]) -> Option<config::Devices> {
     let has_all = |devices: &config::Devices| {
         let names: HashSet<String> = (0..devices.0.len()).map(|index| devices.name(index)).collect();
@@ -25,15 +28,15 @@ pub(super) fn as_they_were(devices: &config::Devices, planned: &[Planned], kept:
     let gpus: Vec<u32> =
         now.iter().map(|now| &now.device).filter(|d| d.kind == DeviceKind::Cuda).map(|d| d.gpu).collect();
     let with = |cpu: bool, count: usize| {
-        // GPUs that are gone are numbered from 0, as they were when they were present.
+        // Missing GPUs are numbered from 0, as they were while present.
         let on = if count == gpus.len() { gpus.clone() } else { (0..count as u32).collect() };
         let cpu = cpu.then(|| config::Device { kind: DeviceKind::Cpu, ..auto.clone() });
         let mut all = devices.0.clone();
         all.splice(place..=place, cpu.into_iter().chain(cuda::on_each(auto, on.into_iter())));
         config::Devices(all)
     };
-    // Take the fewest devices that cover all checkpoints. A named device keeps its name on a GPU, and needs no other
-    // beside it.
+    // Take the fewest devices that cover all checkpoints. A named device keeps its name on a GPU, so it needs no extra
+    // CPU device.
     let counts = gpus.len()..=gpus.len() + kept.len();
     let mut some = counts.flat_map(|count| [with(false, count), with(auto.name.is_none(), count)]);
     some.find(has_all)
@@ -44,8 +47,8 @@ mod tests {
     use super::*;
     use crate::config::Device;
 
-    /// Returns the names and GPUs of the devices that these tables expand to on a machine that has these GPUs now and
-    /// had devices of these names before.
+    /// Returns the names and GPUs of the devices that `tables` expand to, given the machine's current `gpus` and the
+    /// names of its former devices (`kept`).
     fn started(tables: &[(DeviceKind, Option<&str>)], gpus: &[u32], kept: &[&str]) -> Vec<(String, Option<u32>)> {
         let device = |(kind, name): &(DeviceKind, Option<&str>)| Device {
             kind: *kind,

@@ -1,4 +1,4 @@
-//! From a configuration to a running node.
+//! Starts a node from its configuration.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -44,7 +44,7 @@ use super::returning_devices::as_they_were;
 use super::{Environment, Error, Node, Storage, export};
 
 impl Node {
-    /// Starts a node, and waits until its devices are up and it listens.
+    /// Starts a node, and waits until its devices are up and its server is listening.
     pub fn start(config: &Config, registry: Registry, environment: Environment) -> BoxFuture<'_, Result<Node, Error>> {
         Box::pin(async move {
             let mut reporter = reporter(config)?;
@@ -55,7 +55,7 @@ impl Node {
         })
     }
 
-    /// Does the same for a node whose health is already being reported.
+    /// Like `start`, for a node whose health is already being reported.
     #[doc(hidden)]
     pub fn start_reporting(
         config: &Config,
@@ -103,7 +103,8 @@ impl Node {
                 for name in kept.iter().filter(|_| !left_out.is_empty()) {
                     sends_to.extend(emptied::sends_to(store, name)?);
                 }
-                // Before the cluster hears of this start: it must not think that others may go on with what this node has.
+                // Check the actor types before the cluster learns of this start. Otherwise it would assume that this
+                // node's stored state is compatible with the types that the node announces.
                 for device in store.devices() {
                     let newest = store.manifests().into_iter().filter(|manifest| manifest.device == device);
                     if let Some(manifest) = newest.max_by_key(|manifest| manifest.epoch)
@@ -144,7 +145,7 @@ impl Node {
             let tasks = Arc::new(CriticalTasks::default());
             let (listens, waits_for) = (server.address(), &reporter.reports().waits_for);
             let numbers = cluster.start(address(config, listens), listens.port(), waits_for).await?;
-            // Before its devices stamp anything.
+            // The clocks must agree before any device creates a timestamp.
             cluster.agree_on_time(waits_for).await?;
             for device in cluster.devices_lost()? {
                 tracing::warn!(device, "the actors that this device had are another device's by now: it starts empty");
@@ -161,8 +162,8 @@ impl Node {
                     store.forget_device(&device)?;
                 }
             }
-            // A node that does not use its checkpoints still has them, and must know which devices they belong to when it uses
-            // them again.
+            // A node with checkpoints turned off still has its old ones, and must know which devices they belong to
+            // when it uses them again. So it leaves the record unchanged.
             if storage.checkpoints.is_some() {
                 cluster.keep_devices()?;
             }
@@ -209,7 +210,7 @@ impl Node {
                 cluster: cluster.clone(),
             });
             let pulse = reporter.reports().pulse.clone();
-            // A full disk does not keep the node from serving. Only the words of an error depend on them.
+            // A full disk must not prevent the node from serving. The stored schemas only improve an error message.
             if let Some(store) = &storage.checkpoints
                 && let Err(why) = store.keep_schemas(&router.registry)
             {
@@ -237,7 +238,7 @@ impl Node {
                 tasks: Arc::downgrade(&tasks),
             };
             let begun = async {
-                // A device's first state may not be committed yet, and nothing may see any of it before it is.
+                // A device's initial state may not be committed yet, and must not be visible until it is.
                 for device in router.devices().iter() {
                     let say = |why: String| {
                         let what = "the first state of a device to be replicated";
@@ -249,7 +250,7 @@ impl Node {
                     }
                     device.release_taken_over(&*router);
                 }
-                // Start what was assigned to the node before its last start.
+                // Start the devices that were assigned to the node before this start.
                 adopter.start_assigned().await;
             };
             tokio::select! {
@@ -270,7 +271,7 @@ impl Node {
             server.open(services, router.ledger.remembered());
             let start_timeout =
                 config.devices.0.iter().map(|device| start_timeout(device.kind)).max().unwrap_or_default();
-            // Before the devices start, so that health reports their progress.
+            // Do this before the devices start, so that health reports their progress.
             let (looked_at, beats) = (router.clone(), pulse.clone());
             let read = reader(&router, &admin, &pulse);
             reporter.opened(Box::new(move || health::node::report(&looked_at, &beats)), read.clone());
@@ -330,7 +331,8 @@ impl Node {
                 _telemetry: telemetry,
                 drain_timeout: config.node.drain_timeout,
             };
-            // A host that does not come up is restarted once; if that one fails too, the start fails.
+            // Allow time for one restart of a host that does not come up. If the second host fails too, the start
+            // fails.
             node.wait_until_up(start_timeout * 2 + Duration::from_secs(1)).await?;
             Ok(node)
         })
@@ -344,7 +346,7 @@ impl Node {
                 if let Some((name, why)) = self.router.devices().iter().find_map(|d| Some((&d.name, d.given_up()?))) {
                     return Err(Error::GivenUp(name.clone(), why));
                 }
-                // Restoring a large state takes time.
+                // Restoring a large state takes time, so extend the deadline while there is progress.
                 if restored() != before {
                     (deadline, before) = (Instant::now() + limit, restored());
                 }
@@ -363,14 +365,14 @@ impl Node {
     }
 }
 
-/// Returns what reads the node's metrics.
+/// Returns a function that reads the node's metrics.
 fn reader(router: &Arc<Router>, admin: &Arc<Admin>, pulse: &Arc<Pulse>) -> metrics::Read {
     let (router, admin, pulse) = (router.clone(), admin.clone(), pulse.clone());
     Arc::new(move || metrics::read(&router, admin.status(), health::node::report(&router, &pulse)))
 }
 
-/// Warns about types whose replies fit no slot: such actors accept tells, but every ask that they answer ends with an
-/// error.
+/// Warns about types whose replies do not fit in a slot. Such actors accept tells, but every ask that they answer
+/// fails.
 fn warn_of_large_replies(registry: &Registry, slot_bytes: u32) {
     let room = payload_bytes_max(slot_bytes as usize);
     for actor in registry.types().iter().filter(|actor| actor.reply_bytes > room) {
@@ -389,7 +391,7 @@ pub fn reporter(config: &Config) -> Result<Reporter, Error> {
     Reporter::start(listen).map_err(|source| Error::Health { listen: listen.expect("only listening can fail"), source })
 }
 
-/// Returns the ids that the actors of a type have, of whichever tenant.
+/// Returns a type's id for every possible tenant.
 pub(super) fn ids_of(type_id: TypeId) -> impl Iterator<Item = TypeId> {
     Tenant::all().map(move |tenant| type_id.of_tenant(tenant))
 }
@@ -416,13 +418,13 @@ fn by_type(config: &Config, registry: &Registry) -> Result<ByType, Error> {
     Err(Error::NoSuchType { unknown, known: known.join(", ") })
 }
 
-/// Returns the layouts that a type has and had.
+/// Returns a type's current and former layouts.
 fn layouts(of: &ActorType) -> impl Iterator<Item = (String, u64)> {
     let former = of.formers.iter().map(|former| former_type(&of.schema.name, former.layout_hash));
     former.chain([(of.schema.name.clone(), of.layout_hash)])
 }
 
-/// Returns the node as a member of a cluster that it has yet to found or join.
+/// Creates the node's cluster membership, before it founds or joins a cluster.
 fn member(
     config: &Config,
     planned: &[Planned],
@@ -465,8 +467,8 @@ fn member(
     })
 }
 
-/// Waits a moment for a port that is in use. A node that stopped just before, in this program or another, frees its port once
-/// its last connections have ended.
+/// Waits briefly for a port that is in use. A node that has just stopped, in this program or another, frees its port
+/// once its last connections have closed.
 async fn until_free(network: &dyn Network, listen: SocketAddr) {
     const PATIENCE: Duration = Duration::from_secs(1);
     const PAUSE: Duration = Duration::from_millis(20);

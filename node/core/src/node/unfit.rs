@@ -1,6 +1,6 @@
-//! A node that cannot do its work, although others could do it: its disk is full, hung or very slow, so that nothing can be
-//! committed, or its certificate has expired, so that clients cannot reach it. It gives its devices to the nodes that have complete
-//! replicas, as if it was stopped, and is to be started again.
+//! Detects that a node cannot do its work while other nodes could. Either its disk is full, hung or very slow, so that
+//! nothing can be committed, or its certificate has expired, so that clients cannot connect. The node then hands its
+//! devices over to nodes with complete replicas, as in a normal shutdown, and should be restarted.
 
 use std::time::Duration;
 
@@ -12,15 +12,16 @@ use tokio::time::{Instant, sleep};
 use super::{Drained, Node};
 use crate::runtime::failpoint::Failpoint;
 
-/// How often the node checks whether it can do its work.
+/// The interval between checks of whether the node can do its work.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How long another node may take to report that it could take over.
+/// The timeout for another node to report that it could take over.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(3);
-/// A disk that takes longer to sync a few bytes is slow.
+/// A disk counts as slow if it takes longer than this to sync a few bytes.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
-/// How many times faster than a slow disk a successor's disk must be. Where all disks are slow, a failover only adds load.
+/// How many times faster than a slow disk a successor's disk must be. Where all disks are slow, a failover only adds
+/// load.
 const SUCCESSOR_SPEEDUP: u32 = 4;
-/// How long a node whose disk is at fault drains: what clients still wait for cannot be committed here.
+/// The drain timeout for a node with a faulty disk. It is short, because pending asks cannot be committed on this node.
 const DRAIN_LIMIT: Duration = Duration::from_millis(500);
 
 /// Why a node cannot do its work.
@@ -28,7 +29,8 @@ const DRAIN_LIMIT: Duration = Duration::from_millis(500);
 pub enum Unfit {
     #[error("the disk has taken no checkpoint of device `{device}` for {} s", since.as_secs())]
     Disk { device: String, since: Duration },
-    /// For example because its disk is full: shards that were moving stay paused here until it does.
+    /// The node cannot take part in consensus, for example because its disk is full. Migrating shards stay paused here
+    /// until it can.
     #[error("the node has taken no part in what its cluster agrees on for {} s ({why})", since.as_secs())]
     Interrupted { why: String, since: Duration },
     #[error("{0}")]
@@ -37,19 +39,20 @@ pub enum Unfit {
     SlowDisk { since: Duration },
 }
 
-/// A series of probes, none of which the disk has answered in time so far.
+/// A series of consecutive slow disk probes.
 #[derive(Clone, Copy)]
 struct Slow {
     since: Instant,
-    /// When the probe in progress began, and how long the one before took.
+    /// When the current probe began, and how long the previous probe took.
     probe_began: Instant,
     last_took: Duration,
 }
 
 impl Node {
-    /// Resolves once the node has not been able to do its work for this long, and other nodes have complete copies of all its
-    /// devices with shards, and serve clients. Call [`Node::step_down`] then, and start another. A node that is alone, or has the
-    /// only copy of something, goes on as well as it can.
+    /// Resolves once the node has been unable to do its work for `patience`, and other nodes that serve clients have
+    /// complete replicas of all its devices that own shards. Call [`Node::step_down`] then, and start a new node.
+    ///
+    /// A node that is alone, or has the only copy of a device, continues as well as it can.
     pub async fn unfit(&self, patience: Duration) -> Unfit {
         let slow = Mutex::new(None);
         tokio::select! {
@@ -60,8 +63,8 @@ impl Node {
         }
     }
 
-    /// Probes the disk while writes make no progress. A checkpoint also takes long if it is large or waits for replicas, so its
-    /// duration alone says nothing about the disk.
+    /// Probes the disk while writes make no progress. A checkpoint also takes long if it is large or waits for
+    /// replicas, so its duration alone says nothing about the disk.
     async fn probe_disk(&self, slow: &Mutex<Option<Slow>>) {
         let mut before = Vec::new();
         loop {
@@ -79,7 +82,7 @@ impl Node {
             loop {
                 let probe_began = Instant::now();
                 *slow.lock() = Some(Slow { since, probe_began, last_took });
-                // A disk that fails also fails checkpoints, which is noticed there.
+                // Ignore errors: a failing disk also fails checkpoints, and is detected that way.
                 let _ = self.cluster.options.disk.run().await;
                 last_took = probe_began.elapsed();
                 if last_took < SLOW_SYNC {
@@ -90,7 +93,7 @@ impl Node {
         }
     }
 
-    /// Resolves once the disk has been slow for this long, and successors have much faster disks.
+    /// Resolves once the disk has been slow for `patience`, and the successors have much faster disks.
     async fn slower_than_successors(&self, slow: &Mutex<Option<Slow>>, patience: Duration) -> Unfit {
         loop {
             sleep(LOOK_EVERY).await;
@@ -100,7 +103,8 @@ impl Node {
             if !self.cluster.has_successors((sync_time / SUCCESSOR_SPEEDUP).min(SUCCESSOR_TIMEOUT)).await {
                 continue;
             }
-            // The successors may have answered because a stall of all disks has just ended. Then the next probe here is fast too.
+            // The successors may have answered because a stall of all disks has just ended. Then the next probe here is
+            // fast too.
             sleep(SLOW_SYNC * 2).await;
             if slow.lock().is_some_and(|now| now.since == found.since) {
                 return Unfit::SlowDisk { since: found.since.elapsed() };
@@ -108,7 +112,7 @@ impl Node {
         }
     }
 
-    /// Resolves once writes have failed for this long or the certificate has expired, and there are successors.
+    /// Resolves once there are successors, and either writes have failed for `patience` or the certificate has expired.
     async fn failing(&self, patience: Duration) -> Unfit {
         let mut interrupted = None;
         loop {
@@ -140,7 +144,7 @@ impl Node {
         disk.or_else(interrupted).or_else(|| self.cluster.certificate_expired().map(Unfit::Certificate))
     }
 
-    /// Ends the node, so that others take over its devices at once.
+    /// Shuts the node down, so that other nodes take over its devices immediately.
     pub fn step_down(mut self, why: &Unfit) -> BoxFuture<'static, Drained> {
         if let Unfit::Disk { .. } | Unfit::SlowDisk { .. } | Unfit::Interrupted { .. } = why {
             self.drain_timeout = DRAIN_LIMIT;
