@@ -1,19 +1,19 @@
-//! What happens when one of the node's own tasks panics, or when a handler that cannot be killed never returns.
+//! Handles panics in the node's own tasks, and stuck handlers that cannot be killed.
 //!
-//! Tokio ends the task, reports it on stderr, and goes on. A node that has silently lost a part is worse than one that has exited
-//! and is restarted, so each task is one of these:
+//! When a task panics, Tokio ends it, reports the panic on stderr, and continues. A node that has silently lost a
+//! component is worse than one that exits and is restarted, so every task follows one of these rules:
 //!
 //! | task | when it panics |
 //! |---|---|
-//! | a device's: carrying its messages, keeping its host alive, making its checkpoints | the node ends ([`NodeFailure`]) |
-//! | load shedding, and the pulse that shows that the node is live | the node ends |
-//! | accepting clients, serving health over HTTP | the panic is logged, and the task goes on |
-//! | a client's session | the session ends; the client is told |
-//! | answering another node | its connection ends; that node is told, and reconnects |
+//! | a device's message pump, host supervisor and checkpointer | the node exits ([`NodeFailure`]) |
+//! | load shedding, and the pulse that shows that the node is live | the node exits |
+//! | accepting clients, serving health over HTTP | the panic is logged, and the task continues |
+//! | a client's session | the session is closed, and the client is told |
+//! | answering another node | the connection is closed; the other node is told, and reconnects |
 //! | sending a device's host its initial state | the host does not come up in time, and another is started |
 //!
-//! A worker whose handler does not return is killed with its process. A worker that is a thread of the node's own process cannot
-//! be killed, so that ends the node as well.
+//! A worker with a stuck handler is killed with its process. A worker thread in the node's own process cannot be
+//! killed, so in that case the node exits as well.
 
 use std::any::Any;
 use std::future::{Future, poll_fn};
@@ -27,7 +27,7 @@ use ringhold_wire::network::BoxFuture;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 
-/// Records why its node cannot go on, if it cannot. Clones share the record.
+/// Records the reason why a node cannot continue, if any. Clones share the record.
 #[derive(Clone, Default)]
 pub struct NodeFailure(Arc<Inner>);
 
@@ -39,21 +39,21 @@ struct Inner {
 }
 
 impl NodeFailure {
-    /// Runs a task. Its panic is the node's failure.
+    /// Runs a task, and fails the node if the task panics.
     pub async fn watch(&self, name: String, task: impl Future<Output = ()>) {
         if let Err(why) = caught(task).await {
             self.fail(format!("the task that {name} has panicked ({why}), which is a bug of Ringhold"));
         }
     }
 
-    /// Reports that the node cannot go on, and why. Only the first reason is kept.
+    /// Reports that the node cannot continue. Only the first reason is kept.
     pub fn fail(&self, why: String) {
         tracing::error!("{why}");
         self.0.why.lock().get_or_insert(why);
         self.0.told.notify_waiters();
     }
 
-    /// Waits until the node cannot go on, and returns why.
+    /// Waits until the node cannot continue, and returns the reason.
     pub async fn failed(&self) -> String {
         loop {
             let told = self.0.told.notified();
@@ -70,7 +70,7 @@ impl NodeFailure {
 /// Returns the future's output, or the message of its panic.
 pub async fn caught<T>(future: impl Future<Output = T>) -> Result<T, String> {
     let mut future = pin!(future);
-    // Nothing that a panic leaves behind is used again, except for what is behind locks, and that is never half done for long.
+    // After a panic only the state behind locks is used again, and that state is never inconsistent for long.
     poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context))) {
         Ok(poll) => poll.map(Ok),
         Err(panic) => Poll::Ready(Err(panic_text(&*panic))),
@@ -84,7 +84,7 @@ pub fn panic_text(panic: &(dyn Any + Send)) -> String {
     text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "it said nothing".into())
 }
 
-/// The tasks that a node cannot run without. They end with it.
+/// The tasks that a node cannot run without. They are aborted with the node.
 #[derive(Default)]
 pub struct CriticalTasks {
     tasks: Mutex<JoinSet<()>>,
@@ -92,10 +92,11 @@ pub struct CriticalTasks {
 }
 
 impl CriticalTasks {
-    /// Runs a task for as long as the node runs; its panic is the node's failure. `what` completes "the task that …".
+    /// Runs a task for as long as the node runs, and fails the node if the task panics. `what` completes the phrase
+    /// "the task that …".
     pub fn spawn(&self, what: impl Into<String>, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         let (failure, what) = (self.failure.clone(), what.into());
-        // Boxed, so that the runtime's code for a task is compiled once and not for each of them.
+        // Box the task, so that the runtime's task code is compiled once instead of once per task type.
         let task: BoxFuture<'static, ()> = Box::pin(task);
         self.tasks.lock().spawn(async move { failure.watch(what, task).await })
     }
@@ -105,12 +106,12 @@ impl CriticalTasks {
         self.failure.clone()
     }
 
-    /// Waits until the node cannot go on: see [`NodeFailure::failed`].
+    /// Waits until the node cannot continue: see [`NodeFailure::failed`].
     pub async fn failed(&self) -> String {
         self.failure.failed().await
     }
 
-    /// Ends all of them, and waits until they have ended.
+    /// Aborts all tasks, and waits until they have stopped.
     pub async fn shutdown(&self) {
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;

@@ -1,43 +1,44 @@
-//! The faults that the simulator injects into what recovery relies on: see [`mod@ringhold_cluster::failpoint`].
+//! The faults that the simulator injects into the mechanisms that recovery relies on: see
+//! [`mod@ringhold_cluster::failpoint`].
 
 ringhold_cluster::failpoints! {
     /// A fault to inject.
     Failpoint {
-        /// A checkpoint covers a few messages less than it holds, so that they are handled twice.
+        /// A checkpoint claims to cover a few messages fewer than it contains, so that they are handled twice.
         CoversLess,
-        /// A checkpoint covers a few messages more than it holds, so that they are lost.
+        /// A checkpoint claims to cover a few messages more than it contains, so that they are lost.
         CoversMore,
-        /// What a committed actor type sends goes out before it is durable.
+        /// The output of a committed actor type is released before it is durable.
         ReleasesEarly,
-        /// What a dead host had sent goes out in addition to what its successor sends for the same messages.
+        /// A dead host's held output is released, although its successor produces that output again.
         KeepsHeld,
         /// A host starts from an older checkpoint than the last.
         BeginsOlder,
-        /// A device that moves to another node leaves behind some of what it was given since its checkpoint.
+        /// A device that moves to another node loses some of the messages admitted since its checkpoint.
         LeavesBehind,
         /// A message that a client resends is handled again.
         TakesTwiceFromClients,
         /// A message that another device of the node resends is handled again.
         TakesTwiceFromDevices,
-        /// A shard moves without its marks of clients.
+        /// A shard moves without its client marks.
         LeavesMarks,
         /// A host starts without the shards that have moved to its device since its checkpoint.
         ForgetsAdoptions,
         /// Shards move away without the held messages that their actors had sent.
         LeavesHeld,
-        /// A checkpoint counts as committed before its copies exist.
+        /// A checkpoint counts as committed before it is replicated.
         CommitsAlone,
-        /// A device that starts on another node knows nothing of clients.
+        /// A device that starts on another node has no client marks.
         BeginsUnmarked,
-        /// A device that starts on another node counts as having received what its clients send to that node's other devices.
+        /// A device that fails over counts as having received its clients' messages to the new node's other devices.
         BeginsCaughtUp,
-        /// Shards that came from other nodes share a client's mark where it was the same.
+        /// Shards that came from other nodes share a client's mark wherever their marks were equal.
         SharesMarks,
-        /// A node says that all is done once it is idle itself.
+        /// A node reports that the cluster has settled as soon as the node itself is idle.
         SettlesAlone,
         /// The devices of a snapshot are cut without holding their output.
         CutsApart,
-        /// A device starts from its node's disk without comparing that with the replicas.
+        /// A device starts from its node's disk without comparing its checkpoints with the replicas.
         TrustsOwnDisk,
         /// A checkpoint counts as committed on fewer disks than `min_copies`.
         IgnoresMinCopies,

@@ -1,9 +1,11 @@
 //! Logs to stderr, as text for people or as JSON lines for programs.
 //!
-//! A thread of its own writes them, so that a log that is not read (a paused terminal, a container runtime that hangs) blocks
-//! nothing. Lines for which there is no room are dropped and counted; the log reports how many are missing.
+//! A dedicated thread writes the lines, so that a log that is not read (a paused terminal, a hung container runtime)
+//! blocks nothing. Lines that do not fit in the queue are dropped and counted, and the log reports how many are
+//! missing.
 //!
-//! With [`Format::Json`] every line is JSON, also those that this thread does not write: a panic's, and the last one.
+//! With [`Format::Json`] every line is JSON, including the lines that bypass this thread: panic messages and the final
+//! error.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::mpsc::channel;
@@ -22,7 +24,7 @@ use super::time::utc;
 
 /// How many lines may wait to be written.
 const WAITING_LINES_MAX: usize = 8_192;
-/// How long a process that exits waits for its log to be read.
+/// How long an exiting process waits for its log to be read.
 const END_LIMIT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq)]
@@ -73,16 +75,16 @@ impl Default for Log {
 /// The thread that writes the log, until [`finish`].
 static WRITER: Mutex<Option<WorkerGuard>> = Mutex::new(None);
 
-/// What decides which lines are written, and the level that it was made for.
+/// The handle for reloading the log filter, and the filter's current level.
 static FILTER: OnceLock<(reload::Handle<Targets, Registry>, Mutex<Level>)> = OnceLock::new();
 
 /// The format of this process's log.
 static FORMAT: OnceLock<Format> = OnceLock::new();
 
-/// The environment variable by which a node's other processes, which share its stderr, know that its log is JSON.
+/// The environment variable that tells a node's child processes, which share its stderr, to log JSON.
 const LOGS_JSON: &str = "RINGHOLD_LOGS_JSON";
 
-/// Returns the variables that a process of this node needs for a log in the same format.
+/// Returns the environment variable, if any, that makes a child process log in the same format.
 pub fn of_this_format() -> Option<(&'static str, &'static str)> {
     (format() == Format::Json).then_some((LOGS_JSON, "1"))
 }
@@ -96,7 +98,7 @@ fn format() -> Format {
     FORMAT.get().copied().unwrap_or(Format::Text)
 }
 
-/// Changes the level of this process's log. Returns the level before, or `None` if the log is not this module's.
+/// Changes this process's log level. Returns the previous level, or `None` if this module did not set up the log.
 pub fn set_level(level: Level) -> Option<Level> {
     let (handle, now) = FILTER.get()?;
     let mut now = now.lock();
@@ -134,7 +136,7 @@ pub fn start(log: &Log) {
     }
 }
 
-/// Writes what is left of the log before the process exits. Waits at most a second for a log that is not read.
+/// Flushes the log before the process exits. Waits at most a second if the log is not read.
 pub fn finish() {
     if let Some(writer) = WRITER.lock().take() {
         within_limit(move || drop(writer));
@@ -150,7 +152,7 @@ pub fn last_words(error: &str) {
     within_limit(move || drop(io::stderr().write_all(text.as_bytes())));
 }
 
-/// Returns a line like those of the log, for what is written without it.
+/// Formats an error as a JSON log line, for messages that bypass the log thread.
 fn json_error(message: &str) -> String {
     let us = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as u64);
     let timestamp = format!("{}.{:06}Z", utc(us).replace(' ', "T"), us % 1_000_000);
@@ -158,7 +160,7 @@ fn json_error(message: &str) -> String {
     format!("{line}\n")
 }
 
-/// Runs work that may block forever, and goes on without it after [`END_LIMIT`].
+/// Runs work that may block forever, and stops waiting for it after [`END_LIMIT`].
 fn within_limit(work: impl FnOnce() + Send + 'static) {
     let (done, waited) = channel();
     let work = Arc::new(Mutex::new(Some(work)));
@@ -170,14 +172,14 @@ fn within_limit(work: impl FnOnce() + Send + 'static) {
     };
     match std::thread::Builder::new().spawn(run) {
         Ok(_) => drop(waited.recv_timeout(END_LIMIT)),
-        // The system starts no more threads for this user, which may be what is to be said.
+        // No thread can be spawned, which may be the very error to report. Run the work on this thread.
         Err(_) => work.lock().take().into_iter().for_each(|work| work()),
     }
 }
 
-/// What the log's thread writes to.
+/// The writer that the log thread uses.
 struct Stderr {
-    /// Counts the lines for which there was no room.
+    /// Counts the lines dropped because the queue was full.
     dropped: Arc<OnceLock<ErrorCounter>>,
     told: usize,
 }
@@ -198,8 +200,8 @@ impl Write for Stderr {
     }
 }
 
-/// Returns the filter for a level. Below warnings, only Ringhold's own lines pass: those of the network and the store would drown
-/// them. `trace` passes everything, and every level passes the audit log of what operators have changed.
+/// Returns the filter for a level. Below warnings only Ringhold's own lines pass, because the network and storage
+/// libraries would drown them out. `trace` passes everything, and the audit log passes at every level.
 fn filter(level: Level) -> Targets {
     let level = match level {
         Level::Error => LevelFilter::ERROR,
@@ -211,13 +213,13 @@ fn filter(level: Level) -> Targets {
     let errors = level.min(LevelFilter::ERROR);
     Targets::new()
         .with_default(level.min(LevelFilter::WARN))
-        // It warns about each heartbeat that does not arrive.
+        // openraft warns about every missed heartbeat.
         .with_target("openraft", errors)
-        // Its heartbeats fail while it shuts down.
+        // Heartbeats fail while openraft shuts down.
         .with_target("openraft::core::heartbeat", LevelFilter::OFF)
-        // The same of requests that arrive just then. Whatever it says here, its caller is told too.
+        // Requests that arrive during shutdown fail too. Every error logged here is also returned to the caller.
         .with_target("openraft::raft::raft_inner", LevelFilter::OFF)
-        // It warns about each datagram that makes no sense, and any machine can send those.
+        // quinn warns about every malformed datagram, and any machine can send those.
         .with_target("quinn_proto", errors)
         .with_target("ringhold", level)
         .with_target("ringhold::audit", level.max(LevelFilter::INFO))

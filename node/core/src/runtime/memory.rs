@@ -1,21 +1,21 @@
-//! How much memory processes of this machine use, and how much they may use, as Linux reports it.
+//! Memory usage and memory limits of processes, as Linux reports them.
 
 use std::fmt;
 use std::path::Path;
 
-/// The limit on the memory of a node, its device hosts included.
+/// The memory limit of a node, including its device hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
     pub bytes: u64,
     pub set_by: SetBy,
 }
 
-/// What a node takes before it has an actor or a client: buffers of its network and its disk.
+/// The memory that a node uses without any actor or client, for network and disk buffers.
 const EMPTY_BYTES: u64 = 48 << 20;
 
 impl Limit {
-    /// Returns the memory in use, and this limit, without what an empty node takes: that does not grow, and a small limit would seem
-    /// to be used up from the start.
+    /// Subtracts the memory of an empty node from both the usage and this limit. That baseline does not grow, and would
+    /// make a small limit seem exhausted from the start.
     pub fn without_empty_node(self, in_use: u64) -> (u64, Limit) {
         let bytes = self.bytes.saturating_sub(EMPTY_BYTES).max(1 << 20);
         (in_use.saturating_sub(EMPTY_BYTES), Limit { bytes, ..self })
@@ -26,7 +26,7 @@ impl Limit {
 pub enum SetBy {
     /// `limits.memory_bytes`.
     Configuration,
-    /// The container or the unit in which the node runs: beyond it the system kills one of its processes.
+    /// The node's container or systemd unit. Above this limit the kernel kills one of the node's processes.
     Cgroup,
 }
 
@@ -41,7 +41,7 @@ impl fmt::Display for SetBy {
 
 /// Where Linux mounts control groups.
 const CGROUPS: &str = "/sys/fs/cgroup";
-/// Limits from here on are none: version 1 writes "no limit" as the largest number of pages there is.
+/// Values from here up mean "no limit": cgroup v1 reports that as the largest possible number of pages.
 const NO_LIMIT: u64 = 1 << 60;
 
 /// Returns the limit of the control groups that this process is in, if there is one.
@@ -50,8 +50,9 @@ pub fn cgroup_limit() -> Option<Limit> {
     least_limit(Path::new(CGROUPS), &own).map(|bytes| Limit { bytes, set_by: SetBy::Cgroup })
 }
 
-/// Returns the lowest limit of the group that `own` (`/proc/self/cgroup`) names and of its parents. In a container the name may
-/// be the one outside it, for which no folder is visible; then the visible root is the container's own group.
+/// Returns the lowest limit among the cgroup that `own` (`/proc/self/cgroup`) names and its ancestors. Inside a
+/// container the name may be the host's name for the group, whose directory is not visible. The visible root is then
+/// the container's own group.
 fn least_limit(cgroups: &Path, own: &str) -> Option<u64> {
     let groups = own.lines().filter_map(|line| {
         let (hierarchy, path) = line.split_once(':')?.1.split_once(':')?;
@@ -64,13 +65,14 @@ fn least_limit(cgroups: &Path, own: &str) -> Option<u64> {
         let around = Path::new(path.trim_start_matches('/')).ancestors();
         around.map(|group| root.join(group)).collect::<Vec<_>>()
     });
-    // Above `memory.high` the system slows a group down until it hardly makes progress.
+    // Above `memory.high` the kernel throttles a group until it hardly makes progress.
     let files = ["memory.max", "memory.high", "memory.limit_in_bytes"];
     let limits = limits.flat_map(|group| files.map(|file| std::fs::read_to_string(group.join(file)).ok()));
     limits.filter_map(|text| text?.trim().parse().ok()).filter(|bytes| *bytes < NO_LIMIT).min()
 }
 
-/// Returns the memory in use, in bytes: this process's own, what it shares with its device hosts, and what is theirs alone.
+/// Returns the memory in use, in bytes: this process's private memory, the memory shared with its device hosts, and the
+/// hosts' private memory.
 pub fn in_use(hosts: impl IntoIterator<Item = u32>) -> u64 {
     let own = resident("self");
     let theirs: u64 = hosts.into_iter().map(|pid| resident(&pid.to_string()).0).sum();
@@ -110,7 +112,7 @@ mod tests {
         assert_eq!(limit(unit), Some(8000));
         write("system.slice/ringhold.service", "memory.high", "6000\n");
         assert_eq!(limit(unit), Some(6000));
-        // A container that sees the name that its group has outside.
+        // A container that sees the host's name for its group.
         write("", "memory.max", "5000\n");
         assert_eq!(limit("0::/docker/0123\n"), Some(5000));
 

@@ -1,4 +1,4 @@
-//! What every task of a node needs, whatever the node does.
+//! Utilities for all of a node's tasks: signals, critical tasks, logs, tracing and failpoints.
 
 pub mod critical;
 pub mod failpoint;

@@ -1,4 +1,4 @@
-//! Values that tasks share: a flag that can be awaited, and what a node waits for.
+//! Values that tasks share: an awaitable flag, and the reason why a starting node is waiting.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// A flag that can be awaited. Waiters wake in the order in which they came.
+/// A flag that can be awaited. Waiters wake in first-in, first-out order.
 #[derive(Default)]
 pub struct Signal {
     set: AtomicBool,
@@ -34,7 +34,7 @@ impl Signal {
     }
 }
 
-/// What a starting node waits for, in words, and since when it starts. Clones share it.
+/// The reason why a starting node is waiting, as text, and the time at which the start began. Clones share the reason.
 #[derive(Clone, Debug)]
 pub struct WaitsFor {
     what: Arc<Mutex<String>>,
@@ -52,12 +52,12 @@ impl WaitsFor {
         *self.what.lock() = what.into();
     }
 
-    /// Returns what the node waits for; empty if the start just takes its time.
+    /// Returns the reason for the wait. It is empty if the start is merely slow.
     pub fn text(&self) -> String {
         self.what.lock().clone()
     }
 
-    /// Returns the same, and how long the start has taken, if that is more than a moment.
+    /// Returns the reason for the wait, and the start's duration so far if that is at least a second.
     pub fn with_time(&self) -> String {
         let (what, seconds) = (self.text(), self.began.elapsed().as_secs());
         let began = if seconds > 0 { format!("it began {seconds} s ago") } else { String::new() };

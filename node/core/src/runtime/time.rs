@@ -1,7 +1,7 @@
 //! Formats times for people.
 
-/// Formats microseconds since the Unix epoch as `2026-11-25 12:00:05`. The calendar is Howard Hinnant's `civil_from_days`:
-/// <https://howardhinnant.github.io/date_algorithms.html>.
+/// Formats microseconds since the Unix epoch as `2026-11-25 12:00:05`. The calendar is Howard Hinnant's
+/// `civil_from_days`: <https://howardhinnant.github.io/date_algorithms.html>.
 pub fn utc(us: u64) -> String {
     let s = us / 1_000_000;
     let days = s / 86_400 + 719_468;

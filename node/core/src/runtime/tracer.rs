@@ -1,12 +1,13 @@
-//! Follows the messages that are traced, and makes spans of what the node and its devices say of them.
+//! Tracks traced messages, and builds spans from the events that the node and its devices report.
 //!
-//! A message is known by its [span](ringhold_kernels::message::Header::span), which is also the id of its span in the trace: from when
-//! it was sent, or came to the node, until it was handled or, of an ask, answered. Below that lies the span of its handler. An ask has
-//! the caller's span as its parent. What is sent without waiting for an answer has none: it is linked to the span that it was sent in,
-//! in the same trace. A message that an actor sends with a delay begins a trace of its own.
+//! A message is identified by its [span](ringhold_kernels::message::Header::span), which is also the id of its span in
+//! the trace. That span lasts from when the message was sent, or reached the node, until it was handled or, for an ask,
+//! answered. The handler's span is its child. An ask has the caller's span as its parent. A tell has no parent: it is
+//! linked to the span in which it was sent, in the same trace. A message that an actor sends with a delay begins a new
+//! trace.
 //!
-//! With a collector, a [`Sampler`] decides which messages are traced. Without one, none is, except for a while after traces were read.
-//! Either way the newest spans are kept.
+//! With a collector, a [`Sampler`] decides which messages are traced. Without one, messages are traced only for a while
+//! after someone reads the traces. In both cases the newest spans are kept.
 
 mod watch;
 
@@ -21,14 +22,14 @@ use ringhold_wire::trace::TraceContext;
 
 use watch::Watch;
 
-/// Messages that are followed at a time, half of them for sure.
+/// The maximum number of tracked messages. At least the newest half of this number is always kept.
 const FOLLOWED_MAX: usize = 1 << 16;
-/// Spans that wait to be exported.
+/// The maximum number of spans waiting for export.
 const WAITING_MAX: usize = 1 << 13;
-/// Spans that are kept to be read.
+/// The number of recent spans kept for reading.
 const RECENT_MAX: usize = 1 << 12;
 const _: () = assert!(RECENT_MAX * size_of::<Span>() <= 832 << 10);
-/// How often an event of a device is looked at again whose message is not known yet.
+/// How many times a device's event is retried while its message is not known yet.
 const TRIES_MAX: u8 = 5;
 
 /// A span of a trace.
@@ -49,7 +50,7 @@ pub struct Span {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpanKind {
-    /// An ask of a client, from its arrival to its answer.
+    /// A client's ask, from its arrival to its answer.
     Ask,
     /// Any other message, from when it was sent until it was handled.
     Message,
@@ -61,17 +62,17 @@ pub enum SpanKind {
 pub struct OfDevice {
     pub name: String,
     pub worker: u32,
-    /// How far its times may be off, if the device has a clock of its own.
+    /// The maximum error of the span's times, if the device has its own clock.
     pub clock_error_ns: Option<u64>,
 }
 
-/// A message that is followed.
+/// A tracked message.
 #[derive(Clone, Copy, Debug)]
 struct Followed {
     trace: u128,
-    /// The span that it was sent in.
+    /// The span in which the message was sent.
     cause: Option<TraceContext>,
-    /// Of an ask: when it was accepted.
+    /// For an ask, when it was accepted.
     asked_ns: Option<u64>,
     /// See [`Span::held_ns`].
     held_ns: u64,
@@ -103,46 +104,47 @@ impl Table {
 /// <https://opentelemetry.io/docs/specs/otel/trace/sdk/#sampling>.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sampler {
-    /// Whether the decision of a caller counts, if there is one.
+    /// Whether to follow the caller's sampling decision, if there is a caller.
     pub follows_parent: bool,
-    /// The probability of all other traces, from 0 to 1.
+    /// The sampling probability for all other traces, from 0 to 1.
     pub ratio: f64,
 }
 
 impl Sampler {
-    /// Follows callers, and records one in so many of the other traces; zero for none.
+    /// Follows the caller's decision, and records one in `count` of the other traces, or none if `count` is zero.
     pub fn one_in(count: u64) -> Sampler {
         Sampler { follows_parent: true, ratio: if count == 0 { 0.0 } else { 1.0 / count as f64 } }
     }
 
-    /// Returns whether to record a trace. `parent`: whether the caller does, if there is one.
+    /// Returns whether to record a trace. `parent` is the caller's decision, if there is a caller.
     ///
-    /// By the trace's id, and as OpenTelemetry's SDKs do it, so that all nodes and programs with one ratio decide alike.
+    /// The decision is derived from the trace id as in OpenTelemetry's SDKs, so that all nodes and programs with the
+    /// same ratio agree.
     fn samples(&self, trace: u128, parent: Option<bool>) -> bool {
         let bound = || (self.ratio * (1u64 << 63) as f64) as u64;
         parent.filter(|_| self.follows_parent).unwrap_or_else(|| (trace as u64 >> 1) < bound())
     }
 }
 
-/// What a client says of the trace that it sends a message in.
+/// The trace context that a client sends with a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// There is none.
+    /// The client sent the message outside any trace.
     InNoTrace,
     NotRecorded,
-    /// It is recorded, and this is the span.
+    /// The client records the trace, and sent the message in this span.
     Recorded(TraceContext),
 }
 
-/// Where a client's message belongs that is traced.
+/// The trace that a client's traced message belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
     pub trace: u128,
-    /// The span that it was sent in, if the client has one.
+    /// The span in which the message was sent, if the client has one.
     pub cause: Option<TraceContext>,
 }
 
-/// See the module's documentation.
+/// Tracks traced messages and builds their spans: see the module's documentation.
 #[derive(Default)]
 pub struct Tracer {
     /// Set once spans are exported.
@@ -151,25 +153,25 @@ pub struct Tracer {
     names: OnceLock<BTreeMap<TypeId, String>>,
     table: Mutex<Table>,
     waiting: Mutex<VecDeque<Span>>,
-    /// The oldest first.
+    /// The recent spans, oldest first.
     recent: Mutex<VecDeque<Span>>,
     spans: AtomicU64,
     dropped: AtomicU64,
 }
 
-/// The span of a message's handler.
+/// Returns the span id of a message's handler.
 const fn handler_of(span: u64) -> u64 {
     span ^ 0x5bd1_e995_0000_0000
 }
 
 impl Tracer {
-    /// Begins to follow messages for a collector. `names` are those of the actor types.
+    /// Starts tracing for a collector. `names` contains the names of the actor types.
     pub fn begin(&self, sampler: Sampler, names: BTreeMap<TypeId, String>) {
         let _ = self.names.set(names);
         let _ = self.sampler.set(sampler);
     }
 
-    /// Whether messages are followed.
+    /// Returns whether messages are being traced.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.exports() || self.is_watched()
@@ -180,26 +182,26 @@ impl Tracer {
         self.sampler.get().is_some()
     }
 
-    /// Whether messages are followed only because traces were read.
+    /// Returns whether messages are being traced only because someone has read the traces.
     #[inline]
     pub fn is_watched(&self) -> bool {
         self.watch.is_on()
     }
 
-    /// Whether a message that is in no trace may begin one now.
+    /// Returns whether a message outside any trace may begin a new trace now.
     #[inline]
     pub fn begins_traces(&self) -> bool {
         self.exports() || self.watch.has_turn()
     }
 
-    /// Follows messages for a while, unless that is done for a collector anyway. `now_us` is the wall time.
+    /// Turns tracing on for a while, unless it is already on for a collector. `now_us` is the wall-clock time.
     pub fn watch(&self, now_us: u64) {
         if !self.exports() {
             self.watch.renew(now_us);
         }
     }
 
-    /// Lets one more trace begin while traces are watched, and ends that when its time is over.
+    /// While traces are watched, allows one more trace to begin. Stops tracing once the watch has expired.
     pub fn tick(&self, now_us: u64) {
         if self.watch.tick(now_us) {
             *self.table.lock() = Table::default();
@@ -211,7 +213,7 @@ impl Tracer {
         self.spans.load(Relaxed)
     }
 
-    /// Returns how many spans and events were lost to the collector.
+    /// Returns how many spans and events were dropped before reaching the collector.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Relaxed)
     }
@@ -227,7 +229,7 @@ impl Tracer {
         self.names.get().and_then(|names| names.get(&to.type_id)).map_or("unknown", String::as_str)
     }
 
-    /// Decides whether to trace a client's message. `hash` is of the message.
+    /// Decides whether to trace a client's message. `hash` is the message's hash.
     pub fn samples(&self, hash: u64, caller: Caller) -> Option<Origin> {
         let (origin, parent) = match caller {
             Caller::Recorded(cause) => (Origin { trace: cause.trace, cause: Some(cause) }, Some(true)),
@@ -246,7 +248,7 @@ impl Tracer {
         self.sampler.get().map_or(self.is_watched(), |sampler| sampler.samples(cause.trace, Some(true)))
     }
 
-    /// Follows a message that has come from a client. It had to wait for so long.
+    /// Starts tracking a client's message, which waited `held_ns` before it was accepted.
     pub fn follow_client(&self, span: u64, Origin { trace, cause }: Origin, asked_ns: Option<u64>, held_ns: u64) {
         if cause.is_none() {
             self.watch.take_turn();
@@ -254,7 +256,7 @@ impl Tracer {
         self.table.lock().insert(span, Followed { trace, cause, asked_ns, held_ns });
     }
 
-    /// Follows a message that has come from another node.
+    /// Starts tracking a message from another node.
     pub fn follow(&self, span: u64, cause: TraceContext) {
         self.table.lock().insert(span, Followed { trace: cause.trace, cause: Some(cause), asked_ns: None, held_ns: 0 });
     }
@@ -264,7 +266,7 @@ impl Tracer {
         self.table.lock().get(span)?.cause
     }
 
-    /// Returns the place of a message in its trace, if it is traced.
+    /// Returns a message's trace context, if the message is traced.
     pub fn place_of(&self, span: u64) -> Option<TraceContext> {
         let is_on = self.is_on();
         is_on
@@ -273,7 +275,7 @@ impl Tracer {
             .map(|followed| TraceContext { trace: followed.trace, span })
     }
 
-    /// Ends the span of an ask that is answered, and returns its trace.
+    /// Ends the span of an answered ask, and returns its trace id.
     pub fn answered(&self, span: u64, to: ActorId, failed: bool, now_ns: u64) -> Option<u128> {
         let Some(Followed { trace, cause, asked_ns: Some(asked_ns), held_ns }) = self.table.lock().get(span) else {
             return None;
@@ -293,7 +295,7 @@ impl Tracer {
         Some(trace)
     }
 
-    /// Takes in what a device says of traced messages.
+    /// Processes a device's events about traced messages.
     pub fn hear(&self, events: impl IntoIterator<Item = Event>, device: &OfDevice) {
         let mut table = self.table.lock();
         let early: Vec<_> = table.early.drain(..).collect();
@@ -311,7 +313,7 @@ impl Tracer {
             Event::Sent { span, cause, later } => match table.get(cause) {
                 Some(Followed { trace, .. }) => {
                     let cause = TraceContext { trace, span: handler_of(cause) };
-                    // The half by which it is sampled stays: other nodes decide on it as they did on its cause.
+                    // Keep the half of the id that sampling uses, so that other nodes decide as they did for the cause.
                     let half = u128::from(u64::MAX);
                     let trace = if later { new_trace(span) & !half | trace & half } else { trace };
                     table.insert(span, Followed { trace, cause: Some(cause), asked_ns: None, held_ns: 0 });
@@ -320,7 +322,7 @@ impl Tracer {
                 None => false,
             },
             Event::Due { span, was } => table.get(was).map(|followed| table.insert(span, followed)).is_some(),
-            // The device has logged it.
+            // The device has already logged this line.
             Event::Logged { .. } => true,
         };
         if known {
@@ -374,7 +376,7 @@ impl Tracer {
         recent.push_back(span);
     }
 
-    /// Returns the newest spans, the oldest of them first. No span is finished while the guard lives.
+    /// Returns the recent spans, oldest first. No span can finish while the guard is held.
     pub fn recent(&self) -> MutexGuard<'_, VecDeque<Span>> {
         self.recent.lock()
     }
@@ -388,7 +390,7 @@ impl Tracer {
         self.spans.fetch_add(1, Relaxed);
     }
 
-    /// Takes finished spans, at most `most`.
+    /// Removes and returns up to `most` finished spans.
     pub fn finished(&self, most: usize) -> Vec<Span> {
         let mut waiting = self.waiting.lock();
         let count = waiting.len().min(most);
@@ -396,13 +398,13 @@ impl Tracer {
     }
 }
 
-/// Returns the id of a trace that begins with this hash of a message.
+/// Derives the id of a new trace from the hash of its first message.
 fn new_trace(hash: u64) -> u128 {
     use std::hash::{BuildHasher, RandomState};
-    // Two seeds of this process: traces of several nodes, and of several runs, must not meet.
+    // Two per-process seeds, so that trace ids from different nodes and runs do not collide.
     static SEEDS: OnceLock<[u64; 2]> = OnceLock::new();
     let seeds = SEEDS.get_or_init(|| [(); 2].map(|()| RandomState::new().hash_one(0)));
-    // The finalizer of MurmurHash3: this is done for every message of a client.
+    // Use the cheap finalizer of MurmurHash3, because this runs for every client message.
     let [high, low] = seeds.map(|seed| {
         let mixed = (hash ^ seed ^ (hash ^ seed) >> 33).wrapping_mul(0xff51_afd7_ed55_8ccd);
         let mixed = (mixed ^ mixed >> 33).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
@@ -442,7 +444,7 @@ mod tests {
         let tracer = exporting();
         let device = OfDevice { name: "cpu0".into(), worker: 0, clock_error_ns: None };
         let caller = TraceContext { trace: 7, span: 8 };
-        // What the device says may come before the node has noted the ask.
+        // A device's events may arrive before the node has recorded the ask.
         tracer.hear([handled(101), Event::Sent { span: 103, cause: 101, later: false }, handled(103)], &device);
         assert_eq!(tracer.finished(9), []);
         tracer.follow_client(101, Origin { trace: caller.trace, cause: Some(caller) }, Some(9_000), 2_500);
@@ -524,7 +526,7 @@ mod tests {
 
     #[test]
     fn a_callers_decision_counts_only_where_the_sampler_follows_it() {
-        // The least and the greatest id, as a ratio sees them.
+        // The lowest and the highest id, as the ratio sampler compares them.
         let [first, last] = [TraceContext { trace: 1, span: 2 }, TraceContext { trace: u128::MAX, span: 2 }];
         let sampled = |follows_parent, ratio| {
             let tracer = Tracer::default();

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 /// How long messages are traced after traces were read.
 const WATCHED_FOR: Duration = Duration::from_secs(30);
 
-/// Whether messages are traced although nothing is exported. One trace may begin after each [`Watch::tick`], whatever the load.
+/// Whether messages are traced although nothing is exported. One trace may begin after each [`Watch::tick`], whatever
+/// the load.
 #[derive(Default)]
 pub(super) struct Watch {
     /// When traces were last read, by the wall clock.
@@ -23,7 +24,7 @@ impl Watch {
         self.is_on.load(Relaxed)
     }
 
-    /// Whether a trace may begin.
+    /// Returns whether a new trace may begin.
     #[inline]
     pub fn has_turn(&self) -> bool {
         self.has_turn.load(Relaxed)
@@ -40,10 +41,10 @@ impl Watch {
         self.is_on.store(true, Relaxed);
     }
 
-    /// Lets another trace begin, or ends the watch. Returns whether it has just ended.
+    /// Allows another trace to begin, or ends an expired watch. Returns whether the watch has just ended.
     pub fn tick(&self, now_us: u64) -> bool {
         let read_us = self.read_us.lock();
-        // A clock that is set back must not keep it on.
+        // A clock that is set back must not keep tracing on.
         let goes_on = self.is_on() && read_us.abs_diff(now_us) < WATCHED_FOR.as_micros() as u64;
         self.has_turn.store(goes_on, Relaxed);
         self.is_on.swap(goes_on, Relaxed) && !goes_on
