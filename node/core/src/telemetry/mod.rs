@@ -1,4 +1,4 @@
-//! What a node reports about itself to the outside.
+//! A node's status, health, metrics and traces.
 
 pub mod health;
 pub mod metrics;

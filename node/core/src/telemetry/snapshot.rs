@@ -1,4 +1,4 @@
-//! One moment of a node, as it reports it to operators and to monitoring.
+//! A snapshot of a node's status, for operators and for monitoring.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub fn actor_types(router: &Router) -> Vec<ActorType> {
     type_figures(router).into_iter().map(|(about, ..)| about).collect()
 }
 
-/// Returns the same with all that the devices have counted, and the memory that an actor of the type takes.
+/// Returns each actor type with all counters of the node's devices, and the memory size of one actor.
 pub(super) fn type_figures(router: &Router) -> Vec<(ActorType, TypeFigures, u64)> {
     let mut figures = vec![TypeFigures::default(); router.registry.types().len()];
     for device in router.devices() {

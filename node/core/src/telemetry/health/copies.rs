@@ -1,13 +1,12 @@
-//! Decides which copies of the checkpoints of a node's devices are missing. A pure decision.
+//! Finds the devices of a node whose checkpoints are under-replicated. The functions are pure.
 
 use ringhold_cluster::state::{Device, NodeNumber, State};
 
-/// Returns a message for each device that this node runs, that has shards, and whose checkpoints are on fewer nodes than they
-/// should be. Only the device's node reports this: a node that is to have a copy does not know whether the device makes
-/// checkpoints at all.
+/// Returns a message for each local device that owns shards and has too few replicas. Only the device's own node
+/// reports this, because a replica's node does not know whether the device makes checkpoints at all.
 ///
-/// They should be on as many nodes as the setting `replication_factor` says, if the cluster has that many. A draining node gets
-/// no copies, so it does not count, unless it runs the device.
+/// The required number of nodes is the setting `replication_factor`, capped at the size of the cluster. A draining node
+/// gets no replicas, so it counts only if it runs the device.
 pub fn missing(state: &State, own: NodeNumber) -> Vec<String> {
     let counts = state.shard_counts();
     let devices = state.devices_of(own).filter(|(number, _)| counts.get(number).is_some_and(|shards| *shards > 0));

@@ -1,9 +1,10 @@
-//! Decides whether replies of `committed` types depend on one disk, and whether commits wait for `min_copies`. A pure decision.
+//! Decides whether replies of `committed` types depend on a single disk, and whether commits are waiting for
+//! `min_copies`. The functions are pure.
 
 use ringhold_cluster::state::{Device, NodeNumber, State};
 
-/// Returns a warning for each way in which replies of `committed` types depend on one disk, on one node or on all. A cluster of
-/// one node has no other disk to use, and gets none.
+/// Returns a warning for each way in which replies of `committed` types depend on a single disk, for `node` or for all
+/// nodes. A single-node cluster has no other disk to use, so it gets no warnings.
 pub fn warnings(state: &State, node: Option<NodeNumber>) -> Vec<String> {
     let has_committed = state.nodes.values().any(|member| !member.committed.is_empty());
     if state.nodes.len() < 2 || !has_committed || state.min_copies() > 1 {
@@ -24,7 +25,7 @@ pub fn warnings(state: &State, node: Option<NodeNumber>) -> Vec<String> {
     alone.chain((state.min_copies_setting() < 2).then(|| allowed.into())).collect()
 }
 
-/// Returns a message for each device, of one node or of all, that has too few in-sync copies to commit.
+/// Returns a message for each device that has too few in-sync replicas to commit, for `node` or for all nodes.
 pub fn waiting(state: &State, node: Option<NodeNumber>) -> Vec<String> {
     let needed = state.min_copies();
     let short = with_shards(state, node).filter(|device| device.in_sync.len() < needed);
@@ -54,7 +55,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns a cluster whose nodes read this version of the state. The device of node 1 has all shards, and no replica.
+    /// Returns a cluster whose nodes read this version of the state. The device of node 1 has all shards, and no
+    /// replica.
     fn cluster(nodes: u8, version: u16, committed: &[&str]) -> State {
         let mut state = State::default();
         state.apply(Command::Found { cluster: Cluster { id: [7; 16], name: "test".into() }, shards: 16 }).unwrap();

@@ -1,7 +1,8 @@
-//! Serves health and metrics over HTTP/1.1 to monitoring from outside: `/live`, `/ready`, `/serving`, `/devices`, `/metrics`.
+//! Serves health and metrics over HTTP/1.1 for external monitoring: `/live`, `/ready`, `/serving`, `/devices` and
+//! `/metrics`.
 //!
-//! It has a thread and a runtime of its own, so that it answers even if the node's are busy or hung, and so that frequent
-//! requests slow down nothing else.
+//! The server has a dedicated thread and runtime, so that it answers even if the node's threads are busy or hung, and
+//! so that frequent requests slow down nothing else.
 
 use std::convert::Infallible;
 use std::io;
@@ -28,18 +29,18 @@ use super::report::{Report, Reports};
 use crate::runtime::critical::caught;
 use crate::telemetry::metrics::accepted::Format;
 
-/// How many requests are served at a time; others wait to be accepted.
+/// The maximum number of concurrent requests. Further connections wait to be accepted.
 const CONNECTIONS_MAX: usize = 16;
 /// The limits of a request line with its headers.
 const HEAD_BYTES_MAX: usize = 8 << 10;
 const HEADERS_MAX: usize = 32;
-/// From a request's start to the end of its headers.
+/// The timeout for reading a request's headers.
 const HEAD_LIMIT: Duration = Duration::from_secs(3);
-/// From a request's start to the end of the response.
+/// The timeout for a whole request, including the response.
 const REQUEST_LIMIT: Duration = Duration::from_secs(10);
-/// How long the node may take to report its health.
+/// The timeout for the node to report its health.
 const LOOK_LIMIT: Duration = Duration::from_secs(2);
-/// How long the port may take to become free.
+/// How long to wait at shutdown for the port to become free.
 const END_LIMIT: Duration = Duration::from_secs(1);
 
 /// The paths that are served.
@@ -48,12 +49,12 @@ const PATHS: [&str; 5] = ["/live", "/ready", "/serving", "/devices", "/metrics"]
 /// Serves health until it is dropped.
 pub struct Http {
     address: SocketAddr,
-    /// Dropping it ends the thread.
+    /// Dropping this sender stops the thread.
     stop: Option<oneshot::Sender<()>>,
     listens: Mutex<Receiver<()>>,
 }
 
-/// Waits until the port is free: a node that starts again in this process listens there at once.
+/// Waits until the port is free, because a node that restarts in this process binds it again immediately.
 impl Drop for Http {
     fn drop(&mut self) {
         self.stop = None;
@@ -62,14 +63,14 @@ impl Drop for Http {
 }
 
 impl Http {
-    /// Listens, and serves requests from a thread of its own.
+    /// Binds the address, and serves requests on a dedicated thread.
     pub fn start(listen: SocketAddr, reports: Arc<Reports>) -> io::Result<Http> {
         let listener = TcpListener::bind(listen)?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
-            // For reports on a node whose locks are held. Beyond these, requests time out.
+            // Reports may block on the node's locks. If both threads are blocked, further requests time out.
             .max_blocking_threads(2)
             .build()?;
         let ((stop, stopped), (listening, listens)) = (oneshot::channel(), channel());
@@ -77,7 +78,7 @@ impl Http {
             runtime.block_on(async {
                 tokio::select! {
                     biased;
-                    // Ends either way, whether something was sent or the sender dropped.
+                    // This resolves whether a value was sent or the sender was dropped.
                     _ = stopped => {}
                     () = accept(listener, reports) => {}
                 }
@@ -89,7 +90,7 @@ impl Http {
         Ok(Http { address, stop: Some(stop), listens: Mutex::new(listens) })
     }
 
-    /// Returns the address on which it listens.
+    /// Returns the address on which the server listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -113,7 +114,7 @@ async fn accept(listener: TcpListener, reports: Arc<Reports>) {
                     drop(slot);
                 });
             }
-            // Out of descriptors, most likely: some will be free again.
+            // The process has most likely run out of file descriptors. Wait for some to be freed.
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
@@ -129,10 +130,10 @@ async fn serve(stream: TcpStream, reports: Arc<Reports>) {
         .header_read_timeout(HEAD_LIMIT)
         .max_buf_size(HEAD_BYTES_MAX)
         .max_headers(HEADERS_MAX)
-        // A connection that is kept alive would keep its slot from others.
+        // An idle keep-alive connection would occupy a slot that other clients need.
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), answer);
-    // A bad request is the client's problem. The client has been told, if it listens.
+    // Ignore errors. A bad request is the client's problem, and the client has been sent an error response.
     let _ = timeout(REQUEST_LIMIT, connection).await;
 }
 
@@ -148,7 +149,7 @@ async fn answer(request: &Request<Incoming>, reports: &Arc<Reports>) -> Response
         refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return refused;
     }
-    // Only this path takes no lock, so that a node that hangs can be told from one that is slow.
+    // This is the only path that takes no lock, so that a hung node can be distinguished from a slow one.
     if path == "/live" {
         let live = reports.pulse.live();
         return response(status(live.ok), &verdict("live", &live));
@@ -179,7 +180,7 @@ async fn answer(request: &Request<Incoming>, reports: &Arc<Reports>) -> Response
         "/ready" => response(status(health.ready.ok), &verdict("ready", &health.ready)),
         "/serving" => response(status(serving.ok), &verdict("serving", &serving)),
         _ => {
-            // A node that is starting has none yet.
+            // A starting node has no devices yet.
             let all =
                 !health.devices.is_empty() && health.devices.iter().all(|device| device.verdict != DeviceVerdict::Down);
             response(status(all), &json!({"devices": health.devices}))

@@ -1,4 +1,5 @@
-//! Decides whether a node is live and ready, and how its devices are, and reports it over HTTP and to clients.
+//! Decides whether a node is live and ready and whether its devices are healthy, and reports the result over HTTP and
+//! to clients.
 
 pub mod copies;
 pub mod disks;
@@ -21,32 +22,32 @@ use report::Report;
 #[derive(Clone, Debug)]
 pub struct Facts {
     pub draining: bool,
-    /// The node belongs to a cluster and does not hold its lease.
+    /// Whether the node belongs to a cluster but does not hold its lease.
     pub no_lease: bool,
     /// How long ago the node's tasks last ran.
     pub loop_age: Duration,
     /// How long ago a storage thread last finished a job. Such jobs may have to wait for a disk.
     pub storage_age: Duration,
     pub devices: Vec<DeviceStatus>,
-    /// How much of their own memory for actors devices have used, in percent, by name.
+    /// The percentage of its actor memory that each device uses, by device name.
     pub memory: BTreeMap<String, u64>,
-    /// What load is refused because the node is short of something, and why, if any is.
+    /// Which load the node is shedding and why, if it is shedding any.
     pub shedding: Option<String>,
-    /// Why dead letters are not written, if they are not.
+    /// The error that prevents dead letters from being written, if any.
     pub letters_failed: Option<String>,
-    /// Which copies of this node's checkpoints other nodes lack.
+    /// The replicas of this node's checkpoints that are missing on other nodes.
     pub copies_missing: Vec<String>,
-    /// Why the node takes no part in its cluster's consensus, if it does not.
+    /// The reason why the node cannot take part in consensus, if any.
     pub interrupted: Option<String>,
-    /// What is wrong with how the cluster's shards are spread. The node serves its clients all the same.
+    /// Problems with the distribution of the cluster's shards. The node still serves its clients.
     pub spread: Vec<String>,
-    /// What to do about the node's certificate, if it has expired.
+    /// An explanation and a remedy, if the node's certificate has expired.
     pub certificate_expired: Option<String>,
-    /// How the machine's clock differs from those of the other nodes, if it does.
+    /// A description of the clock skew to the other nodes, if it exceeds the limit.
     pub clock_differs: Option<String>,
     /// The damage that scrubbing has found and not repaired yet.
     pub damage: Vec<String>,
-    /// The ways in which replies of `committed` types depend on one disk.
+    /// Warnings that replies of `committed` types depend on a single disk.
     pub one_disk: Vec<String>,
 }
 
@@ -55,11 +56,12 @@ const LOOP_LIMIT: Duration = Duration::from_secs(10);
 /// A disk that has not responded for this long counts as hung.
 const STORAGE_LIMIT: Duration = Duration::from_secs(30);
 
-/// From here on a device's clock, or its memory, counts as degraded. Clocks of GPUs are known to some microseconds.
+/// A device counts as degraded above this clock error or this memory usage. A GPU's clock error is normally a few
+/// microseconds.
 const CLOCK_ERROR_MAX: Duration = Duration::from_millis(10);
 const MEMORY_PERCENT_MAX: u64 = 90;
 
-/// Decides whether the node should be left running. If not, it is to be killed and restarted.
+/// Decides whether the node is live. A node that is not live should be killed and restarted.
 pub fn live(loop_age: Duration, storage_age: Duration) -> Verdict {
     let mut reasons = Vec::new();
     if loop_age >= LOOP_LIMIT {
@@ -71,8 +73,9 @@ pub fn live(loop_age: Duration, storage_age: Duration) -> Verdict {
     Verdict { ok: reasons.is_empty(), reasons }
 }
 
-/// Reports the node's health, and whether it serves clients. Copies that are missing on other nodes do not count against serving:
-/// they say nothing about how well this node answers, and if one of a few nodes is gone, all others lack some.
+/// Reports the node's health, and whether it serves clients. Missing replicas do not count against serving. They do not
+/// affect how well this node answers, and when one node of a small cluster is down, all other nodes are missing
+/// replicas.
 pub fn report(facts: Facts) -> Report {
     let health = judge(&facts);
     let serving = match facts.copies_missing.is_empty() {
@@ -108,7 +111,7 @@ fn judge(facts: &Facts) -> Health {
     against.extend(interrupted.map(|why| format!("the node takes no part in what its cluster agrees on: {why}")));
     against.extend(facts.certificate_expired.clone());
     let ok = against.is_empty();
-    // Problems in spite of which the node is ready.
+    // These problems are reported, but the node is still ready.
     let degraded = devices.iter().filter(|device| device.verdict == DeviceVerdict::Degraded);
     let degraded = degraded.map(|device| format!("degraded: device `{}`: {}", device.name, device.reason));
     let letters = facts.letters_failed.iter().map(|why| format!("degraded: dead letters wait in memory: {why}"));
@@ -121,7 +124,7 @@ fn judge(facts: &Facts) -> Health {
     Health { live, ready: Verdict { ok, reasons }, devices }
 }
 
-/// Returns why a device that runs is not as it should be. `memory` is how much of its own it has used, in percent.
+/// Returns the reason why a running device is degraded, if any. `memory` is its memory usage in percent.
 fn weakness(status: &DeviceStatus, memory: Option<u64>) -> Option<String> {
     if let Some(clock) = &status.clock {
         if clock.paused {
@@ -151,7 +154,8 @@ fn device(status: &DeviceStatus, memory: Option<u64>) -> DeviceHealth {
             (DeviceVerdict::Degraded, format!("it runs on {}; {} {how}: {}", status.backend, own.name, own.why))
         }
         (DeviceState::Starting, _) => (DeviceVerdict::Down, because("it is starting")),
-        // Its messages wait. A client that may edit actors must not be able to take the node out of service.
+        // The device's messages only wait during an edit. A client that may edit actors must not be able to take the
+        // node out of service.
         (DeviceState::Restarting, _) if status.detail == crate::device::quiesce::QUIESCED_FOR_EDIT => {
             (DeviceVerdict::Degraded, status.detail.clone())
         }
@@ -164,8 +168,8 @@ fn device(status: &DeviceStatus, memory: Option<u64>) -> DeviceHealth {
     DeviceHealth { name: status.name.clone(), state: status.state, verdict, reason }
 }
 
-/// When the node's tasks, and its storage threads, were last seen working. A thread outside the node's runtime reads this, so its
-/// time is the machine's.
+/// The heartbeat of the node's tasks and storage threads: when each was last seen working. A thread outside the node's
+/// runtime reads it, so it uses the machine's clock.
 #[derive(Debug)]
 pub struct Pulse {
     origin: Instant,
@@ -202,12 +206,12 @@ impl Pulse {
         live(self.loop_age(), self.storage_age())
     }
 
-    /// Keeps the pulse beating for as long as the node runs.
+    /// Updates the heartbeat for as long as the node runs.
     pub async fn beat(self: Arc<Pulse>, jobs: Arc<dyn Jobs>) {
         let mut job: Option<_> = None;
         loop {
             self.loop_ms.store(self.now_ms(), Relaxed);
-            // One at a time: a disk that does not respond must not be given more and more jobs.
+            // Submit one job at a time, so that jobs do not pile up on an unresponsive disk.
             let running = job.get_or_insert_with(|| jobs.run(Box::new(|| ())));
             tokio::select! {
                 biased;
@@ -372,7 +376,7 @@ mod tests {
         }
     }
 
-    /// Runs its first jobs, and no more.
+    /// Runs its first few jobs, and then hangs.
     struct Stuck(AtomicU64);
 
     impl Jobs for Stuck {

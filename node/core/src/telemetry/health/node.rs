@@ -1,4 +1,4 @@
-//! Reads the facts from which health is decided off a node.
+//! Collects the facts from which a node's health is decided.
 
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -13,7 +13,7 @@ pub fn report(router: &Router, pulse: &Pulse) -> Report {
     let makes_checkpoints = devices.iter().any(|device| device.checkpoints.is_some());
     let cluster = &router.cluster;
     let (state, own) = (cluster.state(), cluster.number());
-    // Devices that have failed over to this node, and have no good copy to start from.
+    // Devices that have failed over to this node, but have no good replica to start from.
     let mut copies_missing: Vec<String> =
         cluster.waiting_devices.lock().values().map(|why| format!("it waits for {why}")).collect();
     let mut one_disk = Vec::new();

@@ -1,8 +1,8 @@
-//! Reports on a node from the first moment of its start, through one HTTP listener.
+//! Reports a node's health from the very beginning of its startup, through one HTTP listener.
 //!
-//! A start may take long: a node may wait for a majority of its cluster, for its token to be accepted, or for copies of the
-//! checkpoints that its devices start from. Monitoring must be able to tell that from a node that hangs, so the pulse and what
-//! the node waits for are reported before anything else of the node exists.
+//! Startup may take long: a node may wait for a quorum, for its token to be accepted, or for its devices' checkpoints
+//! to be replicated. Monitoring must be able to distinguish such a node from a hung one, so the heartbeat and the
+//! reason for the wait are reported before the rest of the node exists.
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,7 +28,7 @@ pub struct Report {
 /// Reads the health of a node. It may wait for the node's locks.
 pub type Look = Box<dyn Fn() -> Report + Send + Sync>;
 
-/// What is known of a node's health, while it starts and later.
+/// The sources of a node's health reports, during and after startup.
 #[derive(Default)]
 pub struct Reports {
     pub pulse: Arc<Pulse>,
@@ -63,7 +63,7 @@ impl Reports {
 pub struct Reporter {
     reports: Arc<Reports>,
     http: Option<Http>,
-    /// Shows that the node's tasks run, until the node does that itself.
+    /// Updates the heartbeat until the node takes that over.
     beat: JoinSet<()>,
 }
 
@@ -75,12 +75,13 @@ impl Reporter {
         Ok(Reporter { reports, http, beat: JoinSet::new() })
     }
 
-    /// Keeps the pulse beating from now on, until there is a node that does so.
+    /// Updates the heartbeat from now on, until the node takes that over.
     pub fn beat(&mut self) {
         self.beat.spawn(self.reports.pulse.clone().beat(Arc::new(Blocking)));
     }
 
-    /// Reads the node's health through `look` from now on, and its metrics through `read`. The node keeps the pulse beating.
+    /// From now on, reads the node's health through `look` and its metrics through `read`. The node takes over the
+    /// heartbeat.
     pub fn opened(&mut self, look: Look, read: metrics::Read) {
         let set = self.reports.look.set(look).is_ok() && self.reports.read.set(read).is_ok();
         assert!(set, "a node opens once");
@@ -91,7 +92,7 @@ impl Reporter {
         &self.reports
     }
 
-    /// Returns the address on which it listens, if it does.
+    /// Returns the address of the HTTP listener, if there is one.
     pub fn address(&self) -> Option<SocketAddr> {
         self.http.as_ref().map(Http::address)
     }

@@ -1,14 +1,14 @@
-//! Reports a node's state to systemd, if that has started it as a service of `Type=notify`: see sd_notify(3).
+//! Reports a node's state to systemd, if the node runs as a service of `Type=notify`: see sd_notify(3).
 //!
-//! | when | what |
+//! | when | notification |
 //! |---|---|
-//! | each second, while the node is live by the same pulse as `/live` | `WATCHDOG=1` |
+//! | each second, while the node is live, by the same check as `/live` | `WATCHDOG=1` |
 //! | once clients are served, or the start has taken `START_PATIENCE` | `READY=1` |
 //! | the node drains | `STOPPING=1`, and `EXTEND_TIMEOUT_USEC` for as long as that may take |
-//! | what it does or waits for has changed | `STATUS=` |
+//! | the node's phase, or its reason for waiting, changes | `STATUS=` |
 //!
-//! A node may wait for others that an operator starts after it, one `systemctl start` after the other. So a long start neither
-//! blocks that command nor makes systemd end the node.
+//! A node may wait for other nodes that an operator starts later, one `systemctl start` after another. So a long
+//! startup must neither block that command nor make systemd kill the node.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -19,28 +19,28 @@ use sd_notify::{NotifyState, notify, watchdog_enabled};
 
 use super::report::Reports;
 
-/// How long `systemctl start` waits for a node to be up, at most.
+/// The maximum time that `systemctl start` waits for a node to be up.
 const START_PATIENCE: Duration = Duration::from_secs(10);
-/// How often systemd is told that the node is alive, unless it wants to hear that more often.
+/// The interval between watchdog notifications, unless systemd requires a shorter one.
 const BEAT_EVERY: Duration = Duration::from_secs(1);
 /// How long a node needs to exit once it has drained.
 const END_LIMIT: Duration = Duration::from_secs(15);
 
-/// What a node is doing.
+/// The phase of a node's life cycle.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum Phase {
     #[default]
     Starts,
     Serves,
-    /// For at most this long.
+    /// The node is draining, for at most this long.
     Drains(Duration),
 }
 
-/// The service manager of a node, if there is one. It is told nothing more once this is dropped.
+/// A handle to the node's service manager, if there is one. Notifications stop when the handle is dropped.
 pub struct ServiceManager(Option<Sender<Phase>>);
 
 impl ServiceManager {
-    /// Reports the node's state from now on, from a thread of its own, because the node's threads may hang.
+    /// Starts reporting the node's state. Uses a dedicated thread, because the node's threads may hang.
     pub fn tell(reports: Arc<Reports>) -> ServiceManager {
         if std::env::var_os("NOTIFY_SOCKET").is_none() {
             return ServiceManager(None);
@@ -90,7 +90,7 @@ fn run(reports: &Reports, phases: &Receiver<Phase>) {
     }
 }
 
-/// What systemd has been told. Decisions only.
+/// The state last reported to systemd. This type does no I/O.
 #[derive(Default)]
 struct Service {
     phase: Phase,
@@ -99,7 +99,7 @@ struct Service {
 }
 
 impl Service {
-    /// Returns what to tell systemd now. `now` is the time since the start.
+    /// Returns the notifications to send now. `now` is the time since startup.
     fn step(&mut self, now: Duration, phase: &Phase, live: &Verdict, waits_for: String) -> Vec<NotifyState<'_>> {
         let mut news = Vec::new();
         if live.ok {

@@ -1,4 +1,4 @@
-//! Which format a scraper gets, by the header `Accept` of its request.
+//! Chooses the metrics format from the `Accept` header of a scrape.
 //!
 //! See <https://prometheus.io/docs/instrumenting/content_negotiation/>.
 
@@ -12,15 +12,15 @@ pub enum Format {
     /// Binary, with native histograms.
     Protobuf,
     OpenMetrics,
-    /// What every scraper reads.
+    /// The text format that every scraper reads.
     Text,
 }
 
 impl Format {
-    /// Returns the format that a scraper wants most of those that there are. [`Format::Text`] is the last resort.
+    /// Returns the supported format that the scraper prefers. [`Format::Text`] is the last resort.
     pub fn accepted(accepts: Option<&str>) -> Format {
         let ranges = accepts.unwrap_or_default().split(',').filter_map(range);
-        // Of several that it wants alike, the first.
+        // Among formats of equal weight, choose the first.
         let best =
             ranges.filter(|(_, weight)| *weight > 0.0).reduce(|best, next| if next.1 > best.1 { next } else { best });
         best.map_or(Format::Text, |(format, _)| format)
@@ -43,7 +43,7 @@ impl Format {
     }
 }
 
-/// Reads one media range with its weight; `None` if it is of no format that there is.
+/// Parses one media range and its weight. Returns `None` for an unsupported format.
 fn range(text: &str) -> Option<(Format, f32)> {
     let mut parts = text.split(';').map(|part| part.trim().to_ascii_lowercase());
     let kind = parts.next()?;

@@ -1,8 +1,9 @@
-//! A node's figures for monitoring.
+//! A node's metrics.
 //!
-//! For each scrape or export one [`Snapshot`] is read off the node, and [`families`] makes metrics of it: the tables below say what
-//! there is, and `docs/reference/metrics.md` has the same names. `prometheus.rs` and `native.rs` write them for Prometheus, in the format that
-//! `accepted.rs` chooses, and [`otlp`](super::otlp) for OpenTelemetry.
+//! Each scrape or export reads one [`Snapshot`] of the node, and [`families`] converts it to metrics. The tables below
+//! define all metrics, and `docs/reference/metrics.md` lists the same names. `prometheus.rs` and `native.rs` encode
+//! them for Prometheus, in the format that `accepted.rs` chooses, and [`otlp`](super::otlp) encodes them for
+//! OpenTelemetry.
 
 pub mod accepted;
 mod backups;
@@ -31,13 +32,13 @@ use crate::messaging::Router;
 use crate::messaging::observed::TimeCounts;
 use crate::telemetry::snapshot::type_figures;
 
-/// One moment of a node.
+/// The state of a node at one moment.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     pub status: Status,
-    /// What the status has no place for, of the same devices.
+    /// Further metrics for the same devices as in `status`.
     pub devices: Vec<DeviceFigures>,
-    /// Messages that no actor handled, and device hosts that were started, by reason. Devices that are gone count too.
+    /// The counts of unhandled messages and of device host starts, by reason. They include retired devices.
     pub unhandled: BTreeMap<Reason, u64>,
     pub starts: BTreeMap<&'static str, u64>,
     pub types: Vec<TypeSnapshot>,
@@ -49,11 +50,11 @@ pub struct Snapshot {
     pub traces: TraceFigures,
     /// When the node's certificate expires, in seconds since the Unix epoch.
     pub certificate_expires_s: Option<u64>,
-    /// `None` if the node has no schedule.
+    /// `None` if the node makes no scheduled backups.
     pub backups: Option<backups::BackupMetrics>,
 }
 
-/// An actor type.
+/// The metrics of an actor type.
 #[derive(Clone, Debug)]
 pub struct TypeSnapshot {
     pub about: ActorType,
@@ -61,7 +62,7 @@ pub struct TypeSnapshot {
     pub memory_bytes: u64,
 }
 
-/// The node's part in its cluster.
+/// The metrics of the node's cluster membership.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClusterFigures {
     pub nodes: usize,
@@ -69,44 +70,44 @@ pub struct ClusterFigures {
     pub leads: bool,
     pub holds_lease: bool,
     pub term: u64,
-    /// Changes of owner of all shards since the cluster was founded.
+    /// The total number of shard ownership changes since the cluster was founded.
     pub shard_moves: u64,
-    /// Devices of this node whose checkpoints are on fewer nodes than they should be.
+    /// The number of local devices whose checkpoints are under-replicated.
     pub copies_missing: usize,
-    /// Devices that this node has taken over from others since it started.
+    /// The number of devices that have failed over to this node since it started.
     pub takeovers: u64,
-    /// The shards of this node in relation to its share, if it has one.
+    /// The ratio of this node's shard count to its fair share, if it has a share.
     pub shards_ratio: Option<f64>,
-    /// If this node leads: shards that no live node has, and what the balancer does.
+    /// On the leader, the number of unreachable shards, and the balancer's status.
     pub shards_away: Option<u32>,
     pub rebalance: Option<RebalanceFigures>,
 }
 
-/// What the balancer of a leader does.
+/// The status of the leader's balancer.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RebalanceFigures {
     pub is_auto: bool,
-    /// Something keeps shards from moving.
+    /// Whether something prevents shards from moving.
     pub waits: bool,
-    /// Shards that move now, or are to move.
+    /// The number of shards that are moving or are planned to move.
     pub planned: u32,
-    /// Moves that have failed and are tried again.
+    /// The number of failed moves that are being retried.
     pub failing: usize,
 }
 
-/// What became of exports to an OpenTelemetry collector.
+/// The counters of exports to an OpenTelemetry collector.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TraceFigures {
     pub spans: u64,
     pub dropped: u64,
-    /// Points of metrics that the collector has rejected.
+    /// The number of metric points that the collector has rejected.
     pub points_rejected: u64,
 }
 
-/// Reads a snapshot off a node. It may wait for the node's locks.
+/// Reads a snapshot of a node. The call may block on the node's locks.
 pub type Read = Arc<dyn Fn() -> Snapshot + Send + Sync>;
 
-/// Reads a snapshot off a node with this status and health.
+/// Reads a snapshot of a node, given its status and health.
 pub fn read(router: &Router, status: Status, health: Report) -> Snapshot {
     let cluster = &router.cluster;
     let state = cluster.state();
@@ -137,7 +138,7 @@ pub fn read(router: &Router, status: Status, health: Report) -> Snapshot {
         memory_bytes: about.actors * actor_bytes,
         about,
     });
-    // Zeros too: a series that begins with 1 does not show that there was one more.
+    // Export zeros too, because a series that starts at 1 does not show its first increase.
     let mut unhandled: BTreeMap<Reason, u64> = Reason::ALL.iter().map(|reason| (*reason, 0)).collect();
     let mut starts: BTreeMap<&str, u64> = START_REASONS.iter().map(|reason| (*reason, 0)).collect();
     let mut devices = Vec::new();
@@ -169,8 +170,8 @@ pub fn read(router: &Router, status: Status, health: Report) -> Snapshot {
     }
 }
 
-/// The most devices and actor types with series of their own, and the most devices with histograms. The others are summed up as
-/// `other`, so that the number of a node's series is bounded, whatever runs on it.
+/// The maximum numbers of devices and actor types with their own series, and of devices with histograms. The rest are
+/// aggregated as `other`, so that the number of series is bounded whatever runs on the node.
 const DEVICES_MAX: usize = 16;
 const HISTOGRAMS_MAX: usize = 6;
 const TYPES_MAX: usize = 80;
@@ -181,7 +182,7 @@ pub type Labels = Vec<(&'static str, String)>;
 /// All series of one name.
 #[derive(Clone, Debug)]
 pub struct Family {
-    /// Without prefix, unit and `_total`.
+    /// The name without prefix, unit and `_total`.
     pub name: &'static str,
     pub help: &'static str,
     pub unit: Option<Unit>,
@@ -195,14 +196,15 @@ pub enum Value {
     Histogram(Box<Counts>),
 }
 
-/// One metric: its name without prefix, unit and `_total`, what it means, and how it is read off a `T`. `None` if there is none.
+/// The definition of a metric: its name without prefix, unit and `_total`, its description, and a function that reads
+/// it from a `T`. That function returns `None` if there is no value.
 struct Metric<T: ?Sized> {
     name: &'static str,
     help: &'static str,
     unit: Option<Unit>,
     kind: MetricType,
     read: fn(&T) -> Option<f64>,
-    /// How the values of the devices or types in `other` become one.
+    /// How to aggregate the values of the devices or types in `other`.
     merge: fn(f64, f64) -> f64,
 }
 
@@ -219,7 +221,7 @@ const fn gauge<T: ?Sized>(
     Metric { name, help, unit, kind: MetricType::Gauge, read, merge: |a, b| a + b }
 }
 
-/// A gauge of which the largest value counts.
+/// A gauge that is aggregated by its maximum.
 const fn worst<T: ?Sized>(
     name: &'static str,
     unit: Option<Unit>,
@@ -444,7 +446,7 @@ const TYPE: &[Metric<TypeSnapshot>] = &[
     }),
 ];
 
-/// Makes metrics of a snapshot. One without any value is left out.
+/// Converts a snapshot to metrics. Metrics without any value are omitted.
 pub fn families(snapshot: &Snapshot) -> Vec<Family> {
     let Snapshot { status, devices, types, times, .. } = snapshot;
     let mut all = Vec::new();
@@ -518,7 +520,7 @@ pub fn families(snapshot: &Snapshot) -> Vec<Family> {
     let transport = counter::<()>("transport_events", "Events of the transport", |()| None);
     all.push(transport.family(status.transport.iter().map(|c| (named("event", &c.name), count(c.value)))));
     let build = vec![("version", status.node.version.clone()), ("cluster", status.node.cluster.clone())];
-    // The second name is that of the first releases.
+    // The second name is kept for compatibility with the first releases.
     for name in ["build_info", "build"] {
         let about = gauge::<()>(name, None, "The node's version and the name of its cluster; always 1", |()| None);
         all.push(about.family([(build.clone(), Some(1.0))]));
@@ -527,12 +529,12 @@ pub fn families(snapshot: &Snapshot) -> Vec<Family> {
     all
 }
 
-/// Makes metrics of the GPUs, with the names that OpenTelemetry gives to hardware.
+/// Returns the GPU metrics, under OpenTelemetry's names for hardware metrics.
 pub fn hardware(snapshot: &Snapshot) -> Vec<Family> {
     let devices = || {
         let known = snapshot.devices.iter().filter_map(|device| Some((device, device.gpu?.0.uuid)));
         let mut seen = Vec::new();
-        // Of a GPU with several devices, one.
+        // Report each GPU once, even if several devices share it.
         known.filter(move |(_, uuid)| (!seen.contains(uuid)).then(|| seen.push(*uuid)).is_some()).take(DEVICES_MAX)
     };
     let labels = |uuid: u128| {
@@ -570,7 +572,7 @@ fn histogram(name: &'static str, help: &'static str, points: Vec<(Labels, Value)
     Family { name, help, unit: Some(Unit::Seconds), kind: MetricType::Histogram, points }
 }
 
-/// Labels each value with its name. All from number `most` on become one.
+/// Labels each value with its name. The values after the first `most` are merged into one.
 fn bounded<'a>(
     label: &'static str,
     values: impl Iterator<Item = (&'a str, Option<f64>)>,

@@ -1,5 +1,5 @@
-//! Metrics in the binary format of Prometheus, with native histograms: one series in place of one for each bucket. Prometheus asks
-//! for it where `scrape_native_histograms` is set.
+//! Metrics in the binary format of Prometheus, with native histograms, which need one series instead of one per bucket.
+//! Prometheus requests this format if `scrape_native_histograms` is set.
 
 use prometheus_client::metrics::MetricType;
 use prost::Message;
@@ -8,11 +8,11 @@ use ringhold_kernels::histogram::{BUCKETS, Counts};
 use super::prometheus::buckets;
 use super::{Snapshot, Value, families, hardware};
 
-/// The format, as the header `Accept` of a scrape has it and the answer names it.
+/// The format's media type, as used in the `Accept` and `Content-Type` headers.
 pub const CONTENT_TYPE: &str =
     "application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited";
 
-/// The messages of `io.prometheus.client`, as far as they are used.
+/// The subset of the `io.prometheus.client` messages that is used here.
 mod client {
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct LabelPair {
@@ -91,7 +91,7 @@ mod client {
     }
 }
 
-/// Returns a histogram with both kinds of buckets. Ours are those of schema 0: bucket `i` ends at 2^i.
+/// Returns a histogram with both classic and native buckets. The native ones use schema 0: bucket `i` ends at 2^i.
 fn histogram(counts: &Counts) -> client::Histogram {
     let mut sum = 0;
     let classic = buckets(counts).into_iter().map(|(bound, count)| {

@@ -10,7 +10,7 @@ use ringhold_kernels::histogram::{BUCKETS, Counts};
 
 use super::{Family, Labels, Snapshot, Value, families, hardware};
 
-/// Shorter durations are counted in one bucket: 60 nanoseconds.
+/// All durations up to this bucket (60 nanoseconds) are merged into one bucket.
 const FIRST_BUCKET: usize = 6;
 
 #[derive(Debug)]
@@ -31,7 +31,7 @@ impl Collector for Scrape {
 fn one(encoder: &mut MetricEncoder, value: &Value, is_counter: bool) -> fmt::Result {
     match value {
         Value::Number(value) if is_counter && value.fract() == 0.0 => {
-            // Of whole numbers the format wants to see no fraction.
+            // The format expects integers to be written without a fraction.
             encoder.encode_counter::<Labels, u64, f64>(&(*value as u64), None)
         }
         Value::Number(value) if is_counter => encoder.encode_counter::<Labels, f64, f64>(value, None),
@@ -42,7 +42,7 @@ fn one(encoder: &mut MetricEncoder, value: &Value, is_counter: bool) -> fmt::Res
     }
 }
 
-/// Returns the upper bound of each bucket in seconds, and how many durations it has.
+/// Returns the upper bound of each bucket in seconds, and the bucket's count.
 pub fn buckets(counts: &Counts) -> Vec<(f64, u64)> {
     let short = counts.buckets[..=FIRST_BUCKET].iter().sum();
     let others = (FIRST_BUCKET + 1..BUCKETS).map(|bucket| (Counts::bound_s(bucket), counts.buckets[bucket]));
@@ -62,7 +62,8 @@ pub fn encode(snapshot: &Snapshot) -> String {
     text
 }
 
-/// Returns the same in format 0.0.4: a counter's type and description have the name of its samples, and a few lines are unknown there.
+/// Converts OpenMetrics text to format 0.0.4. In that format a counter's `TYPE` and `HELP` lines use the name of its
+/// samples, and a few other lines do not exist.
 pub fn plain(open_metrics: &str) -> String {
     let mut text = String::with_capacity(open_metrics.len() + 4_096);
     let mut help = None;

@@ -6,7 +6,7 @@ use ringhold_wire::wire::{CheckpointStatus, ClockStatus, Counter, Health, Verdic
 use super::prometheus::encode;
 use super::*;
 
-/// A snapshot of so many devices and actor types, in which everything has a value.
+/// Returns a snapshot with the given numbers of devices and actor types, in which every metric has a value.
 pub fn full(devices: usize, types: usize) -> Snapshot {
     let device = |number: usize| DeviceStatus {
         name: format!("gpu{number}"),

@@ -1,4 +1,4 @@
-//! Sends requests to an OpenTelemetry collector by OTLP over HTTP, and judges its answers.
+//! Sends requests to an OpenTelemetry collector by OTLP over HTTP, and classifies the responses.
 //!
 //! See <https://opentelemetry.io/docs/specs/otlp/#otlphttp>.
 
@@ -26,19 +26,21 @@ use super::settings::Target;
 
 /// The longest pause that a collector may ask for.
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
-/// How much of a collector's text the log has.
+/// The maximum length of a collector's error message in the log.
 const TEXT_CHARS_MAX: usize = 200;
 
-/// What became of a request.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was taken, but for `rejected` of the spans or points in it. Without any, `why` is empty or a warning.
+    /// The request was accepted, except for `rejected` spans or points. If none were rejected, `why` is empty or a
+    /// warning.
     Taken { rejected: u64, why: String },
-    /// Nothing in it was taken. It should be sent again, `after` a pause that the collector may ask for.
+    /// Nothing was accepted, and the request should be retried. `after` is the delay that the collector asked for, if
+    /// any.
     Postponed { why: String, after: Option<Duration> },
-    /// Nothing in it was taken, nor would be if it were sent again.
+    /// Nothing was accepted, and a retry would not help.
     Refused { why: String },
-    /// The connection ended before the answer: it may have been taken.
+    /// The connection closed before the response, so the request may have been accepted.
     Unknown { why: String },
 }
 
@@ -56,7 +58,7 @@ impl Collector {
         Ok(Collector { client: HyperClient::new(connector, target.timeout, None), target })
     }
 
-    /// Returns its address for people to read: without passwords and parameters, which may be secret.
+    /// Returns the collector's address for display, without passwords and parameters, which may be secret.
     pub fn address(&self) -> String {
         shown(&self.target.url)
     }
@@ -70,7 +72,7 @@ impl Collector {
         self.exchange(request.encode_to_vec()).await.0
     }
 
-    /// Sends an encoded request. Returns what became of it, and the answer if there is one.
+    /// Sends an encoded request. Returns the outcome, and the response if there is one.
     pub async fn exchange(&self, body: Vec<u8>) -> (Outcome, Option<Response<Bytes>>) {
         let request = match self.request(body) {
             Ok(request) => request,
@@ -105,7 +107,7 @@ impl Collector {
     }
 }
 
-/// Returns a configuration with the machine's authorities, or with the one that the target names.
+/// Returns a TLS configuration that trusts the target's certificate authority, or else the machine's authorities.
 fn tls(target: &Target) -> Result<rustls::ClientConfig, String> {
     let unreadable = |what: &str, path: &str, why: &dyn std::fmt::Display| {
         format!("the {what} that OTEL_EXPORTER_OTLP_… names, `{path}`, cannot be used: {why}")
@@ -154,7 +156,7 @@ fn pause(text: &str, now: SystemTime) -> Option<Duration> {
     seconds.or_else(until).map(|pause| pause.min(PAUSE_MAX))
 }
 
-/// Returns an error with its causes: the first one alone says little.
+/// Formats an error with its chain of causes, because the outermost error alone is rarely informative.
 fn reasons(error: &(dyn Error + 'static)) -> String {
     let (mut texts, mut cause) = (vec![error.to_string()], error.source());
     while let Some(error) = cause {

@@ -1,4 +1,4 @@
-//! Metrics as OpenTelemetry has them.
+//! Converts metrics to OpenTelemetry's data model.
 
 use std::collections::HashMap;
 
@@ -16,12 +16,12 @@ use super::{Source, attribute};
 use crate::telemetry::metrics::prometheus::buckets;
 use crate::telemetry::metrics::{Family, Labels, Snapshot, Value, families, hardware};
 
-/// Makes requests of snapshots.
+/// Builds export requests from snapshots.
 pub struct Exports {
     source: Source,
     /// When the node began to count.
     began_ns: u64,
-    /// Where counters tell what came since the last export: what they were then, and when.
+    /// With delta temporality, the counters' values at the last export, and the time of that export.
     before: Option<HashMap<(String, Labels), Value>>,
     start_ns: u64,
 }
@@ -53,12 +53,12 @@ impl Exports {
         Exports { source, began_ns: start_ns, before: delta.then(HashMap::new), start_ns }
     }
 
-    /// Returns whether counters tell what came since the last export.
+    /// Returns whether counters are exported as deltas since the last export.
     pub fn are_deltas(&self) -> bool {
         self.before.is_some()
     }
 
-    /// Returns what is to be sent of a snapshot. Call [`Exports::sent`] once it is not to be sent again.
+    /// Builds the export request for a snapshot. Call [`Exports::sent`] once the request will not be retried.
     pub fn request(&self, snapshot: &Snapshot, now_ns: u64) -> ExportMetricsServiceRequest {
         let own = families(snapshot).into_iter().map(|family| (family, true));
         let all = own.chain(hardware(snapshot).into_iter().map(|family| (family, false)));
@@ -74,7 +74,7 @@ impl Exports {
         }
     }
 
-    /// Records that nothing up to this snapshot is to be sent again.
+    /// Records that the data up to this snapshot must not be sent again.
     pub fn sent(&mut self, snapshot: &Snapshot, now_ns: u64) {
         if let Some(before) = &mut self.before {
             let own = families(snapshot).into_iter().map(|family| (family, true));
@@ -144,13 +144,13 @@ fn histogram(counts: &Counts, attributes: Vec<KeyValue>, start_ns: u64, now_ns: 
         count: counts.count(),
         sum: Some(counts.sum_ns as f64 / 1e9),
         bucket_counts: buckets.iter().map(|(_, count)| *count).collect(),
-        // The last bucket has none.
+        // The last bucket has no upper bound.
         explicit_bounds: buckets.iter().map(|(bound, _)| *bound).filter(|bound| bound.is_finite()).collect(),
         ..HistogramDataPoint::default()
     }
 }
 
-/// Returns what was counted since `before`. A counter that is smaller now was reset.
+/// Returns the increase since `before`. A counter that has decreased was reset.
 fn since(now: Value, before: Option<&Value>) -> Value {
     match (now, before) {
         (Value::Number(now), Some(Value::Number(before))) if now >= *before => Value::Number(now - before),

@@ -1,7 +1,7 @@
 //! Sends metrics and traces to an OpenTelemetry collector, by OTLP over HTTP.
 //!
-//! A thread of its own does that. A collector that is away or slow costs the node nothing: spans for which there is no room are dropped
-//! and counted, and the next export of metrics has what the last one lacked.
+//! The export runs on a dedicated thread, so a slow or unavailable collector does not affect the node. Spans that do
+//! not fit in the queue are dropped and counted, and the next export of metrics makes up for a failed one.
 
 mod collector;
 mod metrics;
@@ -32,29 +32,30 @@ use metrics::Exports;
 use settings::Settings;
 use spans::Spans;
 
-/// How often finished spans are sent, and how many at a time.
+/// The interval between span exports, and the maximum number of spans in one request.
 const SPANS_EVERY: Duration = Duration::from_secs(1);
 const SPANS_MAX: usize = 512;
-/// The pauses before metrics are sent again, unless the collector asks for another one.
+/// The backoff for resending metrics, unless the collector asks for a different delay.
 const RETRY: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(30) };
-/// How long a node that stops waits for the last export.
+/// How long a stopping node waits for the last export.
 const END_LIMIT: Duration = Duration::from_secs(2);
-/// How often the log says that a collector takes only a part of what it is sent.
+/// The minimum interval between warnings that a collector accepts only part of the data.
 const SAY_EVERY: Duration = Duration::from_secs(600);
 
-/// Exports until it is dropped.
+/// Exports telemetry until it is dropped.
 pub struct Otlp {
     stop: watch::Sender<bool>,
     ended: Mutex<Receiver<()>>,
-    /// The thread must not keep the node's parts: a collector that hangs may hold it up for longer than the node lives.
+    /// The thread holds only a weak reference to the node, because a hung collector may block the thread beyond the
+    /// node's lifetime.
     _read: Read,
 }
 
 impl Otlp {
-    /// Begins to export.
+    /// Starts exporting.
     ///
     /// # Errors
-    /// Why that cannot work.
+    /// The reason why the export cannot start.
     pub fn start(settings: Settings, node: &NodeName, observed: Arc<Observed>, read: Read) -> Result<Otlp, String> {
         let Settings { traces, metrics, interval, delta, .. } = settings;
         let metrics = metrics.map(Collector::new).transpose()?;
@@ -87,7 +88,7 @@ impl Otlp {
 }
 
 impl Drop for Otlp {
-    /// Waits for the last export, but not for long.
+    /// Waits briefly for the last export.
     fn drop(&mut self) {
         self.stop.send_replace(true);
         let _ = self.ended.lock().recv_timeout(END_LIMIT);
@@ -98,7 +99,7 @@ fn now_ns() -> u64 {
     MonotonicClock::of_this_process().now_ns()
 }
 
-/// What all exports say of where they come from.
+/// The resource and scope that identify this node in every export.
 #[derive(Clone, Debug)]
 struct Source {
     resource: Resource,
@@ -125,7 +126,8 @@ fn with_value(key: impl Into<String>, value: any_value::Value) -> KeyValue {
     KeyValue { key: key.into(), value: Some(AnyValue { value: Some(value) }), ..KeyValue::default() }
 }
 
-/// Describes the node, as OpenTelemetry describes services. `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` come first.
+/// Returns the node's OpenTelemetry resource attributes. `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` take
+/// precedence.
 fn about(node: &NodeName) -> Vec<(&'static str, String)> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let given = variable("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
@@ -148,13 +150,13 @@ fn about(node: &NodeName) -> Vec<(&'static str, String)> {
         })
         .collect();
     let known: Vec<&str> = all.iter().map(|(key, _)| *key).collect();
-    // There are few, and they are kept for as long as the process lives.
+    // Leaking the keys is fine: there are few, and they are needed for the life of the process.
     let others = given.iter().filter(|(key, _)| !known.contains(&key.as_str()));
     all.extend(others.map(|(key, value)| (&*key.clone().leak(), value.clone())).collect::<Vec<_>>());
     all
 }
 
-/// Logs when exports begin to fail, when they work again, and what the collector rejects.
+/// Logs when exports begin to fail, when they recover, and when the collector rejects data.
 struct Outcomes<'a> {
     what: &'static str,
     to: &'a Collector,
@@ -191,7 +193,7 @@ impl<'a> Outcomes<'a> {
     }
 }
 
-/// Returns the pause before the next attempt, after so many that failed in a row.
+/// Returns the delay before the next attempt, after `failures` consecutive failures.
 fn pause(outcome: &Outcome, failures: u32) -> Duration {
     match outcome {
         Outcome::Postponed { after: Some(after), .. } => *after,
@@ -226,7 +228,8 @@ async fn send_spans(to: &Spans, observed: &Observed, mut stopped: watch::Receive
     }
 }
 
-/// Waits until something may be sent again. Returns false if the node stops before that: `ends` is when it will have stopped.
+/// Waits until the next retry is due. Returns false if the node stops before then. `ends` is the shutdown deadline,
+/// once the node is stopping.
 async fn waits(until: Instant, stopped: &mut watch::Receiver<bool>, ends: &mut Option<Instant>) -> bool {
     if ends.is_none() && timeout_at(until, stopped.changed()).await.is_ok() {
         *ends = Some(Instant::now() + END_LIMIT);
@@ -247,7 +250,7 @@ async fn send_metrics(
     mut stopped: watch::Receiver<bool>,
 ) {
     let mut outcomes = Outcomes::new("metrics", to);
-    // In another thread, for it may wait for the node's locks.
+    // Read on a blocking thread, because this may wait for the node's locks.
     let read = async || {
         let reader = reader.clone();
         tokio::task::spawn_blocking(move || Some(reader.upgrade()?())).await.ok().flatten()
@@ -275,7 +278,7 @@ async fn send_metrics(
         if let Outcome::Taken { rejected, .. } = outcome {
             observed.points_rejected.fetch_add(rejected, Relaxed);
         }
-        // What may have arrived must not be counted again.
+        // Deltas that may have arrived must not be resent, or they would be counted twice.
         let is_over = match outcome {
             Outcome::Taken { .. } | Outcome::Refused { .. } => true,
             Outcome::Unknown { .. } => exports.are_deltas(),
@@ -286,7 +289,7 @@ async fn send_metrics(
                 exports.sent(&snapshot, now_ns);
                 failures = 0;
             }
-            // The next export has all that this one had.
+            // The next export includes all data of this one.
             false if waits(Instant::now() + pause(&outcome, failures), &mut stopped, &mut ends).await => failures += 1,
             false => return,
         }

@@ -1,6 +1,7 @@
-//! Where telemetry goes, from the configuration and OpenTelemetry's standard environment variables. The variables come first.
+//! The telemetry settings, from the configuration and from OpenTelemetry's standard environment variables. The
+//! variables take precedence.
 //!
-//! As the specification asks, a variable with a value that is not known here, or that is malformed, counts as unset, and is warned of.
+//! As the specification requires, a variable with an unknown or malformed value is treated as unset, with a warning.
 
 use std::cell::RefCell;
 use std::fmt::Display;
@@ -15,7 +16,7 @@ pub struct Settings {
     pub metrics: Option<Target>,
     /// How often metrics are exported.
     pub interval: Duration,
-    /// Counters tell what came since the last export, and not since the start.
+    /// Whether counters are exported as deltas since the last export, instead of totals since startup.
     pub delta: bool,
     pub sampler: Sampler,
 }
@@ -23,19 +24,19 @@ pub struct Settings {
 /// The collector that one kind of telemetry is sent to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// A URL that was checked.
+    /// A validated URL.
     pub url: String,
     pub headers: Vec<(String, String)>,
     /// How long an export may take.
     pub timeout: Duration,
     pub is_gzipped: bool,
-    /// The file with the authority of the collector's certificate, if it is not one of the machine's.
+    /// The file with the collector's certificate authority, if the machine's authorities are not used.
     pub authority: Option<String>,
-    /// The files with the certificate that the node shows, and with its key.
+    /// The files with the node's client certificate and its key.
     pub certificate: Option<(String, String)>,
 }
 
-/// What the configuration and the environment say.
+/// The result of reading the configuration and the environment.
 #[derive(Debug, PartialEq)]
 pub struct Found {
     /// `None` if nothing is to be exported.
@@ -45,7 +46,7 @@ pub struct Found {
 }
 
 impl Settings {
-    /// Reads the settings. `endpoint` and `one_in` are those of the configuration.
+    /// Reads the settings. `endpoint` and `one_in` come from the configuration.
     pub fn find(endpoint: Option<&str>, one_in: u64, variable: impl Fn(&str) -> Option<String>) -> Found {
         let variables = Variables { read: variable, ignored: RefCell::default() };
         let settings = variables.settings(endpoint, one_in);
@@ -141,7 +142,7 @@ impl<F: Fn(&str) -> Option<String>> Variables<F> {
         (self.read)(name).map(|value| value.trim().to_string()).filter(|value| !value.is_empty())
     }
 
-    /// Returns what a variable's value stands for, in whichever case it is written.
+    /// Looks up a variable's value in `known`, ignoring case.
     fn one_of<T: Copy>(&self, name: &str, known: &[(&str, T)]) -> Option<T> {
         let value = self.text(name)?;
         let found = known.iter().find(|(known, _)| known.eq_ignore_ascii_case(&value));
@@ -166,7 +167,7 @@ impl<F: Fn(&str) -> Option<String>> Variables<F> {
         parsed
     }
 
-    /// Returns the address in a variable. A wrong one is not quoted: it may have a password.
+    /// Returns the URL in a variable. An invalid URL is not quoted in the warning, because it may contain a password.
     fn url(&self, name: &str) -> Option<String> {
         let value = self.text(name)?;
         let is_url = |uri: hyper::Uri| matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some();
@@ -206,7 +207,7 @@ mod tests {
         Settings::find(endpoint, 100, variable)
     }
 
-    /// The settings where nothing is ignored.
+    /// Returns the settings, and asserts that no variable was ignored.
     fn read(variables: &[(&str, &str)]) -> Settings {
         let found = find(Some("http://a:4318"), variables);
         assert_eq!(found.ignored, [""; 0]);

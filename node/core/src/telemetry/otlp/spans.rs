@@ -1,7 +1,8 @@
-//! Sends spans by OpenTelemetry's exporter, which encodes them and sends them again.
+//! Sends spans through OpenTelemetry's exporter, which encodes them and retries.
 //!
-//! The exporter puts the whole address into its errors, with any password, and says nothing of the spans that a collector rejects. So it
-//! is given a made-up address, and a client that knows the real one and judges the answers.
+//! The exporter includes the full address, with any password, in its errors, and does not report spans that a collector
+//! rejects. So it is given a dummy address, and an HTTP client that knows the real address and classifies the
+//! responses.
 
 use std::fmt;
 use std::pin::Pin;
@@ -24,7 +25,7 @@ use super::about;
 use super::collector::{Collector, Outcome};
 use crate::runtime::tracer::{self, Span, Tracer};
 
-/// The longest time for one export with all its attempts, where the collector may take any.
+/// The upper bound on one export including its retries, even if the configured timeout is unlimited.
 const EXPORT_MAX: Duration = Duration::from_secs(86_400);
 
 /// Sends spans to a collector.
@@ -36,7 +37,7 @@ pub struct Spans {
 
 impl Spans {
     /// # Errors
-    /// Why the exporter cannot be made.
+    /// The reason why the exporter cannot be created.
     pub fn new(to: Collector, node: &NodeName) -> Result<Spans, String> {
         let timeout = to.timeout().min(EXPORT_MAX);
         let client = Client { to: Arc::new(to), outcome: Arc::default() };
@@ -53,7 +54,7 @@ impl Spans {
         &self.client.to
     }
 
-    /// Sends spans, if need be several times. Returns what became of the last attempt.
+    /// Sends spans, retrying if necessary. Returns the outcome of the last attempt.
     pub async fn export(&self, spans: Vec<Span>, tracer: &Tracer) -> Outcome {
         let spans = spans.into_iter().map(|span| data(span, tracer, &self.scope)).collect();
         let sent = self.exporter.export(spans).await;
@@ -62,11 +63,11 @@ impl Spans {
     }
 }
 
-/// What the exporter sends with.
+/// The HTTP client that the exporter uses.
 #[derive(Clone)]
 struct Client {
     to: Arc<Collector>,
-    /// What became of the last request.
+    /// The outcome of the last request.
     outcome: Arc<Mutex<Option<Outcome>>>,
 }
 

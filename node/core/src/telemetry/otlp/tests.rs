@@ -1,4 +1,4 @@
-//! Exports to a collector on loopback, which answers as it is told.
+//! Tests exports against a scripted collector on loopback.
 
 use std::io::{Read as _, Write};
 use std::net::TcpListener;
@@ -24,7 +24,7 @@ use crate::telemetry::metrics::tests::full;
 const TAKEN: &str = "HTTP/1.1 200 OK\r\n";
 const BUSY: &str = "HTTP/1.1 503 Busy\r\nretry-after: 0\r\n";
 const REFUSED: &str = "HTTP/1.1 400 Bad\r\n";
-/// The connection ends instead.
+/// Makes the collector close the connection instead of answering.
 const NOTHING: &str = "";
 
 /// A request's head in lower case, and its body.
@@ -53,7 +53,8 @@ fn target(url: String) -> Target {
     Target { url, headers: vec![], timeout, is_gzipped: false, authority: None, certificate: None }
 }
 
-/// Starts a collector that gives these answers, one to each request, and returns what it is asked.
+/// Starts a collector that gives these answers, one per request. Also returns a channel with the requests that it
+/// receives.
 fn collector(answers: &[(&'static str, Vec<u8>)]) -> (Collector, Receiver<Seen>) {
     let (listener, answers) = (TcpListener::bind("127.0.0.1:0").unwrap(), answers.to_vec());
     let to = Collector::new(target(format!("http://{}/v1/x", listener.local_addr().unwrap()))).unwrap();
@@ -67,7 +68,7 @@ fn collector(answers: &[(&'static str, Vec<u8>)]) -> (Collector, Receiver<Seen>)
     (to, requests)
 }
 
-/// Returns how many dead letters an export of metrics tells of.
+/// Returns the number of dead letters in an export of metrics.
 fn letters((_, request): Seen) -> f64 {
     let request = ExportMetricsServiceRequest::decode(&request[..]).unwrap();
     let metrics = &request.resource_metrics[0].scope_metrics[0].metrics;
@@ -77,7 +78,7 @@ fn letters((_, request): Seen) -> f64 {
     value
 }
 
-/// Sends metrics of a node that has one more dead letter whenever it is looked at.
+/// Sends the metrics of a node whose dead letter count increases with every read.
 async fn send(to: &Collector, interval: Duration, delta: bool, stopped: watch::Receiver<bool>) {
     let count = AtomicU64::new(0);
     let read: Read = Arc::new(move || {
@@ -120,7 +121,7 @@ async fn spans_that_a_collector_rejects_are_counted_as_lost() {
     let tracer = observed.tracer();
     tracer.begin(Sampler::one_in(1), Default::default());
     let device = OfDevice { name: "cpu0".into(), worker: 0, clock_error_ns: None };
-    // A message makes two spans: its own, and that of its handler.
+    // A message produces two spans: its own and its handler's.
     let message = |span| {
         let (to, sent) = (ActorId::default(), Hlc::at_us(10));
         tracer.follow_client(span, Origin { trace: 7, cause: None }, None, 0);

@@ -1,4 +1,4 @@
-//! An hour of figures, in steps that all nodes begin at the same time of day.
+//! The last hour of metrics, in steps that are aligned to the same wall-clock times on all nodes.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,20 +8,22 @@ use ringhold_wire::wire::recent::{HOUR, Point, STEP};
 const STEP_US: u64 = STEP.as_micros() as u64;
 const STEPS_MAX: usize = (HOUR.as_secs() / STEP.as_secs()) as usize;
 const _: () = assert!(STEPS_MAX * size_of::<Step>() <= 65 << 10);
-/// How long after its end a step is reported. By then all nodes have closed it, so that their sum lacks none.
+/// The delay between the end of a step and its publication. By then all nodes have closed the step, so their sum is
+/// complete.
 const CLOSED_AFTER_US: u64 = 500_000;
 
-/// What a node has counted since it started.
+/// A node's counters since it started.
 #[derive(Clone, Default)]
 pub(super) struct Totals {
-    /// Of all devices that it has had: one that comes to it counts from zero, and one that leaves keeps its count.
+    /// Messages handled on this node. Never decreases: an arriving device counts from zero, and a departing device
+    /// keeps its count.
     pub handled: u64,
     pub asks: u64,
     pub dead_letters: u64,
     pub latencies: Counts,
 }
 
-/// What it has counted in one step.
+/// A node's counts for one step.
 struct Step {
     end_us: u64,
     handled: u64,
@@ -31,9 +33,9 @@ struct Step {
 }
 
 pub(super) struct History {
-    /// The oldest first.
+    /// The closed steps, oldest first.
     steps: VecDeque<Step>,
-    /// The end of the step that is open, and the totals at its beginning.
+    /// The end of the current step, and the totals at its start.
     end_us: u64,
     before: Totals,
 }
@@ -47,7 +49,7 @@ impl History {
         History { steps: VecDeque::with_capacity(STEPS_MAX), end_us: end_of_step(now_us), before: totals }
     }
 
-    /// Closes the open step if the time has left it. Only then are the totals read.
+    /// Closes the current step if the time is now outside it. The totals are read only in that case.
     pub fn advance(&mut self, now_us: u64, totals: impl FnOnce() -> Totals) {
         if end_of_step(now_us) == self.end_us {
             return;
@@ -63,7 +65,7 @@ impl History {
             dead_letters: now.dead_letters.saturating_sub(before.dead_letters),
             latencies: now.latencies.since(&before.latencies).buckets.map(|count| count as u32),
         });
-        // A clock that was set back passes these times again.
+        // If the clock was set back, drop the steps whose times will be recorded again.
         self.steps.retain(|step| step.end_us <= now_us);
         (self.end_us, self.before) = (end_of_step(now_us), now);
     }

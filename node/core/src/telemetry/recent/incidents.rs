@@ -1,4 +1,4 @@
-//! What has delayed messages on a node, and when. A slow ask is kept with the incidents of its time.
+//! Records the incidents that delayed messages on a node. A slow ask is stored with the incidents that overlap it.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,24 +11,24 @@ use tokio::time::Instant;
 use crate::device::condition::Condition;
 use crate::messaging::Router;
 
-/// How many incidents are remembered, and how many of them are kept with one ask.
+/// The maximum numbers of incidents that are remembered, and that are stored with one ask.
 const INCIDENTS_MAX: usize = 64;
 pub(super) const NOTES_MAX: usize = 4;
-/// How much of the description of one is kept.
+/// The maximum length of an incident's description.
 pub(super) const WHAT_BYTES_MAX: usize = 200;
-/// A batch of a worker or a checkpoint that takes this long is an incident.
+/// A worker's batch or a checkpoint that takes this long is an incident.
 const LONG: Duration = Duration::from_millis(50);
-/// The node has stood still if it looks this much later than the last time.
+/// A gap this long between two samples means that the node was paused.
 const LATE: Duration = Duration::from_millis(300);
 
-/// Something that has delayed messages.
+/// The description of an incident.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Note {
     /// A sentence without its full stop. It names no actor, because every tenant may read it.
     pub what: Box<str>,
     /// The actor that a worker was running.
     pub actor: Option<ActorId>,
-    /// `None` for what has no duration, or states its own.
+    /// `None` if the incident has no duration, or if its description already states one.
     pub lasted: Option<Duration>,
 }
 
@@ -38,14 +38,14 @@ struct Incident {
     until: Instant,
 }
 
-/// See the module's documentation.
+/// The node's recent incidents.
 pub(super) struct Incidents {
-    /// The one that was seen last comes last.
+    /// The incidents, ordered by when they were last seen.
     incidents: VecDeque<Incident>,
-    /// The time of the last look, and of the one before it.
+    /// The times of the last sample and of the one before it.
     now: Instant,
     before: Instant,
-    /// Counts at the last look: the restarts of each device, and the devices taken over.
+    /// The counts at the last sample: each device's restarts, and the node's takeovers.
     restarts: Vec<u32>,
     takeovers: u64,
 }
@@ -55,7 +55,7 @@ impl Incidents {
         Incidents { incidents: VecDeque::new(), now, before: now, restarts: Vec::new(), takeovers: 0 }
     }
 
-    /// Records what is the matter with the node now, and what has happened since the last look.
+    /// Samples the node, and records its current problems and the events since the last sample.
     pub fn look(&mut self, router: &Router, now: Instant) {
         (self.before, self.now) = (self.now, now);
         if now - self.before >= LATE {
@@ -113,12 +113,12 @@ impl Incidents {
         }
     }
 
-    /// Records something that is so now, and may have been since the last look.
+    /// Records a condition that holds now, and may have held since the last sample.
     fn lasts(&mut self, what: &str) {
         self.record(what, None, self.before, true);
     }
 
-    /// Records something that took so long, and has ended since the last look.
+    /// Records an event that lasted `took` and has ended since the last sample.
     fn happened(&mut self, what: &str, took: Duration) {
         self.record(what, None, self.before.checked_sub(took).unwrap_or(self.before), false);
     }
@@ -138,7 +138,7 @@ impl Incidents {
         self.incidents.push_back(Incident { note, from, until: self.now });
     }
 
-    /// Returns the incidents that cover the most of this time.
+    /// Returns the incidents that overlap this interval the most.
     pub fn during(&self, from: Instant, until: Instant) -> Vec<Note> {
         let mut found: Vec<_> = self.incidents.iter().filter(|it| it.from < until && from < it.until).collect();
         found.sort_by_key(|it| std::cmp::Reverse(it.until.min(until) - it.from.max(from)));
@@ -146,7 +146,7 @@ impl Incidents {
     }
 }
 
-/// Writes a duration no more exactly than it is known.
+/// Formats a duration, rounded to the precision with which it is known.
 pub(super) fn rounded(duration: Duration) -> String {
     match duration.as_millis() {
         ms @ ..1_000 => format!("{} ms", (ms + 5) / 10 * 10),

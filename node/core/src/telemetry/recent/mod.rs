@@ -1,10 +1,10 @@
-//! What a node remembers of the recent past, in a fixed amount of memory and without a collector: see `docs/traces.md`.
+//! A node's recent history, kept in a fixed amount of memory and without a collector: see `docs/traces.md`.
 //!
-//! | idea | file |
+//! | topic | file |
 //! |---|---|
-//! | an hour of figures | `history.rs` |
+//! | the last hour of metrics | `history.rs` |
 //! | the slowest asks of each hour | `slow.rs`; `messaging/session/open_asks.rs` times them, `messaging/slowest.rs` picks them |
-//! | what has delayed them | `incidents.rs` |
+//! | the incidents that delayed those asks | `incidents.rs` |
 //! | traces | `traces.rs`; `runtime/tracer.rs` has their spans |
 
 mod history;
@@ -26,7 +26,7 @@ use history::{History, Totals};
 use incidents::Incidents;
 use slow::{Kept, SlowAsks};
 
-/// See the module's documentation.
+/// The node's recent metrics, slow asks, incidents and traces.
 pub(crate) struct Recent {
     router: Arc<Router>,
     history: Mutex<History>,
@@ -44,7 +44,7 @@ impl Recent {
         }
     }
 
-    /// Records what has happened since the last call. It is called ten times a second, and waits for nothing.
+    /// Records the events since the last call. Called ten times a second, and never waits.
     pub fn look(&self) {
         let router = &*self.router;
         let now_us = router.network.wall_us();
@@ -59,7 +59,7 @@ impl Recent {
     fn keep_slow_asks(&self, now_us: u64) {
         let router = &*self.router;
         let slowest = &router.sessions.observed().slowest;
-        // Before the look at the node, so that it covers all of their time.
+        // Take the asks before sampling the incidents, so that the sample covers the asks' whole duration.
         let asks = slowest.take();
         let (now, steady_us) = (Instant::now(), router.network.steady_us());
         let (mut incidents, mut slow) = (self.incidents.lock(), self.slow.lock());
@@ -79,13 +79,13 @@ impl Recent {
         slowest.set_floor(slow.floor(now_us));
     }
 
-    /// Returns this node's part of the answer to a tenant's query. It is in order only after a [`merge`].
+    /// Returns this node's part of the answer to a tenant's query. The result is sorted only after a [`merge`].
     pub fn find(&self, query: Query, tenant: Tenant) -> Found {
         let router = &*self.router;
         let now_us = router.network.wall_us();
         if matches!(query, Query::Traces | Query::Trace(_)) {
             if !router.tracer().is_on() {
-                // Skips what the devices have said while nothing was followed.
+                // Discard the events that the devices reported while tracing was off.
                 router.read_traces();
             }
             router.tracer().watch(now_us);
@@ -99,7 +99,7 @@ impl Recent {
     }
 }
 
-/// Joins what this node has found with what others have found for the same query.
+/// Merges this node's result with other nodes' results for the same query.
 pub(crate) fn merge(mut found: Found, others: Vec<Found>) -> Found {
     for other in others {
         match (&mut found, other) {

@@ -1,4 +1,4 @@
-//! The slowest asks of each hour, with where their time went.
+//! The slowest asks of each hour, with a breakdown of their latency.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ const ASKS_MAX: usize = 10;
 const ASK_BYTES_MAX: usize =
     size_of::<Kept>() + 4 * CLIENT_CHARS_MAX + NOTES_MAX * (size_of::<Note>() + WHAT_BYTES_MAX);
 const _: () = assert!(HOURS_MAX as usize * ASKS_MAX * ASK_BYTES_MAX <= 768 << 10);
-/// How far an answer's timestamp may lie outside the time of its ask and still be believed.
+/// How far an answer's timestamp may lie outside its ask's interval and still be trusted.
 const STAMP_OFF_MAX_US: i64 = 1_000;
 
 const RESENT: &str =
@@ -29,20 +29,20 @@ const RESENT: &str =
 /// A slow ask.
 pub(super) struct Kept {
     pub ask: Answered,
-    /// When it came: by the wall clock, and by the clock that devices stamp their answers with.
+    /// When the ask arrived, by the wall clock and by the clock that devices use to stamp their answers.
     pub at_us: u64,
     pub steady_us: u64,
     /// The index of the actor's device.
     pub device: Option<usize>,
-    /// Whether its answer had to wait for a checkpoint.
+    /// Whether the answer had to wait for a checkpoint.
     pub is_committed: bool,
     pub meanwhile: Vec<Note>,
 }
 
-/// See the module's documentation.
+/// The slowest asks of each recent hour.
 #[derive(Default)]
 pub(super) struct SlowAsks {
-    /// By the number of the hour since the Unix epoch; the slowest first.
+    /// The asks by hour since the Unix epoch, slowest first.
     hours: BTreeMap<u64, Vec<Kept>>,
 }
 
@@ -65,7 +65,7 @@ impl SlowAsks {
         last.map_or(Duration::ZERO, |last| last.ask.took)
     }
 
-    /// Returns those that a tenant may see.
+    /// Returns the slow asks that a tenant may see.
     pub fn hours(&self, router: &Router, tenant: Tenant, now_us: u64) -> Vec<Hour> {
         let is_seen = |kept: &&Kept| sees(router, tenant, kept.ask.actor);
         let hours = self.hours.iter().filter(|(hour, _)| is_kept(**hour, now_us / HOUR_US));
@@ -82,15 +82,16 @@ fn is_kept(hour: u64, now: u64) -> bool {
 }
 
 impl Kept {
-    /// Divides the time of the ask.
+    /// Breaks down the ask's latency.
     ///
-    /// A worker reads its clock when it begins a batch. So the answer's timestamp says when the batch began in which the handler
-    /// ran, and the handler's own time lies after it.
+    /// A worker reads its clock when it begins a batch. So the answer's timestamp marks the start of the batch in which
+    /// the handler ran, and the handler's own time comes after it.
     fn parts(&self) -> Vec<(Part, u64)> {
         let took = self.ask.took.as_micros() as u64;
         let held = (self.ask.held.as_micros() as u64).min(took);
         let begun = self.ask.stamp.us() as i64 - self.steady_us as i64;
-        // The node stamps its own refusals, and a clock elsewhere that is ahead takes timestamps along.
+        // The timestamp is useless for a refusal, which the node stamps itself, or if a fast clock elsewhere has pushed
+        // it ahead.
         let is_believed = !self.ask.failed && (-STAMP_OFF_MAX_US..=took as i64 + STAMP_OFF_MAX_US).contains(&begun);
         let mut parts = match is_believed {
             true => {
@@ -128,7 +129,7 @@ impl Kept {
     }
 }
 
-/// Returns the slowest of each hour among those of several nodes.
+/// Merges the asks of several nodes, and keeps the slowest of each hour.
 pub(super) fn merge(hours: Vec<Hour>) -> Vec<Hour> {
     let mut merged = BTreeMap::<u64, Vec<SlowAsk>>::new();
     for hour in hours.into_iter().filter(|hour| !hour.asks.is_empty()) {

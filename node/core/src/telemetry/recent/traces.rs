@@ -1,4 +1,4 @@
-//! The traces of which a node still has spans.
+//! Lists the traces for which a node still has spans.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -13,15 +13,15 @@ use crate::runtime::tracer;
 /// How many traces are listed.
 const LISTED_MAX: usize = 100;
 
-/// Returns a function that turns the times of spans into times of day.
+/// Returns a function that converts span times to wall-clock times.
 fn to_wall_clock(router: &Router) -> impl Fn(u64) -> u64 {
-    // The median, because the thread may be interrupted between the two clocks.
+    // Take the median, because the thread may be preempted between reading the two clocks.
     let mut offsets_us = [(); 3].map(|()| router.network.wall_us() as i64 - router.network.steady_us() as i64);
     offsets_us.sort_unstable();
     move |steady_ns| steady_ns.saturating_add_signed(offsets_us[1].saturating_mul(1_000))
 }
 
-/// Returns the node's part of the newest traces, as far as a tenant may see it.
+/// Returns this node's part of the newest traces, limited to the spans that the tenant may see.
 pub(super) fn newest(router: &Router, tenant: Tenant) -> Vec<Trace> {
     let wall_ns = to_wall_clock(router);
     let (mut traces, mut places) = (Vec::<Trace>::new(), HashMap::new());
@@ -37,7 +37,7 @@ pub(super) fn newest(router: &Router, tenant: Tenant) -> Vec<Trace> {
     traces
 }
 
-/// Adds a part of a trace to a list. `places` has the index of each trace in it.
+/// Adds a part of a trace to a list. `places` maps each trace id to its index in the list.
 fn add(traces: &mut Vec<Trace>, places: &mut HashMap<u128, usize>, part: Trace) {
     let place = *places.entry(part.id).or_insert(traces.len());
     let Some(trace) = traces.get_mut(place) else { return traces.push(part) };
@@ -50,7 +50,7 @@ fn add(traces: &mut Vec<Trace>, places: &mut HashMap<u128, usize>, part: Trace) 
     trace.failed |= part.failed;
 }
 
-/// Joins the parts that several nodes have of traces, and returns the newest.
+/// Merges the partial traces from several nodes, and returns the newest.
 pub(super) fn merge(parts: Vec<Trace>) -> Vec<Trace> {
     let (mut traces, mut places) = (Vec::new(), HashMap::new());
     parts.into_iter().for_each(|part| add(&mut traces, &mut places, part));
@@ -59,7 +59,7 @@ pub(super) fn merge(parts: Vec<Trace>) -> Vec<Trace> {
     traces
 }
 
-/// Returns the node's spans of a trace, as far as a tenant may see them.
+/// Returns this node's spans of a trace that the tenant may see.
 pub(super) fn spans(router: &Router, tenant: Tenant, trace: u128) -> Vec<Span> {
     let wall_ns = to_wall_clock(router);
     let to_wire = |span: &tracer::Span| Span {
