@@ -1,4 +1,4 @@
-//! Checks the rule of each field, the rules between fields, and what the machine must allow.
+//! Checks each field's rule, the rules between fields, and the requirements on the machine.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -89,7 +89,7 @@ impl Checker {
         }
     }
 
-    /// Returns whether these fields keep their own rules. Only then is a rule between them worth checking.
+    /// Returns whether these fields pass their own rules. Only then is a rule between them worth checking.
     fn fine(&self, fields: [&str; 2]) -> bool {
         !self.problems.iter().any(|problem| fields.contains(&problem.field.as_str()))
     }
@@ -143,7 +143,7 @@ impl Checker {
         }
     }
 
-    /// Checks that the node can create its data folder, which it does when it starts.
+    /// Checks that the node will be able to create its data directory at startup.
     fn data_dir(&mut self, path: &Path) {
         const RULE: &str = "a folder that the node can write to, or create";
         let mut place = path;

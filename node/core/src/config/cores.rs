@@ -7,22 +7,22 @@ use toml::de::DeValue;
 
 use super::rule::{Rule, quoted};
 
-/// See the module's documentation.
+/// The CPU affinity of a device's threads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cores {
-    /// On a machine with several NUMA nodes, those of one.
+    /// On a machine with several NUMA nodes, the cores of one NUMA node.
     Auto,
-    /// All that the node may use.
+    /// All cores that the node may use.
     Any,
     These(CoreList),
 }
 
-/// Cores as the system lists them: `0-3,8`.
+/// A list of cores in Linux's format, such as `0-3,8`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CoreList(Vec<RangeInclusive<u32>>);
 
 impl CoreList {
-    /// Reads a list; an empty text has none. Returns `None` for anything else.
+    /// Parses a list. An empty text gives an empty list, and a malformed one gives `None`.
     pub fn parse(text: &str) -> Option<CoreList> {
         let each = text.trim().split(',').filter(|part| !part.is_empty()).map(|part| {
             let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -75,7 +75,7 @@ impl fmt::Display for CoreList {
 #[derive(Clone, Copy)]
 pub struct CoresRule;
 
-/// Cores that any machine may have.
+/// The upper bound on core numbers.
 const CORES_MAX: u32 = 1_024;
 
 impl Rule<Cores> for CoresRule {

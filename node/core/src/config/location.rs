@@ -1,4 +1,4 @@
-//! Where a backup or an export is stored: at a path of this machine, or in a bucket of S3-compatible storage.
+//! The location of a backup or an export: a local path, or a bucket of S3-compatible storage.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ impl Location {
     /// Parses an argument or a configured value.
     ///
     /// # Errors
-    /// Why the text is refused, and what to write instead. No URL is ever treated as a local path.
+    /// The reason why the text is invalid, with a suggested fix. A URL is never treated as a local path.
     pub fn parse(path: &Path) -> Result<Location, String> {
         let text = path.to_string_lossy();
         let Some((scheme, rest)) = split_scheme(&text) else { return Ok(Location::Local(path.into())) };
@@ -45,7 +45,7 @@ impl Location {
     }
 }
 
-/// Splits off the scheme of a URL. A colon alone, as in `backup-12:00`, makes no URL, except after `s3`.
+/// Splits off the scheme of a URL. A colon alone, as in `backup-12:00`, does not make a URL, except after `s3`.
 fn split_scheme(text: &str) -> Option<(&str, &str)> {
     let (scheme, rest) = text.trim_start().split_once(':')?;
     let is_scheme = scheme.starts_with(|c: char| c.is_ascii_alphabetic())

@@ -1,4 +1,4 @@
-//! The configuration of a node: one TOML file, every field with a default.
+//! A node's configuration: one TOML file, in which every field has a default.
 //!
 //! Each field is declared once, in `Config::visit`, with its rule and its documentation. Reading, checking and printing
 //! (`ringhold config default`) are passes over that declaration, so they cannot disagree. A file is checked as a whole:
@@ -32,7 +32,7 @@ pub use source::Source;
 
 use rule::Rule;
 
-/// All settings of a node. `Config::default()` runs a node.
+/// All settings of a node. `Config::default()` is a working configuration.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Config {
     pub node: Node,
@@ -52,23 +52,25 @@ pub struct Config {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Node {
-    /// For people; `None` for the host's name.
+    /// The node's display name. `None` means the host name.
     pub name: Option<String>,
     pub cluster: String,
     pub data_dir: PathBuf,
     pub listen: SocketAddr,
-    /// `HOST:PORT` at which other nodes reach it; `None` for the address on which it listens.
+    /// The `HOST:PORT` at which other nodes reach this node. `None` means the listen address.
     pub advertise: Option<String>,
-    /// The failure domain that it is in.
+    /// The node's failure domain.
     pub zone: Option<String>,
-    /// Nodes of the cluster to join, `HOST:PORT`; with none, a node without a cluster founds one.
+    /// Nodes of the cluster to join, as `HOST:PORT`. If this is empty, a node without a cluster founds one.
     pub join: Vec<String>,
-    /// How long the node may run its devices without hearing from the cluster's leader: the same on all nodes of a cluster.
+    /// How long the node may run its devices without hearing from the leader. Must be the same on all nodes of a
+    /// cluster.
     pub lease: Duration,
     pub drain_timeout: Duration,
 }
 
-/// All three or none. With none, the node creates a certificate authority of its own in the data folder.
+/// The node's TLS files. Set all three or none. With none, the node creates its own certificate authority in the data
+/// directory.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Tls {
     pub ca_file: Option<PathBuf>,
@@ -76,30 +78,30 @@ pub struct Tls {
     pub key_file: Option<PathBuf>,
 }
 
-/// At least one device.
+/// The node's devices. There must be at least one.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Devices(pub Vec<Device>);
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Device {
     pub kind: DeviceKind,
-    /// `None` for the kind and its number: see [`Config::device_name`].
+    /// `None` derives the name from the device's kind and number: see [`Config::device_name`].
     pub name: Option<String>,
     /// `None` lets the node choose.
     pub workers: Option<u32>,
-    /// The number of a CUDA device's GPU.
+    /// The index of a CUDA device's GPU.
     pub gpu: u32,
-    /// For a device that has memory of its own; `None` lets the node choose.
+    /// The memory size of a device that has dedicated memory. `None` lets the node choose.
     pub memory_bytes: Option<u64>,
     pub cores: Cores,
     pub host: Host,
     pub fallback: Fallback,
 }
 
-/// What a device fails over to if its GPU fails.
+/// The backend that a device fails over to if its GPU fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fallback {
-    /// A GPU of this machine that no device uses, then the CPU.
+    /// An unused GPU of this machine, or else the CPU.
     Auto,
     Cpu,
     None,
@@ -113,12 +115,12 @@ pub enum DeviceKind {
     Cpu,
     /// A GPU's ring kernel.
     Cuda,
-    /// A GPU's ring kernel, compiled by the host's compiler and run by threads: for trying and testing.
+    /// A GPU's ring kernel, compiled for the CPU and run by threads. For experiments and tests.
     Emulated,
 }
 
 impl DeviceKind {
-    /// Each kind as it is written in a configuration.
+    /// Each kind with its name in a configuration file.
     pub const ALL: [(&str, DeviceKind); 4] = [
         ("auto", DeviceKind::Auto),
         ("cpu", DeviceKind::Cpu),
@@ -134,7 +136,7 @@ impl DeviceKind {
 /// Where a device runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Host {
-    /// In a process of its own: its crash costs its own state and nothing else.
+    /// In a dedicated process, so that a crash affects only this device's state.
     Process,
     /// In the node's process.
     InProcess,
@@ -155,7 +157,7 @@ pub struct Queues {
     pub batch_delay: Duration,
 }
 
-/// What happens to a message from outside when its device is full.
+/// The policy for a client's message when its device is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overflow {
     Block,
@@ -167,11 +169,11 @@ pub enum Overflow {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Actors {
     pub threads_per_actor: u32,
-    /// The names of the actor types whose output is sent only once it is durable; the others are `fast`.
+    /// The names of the actor types whose output is sent only once it is durable. All other types are `fast`.
     pub committed: Vec<String>,
-    /// The names of the actor types of which all tenants have the same actors.
+    /// The names of the actor types whose actors are shared by all tenants.
     pub shared: Vec<String>,
-    /// How long a worker may hold one message, by the name of the actor type. The others have `supervision.stalled_after`.
+    /// How long a worker may spend on one message, by actor type name. Other types use `supervision.stalled_after`.
     pub deadlines: BTreeMap<String, Duration>,
 }
 
@@ -183,7 +185,7 @@ pub struct Checkpoints {
     pub committed_interval: Duration,
     pub retained_bytes: u64,
     pub kept: u32,
-    /// From the end of one scrub to the start of the next.
+    /// The time from the end of one scrub to the start of the next.
     pub scrub_interval: Duration,
     pub scrub_bytes_per_second: u64,
 }
@@ -191,7 +193,7 @@ pub struct Checkpoints {
 /// Scheduled backups of the cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Backup {
-    /// `None` if this node makes none.
+    /// Where backups are stored. `None` if this node makes no scheduled backups.
     pub destination: Option<Location>,
     pub interval: Duration,
     /// How many complete backups are kept.
@@ -201,21 +203,22 @@ pub struct Backup {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Limits {
     pub sessions: u32,
-    /// For the node and its device hosts together; `None` for no limit.
+    /// The memory limit of the node and its device hosts together. `None` means the limit of the node's container or
+    /// systemd unit, if there is one.
     pub memory_bytes: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Health {
-    /// Where health is served over HTTP; `None` for nowhere.
+    /// The address of the HTTP health endpoint. `None` disables the endpoint.
     pub listen: Option<SocketAddr>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Telemetry {
-    /// The collector that metrics and traces are sent to; `None` for none.
+    /// The collector that metrics and traces are sent to, if any.
     pub otlp: Option<String>,
-    /// One in so many messages is traced; zero for none.
+    /// Traces one in this many messages. Zero traces none.
     pub traced_one_in: u32,
 }
 
@@ -235,15 +238,16 @@ pub struct Supervision {
     pub breaker_retry_max: Duration,
 }
 
-/// The most devices that a node runs, including those that it has received since it started and those that it no longer runs.
+/// The maximum number of devices on a node, including stand-ins that it has taken over and devices that it has since
+/// retired.
 pub const DEVICES_MAX: usize = 256;
 
-/// Where a node listens, and where a client looks for one, unless configured otherwise.
+/// The default address on which a node listens and to which a client connects.
 pub const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 7420);
 
 impl Devices {
-    /// Returns the name of a device: its own, or its kind and its number among devices of that kind. Kind `auto` counts as a CPU
-    /// device, which it becomes if there is no GPU.
+    /// Returns a device's configured name, or else its kind and its number among the devices of that kind. Kind `auto`
+    /// counts as a CPU device, which it becomes if there is no GPU.
     pub fn name(&self, index: usize) -> String {
         let kind = |device: &Device| if device.kind == DeviceKind::Auto { DeviceKind::Cpu } else { device.kind };
         let device = &self.0[index];
@@ -252,24 +256,24 @@ impl Devices {
     }
 }
 
-/// What is checked. Each includes the one before it.
+/// How thoroughly a configuration is checked. Each level includes the previous one.
 #[derive(Clone, Copy)]
 #[doc(hidden)]
 pub enum Checks<'a> {
-    /// The rules of the fields: enough to find a node and its data.
+    /// Checks the rules of the fields, which is enough to find a node and its data.
     Values,
-    /// Whether they fit this machine.
+    /// Also checks that the values fit this machine.
     Machine,
-    /// Whatever else this function finds.
+    /// Also runs this function to find further problems.
     Also(&'a dyn Fn(&Config) -> Vec<Problem>),
 }
 
 /// A pass over all fields, in the order of the file.
 trait Visitor: Sized {
-    /// Starts the table `[name]`, which the following fields are in.
+    /// Starts the table `[name]`, which contains the following fields.
     fn section(&mut self, name: &'static str, about: &'static str);
 
-    /// Visits the tables `[[name]]`; `each` visits the fields of one.
+    /// Visits the tables `[[name]]`. `each` visits the fields of one table.
     fn sections<T: Default>(
         &mut self,
         name: &'static str,
@@ -311,13 +315,13 @@ impl Config {
             Checks::Machine | Checks::Also(_) => config.check(),
         };
         if let Checks::Also(check) = checks {
-            // If a field is wrong already, one problem with it is enough.
+            // Report at most one problem for each field.
             let more = check(&config).into_iter();
             let more: Vec<Problem> = more.filter(|more| found.iter().all(|known| known.field != more.field)).collect();
             found.extend(more);
         }
         for problem in found {
-            // A field that could not be read has its default now, so another problem with it is no news.
+            // A field that could not be read now has its default value, so a second problem with it would be noise.
             if !problems.iter().any(|known| known.field == problem.field) {
                 problems.push(lines.place(problem));
             }
@@ -337,14 +341,14 @@ impl Config {
     }
 }
 
-/// The flags that replace values of the file.
+/// The command-line flags that override values of the file.
 #[derive(Clone, Debug, Default)]
 pub struct Overrides {
     /// `--data-dir`
     pub data_dir: Option<PathBuf>,
     /// `--listen`; port 0 takes any free port.
     pub listen: Option<SocketAddr>,
-    /// `--join`; if empty, the file's value stays.
+    /// `--join`. If this is empty, the file's value applies.
     pub join: Vec<String>,
 }
 
@@ -365,18 +369,18 @@ impl Overrides {
     }
 }
 
-/// One thing that is wrong, and how to fix it.
+/// One problem in a configuration, and how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Problem {
-    /// `queues.slot_bytes`, `devices[1].workers`.
+    /// The field's path, such as `queues.slot_bytes` or `devices[1].workers`.
     pub field: String,
-    /// The line in the file, from 1; `None` for a default or a flag.
+    /// The line in the file, counted from 1. `None` for a default or a flag.
     pub line: Option<usize>,
     /// The value as written, in TOML.
     pub value: String,
-    /// What it must be.
+    /// The rule that the value breaks.
     pub rule: String,
-    /// What to write instead.
+    /// The suggested fix.
     pub fix: String,
 }
 
@@ -394,7 +398,7 @@ pub enum Error {
     Invalid(#[from] Invalid),
 }
 
-/// Everything that is wrong with a configuration.
+/// All problems found in a configuration.
 #[derive(Debug, thiserror::Error)]
 pub struct Invalid {
     pub file: Option<PathBuf>,

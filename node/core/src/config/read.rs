@@ -16,7 +16,7 @@ use crate::config::secret::{redacted, redacted_part};
 pub struct Lines(HashMap<String, usize>);
 
 impl Lines {
-    /// Adds to a problem the line of its field or, if that is not set, of the section that lacks it.
+    /// Sets a problem's line number to the line of its field or, if the field is unset, of its section.
     pub fn place(&self, problem: Problem) -> Problem {
         let section = problem.field.split(['.', '[']).next().unwrap_or_default();
         let unset = problem.value.is_empty().then(|| self.0.get(section)).flatten();
@@ -30,7 +30,7 @@ impl Lines {
     }
 }
 
-/// Sets the fields that the text sets. One that cannot be read keeps its value and is a problem.
+/// Reads the fields that the text sets. A field that cannot be read keeps its value, and is reported as a problem.
 pub fn read(text: &str, config: &mut Config, problems: &mut Vec<Problem>) -> Lines {
     let (document, errors) = DeTable::parse_recoverable(text);
     for error in errors {
@@ -149,7 +149,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the table with this name. Anything else with this name is a problem.
+    /// Returns the table with this name. A value of any other type is reported as a problem.
     fn table_at(&mut self, name: &'static str) -> Option<&'a DeTable<'a>> {
         self.sections.insert(name);
         let value = self.document.get(name)?;

@@ -1,4 +1,4 @@
-//! The rules of fields: how a value is read from TOML, checked, written, and what it must be in words.
+//! Rules for fields. A rule reads a value from TOML, checks it, writes it, and describes the valid values.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,14 +12,13 @@ use super::typed;
 
 /// How the values of a field are read, checked and written.
 pub trait Rule<T> {
-    /// Returns what the value must be, in words that follow "must be".
+    /// Describes the valid values, in words that follow "must be".
     fn text(&self) -> String;
 
-    /// Reads the value. If there is none (a wrong type, a number that does not fit), returns what to write instead, if that is
-    /// known.
+    /// Reads the value. On failure (a wrong type, a number that does not fit), returns a suggested fix if one is known.
     fn read(&self, found: &DeValue<'_>) -> Result<T, Option<String>>;
 
-    /// Checks a value of the right type. If it is not allowed, returns what to write instead.
+    /// Checks a value of the right type. If the value is not allowed, returns a suggested fix.
     fn check(&self, value: &T) -> Result<(), String> {
         let _ = value;
         Ok(())
@@ -41,12 +40,12 @@ pub trait Rule<T> {
     }
 }
 
-/// A whole number of either width.
+/// An unsigned integer: `u32` or `u64`.
 pub trait Whole: Copy + TryFrom<u64> + Into<u64> {}
 impl Whole for u32 {}
 impl Whole for u64 {}
 
-/// A whole number between two others, both included.
+/// An integer in an inclusive range.
 #[derive(Clone, Copy)]
 pub struct Range {
     min: u64,
@@ -81,7 +80,7 @@ impl<T: Whole> Rule<T> for Range {
     }
 }
 
-/// A power of two between two others, both included.
+/// A power of two in an inclusive range.
 #[derive(Clone, Copy)]
 pub struct PowerOfTwo {
     range: Range,
@@ -137,7 +136,7 @@ impl Rule<Option<u32>> for AutoOr {
     }
 }
 
-/// A length of time between two others, in milliseconds, both included.
+/// A duration in an inclusive range, which is given in milliseconds.
 #[derive(Clone, Copy)]
 pub struct Span {
     min_ms: u64,
@@ -152,14 +151,14 @@ impl Span {
 
 const UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
-/// Writes a length of time in the largest unit of which it is a whole number.
+/// Formats a duration in the largest unit that divides it evenly.
 pub fn span_text(ms: u64) -> String {
     let (unit, unit_ms) =
         UNITS.into_iter().find(|(_, unit_ms)| ms >= *unit_ms && ms.is_multiple_of(*unit_ms)).unwrap_or(("s", 1));
     format!("{}{unit}", ms / unit_ms)
 }
 
-/// Reads `250ms`, `30s`, `5m`, `1h`.
+/// Parses a duration such as `250ms`, `30s`, `5m` or `1h` into milliseconds.
 pub fn span_ms(text: &str) -> Option<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit())?;
     let (number, unit) = text.split_at(digits);
@@ -176,7 +175,7 @@ impl Rule<Duration> for Span {
     fn read(&self, found: &DeValue<'_>) -> Result<Duration, Option<String>> {
         match found.as_str() {
             Some(text) => span_ms(text).map(Duration::from_millis).ok_or(None),
-            // A bare number: seconds, most likely.
+            // A bare number most likely means seconds.
             None => Err(integer(found).ok().map(|number| format!("write \"{number}s\""))),
         }
     }
@@ -192,7 +191,7 @@ impl Rule<Duration> for Span {
     }
 }
 
-/// One of a few words.
+/// One of a fixed set of words.
 pub struct Choice<T: 'static>(pub &'static [(&'static str, T)]);
 
 impl<T: Copy + PartialEq> Choice<T> {
@@ -302,17 +301,17 @@ impl Rule<String> for HostPort {
     }
 }
 
-/// Parses an argument that says where a node can be reached.
+/// Parses a `HOST:PORT` argument.
 pub fn host_port(text: &str) -> Result<String, String> {
     HostPort.check(&text.into()).map(|()| text.into())
 }
 
-/// Parses an argument that says where to listen. Port 0 means any free port.
+/// Parses a listen address argument. Port 0 means any free port.
 pub fn address(text: &str) -> Result<SocketAddr, String> {
     text.parse().map_err(|_| address_fix(text).unwrap_or_else(|| format!("write {}", Address.text())))
 }
 
-/// Guesses what was meant.
+/// Guesses the intended `HOST:PORT` for a malformed one.
 fn host_port_near(text: &str) -> String {
     let with_port = format!("{}:7420", text.trim_end_matches(':'));
     if is_host_port(&with_port) { with_port } else { "node-1.example:7420".into() }
@@ -358,7 +357,7 @@ fn address_fix(text: &str) -> Option<String> {
     }
 }
 
-/// A name that people and files can use.
+/// A name that is suitable both for display and in file names.
 pub struct Name;
 
 const NAME_BYTES_MAX: usize = 63;
@@ -414,7 +413,7 @@ impl Rule<Vec<String>> for Names {
     }
 }
 
-/// Lengths of time by name.
+/// A map from names to durations.
 pub struct Spans {
     pub each: Span,
     /// A name for the example.
@@ -459,7 +458,7 @@ impl Rule<BTreeMap<String, Duration>> for Spans {
     }
 }
 
-/// A path of a file or folder.
+/// The path of a file or directory.
 pub struct PathTo;
 
 impl Rule<PathBuf> for PathTo {
@@ -483,8 +482,8 @@ impl Rule<PathBuf> for PathTo {
     }
 }
 
-/// Returns what to write instead of a path that begins with `~`, which only a shell expands: anything else takes it for a folder
-/// of that name.
+/// Returns a suggested fix for a path that begins with `~`. Only a shell expands `~`, so the node would treat it as a
+/// directory name.
 pub fn in_home(path: &Path, written: impl Fn(&str) -> String) -> Option<String> {
     let rest = path.strip_prefix("~").ok()?;
     let written = |path: &Path| written(&path.display().to_string());

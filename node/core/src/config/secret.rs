@@ -1,11 +1,11 @@
-//! Redacts secrets in text that quotes what was given: a join token in place of the file that has it, a private key in place of
-//! its path, the password in a URL. Errors are copied into logs and tickets.
+//! Redacts secrets in messages that quote user input, because errors get copied into logs and tickets. Examples are a
+//! join token given instead of its file, a private key given instead of its path, and the password in a URL.
 
 use std::ops::Range;
 
 /// The start of a join token; its version and a dash follow.
 const TOKEN: &str = "rhjt";
-/// The least length of a line of a token that was wrapped on its way.
+/// The minimum length of a continuation line of a token that was line-wrapped.
 const TOKEN_LINE_BYTES_MIN: usize = 32;
 
 /// Returns the text with `…` in place of each secret.
@@ -24,7 +24,7 @@ pub fn redacted_part(text: &str, part: Range<usize>) -> String {
     shown + &text[at..part.end]
 }
 
-/// Returns where secrets are, in order.
+/// Returns the byte ranges of the secrets, in order.
 fn secrets(text: &str) -> impl Iterator<Item = Range<usize>> {
     let mut at = 0;
     std::iter::from_fn(move || {
@@ -55,7 +55,7 @@ fn token(text: &str) -> Option<Range<usize>> {
     })
 }
 
-/// Finds what comes before the host in the first URL that has a user, a password or a key there.
+/// Finds the credentials (a user, a password or a key) before the host in the first URL that has any.
 fn password(text: &str) -> Option<Range<usize>> {
     text.match_indices("://").find_map(|(at, mark)| {
         let begin = at + mark.len();
@@ -64,7 +64,7 @@ fn password(text: &str) -> Option<Range<usize>> {
     })
 }
 
-/// Finds what is between the marks of the first private key in PEM, or all that follows the first mark if there is no second.
+/// Finds the body of the first PEM private key. If the end marker is missing, the body extends to the end of the text.
 fn private_key(text: &str) -> Option<Range<usize>> {
     const MARK: &str = "PRIVATE KEY-----";
     // The label contains no dash.

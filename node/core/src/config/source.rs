@@ -1,4 +1,4 @@
-//! The source of a configuration: its bytes, and whether they are text that TOML accepts.
+//! The raw bytes of a configuration, and the check that they are UTF-8 text.
 
 use std::path::{Path, PathBuf};
 
@@ -39,7 +39,7 @@ impl Source {
     }
 }
 
-/// Detects an encoding with more than one byte for each letter, by its byte-order mark or by the zeros beside the letters.
+/// Detects UTF-16 and UTF-32, by a byte-order mark or by the zero bytes beside ASCII characters.
 fn other_encoding(bytes: &[u8]) -> Option<&'static str> {
     match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Some("UTF-32"),

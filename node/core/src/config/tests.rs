@@ -372,7 +372,7 @@ fn what_would_keep_a_node_from_starting_is_found_before() {
     ] {
         assert!(fixes.contains(fix), "{fix}: {fixes}");
     }
-    // A client of such a node need not be able to start it.
+    // A client that only connects to the node does not need a configuration that could start it.
     assert_eq!(load_bytes(text.as_bytes(), Checks::Values).unwrap().node.listen.port(), 7420);
     assert!(load_bytes(b"", Checks::Also(&|config| crate::node::preflight::check(config, &registry))).is_ok());
 }

@@ -1,8 +1,8 @@
-//! Finds characters that other programs put into text: typographic quotes, no-break spaces, separators between digits. TOML
-//! accepts none of them, and a parser's message about such a line does not name the cause.
+//! Finds characters that other programs put into text: typographic quotes, no-break spaces, separators between digits.
+//! TOML accepts none of them, and a parser's message about such a line does not name the cause.
 
-/// Returns what is wrong with a line, in words that follow "must be", and the line as it should be; `None` if it has no such
-/// characters.
+/// Returns the rule that a line breaks, in words that follow "must be", and the corrected line. Returns `None` if the
+/// line has no such characters.
 pub fn mistyped(line: &str) -> Option<(String, String)> {
     let line = line.trim_end_matches(['\r', '\n']);
     let mut rules: Vec<String> = Vec::new();
@@ -31,7 +31,7 @@ pub fn mistyped(line: &str) -> Option<(String, String)> {
     (!rules.is_empty()).then(|| (rules.join("; "), plain.trim().to_string()))
 }
 
-/// What was meant by such a character.
+/// The plain character that a typographic character stands for.
 enum Meant {
     Quote(char),
     Space,
@@ -52,7 +52,7 @@ fn name(space: char) -> &'static str {
     if matches!(space, '\u{a0}' | '\u{202f}') { "no-break space" } else { "space of another width" }
 }
 
-/// Returns whether this place is in a comment, or in a string in straight quotes that ends on the line.
+/// Returns whether this offset is in a comment, or in a straight-quoted string that ends on the same line.
 fn is_within_string_or_comment(line: &str, place: usize) -> bool {
     let mut at = 0;
     while let Some(next) = line[at..].find(['"', '\'', '#']).map(|next| at + next).filter(|next| *next < place) {
@@ -79,7 +79,8 @@ fn end_of_string(text: &str, quote: char) -> Option<usize> {
     })
 }
 
-/// Returns `memory = 1,000,000` without its commas. Also removes points, apostrophes and spaces, if all groups have three digits.
+/// Returns `memory = 1,000,000` without its commas. Also removes points, apostrophes and spaces, if all groups have
+/// three digits.
 fn joined_digits(line: &str) -> Option<String> {
     let (field, value) = line.split_once('=')?;
     let (value, comment) = value.split_at(value.find('#').unwrap_or(value.len()));
