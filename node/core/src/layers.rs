@@ -1,4 +1,5 @@
-//! The layers of all crates, as `docs/internals/architecture.md` lists them: a module uses only what is on its own layer or below.
+//! Checks the layers that `docs/internals/architecture.md` lists for all crates: a module may use only modules on its
+//! own layer or below.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,14 +7,14 @@ use std::path::{Path, PathBuf};
 
 const ARCHITECTURE: &str = include_str!("../../../docs/internals/architecture.md");
 
-/// The modules on each layer of a table, the lowest layer first.
+/// Returns the modules on each layer of a table, lowest layer first.
 fn layers(table: &str) -> Vec<Vec<&str>> {
     let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
     let cells = rows.map(|row| row.split('|').nth(1).expect("a row begins with the layer"));
     cells.map(|cell| cell.split('`').skip(1).step_by(2).map(module).collect()).collect()
 }
 
-/// The module that a file or a folder is.
+/// Returns the module name of a file or a directory.
 fn module(name: &str) -> &str {
     name.trim_end_matches('/').trim_end_matches(".rs")
 }
@@ -31,7 +32,7 @@ fn sources(folder: &Path, into: &mut Vec<PathBuf>) {
     }
 }
 
-/// The modules that a file names outside its comments and its tests. Exported macros are on no layer.
+/// Returns the modules that a file uses outside its comments and tests. Exported macros belong to no layer.
 fn used(text: &str) -> BTreeSet<&str> {
     let text = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or(text);
     let code = text.lines().map(|line| line.split("//").next().unwrap_or(line));
@@ -40,13 +41,13 @@ fn used(text: &str) -> BTreeSet<&str> {
     names.filter(|(_, rest)| !rest.starts_with('!')).map(|(name, _)| name).collect()
 }
 
-/// The names that a crate's root takes from other crates of the workspace.
+/// Returns the names that a crate's root imports from other crates of the workspace.
 fn imported(root: &str) -> BTreeSet<&str> {
     let imports = root.split("use ringhold_").skip(1).filter_map(|rest| rest.split(';').next());
     imports.flat_map(|import| import.split(|c: char| !is_in_name(c))).filter(|name| !name.is_empty()).collect()
 }
 
-/// Returns a line for each use in this folder that its layers do not allow.
+/// Returns a message for each use in this directory that violates the layers.
 fn violations(folder: &str, layers: &[Vec<&str>]) -> Vec<String> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(folder);
     let root = fs::read_to_string(source.join("lib.rs")).unwrap();
@@ -59,7 +60,7 @@ fn violations(folder: &str, layers: &[Vec<&str>]) -> Vec<String> {
         let path = file.strip_prefix(&source).unwrap();
         let parts: Vec<&str> = path.iter().map(|part| module(part.to_str().unwrap())).collect();
         let (own, shown) = (height(parts[0]), path.display());
-        // Tests in files of their own, and the crate's own files beside the layers, may use any.
+        // Separate test files, and top-level files that are on no layer, may use any layer.
         if parts.contains(&"tests") || own.is_none() && parts.len() == 1 {
             continue;
         }

@@ -1,6 +1,6 @@
-//! A Ringhold node: its devices, its port, and its part in a cluster.
+//! A Ringhold node: its devices, its server, and its membership in a cluster.
 //!
-//! It knows neither the client nor the command line. Programs use it through the crate `ringhold`.
+//! This crate depends on neither the client nor the command line. Programs use it through the crate `ringhold`.
 //!
 //! Read [`node::Node`] first (how a node starts and stops), then [`messaging`] (the path of a message) and [`device`].
 

@@ -1,12 +1,12 @@
-//! The actors of the demo. A flight goes to its aircraft, and the aircraft tells airports and carrier.
+//! The actors of the demo. Each flight is sent to its aircraft, which notifies the airports and the carrier.
 //!
-//! An aircraft gets its flights in the order they are scheduled, so its state may depend on that order. An
-//! airport and a carrier hear from thousands of aircraft, in an order that no one promises: their states are
-//! sums, counts and maxima, which come out the same in any order.
+//! An aircraft receives its flights in schedule order, so its state may depend on that order. An airport or a carrier
+//! receives messages from thousands of aircraft in no guaranteed order. Its state therefore consists of sums, counts
+//! and maxima, which do not depend on the order.
 //!
-//! Every state can tell whether a message was lost or came twice. An aircraft checks that its flights come
-//! numbered 1, 2, 3 …; airports and carriers keep how many messages came, and the sum and the exclusive or of
-//! a hash of each.
+//! Every state reveals whether a message was lost or duplicated. An aircraft checks that its flights arrive numbered 1,
+//! 2, 3 and so on. Airports and carriers store the number of messages received, and the sum and the exclusive or of
+//! their hashes.
 
 /// An aircraft: where it was last, how late, and what that did to its next flight.
 ///

@@ -1,4 +1,4 @@
-//! The actor types in the shipped binary: two for trying out the CLI, one that many threads run, and those of the demo.
+//! The actor types in the shipped binary: two for trying out the CLI, one multi-threaded type, and the demo's types.
 
 pub mod flights;
 
