@@ -1,7 +1,8 @@
-//! What an operator does about actors that make trouble: real processes, of the program in `examples/trouble.rs`.
+//! How an operator deals with misbehaving actors. The tests run real processes of the program in `examples/trouble.rs`.
 //!
-//! This program is both: started by the tests as `RINGHOLD_TROUBLE=1 … ARGUMENTS` it is that program, so that a node's
-//! device hosts, which are started from the running program, know its actors. So it is its own test harness.
+//! This binary is both the test and the example. When the tests start it as `RINGHOLD_TROUBLE=1 … ARGUMENTS`, it runs
+//! the example, so that device hosts, which are started from the running binary, know the example's actors. It
+//! therefore has its own test harness.
 
 #[path = "../examples/trouble.rs"]
 mod program;
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 use testkit::net::{free_address, get, http};
 use testkit::until;
 
-/// A node with a folder of its own.
+/// A node with its own directory.
 type Node = testkit::Node<tempfile::TempDir>;
 
 impl Node {
@@ -24,7 +25,7 @@ impl Node {
     }
 
     fn start_in(folder: tempfile::TempDir, toml: &str) -> Node {
-        // One worker, so that what is said of "the" worker holds; and its checkpoints are soon made.
+        // A single worker, so that assertions about "the" worker hold, and a short checkpoint interval.
         let text = format!(
             "[[devices]]\nkind = \"cpu\"\nworkers = 1\n[checkpoints]\ninterval = \"100ms\"\n\
              [supervision]\nrestart_backoff_min = \"1ms\"\nrestart_backoff_max = \"10ms\"\n{toml}"
@@ -32,7 +33,7 @@ impl Node {
         Node::start_with(folder, &text)
     }
 
-    /// With this configuration and nothing else.
+    /// Starts a node with exactly this configuration.
     fn start_with(folder: tempfile::TempDir, text: &str) -> Node {
         std::fs::write(folder.path().join("node.toml"), text).unwrap();
         let args = ["node", "start", "--listen", "127.0.0.1:0", "--json", "--config", "node.toml"];
@@ -44,7 +45,7 @@ impl Node {
         run(self.folder.path(), &[args, &["--address", &self.address]].concat())
     }
 
-    /// What a command that succeeds says, in JSON.
+    /// Runs a command that must succeed, and returns its JSON output.
     #[track_caller]
     fn json(&self, args: &[&str]) -> Value {
         let (code, stdout, stderr) = self.run(&testkit::for_json(args));
@@ -60,7 +61,7 @@ impl Node {
         self.device()["restarts"].as_u64().unwrap()
     }
 
-    /// Stops it, and returns its folder for the next one.
+    /// Stops the node, and returns its directory for the next node.
     fn into_folder(mut self) -> tempfile::TempDir {
         self.signal(rustix::process::Signal::TERM);
         self.wait_for_success();
@@ -90,7 +91,7 @@ fn the_lines_that_handlers_log_are_in_the_log_of_the_node() {
             Node::start_with(tempfile::tempdir().unwrap(), &format!("[[devices]]\nkind = \"{kind}\"\nworkers = 1\n"));
         let (code, ..) = node.run(&["actor", "ask", "trouble", "tom", "Fault"]);
         assert_ne!(code, 0, "it has faulted");
-        // What a handler has logged stays.
+        // The handler's log lines are kept.
         let line = until("the line", || {
             node.log().lines().find(|line| line.contains("repaired 0 times, 0 turns")).map(str::to_owned)
         });
@@ -100,7 +101,7 @@ fn the_lines_that_handlers_log_are_in_the_log_of_the_node() {
 }
 
 fn a_type_with_a_deadline_of_its_own_is_judged_by_it() {
-    // Without it nothing would be stalled while the test lasts.
+    // Without the type's own deadline, nothing would count as stalled during the test.
     let toml = "stalled_after = \"1h\"\n[actors.deadlines]\ntrouble = \"300ms\"\n";
     let node = Node::start(toml);
     node.json(&["actor", "tell", "trouble", "tom", "Stick"]);
@@ -123,7 +124,7 @@ fn deadlines_of_types_that_are_none_are_told_all_at_once() {
     assert!(!stderr.contains("\"trouble\" out") && !stderr.contains("\"bystander\" out"), "{stderr}");
 }
 
-/// Waits until so many letters with this reason are kept; the newest first.
+/// Waits until `count` dead letters with this reason are stored, and returns them, newest first.
 fn letters(node: &Node, reason: &str, count: u64) -> Vec<Value> {
     until(&format!("{count} dead letters"), || {
         let listed = node.json(&["deadletter", "list", "--reason", reason]);
@@ -143,14 +144,14 @@ fn what_is_put_aside_is_kept_with_its_history_and_run_again_when_asked() {
     assert_eq!(node.restarts(), 2);
     assert_eq!(works(&node, "tom"), Some(1), "other messages of its actor are handled");
 
-    // An ask has its answer, and is kept all the same.
+    // An ask gets an error reply, and is still stored as a dead letter.
     let (code, _, stderr) = node.run(&["actor", "ask", "trouble", "uma", "Stick", "--deadline", "60s"]);
     assert!(code == 5 && stderr.contains("put aside"), "{code} {stderr}");
     let [ask, _] = &letters(&node, "poison", 2)[..] else { panic!() };
     assert_eq!((&ask["to"]["key"], ask["history"].as_array().unwrap().len()), (&json!("uma"), 2));
     assert_eq!(node.device()["unhandled"]["poison"], 2, "each is counted once");
 
-    // It is run again, and again it ends two hosts.
+    // The retried message brings down two more hosts.
     let number = letter["number"].to_string();
     let before = node.restarts();
     let done = node.json(&["deadletter", "retry", &number, "--yes"]);
@@ -159,14 +160,14 @@ fn what_is_put_aside_is_kept_with_its_history_and_run_again_when_asked() {
     let [again, _] = &letters(&node, "poison", 2)[..] else { panic!() };
     assert_eq!((&again["to"]["key"], again["history"].as_array().unwrap().len()), (&json!("tom"), 2), "{again}");
 
-    // With its cause gone, it goes well.
+    // Once the cause is fixed, the retry succeeds.
     node.json(&["actor", "ask", "trouble", "tom", "Repair", "--deadline", "30s"]);
     let (before, handled) = (node.restarts(), works(&node, "tom").unwrap());
     node.json(&["deadletter", "retry", &again["number"].to_string(), "--yes"]);
     until("it to be handled", || (works(&node, "tom").unwrap() >= handled + 2).then_some(()));
     assert_eq!(node.restarts(), before);
 
-    // What is left survives the node; what is dropped does not come back.
+    // The remaining letter survives a restart, and dropped letters do not come back.
     let node = Node::start_in(node.into_folder(), "");
     let [kept] = &letters(&node, "poison", 1)[..] else { panic!() };
     assert_eq!((&kept["number"], &kept["history"]), (&ask["number"], &ask["history"]));
@@ -186,7 +187,7 @@ fn a_tell_that_faults_is_kept_and_sent_again_once_its_actor_is_well() {
     node.json(&["actor", "ask", "trouble", "ann", "Repair"]);
     let done = node.json(&["deadletter", "retry", "--type", "trouble", "--yes"]);
     assert_eq!((&done["retried"], &done["matching"]), (&json!(3), &json!(3)));
-    // That of b is one again, of another number.
+    // The message to `bob` becomes a dead letter again, with a new number.
     let [again] = &letters(&node, "fault_division_by_zero", 1)[..] else { panic!() };
     assert_eq!(again["to"]["key"], "bob");
     assert!(again["number"].as_u64() > faults[0]["number"].as_u64());
@@ -209,7 +210,7 @@ fn health_is_told_over_http_and_by_the_command_line() {
     }
     assert_eq!(node.run(&["health"]).1, "ready\n");
 
-    // As HTTP has it.
+    // A HEAD request gets the headers without a body, as HTTP specifies.
     let (status, head, body) = http(health, "HEAD /ready HTTP/1.1\r\nhost: x\r\n\r\n");
     assert_eq!((status, body.as_str()), (200, ""));
     assert!(head.contains("content-type: application/json") && head.contains("cache-control: no-store"), "{head}");
@@ -220,7 +221,7 @@ fn health_is_told_over_http_and_by_the_command_line() {
     assert_eq!(status, 431, "headers have a bound");
     assert_eq!(http(health, "nonsense\r\n\r\n").0, 400);
 
-    // Those who connect and say nothing hold nobody up for long.
+    // Connections that send nothing do not block other clients for long.
     let silent: Vec<_> = (0..40).map(|_| std::net::TcpStream::connect(health).unwrap()).collect();
     assert_eq!(get(health, "/live").0, 200);
     drop(silent);
@@ -232,7 +233,7 @@ fn a_device_that_is_down_makes_its_node_not_ready_until_it_is_back() {
     let toml = format!("[health]\nlisten = \"{health}\"\n");
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start_in(folder, &toml);
-    // The second time in a row it is started again after a while only.
+    // After the second failure in a row, the host is restarted only after a backoff.
     let config = node.folder.path().join("node.toml");
     let slow = std::fs::read_to_string(&config).unwrap().replace("\"1ms\"", "\"4s\"").replace("\"10ms\"", "\"8s\"");
     let folder = node.into_folder();
@@ -280,7 +281,8 @@ const TESTS: &[(&str, fn())] = tests![
     a_device_that_is_down_makes_its_node_not_ready_until_it_is_back,
 ];
 
-/// As `cargo test` has it: the first argument that is no flag is a part of the names of those to run, and `--list` runs none.
+/// Handles arguments as `cargo test` does: the first argument that is not a flag filters the tests by name, and
+/// `--list` runs none.
 fn main() -> ExitCode {
     if std::env::var_os("RINGHOLD_TROUBLE").is_some() {
         return program::main();
@@ -292,7 +294,7 @@ fn main() -> ExitCode {
         chosen.iter().for_each(|(name, _)| println!("{name}: test"));
         return ExitCode::SUCCESS;
     }
-    // One after the other: each is many processes, and some are judged by their time.
+    // Run the tests sequentially: each starts many processes, and some depend on timing.
     let mut failed = 0;
     for (name, test) in &chosen {
         let passed = std::panic::catch_unwind(test).is_ok();

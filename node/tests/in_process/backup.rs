@@ -1,4 +1,4 @@
-//! Backups of a running cluster, and what is restored of them.
+//! Backing up a running cluster, and restoring the backups.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,7 +24,7 @@ use serde_json::Value;
 use crate::setup::{self, Setup, authority, types};
 use crate::testkit::{self, PATIENCE};
 
-/// Has money, and gives some to others.
+/// Holds money and transfers it to other purses.
 #[ringhold::actor]
 pub mod purse {
     pub struct State {
@@ -77,10 +77,10 @@ fn shipped() -> Registry {
     registry
 }
 
-/// Of a node with one device in this process.
+/// Configures a node with one in-process device.
 fn config(committed: &[&str]) -> Config {
     let mut config = setup::config(&[DeviceKind::Cpu], 1);
-    // Nobody else goes on with its device because the machine is busy.
+    // A long lease prevents a failover when the machine is busy.
     config.node.lease = Duration::from_secs(60);
     config.actors.committed = committed.iter().map(|name| (*name).into()).collect();
     config.checkpoints.committed_interval = Duration::from_millis(10);
@@ -94,7 +94,7 @@ fn member(id: u8, authority: &Authority) -> Setup {
     setup
 }
 
-/// A node on a data folder, and a client of it with the certificates that are there.
+/// Starts a node on a data directory. Also returns client options that use the certificates in that directory.
 async fn start_on(data_dir: &Path, registry: Registry, committed: &[&str]) -> (Node, Options) {
     let mut config = config(committed);
     config.node.data_dir = data_dir.into();
@@ -111,8 +111,8 @@ async fn read(client: &Client, key: u64) -> (i64, u32, u32) {
     (cents, given, taken)
 }
 
-/// What was acknowledged before it began is in a backup, and money is in one purse or on its way to another: though both give and take
-/// all the time, between two nodes.
+/// A backup contains every message that was acknowledged before the backup began, and all money is either in a purse or
+/// in flight to one. This holds although purses on two nodes transfer money continuously.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_is_of_one_moment_of_all_nodes_and_a_new_cluster_goes_on_from_it() {
     let authority = authority();
@@ -128,7 +128,7 @@ async fn a_backup_is_of_one_moment_of_all_nodes_and_a_new_cluster_goes_on_from_i
     let at_b = (0..PURSES).filter(|key| shard_of(Key(*key)) % 2 == 1).count() as u64;
     assert!((1..PURSES).contains(&at_b), "both nodes have some: {at_b}");
 
-    // How often each has given, as has been answered; and as has been asked for.
+    // The number of transfers per purse: acknowledged ones, and requested ones.
     let answered: Arc<Mutex<BTreeMap<u64, u32>>> = Arc::default();
     let asked: Arc<Vec<AtomicU32>> = Arc::new((0..PURSES).map(|_| AtomicU32::new(0)).collect());
     let stop = Arc::new(AtomicBool::new(false));
@@ -147,7 +147,7 @@ async fn a_backup_is_of_one_moment_of_all_nodes_and_a_new_cluster_goes_on_from_i
             })
         })
         .collect();
-    // Each has given often.
+    // Wait until every purse has made many transfers.
     while answered.lock().len() < PURSES as usize || answered.lock().values().any(|given| *given < 10) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -181,7 +181,7 @@ async fn a_backup_is_of_one_moment_of_all_nodes_and_a_new_cluster_goes_on_from_i
     assert_eq!(state.cluster.as_ref().unwrap().name, "again");
     assert_eq!(state.shard_counts(), BTreeMap::from([(0, 2_048), (1, 2_048), (2, 0)]));
     let client = Client::connect(options.with::<purse::Actor>()).await.unwrap();
-    // What was on its way arrives, sooner or later.
+    // Transfers that were in flight arrive eventually.
     let began = Instant::now();
     loop {
         let (mut cents, mut given, mut taken) = (0, 0, 0);
@@ -199,7 +199,7 @@ async fn a_backup_is_of_one_moment_of_all_nodes_and_a_new_cluster_goes_on_from_i
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
-    // It is a cluster like any other: actors go on in it, and it has backups too.
+    // The restored cluster is fully functional: its actors handle messages, and it can be backed up.
     let give = purse::Message::Give { to: 1, cents: 5 };
     client.ask_with(Key(0), give, PATIENCE).await.unwrap();
     let again = fetch(&client, PATIENCE, &folder.path().join("second"), &mut |_, _| ()).await.unwrap();
@@ -223,7 +223,7 @@ async fn cli(args: &[&str]) -> Ran {
     Ran { code, stdout, stderr }
 }
 
-/// Writes other bytes, tries to restore, and puts the file back.
+/// Replaces or removes a file of the backup, checks that restoring fails, and puts the file back.
 async fn refuses(folder: &Path, file: &str, bytes: Option<&[u8]>, to: &Path) {
     let path = folder.join(file);
     let right = fs::read(&path).unwrap();
@@ -277,7 +277,7 @@ async fn a_backup_that_is_damaged_is_refused_by_the_name_of_the_file_and_nothing
         refuses(&path("backup"), file, Some(&[&right[..], b"\n"].concat()), &to_path).await;
         refuses(&path("backup"), file, None, &to_path).await;
     }
-    // As an operator meets it; and a binary without the actors' type names that.
+    // The same through the command line. A binary that lacks the actor type names the missing type.
     let ckpt = path("backup").join("device-0.ckpt");
     let right = fs::read(&ckpt).unwrap();
     fs::write(&ckpt, &right[..right.len() - 9]).unwrap();

@@ -19,7 +19,7 @@ fn control(node: &Node) -> &Control {
 
 #[test]
 fn a_blocked_runtime_delays_no_lease_until_it_counts_as_hung() {
-    // The first node, which leads and has all shards, has a runtime with one worker.
+    // The first node is the leader and owns all shards. Its runtime has a single worker.
     let (blocked, other) =
         (Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap(), Runtime::new().unwrap());
     let authority = authority();

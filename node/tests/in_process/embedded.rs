@@ -1,5 +1,5 @@
-//! A node inside another program, which is told what the node cannot deal with by itself: types that do not fit, tasks that panic,
-//! handlers that do not return.
+//! A node embedded in another program. The node reports the failures that it cannot handle to that program: types that
+//! do not fit, tasks that panic, and handlers that do not return.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -19,7 +19,7 @@ use crate::setup::{Setup, authority, options, types};
 use crate::testkit::log::Log;
 use crate::testkit::{self, PATIENCE, eventually};
 
-/// Does what no handler should.
+/// An actor whose handler misbehaves.
 #[ringhold::actor]
 pub mod rogue {
     pub struct State {
@@ -30,7 +30,7 @@ pub mod rogue {
         Divide {
             by: u64,
         },
-        /// Returns long after this test.
+        /// Does not return until long after the test has finished.
         Spin,
     }
 
@@ -46,7 +46,7 @@ pub mod rogue {
     }
 }
 
-/// Its messages fit no slot of the default size.
+/// An actor whose messages do not fit in a slot of the default size.
 #[ringhold::actor]
 pub mod wide {
     pub struct State {
@@ -64,7 +64,7 @@ pub mod wide {
     }
 }
 
-/// Has a bug: it panics over what it is given, and over what it is asked.
+/// A dead-letter store with a bug: it panics when letters are appended or listed.
 struct Buggy(InMemory);
 
 impl DeadLetters for Buggy {
@@ -123,7 +123,7 @@ async fn a_node_without_the_task_that_carries_its_messages_fails_and_says_why() 
     let ours = client(&node, &authority).await;
     ours.ask(Key(1), counter::Message::Add { amount: 1 }).await.unwrap();
     assert!(timeout(Duration::from_millis(100), node.failed()).await.is_err(), "all is well");
-    // No message of its type: a dead letter.
+    // The payload is not a valid message of this type, so it becomes a dead letter.
     let id = ActorId::new(ringhold_kernels::id::TypeId::of("counter"), Key(1));
     ours.tell_raw(id, &[1]).await.unwrap();
     ours.flush().await.unwrap();
@@ -197,7 +197,7 @@ async fn a_type_whose_messages_fit_no_slot_is_refused_at_the_start() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_handler_that_does_not_return_fails_the_node_that_cannot_kill_it() {
-    // The handler keeps a core busy until its process ends.
+    // The handler keeps a core busy until its process exits.
     if !testkit::is_own_process("embedded::a_handler_that_does_not_return_fails_the_node_that_cannot_kill_it") {
         return;
     }
@@ -212,7 +212,7 @@ async fn a_handler_that_does_not_return_fails_the_node_that_cannot_kill_it() {
     for part in ["device `cpu0` is stuck", "held one message", "rogue 5", "cannot be killed"] {
         assert!(why.contains(part), "{part}: {why}");
     }
-    // The device's state follows a moment later.
+    // The device's state is updated a moment later.
     let stalled = async {
         loop {
             let answer = ours.request(Request::Health, PATIENCE).await.unwrap();
@@ -226,7 +226,7 @@ async fn a_handler_that_does_not_return_fails_the_node_that_cannot_kill_it() {
     timeout(PATIENCE, stalled).await.expect("its health says so");
 }
 
-/// On one thread, whose log it is.
+/// Runs on a single thread, because the log is captured per thread.
 #[tokio::test]
 async fn tells_that_fault_are_in_the_log_with_their_actor_and_line() {
     let log = Log::of_this_thread();

@@ -1,4 +1,4 @@
-//! Nodes in the process of the test, with actor types that the tests define and a real client.
+//! Tests that run nodes in the test process, with their own actor types and a real client.
 
 mod backup;
 mod busy;

@@ -1,4 +1,5 @@
-//! Calls of a client for many actors at once, on one node with two devices. `several_nodes.rs` has them in a cluster.
+//! Client calls that address many actors at once, on one node with two devices. `several_nodes.rs` tests the same calls
+//! in a cluster.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -11,9 +12,9 @@ use ringhold::node::{Environment, Node};
 use crate::setup::{self, types};
 use crate::testkit::PATIENCE;
 
-/// For what never happens.
+/// The timeout for events that never happen.
 const SHORT: Duration = Duration::from_millis(100);
-/// More than are in flight at once.
+/// More asks than can be in flight at once.
 const MANY: u64 = 2 * WINDOW as u64 + 5;
 
 #[ringhold::actor]
@@ -28,14 +29,14 @@ pub mod worker {
             value: u64,
         },
         Read,
-        /// Replies with its value, and takes one from it.
+        /// Replies with the value and decrements it.
         CountDown,
         Divide,
         /// Passes a message along the actors, each of which adds one.
         Relay {
             left: u64,
         },
-        /// Keeps the ask.
+        /// Stores the asker instead of replying.
         Keep,
         /// Keeps itself busy.
         Spin,
@@ -123,7 +124,7 @@ async fn an_error_names_the_first_actor_that_failed_and_the_others_have_had_thei
     assert!(text.ends_with("; 1 more actor failed") && error.key() == Some(Key(3)), "{text}");
     assert_eq!(values(&client, 0..10).await, [100, 50, 33, 0, 100, 50, 33, 0, 100, 50]);
 
-    // Only a step takes no reply for an answer.
+    // Only a step accepts a missing reply as success.
     let silent = client.ask_all([5u64], worker::Message::Set { value: 0 }, PATIENCE, |_, _| {}).await;
     assert!(
         matches!(silent, Err(ManyError::Failed { error, others: 0, .. }) if error.reason() == Some(Reason::NoReply))

@@ -19,7 +19,7 @@ use crate::ring::RingDevices;
 use crate::setup::{Setup, authority, in_process, options, types};
 use crate::testkit::{PATIENCE, devices};
 
-/// Counts what each client sends, and what of it is not the next of that client. Its answers are held until they are durable.
+/// Counts each client's messages, and the messages that arrive out of order. Replies are held until they are durable.
 #[ringhold::actor]
 pub mod ledger {
     pub struct State {
@@ -52,7 +52,8 @@ pub mod ledger {
     }
 }
 
-/// The same, and its answers are not held. It also tells a ledger, as the fourth client, how much it has.
+/// Like `ledger`, but replies are not held. Also sends a numbered tell to a ledger for each `Put`, acting as the fourth
+/// client.
 #[ringhold::actor]
 pub mod jotter {
     use super::ledger;
@@ -91,11 +92,11 @@ pub mod jotter {
     }
 }
 
-/// Actors of each type.
+/// The number of actors of each type.
 const ACTORS: u64 = 500;
 const CLIENTS: u32 = 3;
 
-/// A node of these devices.
+/// Describes a node with these devices.
 fn setup(authority: &Authority, devices: &[DeviceKind]) -> Setup {
     let mut setup = Setup::new(1, authority, types![ledger::Actor, jotter::Actor]);
     setup.config.devices = in_process(devices, 2);
@@ -118,7 +119,7 @@ impl Random {
     }
 }
 
-/// Streams numbered tells and asks until it is told to stop. Returns how many each actor of each type got.
+/// Streams numbered tells and asks until `stop` is set. Returns the number of messages sent to each actor of each type.
 async fn stream(client: Client, number: u32, stop: Arc<AtomicBool>) -> [Vec<u32>; 2] {
     let mut random = Random(u64::from(number) + 1);
     let mut sent = [vec![0u32; ACTORS as usize], vec![0u32; ACTORS as usize]];
@@ -137,7 +138,7 @@ async fn stream(client: Client, number: u32, stop: Arc<AtomicBool>) -> [Vec<u32>
                     client.tell(to, jotter::Message::Put { client: number, number: put }).await.unwrap();
                 }
                 (true, true) => {
-                    // Its answer says that all before was handled, in its order, and once.
+                    // The reply shows that all earlier messages were handled exactly once and in order.
                     let asked = client.ask(to, ledger::Message::Put { client: number, number: put });
                     let ledger::Reply::Next { number: next, out_of_order } = asked.await.unwrap();
                     assert_eq!((next, out_of_order), (put + 1, 0));
@@ -156,7 +157,7 @@ async fn stream(client: Client, number: u32, stop: Arc<AtomicBool>) -> [Vec<u32>
     sent
 }
 
-/// Every actor has what was sent to it, once and in order.
+/// Checks that every actor received its messages exactly once and in order.
 async fn compare(client: &Client, sent: &Arc<Vec<[Vec<u32>; 2]>>) {
     let mut actors: JoinSet<()> = JoinSet::new();
     for key in 0..ACTORS {
@@ -166,7 +167,7 @@ async fn compare(client: &Client, sent: &Arc<Vec<[Vec<u32>; 2]>>) {
     actors.join_all().await;
 }
 
-/// Of one key.
+/// Checks the actors with one key.
 async fn compare_actors(client: &Client, key: u64, sent: &[[Vec<u32>; 2]]) {
     let mut told = 0;
     for (number, sent) in sent.iter().enumerate() {
@@ -193,7 +194,7 @@ async fn shards_move_from_and_to_ring_kernels_under_clients_and_nothing_is_lost_
     move_under_clients(&[Emulated, Cpu, Emulated], Duration::from_secs(6), 6).await;
 }
 
-/// Moves shards between these devices, for at least so long and more often than this.
+/// Moves shards between these devices for at least `lasts`, and more than `at_least` times.
 async fn move_under_clients(kinds: &[DeviceKind], lasts: Duration, at_least: usize) {
     let authority = authority();
     let setup = setup(&authority, kinds);
@@ -238,7 +239,7 @@ async fn move_under_clients(kinds: &[DeviceKind], lasts: Duration, at_least: usi
     compare(&looker, &sent).await;
     looker.close().await.unwrap();
     node.drain().await;
-    // Where they went, they are when the node starts again.
+    // After a restart, the shards are still on the devices that they moved to.
     let node = setup.start_member(None).await;
     let looker = client(&node, &authority).await;
     compare(&looker, &sent).await;

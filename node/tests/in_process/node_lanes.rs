@@ -1,4 +1,4 @@
-//! Actors that send to actors of another node: in this process, over the machine's loopback.
+//! Actors that send messages to actors on another node. Both nodes run in this process and connect over loopback.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -24,7 +24,8 @@ use crate::setup::{Setup, authority, in_process, options, types};
 use crate::testkit::net::free_address;
 use crate::testkit::{PATIENCE, eventually};
 
-/// Sends numbers to another of its type when it is told to, and looks whether those that it gets are the next.
+/// Sends a sequence of numbers to another actor of its type on request, and checks that the numbers it receives are
+/// consecutive.
 #[ringhold::actor]
 pub mod sure {
     pub struct State {
@@ -70,7 +71,7 @@ pub mod sure {
     }
 }
 
-/// The same, and nothing of it waits for a checkpoint.
+/// Like `sure`, but never waits for a checkpoint.
 #[ringhold::actor]
 pub mod quick {
     pub struct State {
@@ -116,7 +117,7 @@ pub mod quick {
     }
 }
 
-/// Says which time it is, and which it was for the message before.
+/// Replies with the times of the current message and of the previous one.
 #[ringhold::actor]
 pub mod clock {
     pub struct State {
@@ -186,7 +187,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Two nodes, of which each has half of the shards.
+    /// Starts two nodes that each own half of the shards.
     async fn new() -> Cluster {
         Cluster::of([DeviceKind::Cpu; 2]).await
     }
@@ -204,7 +205,7 @@ impl Cluster {
             config.node.listen = addresses[node];
             config.node.join = addresses[..node].iter().map(ToString::to_string).collect();
             config.node.drain_timeout = Duration::from_secs(1);
-            // It is not given up for having been away.
+            // A long lease, so that a stopped node is not declared dead.
             config.node.lease = Duration::from_secs(60);
             config.actors.committed = vec!["sure".into()];
             config.checkpoints.committed_interval = Duration::from_millis(20);
@@ -213,7 +214,7 @@ impl Cluster {
         let mut cluster = Cluster { authority, machines, setups, nodes: [None, None] };
         cluster.start(0).await;
         let control = cluster.node(0).cluster().unwrap().control().clone();
-        // Nobody else goes on with a device whose node is away.
+        // Without replicas, no other node takes over the device of a stopped node.
         let alone = Command::Set { name: "replication_factor".into(), value: "1".into() };
         control.propose(alone, PATIENCE).await.unwrap().unwrap();
         let manual = Command::Set { name: "rebalance".into(), value: "manual".into() };
@@ -224,7 +225,7 @@ impl Cluster {
         let moved = Command::Move { shards, from: 0, to: 1, runs: (run(1), run(2)), at_s: 0 };
         let moved = control.propose(moved, PATIENCE).await;
         moved.unwrap().unwrap();
-        // No actor is there yet; what there is begins with the table.
+        // No actors exist yet, so a restart is enough for the devices to pick up the new shard table.
         for node in [1, 0] {
             cluster.stop(node).await;
         }
@@ -242,7 +243,7 @@ impl Cluster {
                     self.nodes[node] = Some(started);
                     return;
                 }
-                // The port of one that has ended is free in a moment, and its connections end.
+                // A stopped node releases its port and closes its connections after a moment.
                 Err(Error::Transport(_) | Error::Cluster(_)) if began.elapsed() < PATIENCE => {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                 }
@@ -251,7 +252,7 @@ impl Cluster {
         }
     }
 
-    /// Ends it as a crash does.
+    /// Stops a node as if it had crashed.
     fn kill(&mut self, node: usize) {
         self.nodes[node] = None;
     }
@@ -269,7 +270,7 @@ impl Cluster {
         Client::connect(options.with::<sure::Actor>().with::<quick::Actor>().with::<clock::Actor>()).await.unwrap()
     }
 
-    /// Ends the connections that each node has made to the other, with all that is on its way.
+    /// Closes the connections between the nodes in both directions, dropping all data in flight.
     fn cut(&self) {
         for (node, other) in [(0, 1), (1, 0)] {
             self.node(node).cluster().unwrap().peers().forget(&self.setups[other].config.node.listen.to_string());
@@ -277,14 +278,14 @@ impl Cluster {
     }
 }
 
-/// Keys of actors of the device that has the odd shards, or the even ones.
+/// Returns the keys of the device that owns the odd shards, or of the device that owns the even shards.
 fn keys(odd: bool) -> impl Iterator<Item = u64> {
     (0u64..).filter(move |key| (shard_of(Key(*key)) % 2 == 1) == odd)
 }
 
-/// Pairs of actors, the one of this node and the other of that.
+/// The number of actor pairs. The two actors of a pair are on different nodes.
 const PAIRS: usize = 20;
-/// How much each sends in one go, and how often.
+/// The number of messages that each actor sends in one burst, and the number of bursts.
 const BURST: u32 = 50;
 const ROUNDS: u32 = 20;
 
@@ -301,7 +302,7 @@ async fn actors_of_two_nodes_send_each_other_everything_once_and_in_order_though
                 clients[node].tell(Key(from), quick::Message::Send { to, count: BURST }).await.unwrap();
             }
         }
-        // With much of it on its way, as often as not.
+        // Cut the connections, often with many messages in flight.
         for _ in 0..4 {
             tokio::time::sleep(Duration::from_millis(1 + u64::from(round % 3))).await;
             cluster.cut();
@@ -337,9 +338,9 @@ async fn what_committed_actors_send_arrives_once_though_the_nodes_at_both_ends_d
                 clients[node].tell(Key(from), sure::Message::Send { to, count: BURST }).await.unwrap();
             }
         }
-        // With much of it on its way.
+        // Kill the nodes while many messages are in flight.
         tokio::time::sleep(Duration::from_millis(u64::from(round % 5))).await;
-        // The other goes on meanwhile.
+        // The other node keeps running in the meantime.
         match round {
             2 | 6 => cluster.kill(1),
             4 | 8 => cluster.start(1).await,
@@ -379,7 +380,7 @@ async fn what_a_node_out_of_reach_was_sent_becomes_dead_letters_but_for_what_is_
     let listed = || letters.list(&Filter::default(), 100).unwrap().letters;
     eventually("letters", async || listed().len(), |count| *count == COUNT as usize).await;
     assert!(listed().iter().all(|(_, letter)| letter.reason == Reason::Unreachable));
-    // Sent again, they wait for it with the others.
+    // The messages of the committed type wait for the node, and are sent again once it is back.
     cluster.start(1).await;
     let there = cluster.client(1).await;
     let read = async || there.ask(Key(to), sure::Message::Read).await.unwrap();
@@ -394,10 +395,10 @@ async fn what_a_node_out_of_reach_was_sent_becomes_dead_letters_but_for_what_is_
     let read = async || there.ask(Key(to), quick::Message::Read).await.unwrap();
     eventually("what is quick", read, |quick::Reply::Is { next, .. }| *next == COUNT).await;
 
-    // Nor is anything lost in silence where the sender ends meanwhile.
+    // No message is lost silently if the sending node stops in the meantime, either.
     cluster.stop(1).await;
     client.tell(Key(from), quick::Message::Send { to, count: COUNT }).await.unwrap();
-    // A flush would only say that the node has the message. This answer says that its handler has run.
+    // A flush would only show that the node received the message. This reply shows that the handler has run.
     let quick::Reply::Is { sent, .. } = client.ask(Key(from), quick::Message::Read).await.unwrap();
     assert_eq!(sent, 2 * COUNT);
     cluster.stop(0).await;
@@ -415,27 +416,28 @@ async fn shards_move_between_a_ring_kernel_and_another_node_while_actors_of_both
     move_between_nodes([DeviceKind::Emulated, DeviceKind::Cpu]).await;
 }
 
-/// Of what moves, and of what does not: with the client of the node that has them now, all is counted, once and in order.
+/// Moves shards between nodes. Checks, through a client of the current owner, that both moving and stationary actors
+/// received every message exactly once and in order.
 async fn move_between_nodes(kinds: [DeviceKind; 2]) {
     const MOVES: usize = 6;
     const ON_THEIR_WAY: u32 = 20;
     let cluster = Cluster::of(kinds).await;
     let clients = [cluster.client(0).await, cluster.client(1).await];
-    // Three of each: those that stay at the one node, those that stay at the other, and those that move between them.
+    // Three groups of actors: one stays on the first node, one stays on the second, and one moves between them.
     let mut even = keys(false);
     let movers: Vec<u64> = even.by_ref().take(PAIRS).collect();
     let shards: ShardSet = movers.iter().map(|key| shard_of(Key(*key))).collect();
     let stays: Vec<[u64; 2]> =
         even.filter(|key| !shards.has(Key(*key))).zip(keys(true)).map(|(a, b)| [a, b]).take(2 * PAIRS).collect();
     let stop = AtomicBool::new(false);
-    // Rounds of messages that one of the movers has had.
+    // Returns the number of rounds of messages that one of the moving actors has received.
     let arrived = async || {
         let read = clients[0].ask_with(Key(movers[0]), sure::Message::Read, PATIENCE);
         let sure::Reply::Is { next, .. } = read.await.unwrap();
         next / 5
     };
-    // To each mover one actor sends, of the one node or the other; and each mover sends to one, which it is told by that one. No
-    // faster than the machine can.
+    // Each moving actor receives messages from one actor on either node. It also forwards messages to a stationary
+    // actor when told to. The load is throttled to the speed of the machine.
     let drive = async {
         let mut sent = 0;
         while !stop.load(SeqCst) || sent == 0 {
@@ -471,7 +473,7 @@ async fn move_between_nodes(kinds: [DeviceKind; 2]) {
         stop.store(true, SeqCst);
     };
     let (rounds, ()) = tokio::join!(drive, mover);
-    // They are back where they were.
+    // The moving actors are back on their original node.
     for (number, key) in movers.iter().enumerate() {
         let all = rounds * 5;
         let read = async || clients[0].ask_with(Key(*key), sure::Message::Read, PATIENCE).await.unwrap();
@@ -522,7 +524,7 @@ async fn a_node_that_is_stopping_is_given_no_shards() {
     gives.migrate_to(shards, 1).await.unwrap();
 }
 
-/// Which node has a shard, as this one knows.
+/// Returns the owner of a shard, according to `node`.
 fn owner(cluster: &Cluster, node: usize, shard: usize) -> usize {
     usize::from(cluster.node(node).cluster().unwrap().state().shards[shard].owner.unwrap())
 }
@@ -553,7 +555,7 @@ async fn shards_are_where_the_cluster_says_though_a_node_dies_while_they_move() 
         let migrator = cluster.node(giver).migrator().clone();
         let (set, to) = (shards.clone(), 1 - giver as u16);
         let moving = tokio::spawn(async move { migrator.migrate_to(set, to).await.is_ok() });
-        // The one that gives, and the one that is given, at different moments of it.
+        // Kill the source or the destination, at different moments of the migration.
         tokio::time::sleep(Duration::from_millis(4 * number)).await;
         let dies = match number % 2 {
             0 => giver,
@@ -594,7 +596,7 @@ async fn what_a_client_causes_is_later_than_what_it_was_answered_though_the_cloc
         let (later, told) = look(right).await;
         assert!(cause < told && told < later, "{cause:?}, {told:?}, {later:?}");
     }
-    // A clock that is wrong by much is not followed.
+    // A clock that is far off is not followed.
     cluster.machines[0].ahead_us.store(HOUR_US, SeqCst);
     let (wild, _) = look(ahead).await;
     let (now, _) = look(right).await;

@@ -1,4 +1,4 @@
-//! What three nodes remember without a collector: figures, slow asks and traces.
+//! The recent metrics, slow asks and traces that three nodes keep without a collector.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -19,7 +19,7 @@ use crate::setup::{Setup, authority, options, options_of, types};
 use crate::several_nodes::{account, tally};
 use crate::testkit::{PATIENCE, eventually};
 
-/// Tells another of its kind, and answers itself.
+/// Sends a tell to another bell, and replies to the asker itself.
 #[ringhold::actor]
 pub mod bell {
     pub struct State {
@@ -49,7 +49,7 @@ pub mod bell {
 const QUICK_ASKS: u64 = 3_000;
 const DELAY_MS: u64 = 300;
 
-/// A disk whose jobs take so many milliseconds longer.
+/// A disk that delays every job by this many milliseconds.
 #[derive(Default)]
 struct Delayed(AtomicU64);
 
@@ -76,14 +76,14 @@ async fn connect(options: Options) -> Client {
     Client::connect(options.with::<tally::Actor>().with::<account::Actor>().with::<bell::Actor>()).await.unwrap()
 }
 
-/// Returns what was found, and the nodes that were silent.
+/// Returns the results of a query, and the nodes that did not answer.
 async fn ask(client: &Client, query: Query) -> (Found, Vec<String>) {
     let response = client.request(Request::Recent(query.into()), PATIENCE).await.unwrap();
     let Response::Recent(response) = response else { panic!("{response:?}") };
     (response.found, response.silent.into_iter().map(|silent| silent.node).collect())
 }
 
-/// Returns what all nodes have found.
+/// Repeats a query until all nodes answer, and returns the results.
 async fn find(client: &Client, query: Query) -> Found {
     eventually("all nodes answer", async || ask(client, query).await, |(_, silent)| silent.is_empty()).await.0
 }
@@ -161,7 +161,7 @@ async fn any_node_tells_what_all_remember_and_each_tenant_learns_only_of_its_own
     assert_eq!(slow_asks(&shop).await.len(), 1);
     assert_eq!(slow_ask_to(&observer, of_shop).await.actor.tenant, "shop");
 
-    // An ask that an actor keeps, while thousands of the same session are answered.
+    // An actor holds one ask while thousands of asks from the same session are answered.
     let quick = async {
         deposit(&client, first).await;
         let began = std::time::Instant::now();
@@ -177,14 +177,14 @@ async fn any_node_tells_what_all_remember_and_each_tenant_learns_only_of_its_own
     let slow = slow_ask_to(&observer, waiter).await;
     assert!(has_part(&slow, Part::Queued, took_ms - 1) && slow.node == "n2", "{took_ms} ms: {slow:?}");
 
-    // Nothing is traced until traces are read. Then a caller's trace is followed from node to node.
+    // Tracing starts only when traces are first read. From then on, a caller's trace is followed across nodes.
     assert_eq!(traces(&observer).await, []);
     let traceparent = |trace: u128| format!("00-{trace:032x}-{:016x}-01", 5);
     let transfer = client.ask(Key(busy), account::Message::Transfer { cents: 1, to: committed });
     in_trace(&traceparent(78), transfer).unwrap().await.unwrap();
     let asked = spans(&observer, 78).await.into_iter().find(|span| span.kind == SpanKind::Ask);
     assert_eq!(asked.map(|span| span.actor.key.0), Some(busy), "although another actor has answered");
-    // That has opened the lane between the two nodes. Before, a message does not take its trace along.
+    // The transfer opened the lane between the two nodes. Until a lane is open, messages do not carry their trace.
     in_trace(&traceparent(77), client.ask(Key(busy), bell::Message::Pass { to: committed })).unwrap().await.unwrap();
     let handlers = |spans: &[Span]| -> Vec<(String, u64)> {
         let handlers = spans.iter().filter(|span| span.kind == SpanKind::Handler);
@@ -204,7 +204,7 @@ async fn any_node_tells_what_all_remember_and_each_tenant_learns_only_of_its_own
     let sampled = eventually("a message in no trace begins one", sampled, |traces| !traces.is_empty()).await;
     assert!(sampled.iter().all(|trace| trace.actor.tenant == "shop"), "{sampled:?}");
 
-    // Time passes: tracing ends, and the step with all those messages is over.
+    // Advance the clock: tracing stops, and the step that contains all these messages is complete.
     assert!(nodes.iter().all(|node| node.router().tracer().is_on()));
     machine.ahead_us.store(40_000_000, SeqCst);
     eventually("tracing ends", async || nodes.iter().any(|node| node.router().tracer().is_on()), |on| !on).await;

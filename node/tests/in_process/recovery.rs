@@ -1,4 +1,4 @@
-//! Checkpoints of a whole node, in this process, on a store that fails when it is told to.
+//! Checkpoints of a whole in-process node, on a store that fails on demand.
 
 use std::io;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use ringhold_wire::wire::{Busy, CheckpointStatus, Request, Response};
 use crate::setup::{Disk, Setup, authority, in_process, options, types};
 use crate::testkit::{PATIENCE, device, eventually};
 
-/// Sends itself messages until it is told to halt, and with every 64th of them a number to another.
+/// Sends itself messages until told to halt. With every 64th message, it sends a number to another actor.
 #[ringhold::actor]
 pub mod busy {
     pub struct State {
@@ -68,11 +68,11 @@ pub mod busy {
     }
 }
 
-/// A node with so many CPU devices.
+/// Describes a node with this many CPU devices.
 fn setup(authority: &Authority, devices: usize) -> Setup {
     let mut setup = Setup::new(1, authority, types![counter::Actor, busy::Actor]);
     setup.config.devices = in_process(&vec![DeviceKind::Cpu; devices], 1);
-    // Long enough that much changes in it, and a cut is more than comes up in one piece.
+    // A long interval, so that many actors change and a cut does not reach the node in a single piece.
     setup.config.checkpoints.interval = Duration::from_millis(400);
     setup
 }
@@ -116,7 +116,8 @@ async fn the_replies_of_an_idle_client_are_not_in_the_checkpoints_of_others() {
     node.drain().await;
 }
 
-/// What has come of a cut when the disk fails is no part of the next checkpoint, and what has not is not lost with it.
+/// When the disk fails during a cut, the part already received must not enter the next checkpoint, and the remaining
+/// part must not be lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn checkpoints_go_on_after_the_disk_was_full_in_the_middle_of_one() {
     const ACTORS: u64 = 100_000;
@@ -127,12 +128,12 @@ async fn checkpoints_go_on_after_the_disk_was_full_in_the_middle_of_one() {
     let ours = client(&node, &authority).await;
     add(&ours, 0..1).await;
     until(&ours, "a first checkpoint", |status| status.count > 0).await;
-    // Some chunks of the next one find room.
+    // Leave space for only a few chunks of the next checkpoint.
     disk.fill_after(5);
     add(&ours, 0..ACTORS).await;
     until(&ours, "a failure", |status| status.failed.is_some()).await;
     assert!(disk.refused() > 0);
-    // Counted while the disk is full: the next checkpoint may be the last, since nothing changes after it.
+    // Count while the disk is full: the next checkpoint may be the last one, because nothing changes after it.
     let failed = checkpoints(&ours).await.count;
     disk.make_room();
     until(&ours, "no checkpoint since", |status| status.failed.is_none() && status.count > failed).await;
@@ -150,7 +151,7 @@ async fn checkpoints_go_on_after_the_disk_was_full_in_the_middle_of_one() {
     node.drain().await;
 }
 
-/// Two of them on two devices, of which each sends to the other: neither ever comes to rest.
+/// Two actors on different devices send to each other, so neither device ever becomes idle.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn actors_that_keep_themselves_busy_do_not_hold_up_the_end_of_their_node_and_go_on_where_they_were() {
     let authority = authority();
@@ -239,7 +240,7 @@ async fn an_actor_that_an_operator_finds_busy_and_stops_does_not_go_on_after_a_c
     node.drain().await;
 }
 
-/// Where a device is missing, its actors would belong to none. One more takes no actors from the others.
+/// Without one of the devices, its actors would have no owner. An additional device takes no actors from the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_starts_with_more_devices_than_before_and_not_with_fewer() {
     let authority = authority();
@@ -265,7 +266,8 @@ async fn a_node_starts_with_more_devices_than_before_and_not_with_fewer() {
     }
 }
 
-/// Hosts that have no actors and take part in cuts, and say that all of one has come up only once the node has taken all of it.
+/// Hosts that have no actors but take part in cuts. They report a cut as complete only after the node has consumed all
+/// of its data.
 #[derive(Default)]
 struct LateHosts {
     killed: Arc<AtomicU64>,
@@ -273,7 +275,7 @@ struct LateHosts {
 
 struct LateHost {
     killed: Arc<AtomicU64>,
-    /// Of the host that runs.
+    /// The stop flag of the running host.
     end: Option<Arc<AtomicBool>>,
     worker: Arc<NotifyBell>,
     node: Arc<NotifyBell>,
@@ -315,7 +317,7 @@ impl DeviceHost for LateHost {
                 while words.node.0.taken.load(SeqCst) < up.position() && !end.load(SeqCst) {
                     std::thread::sleep(Duration::from_millis(1));
                 }
-                // It looks in vain meanwhile.
+                // Meanwhile the node polls and finds nothing.
                 std::thread::sleep(Duration::from_millis(30));
                 words.host.0.end.store(up.position(), SeqCst);
                 words.host.0.epoch.store(epoch, SeqCst);
@@ -345,7 +347,7 @@ impl DeviceHost for LateHost {
     }
 }
 
-/// Nothing is awaited of a device once its cut is there, so it is not taken for stalled for saying no more.
+/// Once a cut has arrived, the node expects nothing more from the device, so its silence must not count as a stall.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_is_not_killed_after_a_cut_whose_end_it_told_late() {
     let authority = authority();
@@ -356,7 +358,7 @@ async fn a_host_is_not_killed_after_a_cut_whose_end_it_told_late() {
     setup.config.supervision.stalled_after = Duration::from_secs(1);
     let node = setup.start().await;
     let ours = client(&node, &authority).await;
-    // The first one there is in any case; nothing happens that would have a second made.
+    // The first checkpoint is always made. Nothing happens that would trigger a second one.
     until(&ours, "a first checkpoint", |status| status.count > 0).await;
     tokio::time::sleep(3 * setup.config.supervision.stalled_after).await;
     assert_eq!((hosts.killed.load(SeqCst), device(&ours).await.restarts), (0, 0));

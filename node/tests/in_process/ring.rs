@@ -1,4 +1,4 @@
-//! Devices that a ring kernel runs, in the process of the test: emulated ones, without a device host of their own.
+//! Emulated devices whose ring kernel runs in the test process, without a separate device host.
 
 use std::io;
 use std::path::Path;
@@ -16,7 +16,7 @@ use ringhold_kernels::ring_kernel::{self, Plan};
 use ringhold_kernels::segment::{STOP_AT_ONCE, Segment};
 use ringhold_wire::network::BoxFuture;
 
-/// The real ones, but for the emulated.
+/// Behaves like the real devices, except for emulated ones.
 #[derive(Default)]
 pub struct RingDevices(RealDevices);
 
@@ -39,13 +39,13 @@ impl Devices for RingDevices {
 
 struct RingHost {
     registry: Arc<Registry>,
-    /// Nobody rings for a ring kernel: it looks.
+    /// These bells are never rung, because a ring kernel polls.
     workers: Arc<Vec<Arc<dyn Bell>>>,
     node: Arc<NotifyBell>,
     running: Option<(Host, Arc<Segment>)>,
 }
 
-/// Memory and threads of a block.
+/// The memory size, and the number of threads per block.
 const BYTES: u64 = 64 << 20;
 const THREADS: u32 = 32;
 

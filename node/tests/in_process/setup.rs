@@ -34,7 +34,7 @@ macro_rules! types {
 }
 pub(crate) use types;
 
-/// What a node starts with, and what it keeps from one start to the next. A clone shares the storage.
+/// A node's start parameters, and the storage that it keeps across restarts. A clone shares the storage.
 #[derive(Clone)]
 pub struct Setup {
     pub config: Config,
@@ -45,7 +45,7 @@ pub struct Setup {
     /// `None` for a node that makes no checkpoints.
     pub checkpoints: Option<Arc<dyn Blocks>>,
     pub letters: Arc<dyn DeadLetters>,
-    /// Where the node writes its audit log; `None` for nowhere.
+    /// The directory of the audit log, or `None` for no audit log.
     pub folder: Option<std::path::PathBuf>,
     id: u8,
     identity: Identity,
@@ -84,7 +84,7 @@ impl Setup {
             folder: self.folder.as_ref().map(|path| DataFolder::open(path, || [self.id; 16]).unwrap()),
         };
         let environment = Environment { network: self.network.clone(), devices: self.devices.clone(), storage };
-        // Boxed, so that this large future is not a part of every test's own.
+        // Boxed, so that this large future does not become part of every test's future.
         Box::pin(Node::start(&self.config, (self.types)(), environment)).await
     }
 
@@ -93,7 +93,7 @@ impl Setup {
         loop {
             match self.try_start().await {
                 Ok(node) => return node,
-                // A node that has ended releases its port a moment later.
+                // A stopped node releases its port a moment later.
                 Err(Error::Transport(_)) if self.config.node.listen.port() != 0 && began.elapsed() < PATIENCE => {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                 }
@@ -102,7 +102,7 @@ impl Setup {
         }
     }
 
-    /// Starts a member of a cluster in which shards move only when the test says so. `join` is another member.
+    /// Starts a member of a cluster in which shards move only when the test moves them. `join` is an existing member.
     pub async fn start_member(&self, join: Option<&Node>) -> Node {
         let mut setup = self.clone();
         setup.config.node.join = join.map(|node| node.address().to_string()).into_iter().collect();
@@ -116,14 +116,14 @@ impl Setup {
     }
 }
 
-/// Configures a node at any port of the loopback, with these devices in this process.
+/// Configures a node on any loopback port, with these in-process devices.
 pub fn config(kinds: &[DeviceKind], workers: u32) -> Config {
     let mut config = Config { devices: in_process(kinds, workers), ..Config::default() };
     config.node.listen = "127.0.0.1:0".parse().unwrap();
     config
 }
 
-/// Configures devices that run in this process, each with so many workers.
+/// Configures in-process devices with `workers` workers each.
 pub fn in_process(kinds: &[DeviceKind], workers: u32) -> config::Devices {
     let (workers, host) = (Some(workers), config::Host::InProcess);
     config::Devices(kinds.iter().map(|&kind| config::Device { kind, workers, host, ..Default::default() }).collect())
@@ -133,13 +133,13 @@ pub fn authority() -> Authority {
     Authority::in_memory(&RealNetwork).unwrap()
 }
 
-/// Returns the options of a client of this node, whose asks outlast a busy machine.
+/// Returns client options for this node, with an ask deadline that is long enough for a busy machine.
 pub fn options(node: &Node, authority: &Authority, role: Role) -> Options {
     let identity = authority.identity(role, &RealNetwork).unwrap();
     Options { ask_deadline: PATIENCE, ..Options::new(node.address().to_string(), identity) }
 }
 
-/// Does the same for a client of a tenant.
+/// Like `options`, for a tenant's client.
 pub fn options_of(node: &Node, authority: &Authority, tenant: &str, role: Permission) -> Options {
     let (request, key) =
         SigningRequest::new("test", Some(Grant { tenant: tenant.into(), role }), &RealNetwork).unwrap();
@@ -148,10 +148,10 @@ pub fn options_of(node: &Node, authority: &Authority, tenant: &str, role: Permis
     Options { ask_deadline: PATIENCE, ..Options::new(node.address().to_string(), identity.unwrap()) }
 }
 
-/// A store in memory that is full when the test says so.
+/// An in-memory store that the test can make full.
 pub struct Disk {
     blocks: InMemory,
-    /// Puts until it is full.
+    /// The number of puts left until the store is full.
     room: AtomicU64,
     refused: AtomicU64,
 }
@@ -169,7 +169,7 @@ impl Disk {
         self.fill_after(u64::MAX);
     }
 
-    /// Returns how many puts have found it full.
+    /// Returns the number of puts that failed because the store was full.
     pub fn refused(&self) -> u64 {
         self.refused.load(SeqCst)
     }

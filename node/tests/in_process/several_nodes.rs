@@ -1,4 +1,4 @@
-//! A client and two real nodes, each with a part of the shards.
+//! A client and two real nodes that each own some of the shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use tokio::task::JoinSet;
 use crate::setup::{Setup, authority, types};
 use crate::testkit::PATIENCE;
 
-/// Counts, and says where messages did not come in their order.
+/// Counts messages, and reports messages that arrived out of order.
 #[ringhold::actor]
 pub mod tally {
     pub struct State {
@@ -60,7 +60,7 @@ pub mod tally {
     }
 }
 
-/// Pays others, who answer for it.
+/// Pays other accounts, which then reply to the asker on its behalf.
 #[ringhold::actor]
 pub mod account {
     pub struct State {
@@ -76,7 +76,7 @@ pub mod account {
             cents: u64,
             to: u64,
         },
-        /// Answered with the next deposit.
+        /// Answered when the next deposit arrives.
         Await {},
     }
 
@@ -102,7 +102,7 @@ pub mod account {
     }
 }
 
-/// Stands in a ring, and adds to its value that of the one before it, in each step.
+/// A member of a ring. In each step, it adds its predecessor's value to its own.
 #[ringhold::actor]
 pub mod cell {
     pub struct State {
@@ -114,7 +114,7 @@ pub mod cell {
         Start {
             value: u64,
         },
-        /// Sends its value to the next one, the long way round.
+        /// Sends the value to the next cell, the long way round the ring.
         Tick,
         Carry {
             value: u64,
@@ -146,7 +146,7 @@ pub mod cell {
 
 const KEYS: u64 = 40;
 const LEASE: Duration = Duration::from_secs(10);
-/// What is done so soon has waited for nobody's lease.
+/// An operation that completes within this time has not waited for a lease to expire.
 const SOON: Duration = Duration::from_secs(6);
 
 fn place(authority: &Authority, name: &str, lease: Duration) -> Setup {
@@ -158,7 +158,7 @@ fn place(authority: &Authority, name: &str, lease: Duration) -> Setup {
     setup
 }
 
-/// A machine that says where its devices are.
+/// A machine that reports the location of its devices.
 struct Slot(&'static str);
 
 impl Devices for Slot {
@@ -190,18 +190,18 @@ async fn a_client_that_knows_one_node_reaches_the_actors_of_both_and_follows_sha
     let authority = authority();
     let places = ["a", "b"].map(|name| place(&authority, name, LEASE));
     let a = places[0].start_member(None).await;
-    // Nobody else goes on with a device whose node is away.
+    // Without replicas, no other node takes over the device of a stopped node.
     let alone = Command::Set { name: "replication_factor".into(), value: "1".into() };
     a.cluster().unwrap().control().propose(alone, PATIENCE).await.unwrap().unwrap();
     let b = places[1].start_member(Some(&a)).await;
     let identity = authority.identity(Role::Client, &RealNetwork).unwrap();
     let options = |node: &Node| Options::new(node.address().to_string(), identity.clone()).with::<tally::Actor>();
     let client = Client::connect(options(&a)).await.unwrap();
-    // One that comes to a node without actors learns there where they are.
+    // A client that connects to a node without actors learns from that node where the actors are.
     let other = Client::connect(options(&b)).await.unwrap();
     assert_eq!(read(&other, 1_000_000).await, (0, 0));
 
-    // No actor of these has ever been: the shards move empty.
+    // These shards have never had actors, so they move empty.
     let moved: ShardSet = (0..SHARDS).filter(|shard| shard % 2 == 1 && *shard != shard_of(Key(1_000_000))).collect();
     let control = a.cluster().unwrap().control();
     let (shards, run) =
@@ -210,11 +210,11 @@ async fn a_client_that_knows_one_node_reaches_the_actors_of_both_and_follows_sha
     control.propose(move_shards, PATIENCE).await.unwrap().unwrap();
     a.router().shards().give(&moved, ELSEWHERE);
     b.drain().await;
-    // It is at another port now, and the others learn that.
+    // The node restarts on another port, and the other nodes learn the new address.
     let b = places[1].start_member(Some(&a)).await;
     assert_eq!(b.router().shards().owned_by(0).len(), moved.len());
 
-    // The client's table is an old one.
+    // The client's shard table is stale.
     for number in 0..100 {
         for key in 0..KEYS {
             client.tell(Key(key), tally::Message::Put { number }).await.unwrap();
@@ -229,7 +229,7 @@ async fn a_client_that_knows_one_node_reaches_the_actors_of_both_and_follows_sha
     assert_eq!((actors(&a), actors(&b)), (KEYS - here + 1, here));
     assert_eq!(client.stats().unconfirmed, 0);
 
-    // The node that it did not come to at first goes, and is there again.
+    // The node that the client did not initially connect to stops and comes back.
     let teller = tokio::spawn({
         let client = client.clone();
         async move {
@@ -254,7 +254,7 @@ async fn a_client_that_knows_one_node_reaches_the_actors_of_both_and_follows_sha
     assert!(client.settle(PATIENCE).await.unwrap().settled);
     client.close().await.unwrap();
     other.close().await.unwrap();
-    // It has been at three addresses.
+    // The node has had three addresses by now.
     let since = Instant::now();
     loop {
         let known: Vec<_> =
@@ -283,11 +283,11 @@ async fn a_device_that_was_put_into_another_slot_is_the_same_and_the_cluster_kno
     }
 }
 
-/// Nodes that run, by number.
+/// The running nodes, by number.
 struct Running {
     nodes: BTreeMap<NodeNumber, Node>,
     client: Client,
-    /// How many messages each actor has had.
+    /// The number of messages that each actor has received.
     puts: u32,
 }
 
@@ -300,12 +300,12 @@ impl Running {
         self.nodes.values().next().unwrap().cluster().unwrap().control().leader().map(|leader| leader as NodeNumber)
     }
 
-    /// The node that has all shards.
+    /// Returns the node that owns all shards.
     fn owner(&self) -> NodeNumber {
         self.state().devices[&0].node
     }
 
-    /// Waits until all nodes vote and hold their leases, and three have everything of the first device.
+    /// Waits until all nodes are voters and hold their leases, and three nodes are in sync with the first device.
     async fn are_well(&self) {
         let since = Instant::now();
         loop {
@@ -321,7 +321,7 @@ impl Running {
         }
     }
 
-    /// Each actor gets a message, and has had all that were before.
+    /// Sends each actor a message, and checks that the actor has received all earlier ones.
     async fn put(&mut self) {
         let number = self.puts;
         self.puts += 1;
@@ -332,7 +332,7 @@ impl Running {
         }
     }
 
-    /// Stops these at once, in good order, while actors are asked; none of it takes long.
+    /// Stops these nodes gracefully and concurrently while asks are running. Checks that none of this takes long.
     async fn stop(&mut self, stopped: &[NodeNumber]) {
         let since = Instant::now();
         let ends = stopped.iter().map(|number| self.nodes.remove(number).unwrap().drain());
@@ -352,7 +352,7 @@ impl Running {
     }
 }
 
-/// A disk for which everything takes its time.
+/// A disk on which every operation is slow.
 struct SlowDisk;
 
 impl Jobs for SlowDisk {
@@ -388,12 +388,13 @@ async fn what_a_stopped_node_ran_goes_on_elsewhere_without_waiting_for_its_lease
     cluster.are_well().await;
     cluster.put().await;
 
-    // The one that leads, which has everything.
+    // Stop the leader, which owns all shards.
     assert_eq!((cluster.leader(), cluster.owner()), (Some(1), 1));
     cluster.stop(&[1]).await;
     assert_ne!(cluster.owner(), 1);
 
-    // It comes back as a member. The next to be stopped is one that does not lead, and with it the one that would be the first to go on.
+    // The node rejoins as a member. Next, stop an owner that is not the leader, together with its first choice for
+    // failover.
     let a = places[0].start_member(None).await;
     assert_eq!(a.cluster().unwrap().state().times_given_up(1), 1);
     cluster.nodes.insert(1, a);
@@ -410,7 +411,7 @@ async fn what_a_stopped_node_ran_goes_on_elsewhere_without_waiting_for_its_lease
     assert!(in_sync.contains(&cluster.owner()) && ![owner, first].contains(&cluster.owner()));
     assert_eq!(cluster.state().devices[&0].term, term + 1, "nothing was given to the other");
 
-    // Three of the five voters are left, and one more is stopped: the other two could not run what it has.
+    // Three of the five voters are left. Stop one more: the other two would not be able to run its device.
     let (before, last) = (cluster.state(), cluster.owner());
     let drained = cluster.nodes.remove(&last).unwrap().drain().await;
     assert!(drained.complete, "{drained:?}");
@@ -418,7 +419,7 @@ async fn what_a_stopped_node_ran_goes_on_elsewhere_without_waiting_for_its_lease
     assert_eq!((state.devices[&0].node, state.devices[&0].term), (last, before.devices[&0].term));
     assert_eq!(state.times_given_up(last), before.times_given_up(last));
 
-    // And all that are left.
+    // Stop all remaining nodes.
     let left: Vec<NodeNumber> = cluster.nodes.keys().copied().collect();
     cluster.stop(&left).await;
 }
@@ -462,8 +463,8 @@ async fn a_replica_comes_in_though_checkpoints_are_made_faster_than_it_takes_the
     drop((a, b));
 }
 
-/// Three nodes that vote, with the replication settings of an earlier release. The second has the only replica of the first one's
-/// device, one of whose actors has had ten messages.
+/// Starts three voters with the replication settings of an earlier release. The second node holds the only replica of
+/// the first node's device. One actor on that device has received ten messages.
 async fn three_with_a_copy(authority: &Authority, places: &[Setup; 3]) -> [Node; 3] {
     let a = places[0].start_member(None).await;
     for (name, value) in [("replication_factor", "2"), ("min_copies", "1")] {
@@ -491,7 +492,7 @@ async fn client_of(authority: &Authority, nodes: &[&Node]) -> Client {
     Client::connect(options).await.unwrap()
 }
 
-/// Waits until this is so, as far as the node knows.
+/// Waits until the condition holds in this node's view of the cluster.
 async fn until(node: &Node, what: &str, is_so: impl Fn(&Control) -> bool) {
     let (control, since) = (node.cluster().unwrap().control(), Instant::now());
     while !is_so(control) {
@@ -531,7 +532,8 @@ async fn an_operator_learns_from_one_node_of_all() {
     client.close().await.unwrap();
 }
 
-/// Two nodes lose their power at once, and one of them its checkpoints besides, but not the cluster's log; or it keeps none any more.
+/// Two nodes lose power at once. One of them also loses its checkpoints but not its Raft log, or restarts with
+/// checkpoints disabled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_whose_copies_are_gone_does_not_begin_a_device_with_nothing() {
     let authority = authority();
@@ -541,7 +543,7 @@ async fn a_node_whose_copies_are_gone_does_not_begin_a_device_with_nothing() {
         drop((a, b));
         places[1].checkpoints = keeps.then(|| Arc::new(InMemory::default()) as _);
         let b = places[1].start_member(Some(&c)).await;
-        // So long that it would be given up, if anybody could go on with its device.
+        // Long enough for the node to be declared dead, if any other node could take over its device.
         tokio::time::sleep(Duration::from_secs(7)).await;
         let state = c.cluster().unwrap().state();
         assert_eq!((state.devices[&0].node, &state.devices[&0].in_sync), (1, &BTreeSet::from([1])), "{keeps}");
@@ -549,7 +551,7 @@ async fn a_node_whose_copies_are_gone_does_not_begin_a_device_with_nothing() {
     }
 }
 
-/// It is back before anybody has missed it, and nothing happens on the device whose copy it had.
+/// The node returns before its absence is noticed, and the device whose replica it held is idle.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_copy_that_was_lost_is_made_anew_though_its_device_is_idle() {
     let authority = authority();
@@ -584,7 +586,7 @@ async fn money_that_moves_between_two_nodes_moves_once_though_one_of_them_dies()
 
     let pay = |number| ask(number % KEYS, account::Message::Transfer { cents: number, to: number * 7 % KEYS });
     let mut paid = (0..1_000).map(pay).collect::<JoinSet<_>>();
-    // Some have been answered by then.
+    // Wait until some payments have been answered.
     for _ in 0..100 {
         paid.join_next().await.unwrap().unwrap().unwrap();
     }

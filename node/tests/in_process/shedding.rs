@@ -1,6 +1,8 @@
-//! A node that is short of something sheds load in the stated order, tells whoever it refuses, and counts it.
+//! A node that is short of a resource sheds load in the documented order, reports each refusal to the sender, and
+//! counts the refusals.
 //!
-//! What it is short of is what a checkpoint covers: the store takes none for as long as the test says.
+//! Here the resource is the space for messages that no checkpoint covers yet: the store rejects checkpoints for as long
+//! as the test requires.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +16,7 @@ use ringhold_wire::wire::{LetterFilter, Refused, Request, Response, ShedLevel, S
 use crate::setup::{Disk, Setup, authority, options, types};
 use crate::testkit::{PATIENCE, eventually};
 
-/// Adds up what others send it.
+/// Counts the messages that other actors send to it.
 #[ringhold::actor]
 pub mod sink {
     pub struct State {
@@ -39,7 +41,7 @@ pub mod sink {
     }
 }
 
-/// Adds up, and has others do so.
+/// Counts its messages, and sends messages to sinks on request.
 #[ringhold::actor]
 pub mod relay {
     use super::sink;
@@ -95,8 +97,9 @@ impl Bench {
         eventually(what, async || self.status().await, holds).await
     }
 
-    /// Sends messages to actor 1 until so much is kept, or the level is there, and waits for it. Returns how many asks were refused
-    /// by then: the node may notice before the last of them is sent.
+    /// Sends messages to actor 1 until the retained messages reach `percent` or the node reaches `level`, then waits
+    /// for that level. Returns the number of asks refused so far: the node may start shedding before the last ask is
+    /// sent.
     async fn fill(&self, percent: u64, asks: bool, level: ShedLevel) -> u64 {
         let mut refused = 0;
         loop {
@@ -175,7 +178,7 @@ async fn load_is_shed_in_the_stated_order_and_taken_again() {
     assert_eq!(bench.status().await.shedding.level, ShedLevel::Nothing, "a disk that fails is no shortage yet");
     assert!(!bench.ready().await.0);
 
-    // First, new sessions; but for those that look after the node.
+    // First, the node refuses new sessions, except for administrative ones.
     bench.fill(81, false, ShedLevel::Sessions).await;
     match Client::connect(bench.options()).await {
         Err(Error::Refused { refused: Refused::Overloaded(why), .. }) => assert!(why.contains("`cpu0`"), "{why}"),
@@ -187,17 +190,17 @@ async fn load_is_shed_in_the_stated_order_and_taken_again() {
         .expect("it is let in");
     assert_eq!(bench.ask(2, relay::Message::Read).await, Ok(0), "an actor that was not there before");
 
-    // Then, messages that would make an actor.
+    // Then it refuses messages that would create an actor.
     bench.fill(86, false, ShedLevel::Creation).await;
     assert_eq!(bench.ask(3, relay::Message::Read).await, Err(Reason::Overloaded));
     bench.client.tell(Key(4), relay::Message::Read).await.unwrap();
     assert!(bench.ask(2, relay::Message::Read).await.is_ok());
     assert_eq!(eventually("a dead letter", async || bench.overloaded_letters().await, |count| *count > 0).await, 1);
-    // Of actors to actors they are let in.
+    // Messages between actors may still create actors.
     assert!(bench.ask(2, relay::Message::Pass { to: 5 }).await.is_ok());
     assert_eq!(bench.sunk(5).await, 1);
 
-    // Then, tells.
+    // Then it refuses tells.
     bench.fill(91, false, ShedLevel::Tells).await;
     let handled = bench.ask(1, relay::Message::Read).await.unwrap();
     bench.client.tell(Key(1), relay::Message::Add { filling: [0; 5] }).await.unwrap();
@@ -208,7 +211,7 @@ async fn load_is_shed_in_the_stated_order_and_taken_again() {
     assert!(bench.ask(2, relay::Message::Pass { to: 6 }).await.is_ok());
     assert_eq!(bench.sunk(6).await, 1);
 
-    // Last, asks.
+    // Finally it refuses asks.
     let refused = bench.fill(96, true, ShedLevel::Asks).await;
     assert_eq!(bench.ask(1, relay::Message::Read).await, Err(Reason::Overloaded));
     let (ready, why) = bench.ready().await;
@@ -223,7 +226,7 @@ async fn load_is_shed_in_the_stated_order_and_taken_again() {
     );
     assert!(shedding.sessions >= 1 && shedding.pressure_percent >= 95, "{shedding:?}");
 
-    // With room, everything is taken again, and what was refused can be sent again.
+    // Once there is space, the node accepts everything again, and the refused messages can be resent.
     disk.make_room();
     let status = bench.until("the end of it", |status| status.shedding.level == ShedLevel::Nothing).await;
     assert!(status.shedding.why.is_empty());

@@ -1,4 +1,5 @@
-//! `deploy/compose.yaml`, without containers: what it has them do is done by processes, which have this machine's network, as those have.
+//! Runs `deploy/compose.yaml` without containers. Plain processes run the containers' commands, and use the host
+//! network as the containers do.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -14,16 +15,16 @@ use crate::testkit::net::free_address;
 
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 
-/// The file, and where its volumes and addresses are here.
+/// The compose file, with the local replacements for its volumes and addresses.
 struct Composed {
     file: Value,
     folder: TempDir,
-    /// What stands in the file, and here.
+    /// Pairs of an address in the file and its local replacement.
     addresses: Vec<(String, String)>,
 }
 
 impl Composed {
-    /// `None` where there is nothing that reads the file.
+    /// Returns `None` if no tool for reading the file is installed.
     fn new() -> Option<Composed> {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/compose.yaml");
         let read = "import json, sys, yaml; json.dump(yaml.safe_load(open(sys.argv[1])), sys.stdout)";
@@ -42,7 +43,7 @@ impl Composed {
         Some(composed)
     }
 
-    /// A command of a service's container.
+    /// Returns a command as it would run in a service's container.
     fn command(&self, service: &str, words: &[Value]) -> Command {
         let volumes = self.file["services"][service]["volumes"].as_array().unwrap();
         let here = |word: &Value| {
@@ -79,7 +80,7 @@ impl Composed {
         self.folder.path().join(format!("{service}.log"))
     }
 
-    /// Waits until the nodes are well, by their own checks. A container that fails is started again.
+    /// Waits until the nodes pass their own health checks. A container that fails is restarted.
     fn wait_until_healthy(&self, nodes: &mut [Container]) {
         let since = Instant::now();
         for (at, name) in NODES.iter().enumerate() {
@@ -107,12 +108,12 @@ impl Composed {
     }
 }
 
-/// The processes of one, killed when dropped.
+/// The processes of one container, killed when dropped.
 struct Container(Child);
 
 impl Container {
     fn signal(&self, signal: Signal) {
-        // It fails only when they are gone already.
+        // This fails only if the processes have already exited.
         let _ = kill_process_group(Pid::from_child(&self.0), signal);
     }
 }
@@ -139,7 +140,7 @@ fn the_containers_are_a_cluster_which_its_clients_find_and_are_one_again_after_a
         let status = ask(&["cluster", "status"]);
         assert_eq!(status["nodes"].as_array().unwrap().len(), 3, "{status:#}");
         if cents == 5 {
-            // From then on the actor is another node's, and a client is told where that is.
+            // From now on another node owns the actor, and clients are redirected to that node.
             ask(&["cluster", "migrate", "0-4095", "--to", "1"]);
         }
         let deposit = ask(&["actor", "ask", "account", "alice", r#"{"Deposit": {"cents": 5}}"#]);

@@ -1,4 +1,4 @@
-//! A real node with a real device host, which is killed and watched: what only processes can show.
+//! Kills and observes a real node and its device host, to test behaviour that needs separate processes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -51,7 +51,7 @@ async fn askers_under_kills(toml: &str) {
     let node = Node::start_with(folder.path(), toml);
     let client = node.client().await;
 
-    // Askers that never stop; the host is killed under them.
+    // These askers run continuously while the host is killed.
     let stop = Arc::new(AtomicBool::new(false));
     let replies: Arc<[AtomicU64; 8]> = Arc::default();
     let askers: Vec<_> = (0..8u64)
@@ -82,7 +82,7 @@ async fn askers_under_kills(toml: &str) {
         let is_new =
             |now: &DeviceStatus| now.state == DeviceState::Running && now.pid.is_some() && !pids.contains(&now.pid);
         let pid = eventually("another host", async || device(&client).await, is_new).await.pid;
-        // Of two more replies to each asker, the second is from this host. An asker that has failed is reported below.
+        // Wait for two more replies per asker: the second one comes from this host. A failed asker is reported below.
         for (asker, replies) in askers.iter().zip(&*replies) {
             let before = replies.load(SeqCst);
             eventually("replies", async || replies.load(SeqCst), |now| *now >= before + 2 || asker.is_finished()).await;
@@ -110,14 +110,14 @@ async fn askers_under_kills(toml: &str) {
         let Ok(counter::Reply::Count { count }) = client.ask(Key(key), counter::Message::Read).await else { panic!() };
         counted += count;
     }
-    // Lost, it starts from zero.
+    // Without checkpoints, the state is lost and the counters restart from zero.
     assert!(if checkpoints { counted == replied } else { counted < replied }, "{counted} of {replied}");
     client.close().await.unwrap();
     let log = node.stop();
     assert_eq!(log.matches("killed by signal 9").count(), 3, "{log}");
     assert_eq!(log.contains("state of 8 actors"), !checkpoints, "{log}");
     if checkpoints {
-        // Another node in its place knows all of it, whatever runs its device.
+        // A new node on the same directory restores all state, whichever backend runs its device.
         let node = Node::start_with(folder.path(), &toml.replace("emulated", "cpu"));
         let client = node.client().await;
         for key in 0..8 {
@@ -132,8 +132,8 @@ async fn askers_under_kills(toml: &str) {
     }
 }
 
-/// Moves shards back and forth between a ring kernel and a CPU, whatever befalls the ring kernel's process: killed while it is cut,
-/// while it stands still, and while the next one begins.
+/// Moves shards back and forth between a ring kernel and a CPU. The ring kernel's host is killed during the cut, while
+/// the device is paused, and while the next host starts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_lost_though_a_host_of_a_ring_kernel_is_killed_while_its_shards_move() {
     let folder = tempfile::tempdir().unwrap();
@@ -157,7 +157,7 @@ async fn nothing_is_lost_though_a_host_of_a_ring_kernel_is_killed_while_its_shar
             })
         })
         .collect();
-    // Those of the ring kernel, to begin with.
+    // The shards that the ring kernel owns initially.
     let shards: Vec<_> = (0..SHARDS as u32).step_by(2).map(|shard| shard..shard + 1).collect();
     let (mut at, mut moved, mut killed) = (0, 0, 0);
     for round in 0..10u64 {
@@ -165,7 +165,8 @@ async fn nothing_is_lost_though_a_host_of_a_ring_kernel_is_killed_while_its_shar
         let request = async || loop {
             let request = Request::Cluster(admin::Request::Migrate { shards: shards.clone(), to: 1 - at });
             let done = client.request(request, PATIENCE).await;
-            // The node may only now notice that the host was killed in the round before, or the next one may still be starting.
+            // The node may only now notice that the host was killed in the previous round, or the next host may still
+            // be starting.
             let said = format!("{done:?}");
             if round % 2 == 1 || !(said.contains("does not run now") || said.contains("host ended meanwhile")) {
                 break done;
@@ -175,13 +176,13 @@ async fn nothing_is_lost_though_a_host_of_a_ring_kernel_is_killed_while_its_shar
         let (done, ()) = tokio::join!(request(), async {
             if round % 2 == 1 {
                 tokio::time::sleep(Duration::from_millis(9 * round)).await;
-                // Of a device that stands still there is none, and this one may just have ended.
+                // A paused device has no process id, and this process may have just exited.
                 let pid = device(&client).await.pid.or(own.pid).unwrap();
                 let pid = rustix::process::Pid::from_raw(pid as i32).unwrap();
                 killed += u32::from(rustix::process::kill_process(pid, rustix::process::Signal::KILL).is_ok());
             }
         });
-        // Where it was called off they are where they were.
+        // If the migration was cancelled, the shards have not moved.
         if done.is_ok() {
             (at, moved) = (1 - at, moved + 1);
         }
@@ -198,13 +199,13 @@ async fn nothing_is_lost_though_a_host_of_a_ring_kernel_is_killed_while_its_shar
     node.stop();
 }
 
-/// Waits until the device runs on this.
+/// Waits until the device runs on this backend.
 async fn runs_on(client: &Client, backend: &str) -> DeviceStatus {
     let runs = |device: &DeviceStatus| device.backend == backend && device.state == DeviceState::Running;
     eventually(backend, async || device(client).await, runs).await
 }
 
-/// The emulated device stands for a GPU.
+/// The emulated device stands in for a GPU.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_device_whose_gpu_fails_goes_on_with_the_cpu_and_moves_back_while_asks_go_on() {
     let folder = tempfile::tempdir().unwrap();
@@ -238,14 +239,14 @@ async fn a_device_whose_gpu_fails_goes_on_with_the_cpu_and_moves_back_while_asks
     assert!(recovery.gone_us <= recovery.launched_us && recovery.launched_us <= recovery.running_us, "{recovery:?}");
     let back = runs_on(&client, "emulated").await;
     assert_eq!(back.checkpoints.unwrap().moves, 2);
-    // Somebody wants to see to the GPU: the device leaves it, and comes back when that is done and not before.
+    // For GPU maintenance, the device leaves the GPU and returns only when the maintenance is finished.
     let leave = || client.request(Request::LeaveBackend { device: "emulated0".into() }, PATIENCE);
     assert_eq!(leave().await.unwrap(), Response::LeavingBackend("cpu".into()));
     let until = Instant::now() + PATIENCE;
     loop {
         let left = runs_on(&client, "cpu").await;
         let breaker = &left.backends[0];
-        // What serves it is known a moment before the breaker is.
+        // The status shows the new backend a moment before it shows the breaker's state.
         if (breaker.breaker, breaker.retry_ms) == (BreakerState::Open, None) {
             break;
         }
@@ -265,7 +266,7 @@ async fn a_device_whose_gpu_fails_goes_on_with_the_cpu_and_moves_back_while_asks
     let log = node.stop();
     assert!(log.contains("the device moves to cpu") && log.contains("moving from cpu to emulated"), "{log}");
 
-    // And the checkpoint of the one is the other's when the node starts, too.
+    // A checkpoint from one backend can also be restored on the other when the node starts.
     let node = Node::start_with(folder.path(), "[[devices]]\nkind = \"cpu\"\nname = \"emulated0\"\n");
     let client = node.client().await;
     for (key, asked) in (0..).zip(asked) {
@@ -275,7 +276,7 @@ async fn a_device_whose_gpu_fails_goes_on_with_the_cpu_and_moves_back_while_asks
     }
 }
 
-/// Warms each rod by its key, and returns those that there was room for.
+/// Warms each rod by as many millidegrees as its key, and returns the keys of the rods that fitted in memory.
 async fn warm_rods(client: &Client, rods: u64) -> Vec<u64> {
     let warmed = (0..rods).map(|key| {
         let client = client.clone();
@@ -299,7 +300,7 @@ async fn warm_rods(client: &Client, rods: u64) -> Vec<u64> {
     there
 }
 
-/// The emulated device stands for a GPU. A rod takes 8 KiB, and of 32 MiB less than half is for actors.
+/// The emulated device stands in for a GPU. A rod takes 8 KiB, and less than half of the 32 MiB is for actors.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn where_a_gpus_memory_is_not_enough_new_actors_are_refused_and_those_that_were_there_go_on_with_the_cpu() {
     const RODS: u64 = 3_000;
@@ -315,7 +316,7 @@ async fn where_a_gpus_memory_is_not_enough_new_actors_are_refused_and_those_that
     client.close().await.unwrap();
     node.stop();
 
-    // A device with room for all.
+    // A device with enough memory for all rods.
     let node = Node::start_with(folder.path(), "[[devices]]\nname = \"one\"\nkind = \"cpu\"\n");
     let client = node.client().await;
     for key in 0..RODS {
@@ -341,7 +342,7 @@ async fn a_node_whose_gpu_is_gone_starts_with_what_its_device_had() {
     client.ask(Key(7), counter::Message::Add { amount: 5 }).await.unwrap();
     client.close().await.unwrap();
     node.stop();
-    // No machine has so many.
+    // No machine has this many GPUs.
     let toml = "[[devices]]\nkind = \"cuda\"\nname = \"cuda0\"\ngpu = 255\n";
     let node = Node::start_with(folder.path(), toml);
     let client = node.client().await;
@@ -355,7 +356,7 @@ async fn a_node_whose_gpu_is_gone_starts_with_what_its_device_had() {
     let log = node.stop();
     assert!(log.contains("cuda:255 is not available"), "{log}");
 
-    // So does one that was left to find its devices by itself.
+    // The same holds for a node that detects its devices automatically.
     let node = Node::start_with(folder.path(), "");
     let client = node.client().await;
     assert!(matches!(client.ask(Key(7), counter::Message::Read).await, Ok(counter::Reply::Count { count: 6 })));
@@ -382,7 +383,7 @@ async fn an_idle_node_and_its_device_use_less_than_two_percent_of_a_core() {
     node.stop();
 }
 
-/// User and system time of a process so far, from `/proc/PID/stat`, which counts in hundredths of a second.
+/// Returns a process's user and system time from `/proc/PID/stat`, which counts in hundredths of a second.
 fn cpu_ms(pid: u32) -> u64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap().split_whitespace().collect();
@@ -398,7 +399,7 @@ async fn a_device_host_ends_with_its_node_even_if_that_is_killed() {
     node.process.kill().unwrap();
     node.process.wait().unwrap();
     let deadline = Instant::now() + PATIENCE;
-    // A dead process nobody waited for is a zombie until its new parent does; its state says so.
+    // A dead process remains a zombie (state `Z`) until its new parent reaps it.
     let alive = || std::fs::read_to_string(format!("/proc/{host}/stat")).is_ok_and(|stat| !stat.contains(") Z "));
     while alive() {
         assert!(Instant::now() < deadline, "the device host outlived its node");

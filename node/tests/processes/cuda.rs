@@ -1,5 +1,5 @@
-//! A node with a CUDA device, on a machine whose driver and compiler are made up: everything of Ringhold is what ships,
-//! the GPU is threads (`kernels/tests/fake`).
+//! A node with a CUDA device on a machine with a fake driver and compiler. All Ringhold code is the production code,
+//! and threads imitate the GPU (`kernels/tests/fake`).
 
 use std::fs;
 use std::process::{Command, ExitStatus};
@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::testkit::{self, compile_library, fake};
 
-/// Generous: a compiler runs meanwhile.
+/// Generous, because a compiler runs during the tests.
 const PATIENCE: Duration = Duration::from_secs(170);
 
 struct Machine {
@@ -39,7 +39,7 @@ impl Machine {
         command
     }
 
-    /// Has the GPU report an Xid, to a host that reads what it reports.
+    /// Makes the GPU report an Xid to a host that is monitoring it.
     fn report(&self, xid: impl ToString) {
         let (draft, report) = (self.folder.path().join("draft"), self.folder.path().join("xid"));
         fs::write(&draft, xid.to_string()).unwrap();
@@ -54,7 +54,7 @@ impl Machine {
         }
     }
 
-    /// A node that does not start: what it says.
+    /// Starts a node that must fail to start, and returns its error output.
     fn refuses(&self) -> String {
         let args = ["node", "start", "--config", "node.toml", "--listen", "127.0.0.1:0"];
         let output = self.command(&args).output().unwrap();
@@ -102,7 +102,8 @@ fn actors_answer_from_a_cuda_device_whose_kernel_is_compiled_once() {
             (&json!("cuda0"), &json!("cuda"), &json!("running"))
         );
         assert_eq!(device["workers"].as_array().unwrap().len(), 2);
-        // Of the three quarters that it takes of a GiB: three eighths, and 2^22 places of 8 bytes in the index of each worker.
+        // The device uses three quarters of the GiB. Actors get three eighths of that, plus 2^22 index slots of 8 bytes
+        // per worker.
         let for_actors = &node.json(&["cluster", "devices"])["devices"][0]["memory_bytes"];
         assert_eq!(*for_actors, json!((288 + 2 * 32) << 20));
         let deposit = ["actor", "ask", "account", "alice", r#"{"Deposit": {"cents": 5}}"#];
@@ -181,8 +182,8 @@ fn a_stalled_kernel_is_asked_to_leave_and_its_host_is_killed_only_if_it_does_not
             std::thread::sleep(Duration::from_millis(20));
         }
     };
-    // A rod that is never at rest. Its host is stopped under it, which looks like a handler that does not come back; once it
-    // goes on it finds that it is to leave.
+    // The rod is always busy. Stopping its host looks like a handler that does not return. If the host is resumed, it
+    // finds the request to exit.
     for (restarts, goes_on) in [(1, true), (2, false)] {
         let pid = restarted(restarts - 1)["pid"].as_i64().unwrap();
         let pid = Pid::from_raw(i32::try_from(pid).unwrap()).unwrap();
@@ -195,16 +196,17 @@ fn a_stalled_kernel_is_asked_to_leave_and_its_host_is_killed_only_if_it_does_not
         wait_for("device host is gone (worker", restarts as usize);
         let log = machine.log();
         assert_eq!(log.matches("killing the device host").count(), usize::from(!goes_on), "{log}");
-        // In either case another begins with the last checkpoint.
+        // In both cases a new host starts from the last checkpoint.
         assert_eq!(log.matches("does again what came after it").count(), restarts as usize, "{log}");
         restarted(restarts);
     }
-    // A node that ends while its kernel is busy has it leave too, once it has the last checkpoint.
+    // A node that shuts down while its kernel is busy also makes the kernel exit, after the last checkpoint.
     node.json(&["actor", "ask", "rod", "r", r#"{"Flow": {"steps": 1000000000}}"#]);
     assert!(node.end().success(), "{}", machine.log());
 }
 
-/// A node whose device host ends again and again, until its log has said all of this twice: it is started again.
+/// Runs a node whose device host exits repeatedly. Waits until the log contains each of these texts twice, which shows
+/// that the host is restarted.
 fn ends_twice(machine: &Machine, said: &[&str]) {
     let mut child = machine
         .command(&["node", "start", "--config", "node.toml", "--listen", "127.0.0.1:0"])
@@ -242,10 +244,10 @@ fn a_gpu_that_falls_off_the_bus_is_followed_by_the_cpu_and_is_back_when_somebody
     machine.library("libnvidia-ml.so.1", "nvml.c", &[]);
     let node = machine.node();
     assert_eq!(node.json(&DEPOSIT), json!({"Balance": {"cents": 5}}));
-    // A fault that may be anybody's is told, and the device goes on.
+    // A fault that any process may have caused is logged, and the device keeps running.
     machine.report(31);
     machine.wait_for("cuda:0 reports Xid 31, a kernel accessed memory that is not its own (programmer error)");
-    // Nor does it end the device that the driver asks for nothing any more.
+    // The device also keeps running when the driver no longer asks for a recovery action.
     machine.report("154 0");
     machine
         .wait_for("cuda:0 reports Xid 154, the driver asks for another recovery of it than before (transient error)");
@@ -266,7 +268,7 @@ fn a_gpu_that_falls_off_the_bus_is_followed_by_the_cpu_and_is_back_when_somebody
         "retry_ms": null,
     });
     assert_eq!(device["backends"][0], own);
-    // The cluster knows it where its own GPU is, as the probe found that when the node started.
+    // The cluster knows the location of the device's own GPU, as probed when the node started.
     let place = &node.json(&["cluster", "devices"])["devices"][0]["place"];
     let (pci, nvlinks) = (json!("0000:3b:00.0"), json!(["0000:05:00.0", "0000:af:00.0"]));
     assert_eq!((&place["pci"], &place["nvlinks"]), (&pci, &nvlinks), "{place}");
@@ -281,7 +283,7 @@ fn a_gpu_that_falls_off_the_bus_is_followed_by_the_cpu_and_is_back_when_somebody
 #[test]
 fn a_node_that_is_given_a_gpu_starts_with_what_it_had_and_moves_it_there_when_told_to() {
     let machine = Machine::new(&["GIB=1"]);
-    // Which devices there are is left to the node.
+    // The node detects its devices automatically.
     fs::write(machine.folder.path().join("node.toml"), "[[devices]]\nworkers = 2\n").unwrap();
     let (driver, away) = (machine.folder.path().join("libcuda.so.1"), machine.folder.path().join("away"));
     let names = |node: &Node| {
@@ -298,7 +300,7 @@ fn a_node_that_is_given_a_gpu_starts_with_what_it_had_and_moves_it_there_when_to
     let node = machine.node();
     assert_eq!(names(&node), ["cpu0", "cuda0"]);
     assert_eq!(node.json(&DEPOSIT), json!({"Balance": {"cents": 10}}));
-    // A rebalancing empties a device of no weight.
+    // Rebalancing empties a device whose weight is zero.
     node.json(&["cluster", "settings", "weights=0=0"]);
     node.json(&["cluster", "rebalance", "--yes"]);
     let shards = node.json(&["cluster", "devices"])["devices"].clone();
@@ -338,7 +340,7 @@ fn a_gpu_that_falls_off_the_bus_costs_a_device_without_a_fallback_and_the_node_s
 
 #[test]
 fn what_a_gpu_reports_explains_its_drivers_error() {
-    // A launch that failed would be the kernel's fault, if the GPU were there.
+    // If the GPU were still present, a failed launch would be blamed on the kernel.
     let machine = Machine::new(&["GIB=1", "CRASH=719"]);
     machine.library("libnvidia-ml.so.1", "nvml.c", &[]);
     machine.report(79);
@@ -351,7 +353,7 @@ fn what_a_gpu_reports_explains_its_drivers_error() {
 fn a_host_whose_driver_does_not_answer_ends_when_its_gpu_has_reported_why() {
     let machine = Machine::new(&["GIB=1", "HANG=1"]);
     machine.library("libnvidia-ml.so.1", "nvml.c", &[]);
-    // With what the driver asks for now: a reset.
+    // The driver now asks for a reset.
     machine.report("154 1");
     let stderr = machine.refuses();
     assert!(stderr.contains("the driver asks for a reset of cuda:0"), "{stderr}");

@@ -1,4 +1,4 @@
-//! `ringhold demo` as a person runs it: the real binary, its nodes, their device hosts.
+//! `ringhold demo` as a user runs it: the real binary, its nodes and their device hosts.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
@@ -10,25 +10,25 @@ use serde_json::Value;
 
 use crate::testkit::PATIENCE;
 
-/// The demo, with a place of its own for its temporary folders.
+/// Returns the demo command, with a dedicated directory for its temporary files.
 fn demo(temporary: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringhold"));
     command.arg("demo").args(arguments).env("TMPDIR", temporary).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 
-/// A demo that sends flights slowly, once it has begun to.
+/// A running demo that has started to send flights slowly.
 struct UnderWay {
     child: Child,
     stderr: BufReader<std::process::ChildStderr>,
-    /// What it says of how to look on: the arguments of the command that does.
+    /// The arguments of the command that the demo suggests for watching it.
     look_on: Vec<String>,
 }
 
 fn under_way(temporary: &Path, arguments: &[&str]) -> UnderWay {
     let mut child = demo(temporary, arguments).spawn().unwrap();
     let mut stderr = BufReader::new(child.stderr.take().unwrap());
-    // The first line of a paced demo comes when its nodes are up; the next, when flights are on their way.
+    // A paced demo prints its first line when the nodes are up, and the next when it starts to send flights.
     let [first, _] = ["to watch", "flights"].map(|expected| {
         let mut line = String::new();
         stderr.read_line(&mut line).unwrap();
@@ -45,7 +45,7 @@ impl UnderWay {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// Waits for its end: its exit code, what it printed, and the rest of what it said.
+    /// Waits for the demo to exit, and returns its exit code, its stdout and the rest of its stderr.
     fn end(mut self) -> (Option<i32>, String, String) {
         let mut said = String::new();
         self.stderr.read_to_string(&mut said).unwrap();
@@ -54,12 +54,12 @@ impl UnderWay {
     }
 }
 
-/// The one JSON value that it printed.
+/// Parses the single JSON value that the demo printed.
 fn json(stdout: &str) -> Value {
     serde_json::from_str(stdout.lines().last().unwrap()).unwrap()
 }
 
-/// Waits until no node and no device host of a demo with this place is left: each has the place in its arguments.
+/// Waits until all nodes and device hosts of the demo have exited. Each has this directory in its arguments.
 fn until_nobody_is_left(temporary: &Path) {
     let place = temporary.to_str().unwrap();
     let since = Instant::now();
@@ -124,7 +124,7 @@ fn a_demo_of_three_nodes_loses_one_and_nothing_else_and_leaves_nobody() {
         assert_eq!(found[field], expected, "{field}: {found}");
     }
     assert_eq!(found["messages"], found["messages_expected"]);
-    // Nobody goes on with what a node has before the rest of its lease is over.
+    // No node takes over a device before the previous owner's lease has expired.
     assert!(found["failover_ms"].as_u64().unwrap() > 100, "{found}");
     assert!(stderr.contains("killed node `c`"), "{stderr}");
     until_nobody_is_left(temporary.path());

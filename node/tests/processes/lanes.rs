@@ -1,5 +1,5 @@
-//! A real node that is killed, again and again, under clients that go on: what they send is done once, in order, and no caller
-//! sees an error.
+//! A real node is killed repeatedly while its clients keep sending. Their messages are handled exactly once and in
+//! order, and no caller sees an error.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use ringhold_wire::wire::{Request, Response};
 use crate::testkit::net::free_address;
 use crate::testkit::{Node, PATIENCE};
 
-/// Accounts are kept, counters are not; actors of both are on two devices.
+/// Accounts are `committed`, and counters are not. Actors of both types are spread over two devices.
 const CONFIG: &str = r#"
 [actors]
 committed = ["account"]
@@ -38,7 +38,7 @@ async fn client(address: &str, folder: &Path) -> Client {
     let mut options = options.with::<account::Actor>().with::<counter::Actor>();
     options.ask_deadline = PATIENCE;
     options.connect_deadline = Duration::from_millis(500);
-    // So short a deadline makes reconnects quick, and may be too short for a busy machine.
+    // The short deadline makes reconnects fast, but may be too short for a busy machine.
     let since = Instant::now();
     loop {
         match Client::connect(options.clone()).await {
@@ -48,7 +48,7 @@ async fn client(address: &str, folder: &Path) -> Client {
     }
 }
 
-/// Deposits and additions one after the other: each answer has to be that of a plain sequential program.
+/// Sends deposits and additions one at a time. Each reply must match that of a sequential program.
 async fn ask_on(client: Client, key: u64, stop: Arc<AtomicBool>) -> i64 {
     let mut asked = 0;
     while !stop.load(SeqCst) {
@@ -66,7 +66,7 @@ async fn ask_on(client: Client, key: u64, stop: Arc<AtomicBool>) -> i64 {
     asked
 }
 
-/// The same without waiting for answers.
+/// Like `ask_on`, without waiting for replies.
 async fn tell_on(client: Client, key: u64, stop: Arc<AtomicBool>) -> i64 {
     let mut told = 0;
     while !stop.load(SeqCst) {
@@ -102,7 +102,7 @@ async fn what_a_client_sends_is_done_once_and_answered_though_its_node_is_killed
     for kill in 0..KILLS {
         tokio::time::sleep(Duration::from_millis(400 + u64::from(kill) * 137)).await;
         node.kill();
-        // A while in which nobody answers.
+        // Leave the node down for a while.
         tokio::time::sleep(Duration::from_millis(u64::from(kill) * 200)).await;
         node = Node::start_at(folder.path(), CONFIG, &address);
         let until = Instant::now() + PATIENCE;
@@ -119,7 +119,7 @@ async fn what_a_client_sends_is_done_once_and_answered_though_its_node_is_killed
     for client in [&asking, &telling] {
         assert_eq!(client.stats().unconfirmed, 0);
     }
-    // And once more, after all was told: what is not durable yet is done again.
+    // Kill the node once more after the last tell: messages that are not yet durable are replayed.
     node.kill();
     let node = Node::start_at(folder.path(), CONFIG, &address);
     for (key, done) in (0..).zip(done) {

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tracing::Dispatch;
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
 
-/// Collects what this thread logs, until it is dropped.
+/// Collects this thread's log output until dropped.
 pub struct Log {
     bytes: Bytes,
     _default: DefaultGuard,

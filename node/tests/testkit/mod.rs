@@ -1,7 +1,7 @@
-//! Helpers of all test programs. [`Node`] is a node of the `ringhold` binary and [`run`] a command; [`until`] and
-//! [`eventually`] wait for a condition.
+//! Helpers shared by all test programs. [`Node`] is a node process of the `ringhold` binary, [`run`] runs a command,
+//! and [`until`] and [`eventually`] wait for a condition.
 
-// Each test program uses a part of it.
+// Each test program uses only some of the helpers.
 #![allow(dead_code)]
 
 pub mod log;
@@ -20,33 +20,33 @@ use ringhold_wire::wire::{DeviceStatus, Request, Response};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// How long anything may take that is sure to happen.
+/// The timeout for anything that is certain to happen.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
 const ANY_PORT: &str = "127.0.0.1:0";
 
-/// The process of a running node, killed when dropped. Test programs add methods of their own.
+/// The process of a running node, killed when dropped. Test programs add their own methods.
 pub struct Node<F = PathBuf> {
     pub process: Child,
     pub address: String,
     pub log: PathBuf,
-    /// Where its files are: a path, or a `TempDir` that is deleted with the node.
+    /// The node's directory: a path, or a `TempDir` that is deleted with the node.
     pub folder: F,
 }
 
 impl Node {
-    /// Starts a node with this configuration, on the data folder `folder/data`.
+    /// Starts a node with this configuration, on the data directory `folder/data`.
     pub fn start_with(folder: &Path, config: &str) -> Node {
         Node::start_at(folder, config, ANY_PORT)
     }
 
-    /// As [`Node::start_with`], at this address.
+    /// Like [`Node::start_with`], at this address.
     pub fn start_at(folder: &Path, config: &str, listen: &str) -> Node {
         let started = Node::try_start_at(folder, &folder.join("data"), config, listen);
         started.unwrap_or_else(|why| panic!("it did not start: {why}"))
     }
 
-    /// Starts a node with this configuration and data folder. Its log is `folder/log`.
+    /// Starts a node with this configuration and data directory. Its log is `folder/log`.
     ///
     /// # Errors
     /// As [`Node::spawn`].
@@ -62,7 +62,7 @@ impl Node {
         Node::spawn(command.arg("--data-dir").arg(data), folder.join("log"), data.to_path_buf())
     }
 
-    /// Connects as its operator, with the shipped actor types.
+    /// Connects as the node's operator, with the shipped actor types.
     pub async fn client(&self) -> Client {
         let options = Options::for_operator(&self.address, &self.folder).unwrap();
         let mut options = options.with::<account::Actor>().with::<counter::Actor>().with::<rod::Actor>();
@@ -75,7 +75,7 @@ impl<F> Node<F> {
     /// Runs a command that starts a node with `--json`, and waits until the node listens.
     ///
     /// # Errors
-    /// Where it does not start: how it ended, what it printed, and its whole log.
+    /// If the node does not start, returns its exit status, its output and its whole log.
     pub fn spawn(command: &mut Command, log: PathBuf, folder: F) -> Result<Node<F>, String> {
         let stderr = fs::File::create(&log).unwrap();
         let mut process = command.stdout(Stdio::piped()).stderr(stderr).spawn().unwrap();
@@ -101,7 +101,7 @@ impl<F> Node<F> {
         self.process.wait().unwrap();
     }
 
-    /// Waits until it has ended by itself.
+    /// Waits until the node exits on its own.
     #[track_caller]
     pub fn exit(&mut self) -> ExitStatus {
         let since = Instant::now();
@@ -114,14 +114,14 @@ impl<F> Node<F> {
         }
     }
 
-    /// Ends it with SIGTERM, which must go well, and returns its log.
+    /// Stops the node with SIGTERM, checks that it exits successfully, and returns its log.
     #[track_caller]
     pub fn stop(mut self) -> String {
         self.signal(Signal::TERM);
         self.wait_for_success()
     }
 
-    /// Waits until it has ended, which must be with exit code 0, and returns its log.
+    /// Waits until the node exits, checks that the exit code is 0, and returns its log.
     #[track_caller]
     pub fn wait_for_success(&mut self) -> String {
         let status = self.process.wait().unwrap();
@@ -138,10 +138,11 @@ impl<F> Drop for Node<F> {
     }
 }
 
-/// Waits until a node listens that was started with `--json` and a pipe for its stdout, and returns its address.
+/// Waits until a node listens, and returns its address. The node must have been started with `--json` and a piped
+/// stdout.
 ///
 /// # Errors
-/// Where it does not start: the line that it printed instead.
+/// If the node does not start, returns the line that it printed instead.
 pub fn listening(process: &mut Child) -> Result<String, String> {
     let mut line = String::new();
     BufReader::new(process.stdout.take().unwrap()).read_line(&mut line).unwrap();
@@ -149,21 +150,22 @@ pub fn listening(process: &mut Child) -> Result<String, String> {
     said["listening"].as_str().map(str::to_owned).ok_or(line)
 }
 
-/// The command line, without arguments yet.
+/// Returns a `ringhold` command without arguments.
 pub fn ringhold() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringhold"));
     command.stdin(Stdio::null());
     command
 }
 
-/// Returns the arguments of a command that is to succeed, for an answer in JSON. An actor gets more time than the default.
+/// Extends the arguments of a command that should succeed, to request JSON output. Actor commands get a longer deadline
+/// than the default.
 pub fn for_json<'a>(args: &[&'a str]) -> Vec<&'a str> {
     let waits = args.first() == Some(&"actor") && !args.contains(&"--deadline");
     let deadline: &[&str] = if waits { &["--deadline", "60s"] } else { &[] };
     [args, &["--json"], deadline].concat()
 }
 
-/// Runs a command to its end, and returns its exit code, stdout and stderr.
+/// Runs a command to completion, and returns its exit code, stdout and stderr.
 #[track_caller]
 pub fn run(command: &mut Command) -> (i32, String, String) {
     let Output { status, stdout, stderr } = command.output().expect("the binary runs");
@@ -171,7 +173,7 @@ pub fn run(command: &mut Command) -> (i32, String, String) {
     (status.code().expect("no signal"), text(stdout), text(stderr))
 }
 
-/// Looks again and again, for what no event tells.
+/// Polls until `look` returns a value. Use this when there is no event to wait for.
 #[track_caller]
 pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let started = Instant::now();
@@ -184,7 +186,7 @@ pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// Looks again and again until what it sees is so, and returns that.
+/// Polls until the value from `look` satisfies `is_so`, and returns that value.
 pub async fn eventually<T: Debug>(what: &str, mut look: impl AsyncFnMut() -> T, is_so: impl Fn(&T) -> bool) -> T {
     let started = Instant::now();
     loop {
@@ -210,7 +212,7 @@ pub async fn device(client: &Client) -> DeviceStatus {
     devices(client).await.remove(0)
 }
 
-/// Gives a test a process of its own: runs it there and returns false, or returns true if this is that process.
+/// Runs a test in a dedicated process and returns false, or returns true if called in that process.
 #[track_caller]
 pub fn is_own_process(test: &str) -> bool {
     const MARK: &str = "RINGHOLD_TEST_ALONE";
@@ -223,7 +225,7 @@ pub fn is_own_process(test: &str) -> bool {
     false
 }
 
-/// Returns the path of a C file that imitates a library of NVIDIA.
+/// Returns the path of a C file that imitates an NVIDIA library.
 pub fn fake(source: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../kernels/tests/fake").join(source)
 }
@@ -236,12 +238,12 @@ pub fn compile_library(source: &Path, library: &Path, defines: &[&str]) {
     assert!(cc.status().expect("cc runs").success());
 }
 
-/// A small file system in memory, at a folder; unmounted when dropped.
+/// A small in-memory file system, mounted at a directory and unmounted when dropped.
 pub struct SmallDisk(pub PathBuf);
 
 impl SmallDisk {
     /// # Errors
-    /// Why there is none.
+    /// Returns the reason why the file system cannot be mounted.
     pub fn mount(at: PathBuf, megabytes: u32) -> Result<SmallDisk, String> {
         fs::create_dir(&at).unwrap();
         let options = format!("size={megabytes}m");
@@ -253,7 +255,7 @@ impl SmallDisk {
         }
     }
 
-    /// Leaves no room on it, and says what to remove to have it again.
+    /// Fills the file system, and returns the file to remove to free the space again.
     pub fn fill(&self) -> PathBuf {
         let filler = self.0.join("filler");
         let mut file = fs::File::create(&filler).unwrap();

@@ -1,4 +1,4 @@
-//! Addresses on the loopback, and HTTP to a node's health port.
+//! Loopback addresses, and HTTP requests to a node's health port.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -9,15 +9,15 @@ use super::PATIENCE;
 
 /// Returns an address that is free for UDP and TCP, and that no other test gets while this process lives.
 ///
-/// It is for a node whose address must be known before it starts, or must stay when it restarts. A port that the system has
-/// picked would not do: once it is released, any socket may get it. These ports are below the range that the system picks from.
+/// Use it for a node whose address must be known before the node starts, or must survive a restart. An ephemeral port
+/// would not work, because any socket may get it once it is released. These ports are below the ephemeral range.
 pub fn free_address() -> SocketAddr {
     const FIRST: u16 = 20_000;
     const PORTS: u16 = 5_000;
     let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let offset = (std::process::id() % 50) as u16 * 100;
     for port in (0..PORTS).map(|step| FIRST + (offset + step) % PORTS) {
-        // A socket on a second port claims this one, against other threads and other processes.
+        // A socket on a second port reserves this port against other threads and processes.
         let Ok(claim) = UdpSocket::bind(at(port + PORTS)) else { continue };
         if UdpSocket::bind(at(port)).is_ok() && TcpListener::bind(at(port)).is_ok() {
             std::mem::forget(claim);
@@ -31,7 +31,7 @@ pub fn free_address() -> SocketAddr {
 pub fn http(address: SocketAddr, request: &str) -> (u16, String, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    // A server that refuses may do so before it has read all of it.
+    // A server may refuse a request before it has read the whole request.
     let _ = stream.write_all(request.as_bytes());
     let mut answer = String::new();
     let _ = stream.read_to_string(&mut answer);

@@ -1,4 +1,4 @@
-// What the code of docs/client.md runs in.
+// The harness for the examples in docs/client.md.
 
 use ringhold::client::{Client, Options};
 use ringhold::config::{Config, Device, DeviceKind, Devices, Host};

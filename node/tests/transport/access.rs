@@ -21,14 +21,14 @@ use crate::peers::Member;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A client's certificate with this role.
+/// Issues a client certificate with this role.
 fn issued(node: &Node, role: Permission) -> Issued {
     let grant = Grant { tenant: "shop".into(), role };
     let (request, key) = SigningRequest::new("test", Some(grant), &RealNetwork).unwrap();
     Issued { certificate: node.authority.sign_request(&request, &RealNetwork).unwrap(), key }
 }
 
-/// The same in a folder as `ringhold cluster certificate` makes it.
+/// Like `issued`, but stores the certificate in a directory, as `ringhold cluster certificate` does.
 fn client_with(node: &Node, folder: &Path, role: Permission) -> Identity {
     let pairs = [(Role::Client, issued(node, role))];
     write_folder(folder, node.authority.certificate(), None, &pairs, &RealNetwork).unwrap();
@@ -64,7 +64,7 @@ async fn a_client_does_what_its_role_allows_and_is_told_what_the_rest_needs() {
     }
 }
 
-/// A client of another make, which does not look at its own certificate.
+/// Imitates a third-party client that does not check the role in its own certificate.
 #[tokio::test]
 async fn a_message_that_a_role_does_not_allow_ends_the_connection() {
     let (node, temp) = (Node::start(Arc::new(RealNetwork)), tempfile::tempdir().unwrap());
@@ -87,7 +87,7 @@ async fn a_revoked_certificate_ends_its_sessions_and_begins_none() {
     let (serial, _) = serial_of(&folder.join("client.pem")).unwrap();
     *node.ingress.revoked.lock() = Some(serial.clone());
     node.server.sessions().end_changed(|shown| shown == serial, |_| Ok(0));
-    // Of one that is under way it is not known whether it was handled.
+    // The outcome of an ask that is in flight is unknown.
     client.ask(Key(1), Number(8)).await.unwrap_err();
     let why = client.ask(Key(1), Number(8)).await.unwrap_err().to_string();
     assert!(why.contains("was revoked"), "{why}");
@@ -107,7 +107,7 @@ async fn a_client_goes_on_with_what_its_files_hold_when_its_certificate_is_revok
     *node.ingress.revoked.lock() = Some(serial.clone());
     node.server.sessions().end_changed(|shown| shown == serial, |_| Ok(0));
     let since = tokio::time::Instant::now();
-    // Until it has connected again, its role is the one from before.
+    // The client keeps its previous role until it has reconnected.
     while client.ask(Key(1), Number(8)).await.is_err() {
         assert!(since.elapsed() < PATIENCE, "it does not come back with its new certificate");
         tokio::time::sleep(Duration::from_millis(20)).await;

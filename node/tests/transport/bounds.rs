@@ -1,4 +1,4 @@
-//! What crosses a process has a bound: how many at a time, and how long.
+//! Everything that crosses a process boundary is bounded, in concurrency and in duration.
 
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ async fn requests_that_wait_are_bounded_and_hold_up_none_that_does_not() {
         let identity = authority.identity(Role::Client, &RealNetwork).unwrap();
         Client::connect(ClientOptions::new(server.address().to_string(), identity)).await.unwrap()
     };
-    // Each session has room for fifteen beside the one that is to be answered.
+    // Each session has room for fifteen requests in addition to the one that should be answered.
     let mut waiting = tokio::task::JoinSet::new();
     let mut clients = Vec::new();
     for _ in 0..5 {

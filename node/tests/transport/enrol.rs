@@ -1,4 +1,4 @@
-//! New nodes that come by their certificates with a join token.
+//! New nodes that obtain their certificates with a join token.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use crate::peers::{Member, SOON, refused};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// A node with its certificates on disk, as the first one of a cluster has them.
+/// A node with its certificates on disk, like the first node of a cluster.
 struct Founder {
     temp: tempfile::TempDir,
     network: Arc<dyn Network>,
@@ -38,7 +38,7 @@ impl Founder {
 
     fn token(&self, validity: Duration) -> Token {
         let token = Authority::of(&self.member.identity).unwrap().token("tests", validity, &*self.network).unwrap();
-        // As it is handed on.
+        // Convert the token to text and back, as when a user passes it on.
         token.to_string().parse().unwrap()
     }
 
@@ -94,7 +94,7 @@ async fn a_node_joins_with_a_token_and_is_given_certificates_and_no_key() {
         |name: &str| fs::read(folder.join(name)).unwrap() == fs::read(founder.folder("founder").join(name)).unwrap();
     assert!(same("ca.pem") && !same("node.key") && !same("operator.key") && !same("client.key"));
 
-    // They are nodes of one cluster, and a client of the one is one of the other.
+    // Both nodes belong to one cluster, and a client of one node is accepted by the other.
     let second = member(&founder.network, &folder, 2);
     assert_eq!(second.ask(&founder.member, b"hello").await.unwrap(), b"hello");
     assert_eq!(founder.member.ask(&second, b"hello").await.unwrap(), b"hello");
@@ -115,7 +115,7 @@ async fn a_node_is_given_the_authoritys_key_for_a_token_that_says_so_and_lets_in
     assert!(key("second") == key("founder"));
     let second = member(&founder.network, &founder.folder("second"), 2);
 
-    // One without the key gives what it can have signed elsewhere, and never the key.
+    // A node without the authority's key can have certificates signed elsewhere, but can never hand out the key.
     founder.enrol(&founder.token(HOUR), "third").await.unwrap();
     let third = member(&founder.network, &founder.folder("third"), 3);
     let outcome = enrol(&founder.network, &for_holder(), &[third.address()], &founder.folder("fourth")).await;
@@ -135,7 +135,7 @@ async fn a_token_is_good_once_and_until_it_expires() {
     assert!(text.contains("it was used before"), "{text}");
     assert!(!founder.folder("third").exists());
     until("it is counted", || founder.member.counted("refused_enrolments") == 1).await;
-    // The node that has used it need not do so again.
+    // A node that has used the token does not need to enrol again.
     assert_eq!(founder.enrol(&token, "second").await.unwrap(), Outcome::Before);
 
     let token = founder.token(Duration::ZERO);
@@ -154,14 +154,14 @@ async fn where_two_clocks_differ_it_is_the_clock_and_not_the_token() {
     let (addresses, folder) = ([founder.member.address()], founder.folder("second"));
     let error = enrol(&off(-8), &token, &addresses, &folder).await.unwrap_err();
     assert!(matches!(&error, Error::Clocks { .. }) && error.to_string().contains("8 hours apart"), "{error}");
-    // What the cluster takes for good is good, whatever the new node's clock says of it.
+    // A token that the cluster considers valid is accepted, regardless of the new node's clock.
     enrol(&off(8), &founder.token(HOUR), &addresses, &folder).await.unwrap();
 
     let error = Authority::in_memory(&Off(-(RealNetwork.wall_us() as i64) + 5_000_000)).unwrap_err().to_string();
     assert!(error.contains("clock says 1970-01-01 00:00:0") && error.contains("at least 55 years behind"), "{error}");
 }
 
-/// The machine's network, with a clock that is so many microseconds ahead.
+/// The machine's network, with a clock that is ahead by this many microseconds.
 #[derive(Debug)]
 struct Off(i64);
 
@@ -207,17 +207,17 @@ async fn a_token_opens_nothing_but_an_enrolment() {
     let founder = Founder::start();
     let token = founder.token(HOUR);
     let identity = token.identity();
-    // No session of a client.
+    // A token cannot open a client session.
     let error =
         Client::connect(Options::new(founder.member.address(), identity.clone()).with::<Echo>()).await.err().unwrap();
     assert!(matches!(&error, ClientError::Refused { refused: Refused::Token, .. }), "{error}");
     assert!(error.to_string().contains("client.pem"), "{error}");
-    // No connection of a node.
+    // It cannot open a peer connection.
     let service: Arc<dyn PeerService> = founder.member.echo.clone();
     let posing = Peers::new(founder.network.clone(), identity.clone(), Arc::downgrade(&service));
     let outcome = posing.call(&founder.member.address(), None, b"hello".into(), SOON).await;
     assert_eq!(refused(outcome), PeerRefused::Certificate);
-    // Nor any other first stream.
+    // It cannot open any other kind of first stream.
     for kind in [StreamKind::Request, StreamKind::Lane, StreamKind::PeerRequest] {
         let connection = founder.member.raw(&identity).await;
         let (mut send, _recv) = connection.open_bi().await.unwrap();
@@ -225,7 +225,7 @@ async fn a_token_opens_nothing_but_an_enrolment() {
         assert_eq!(closed(&connection).await.0, Close::Preamble as u64);
     }
     assert_eq!((founder.member.counted("sessions"), founder.member.counted("peers")), (0, 0));
-    // And nobody takes it for a node.
+    // Its holder is not accepted as a node.
     let any = "127.0.0.1:0".parse().unwrap();
     let posing = transport::server_endpoint(&founder.network, any, &identity, &Arc::default()).unwrap();
     tokio::spawn({
@@ -239,7 +239,7 @@ async fn a_token_opens_nothing_but_an_enrolment() {
     let address = posing.local_addr().unwrap().to_string();
     let error = founder.member.peers.call(&address, None, b"hello".into(), SOON).await.unwrap_err();
     assert!(error.to_string().contains("certificate is not acceptable"), "{error}");
-    // Afterwards it is still good for what it is good for.
+    // Afterwards the token is still valid for enrolment.
     founder.enrol(&token, "second").await.unwrap();
 }
 
@@ -259,12 +259,12 @@ async fn other_certificates_do_not_enrol() {
         assert_eq!(code, Close::Refused as u64);
         assert!(reason.contains("not a join token's"), "{reason}");
     }
-    // Another authority's token leads nowhere.
+    // A token from another authority is useless.
     let other = Founder::start();
     let error = founder.enrol(&other.token(HOUR), "second").await.unwrap_err();
     assert!(matches!(&error, Error::Unreachable { .. }), "{error}");
     assert!(error.to_string().contains("not of the token's cluster"), "{error}");
-    // A node that takes no part in a cluster has nothing to give, whoever asks.
+    // A node that is not part of a cluster issues no certificates to anyone.
     let alone = Node::start(Arc::new(RealNetwork));
     let token = alone.authority.token("alone", HOUR, &RealNetwork).unwrap();
     let addresses = [alone.server.address().to_string()];
@@ -334,7 +334,7 @@ async fn a_folder_that_has_something_else_is_left_as_it_is() {
     fs::remove_file(folder.join("ca.pem")).unwrap();
     let error = founder.enrol(&token, "second").await.unwrap_err();
     assert!(matches!(&error, Error::NotEmpty { .. }), "{error}");
-    // An empty one will do.
+    // An empty directory is accepted.
     fs::create_dir_all(founder.folder("third")).unwrap();
     founder.enrol(&token, "third").await.unwrap();
     node(&founder.folder("third"));

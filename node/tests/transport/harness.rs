@@ -1,4 +1,4 @@
-//! A server with ingress that echo, and clients for it.
+//! A server whose ingress echoes messages, and clients for that server.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -33,13 +33,13 @@ use ringhold_wire::wire::{
 };
 use tokio::sync::Notify;
 
-/// An actor type without the macro: a message is a number in 24 bytes.
+/// An actor type defined without the macro. A message is a number padded to 24 bytes.
 pub struct Echo;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Number(pub u64);
 
-// SAFETY: 24 bytes, of which the first eight are the number; the rest is written as zeros.
+// SAFETY: the first 8 of the 24 bytes are the number, and the rest are written as zeros.
 unsafe impl Plain for Number {
     const SIZE: usize = 24;
     const ALIGN: usize = 8;
@@ -49,12 +49,12 @@ unsafe impl Plain for Number {
     }
 
     unsafe fn write(&self, to: *mut u8) {
-        // SAFETY: the caller's: SIZE bytes.
+        // SAFETY: the caller guarantees that the pointer is valid for `SIZE` bytes.
         unsafe { [self.0, 0, 0].write(to) }
     }
 
     unsafe fn read(from: *const u8) -> Option<Number> {
-        // SAFETY: the caller's: SIZE bytes.
+        // SAFETY: the caller guarantees that the pointer is valid for `SIZE` bytes.
         unsafe { Some(Number(u64::read(from)?)) }
     }
 }
@@ -95,48 +95,48 @@ pub const PAYLOAD_BYTES_MAX: u32 = 156;
 
 /// An ask, and its payload.
 type Asked = (Header, Vec<u8>);
-/// One that is not answered yet.
+/// An ask that has not been answered yet.
 type Held = (Arc<Session>, Header, Vec<u8>);
 
-/// Ingress behind which every ask is answered with its own payload, at once, unless told otherwise.
+/// An ingress that by default answers every ask immediately with the ask's own payload.
 pub struct EchoIngress {
     pub types: Mutex<Vec<TypeLayout>>,
     /// The node's id.
     pub id: Mutex<String>,
-    /// What was taken, in order: session, key, first number of the payload.
+    /// The accepted messages, in order: session, key, first number of the payload.
     pub taken: Mutex<Vec<(u32, u64, u64)>>,
-    /// Whether `taken` is kept; otherwise only `count` is.
+    /// Whether to record messages in `taken`. Otherwise only `count` is updated.
     pub record: AtomicBool,
     pub count: AtomicUsize,
-    /// Messages that there is room for; `usize::MAX` for any number.
+    /// The number of messages that there is room for, or `usize::MAX` for no limit.
     pub slots: AtomicUsize,
     pub room: Notify,
-    /// Asks are kept here instead of being answered.
+    /// Whether to hold asks instead of answering them.
     pub hold: AtomicBool,
     pub held: Mutex<Vec<Held>>,
     pub dead: Mutex<Vec<(u64, Reason)>>,
-    /// Up to which message all is durable, and how often a client was in a hurry for more.
+    /// The number of the last durable message. `hurried` counts the clients' requests to make more messages durable.
     pub durable: AtomicU64,
     pub hurried: AtomicUsize,
-    /// Where the node belongs: what all nodes there share, and its number.
+    /// The node's cluster membership: the state that all nodes share, and this node's number.
     pub home: Mutex<Option<(Arc<Shared>, u32)>>,
-    /// What it knows of who has which shard.
+    /// The node's view of the shard owners.
     pub owners: Mutex<wire::Owners>,
-    /// Up to which number each client's messages for a shard were taken, where it stands alone.
+    /// For a standalone node, the highest accepted message number per client and shard.
     pub marks: Mutex<BTreeMap<(u32, usize), u64>>,
-    /// The serial number of a certificate that was revoked.
+    /// The serial number of a revoked certificate.
     pub revoked: Mutex<Option<Vec<u8>>>,
 }
 
-/// What moves with shards from one node to another, all of it at once and whole.
+/// The state that migrates with shards. The nodes share it, so it moves instantly and completely.
 #[derive(Default)]
 pub struct Shared {
     pub marks: Mutex<BTreeMap<(u32, usize), u64>>,
-    /// The asks that were taken, and their payloads.
+    /// The accepted asks and their payloads.
     pub asks: Mutex<BTreeMap<(u32, u64), Asked>>,
-    /// Of those, the ones that are not answered yet, and where they are to be.
+    /// The accepted asks that are still unanswered, and the sessions that will receive the replies.
     pub held: Mutex<BTreeMap<(u32, u64), Arc<Session>>>,
-    /// What was taken by whichever node, in order: node, key, first number of the payload.
+    /// The messages that any node accepted, in order: node, key, first number of the payload.
     pub taken: Mutex<Vec<(u32, u64, u64)>>,
 }
 
@@ -188,7 +188,7 @@ impl EchoIngress {
         self.room.notify_waiters();
     }
 
-    /// Takes a message as one node of several, if its actor is here.
+    /// Accepts a message as a member of a cluster, if this node owns the actor.
     fn take(
         &self,
         shared: &Shared,
@@ -198,7 +198,7 @@ impl EchoIngress {
         header: &Header,
         payload: &[u8],
     ) -> bool {
-        // Held: no shard moves meanwhile.
+        // Hold the lock so that no shard moves in the meantime.
         let owners = self.owners.lock();
         let shard = shard_of(header.to().key);
         if owners.of_shards().nth(shard) != Some(node) {
@@ -223,7 +223,7 @@ impl EchoIngress {
         true
     }
 
-    /// Answers an ask that was taken, now or as soon as it is no longer held.
+    /// Answers an accepted ask, now or as soon as it is no longer held.
     fn tell(&self, shared: &Shared, session: &Arc<Session>, number: u64) {
         let ask = (session.number(), number);
         if let Some(waits) = shared.held.lock().get_mut(&ask) {
@@ -262,7 +262,7 @@ impl Ingress for EchoIngress {
             }
             let lane = (client, shard_of(header.to().key));
             if self.marks.lock().get(&lane).is_some_and(|mark| place <= *mark) {
-                // What came before is dropped, with its answer.
+                // Drop a duplicate. Its reply is no longer available.
                 if header.kind() == Some(Kind::Ask) {
                     session.answer(ingress::lost(session, place), &[]);
                 }
@@ -390,7 +390,7 @@ impl Node {
         Node::at(network, authority, None)
     }
 
-    /// A node that belongs somewhere.
+    /// Starts a node that is a member of a cluster if `home` is set.
     pub fn at(network: Arc<dyn Network>, authority: Arc<Authority>, home: Option<(Arc<Shared>, u32)>) -> Node {
         let ingress = Arc::new(EchoIngress { home: Mutex::new(home), ..EchoIngress::default() });
         let server = serve(&network, &authority, ingress.clone(), "127.0.0.1:0".parse().unwrap());
@@ -415,7 +415,7 @@ impl Node {
         Client::connect(self.options()).await.unwrap()
     }
 
-    /// A connection with nothing on it.
+    /// Opens a connection without any streams.
     pub async fn raw(&self) -> Connection {
         self.raw_with(&self.authority.identity(Role::Client, &*self.network).unwrap()).await
     }
@@ -426,17 +426,17 @@ impl Node {
         endpoint.connect_with(config, self.server.address(), NODE_NAME).unwrap().await.unwrap()
     }
 
-    /// A connection with its hello said and its lane open.
+    /// Opens a connection, sends the hello, and opens the lane.
     pub async fn raw_lane(&self) -> RawLane {
         self.raw_lane_as(&hello()).await.0
     }
 
-    /// The same with this hello, and what it was answered.
+    /// Like `raw_lane`, with this hello. Also returns the node's welcome.
     pub async fn raw_lane_as(&self, hello: &Hello) -> (RawLane, Welcome) {
         self.raw_lane_with(&self.authority.identity(Role::Client, &*self.network).unwrap(), hello).await
     }
 
-    /// The same with this certificate.
+    /// Like `raw_lane_as`, with this certificate.
     pub async fn raw_lane_with(&self, identity: &Identity, hello: &Hello) -> (RawLane, Welcome) {
         let connection = self.raw_with(identity).await;
         let (mut send, mut recv) = connection.open_bi().await.unwrap();
@@ -458,7 +458,7 @@ pub struct RawLane {
 }
 
 impl RawLane {
-    /// Why the node closed the connection: code and reason.
+    /// Returns the code and the reason with which the node closed the connection.
     pub async fn closed(&self) -> (u64, String) {
         closed(&self.connection).await
     }
@@ -502,7 +502,7 @@ pub fn serve_as(
     Server::start(options, Arc::new(Sessions::default()), ingress).unwrap()
 }
 
-/// The bytes of a frame with these messages, which are numbered from the mark on where they bear no number.
+/// Encodes a frame with these messages. Messages without a number are numbered starting from the mark.
 pub fn frame(mark: u64, messages: &[(Header, Vec<u8>)]) -> Vec<u8> {
     let mut body = Vec::new();
     for (number, (header, payload)) in (mark as u32 + 1..).zip(messages) {
@@ -522,7 +522,7 @@ pub fn tell(value: u64) -> (Header, Vec<u8>) {
     (Header::new(Kind::Tell, to, client_id(0, 0), 24, Hlc(0)), Number(value).to_bytes())
 }
 
-/// Waits until something holds, without a fixed sleep; gives up after a while.
+/// Waits until a condition holds, without a fixed sleep. Panics after a timeout.
 pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
     while !holds() {

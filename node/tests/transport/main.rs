@@ -1,8 +1,13 @@
-//! The transport end to end: the real server and the real client, with ingress that echo behind the server.
+//! End-to-end tests of the transport: the real server and the real client, with an echoing ingress behind the server.
 //!
-//! `real` uses the machine's loopback; `simulated` a network in memory and a paused clock, so that deadlines of seconds
-//! pass at once, and `several` has nodes there among which actors are dealt out, and move. `peers` has nodes talk to each other, on both, and `enrol` lets
-//! new ones in; `access` is about what certificates allow. `versions` has sides that are of other releases. `speed` compares with a bare quinn stream, and is run by name.
+//! - `real` uses the machine's loopback.
+//! - `simulated` uses an in-memory network and a paused clock, so that deadlines of seconds pass instantly.
+//! - `several` runs a cluster on that network, and moves actors between its nodes.
+//! - `peers` tests connections between nodes, on both networks.
+//! - `enrol` admits new nodes.
+//! - `access` tests the permissions of certificates.
+//! - `versions` tests clients and nodes of other releases.
+//! - `speed` compares the transport with a bare quinn stream, and runs only when requested by name.
 
 mod access;
 mod bounds;

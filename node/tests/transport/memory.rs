@@ -1,4 +1,4 @@
-//! A network in memory, on tokio's clock: for tests in paused time.
+//! An in-memory network on tokio's clock, for tests in paused time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -25,12 +25,12 @@ struct Inbox {
 #[derive(Default)]
 struct State {
     inboxes: BTreeMap<SocketAddr, Inbox>,
-    /// Datagrams from and to these go nowhere.
+    /// Datagrams from and to these addresses are dropped.
     unplugged: Vec<SocketAddr>,
     next_port: u16,
 }
 
-/// Every address is local, every datagram arrives a millisecond later.
+/// Every address is local, and every datagram arrives after one millisecond.
 #[derive(Clone, Default)]
 pub struct MemoryNetwork(Arc<Mutex<State>>);
 
@@ -70,7 +70,7 @@ impl Network for MemoryNetwork {
     }
 
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        // A name that stands for several is written as them.
+        // A name that resolves to several addresses is written as those addresses, joined by `=`.
         Box::pin(async move { address.split('=').map(|one| one.parse().map_err(io::Error::other)).collect() })
     }
 

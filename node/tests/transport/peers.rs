@@ -1,4 +1,4 @@
-//! Nodes that talk to each other: over the machine's loopback, and in memory and in paused time where seconds have to pass.
+//! Connections between nodes. The tests use loopback, or an in-memory network in paused time when seconds must pass.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,14 +26,14 @@ use crate::testkit::log::Log;
 
 pub const SOON: Duration = Duration::from_secs(20);
 
-/// Answers with what it was asked, unless that is one of a few words.
+/// Echoes each request, except for a few special words.
 pub struct Echo {
     pub hello: Mutex<PeerHello>,
-    /// Whom it has nothing to do with, and why.
+    /// The nodes that this node refuses, with the reasons.
     against: Mutex<BTreeMap<[u8; 16], String>>,
-    /// Where the last node was met.
+    /// The address of the most recently connected node.
     met: Mutex<Option<SocketAddr>>,
-    /// Requests that wait for ever, and those of them that were dropped.
+    /// The number of requests that wait forever. `dropped` counts the ones that were cancelled.
     waiting: AtomicUsize,
     dropped: AtomicUsize,
     /// The tokens that were used, with their expiry.
@@ -75,7 +75,7 @@ impl PeerService for Echo {
         })
     }
 
-    /// One whose reader does not read.
+    /// Accepts a lane and never reads from it.
     fn take_lane(&self, stream: LaneStream) -> BoxFuture<'_, Result<(), Fault>> {
         Box::pin(async move {
             let _unread = stream;
@@ -95,7 +95,7 @@ impl PeerService for Echo {
     }
 }
 
-/// A node of which everything but its part in the cluster is left out.
+/// A node that consists only of its cluster transport.
 pub struct Member {
     pub network: Arc<dyn Network>,
     pub identity: Identity,
@@ -128,7 +128,7 @@ impl Member {
         Member { network: network.clone(), identity, echo, peers, server }
     }
 
-    /// The same node, started again; the old one is gone without a word where its network says so.
+    /// Restarts the node. If the network has been unplugged, the old instance disappears without notice.
     fn started_again(&self, listen: SocketAddr) -> Member {
         let mut hello = self.echo.about();
         hello.node.incarnation += 100;
@@ -147,19 +147,19 @@ impl Member {
         self.server.counters().snapshot().into_iter().find(|counter| counter.name == name).unwrap().value
     }
 
-    /// Waits until this node has refused another, or was refused by it, so often.
+    /// Waits until this node has counted `times` refusals, in either direction.
     async fn has_refused(&self, times: u64) {
         until("the refusal is noticed on the other side", || self.counted("refused_peers") == times).await;
     }
 
-    /// A connection to this node with that certificate, and nothing on it.
+    /// Connects to this node with the given certificate, without opening a stream.
     pub async fn raw(&self, identity: &Identity) -> Connection {
         let endpoint = transport::client_endpoint(&self.network, self.server.address()).unwrap();
         let config = transport::client_config(&self.network, identity).unwrap();
         endpoint.connect_with(config, self.server.address(), NODE_NAME).unwrap().await.unwrap()
     }
 
-    /// One on which these bytes were said first.
+    /// Like `raw`, but sends these bytes first.
     async fn raw_saying(&self, identity: &Identity, hello: &[u8]) -> (Connection, SendStream, RecvStream) {
         let connection = self.raw(identity).await;
         let (mut send, recv) = connection.open_bi().await.unwrap();
@@ -222,7 +222,7 @@ async fn two_nodes_ask_each_other_on_one_connection_for_each_direction() {
 async fn requests_are_bounded_and_as_large_as_the_bound() {
     let (a, b) = pair();
     let large: Vec<u8> = (0..PEER_REQUEST_BYTES_MAX).map(|i| (i / 7) as u8).collect();
-    // While it is on its way, and after it.
+    // Small calls work during the large one and after it.
     let (whole, small) = tokio::join!(a.ask(&b, &large), a.ask(&b, b"small"));
     assert!(whole.unwrap() == large);
     assert_eq!(small.unwrap(), b"small");
@@ -231,7 +231,7 @@ async fn requests_are_bounded_and_as_large_as_the_bound() {
     let error = a.ask(&b, b"too much").await.unwrap_err();
     assert!(matches!(&error, CallError::Answered { text, .. } if text.contains("over the limit")), "{error}");
 
-    // One that says that it is larger is not read.
+    // A request that declares a larger size is not read.
     let (connection, _send, mut recv) = b.raw_saying(&a.identity, &hello_of(9)).await;
     recv.read_chunk(1, true).await.unwrap();
     let (mut send, mut recv) = connection.open_bi().await.unwrap();
@@ -251,7 +251,7 @@ async fn a_node_of_another_cluster_is_refused_on_both_sides() {
     assert!(matches!(refusal, PeerRefused::Cluster { .. }), "{refusal}");
     assert!(refusal.to_string().contains("check the address"), "{refusal}");
     b.has_refused(1).await;
-    // One that is in none may ask.
+    // A node that is not in any cluster may send requests.
     a.echo.hello.lock().cluster = None;
     sleep(Duration::from_millis(200)).await;
     assert_eq!(a.ask(&b, b"hello").await.unwrap(), b"hello");
@@ -264,14 +264,14 @@ async fn nodes_without_a_common_version_refuse_each_other() {
     let text = refused(a.ask(&b, b"hello").await).to_string();
     assert!(text.contains("versions 900 to 901") && text.contains("one version apart"), "{text}");
     b.has_refused(1).await;
-    // One that speaks the next version too is spoken to in this one.
+    // A node that also supports the next version uses the current one.
     let next = PeerHello { version_max: wire::VERSION + 1, version_min: wire::VERSION, ..b.echo.about() };
     *b.echo.hello.lock() = next.clone();
     *a.echo.hello.lock() = PeerHello { node: PeerName { id: [1; 16], ..next.node.clone() }, ..b.echo.about() };
     a.echo.hello.lock().version_max = wire::VERSION;
     sleep(Duration::from_millis(200)).await;
     assert_eq!(a.ask(&b, b"hello").await.unwrap(), b"hello");
-    // A hello of which only the beginning is the same.
+    // A hello that shares only its prefix with the current format.
     let mut strange = wire::encode(&(700u16, 701u16, [9u64; 5])).unwrap();
     strange.splice(0..4, ((strange.len() - 4) as u32).to_le_bytes());
     let preamble = Preamble { version: 700, kind: StreamKind::Peer }.to_bytes();
@@ -296,7 +296,7 @@ async fn a_certificate_that_is_not_a_nodes_opens_no_connection_between_nodes() {
     assert!(refusal.to_string().contains("node.pem"), "{refusal}");
     b.has_refused(1).await;
 
-    // Another authority's says nothing at all.
+    // A node of another authority does not get as far as a hello.
     let other = Authority::in_memory(&*network).unwrap();
     let a = Member::start(&network, &other, 1);
     let error = a.ask(&b, b"hello").await.unwrap_err();
@@ -325,7 +325,7 @@ async fn what_the_service_has_against_a_node_is_said_on_both_sides() {
     b.echo.against.lock().insert([1; 16], "n1 was removed from the cluster".into());
     assert_eq!(refused(a.ask(&b, b"hello").await).to_string(), "n1 was removed from the cluster");
     b.has_refused(1).await;
-    // The same from the side that connects: the other hears of it.
+    // The connecting side can refuse too, and the other side learns of the refusal.
     b.echo.against.lock().clear();
     a.echo.against.lock().insert([2; 16], "n2 was removed from the cluster".into());
     sleep(Duration::from_millis(200)).await;
@@ -341,12 +341,12 @@ async fn a_node_that_meets_itself_or_another_than_it_expects_says_so() {
     let text = refused(outcome).to_string();
     assert!(text.contains("0303") && text.contains("`n2`"), "{text}");
     assert_eq!(a.ask(&b, b"hello").await.unwrap(), b"hello", "the connection is good for others");
-    // A copy of this very node, elsewhere.
+    // A clone of the same node at another address.
     let copy = a.started_again("127.0.0.1:0".parse().unwrap());
     let refusal = refused(copy.ask(&a, b"hello").await);
     assert!(matches!(refusal, PeerRefused::SameIdentity { .. }), "{refusal}");
     a.has_refused(2).await;
-    // And a node that takes no part in a cluster.
+    // A node that is not part of a cluster.
     let alone = Node::start(Arc::new(RealNetwork));
     let network: Arc<dyn Network> = Arc::new(RealNetwork);
     let stranger = Member::start(&network, &alone.authority, 4);
@@ -366,7 +366,7 @@ async fn a_second_node_with_an_identity_is_refused_while_the_first_lives_and_let
     assert!(refusal.to_string().contains("stop one of them"), "{refusal}");
     assert_eq!(a.ask(&b, b"the first is as it was").await.unwrap(), b"the first is as it was");
 
-    // Its power fails: it says nothing any more. Long before it would be found silent, its identity is free.
+    // The node loses power and goes silent. Its identity is available again long before the idle timeout.
     memory.unplug(first);
     sleep(Duration::from_secs(1)).await;
     let started = Instant::now();
@@ -392,11 +392,11 @@ async fn calls_to_a_node_that_is_gone_end_at_their_deadlines_and_not_later() {
     let within = Duration::from_millis(700);
     let call = |what: &'static [u8]| a.peers.call("127.0.0.1:999", None, what.to_vec(), within);
     let started = Instant::now();
-    // Nobody is there: the attempt takes longer than the call.
+    // Nothing listens, so the connection attempt outlasts the call.
     let error = call(b"hello").await.unwrap_err();
     assert!(matches!(error, CallError::TimedOut { .. }), "{error}");
     assert_eq!(started.elapsed().as_millis(), within.as_millis());
-    // It goes on, and what it ends with is what calls hear while the next one waits.
+    // The attempt continues. Until the next attempt starts, calls fail with this attempt's error.
     until("the attempt ends", || a.peers.status().iter().any(|s| s.state == PeerState::Waiting)).await;
     let waiting = Instant::now();
     let error = call(b"hello").await.unwrap_err();
@@ -407,7 +407,7 @@ async fn calls_to_a_node_that_is_gone_end_at_their_deadlines_and_not_later() {
     assert!(matches!(call(b"hello").await.unwrap_err(), CallError::TimedOut { .. }), "it is tried again");
     assert_eq!(again.elapsed().as_millis(), within.as_millis());
 
-    // It goes while it is asked, and without a word.
+    // The node disappears without notice during a call.
     assert_eq!(a.ask(&b, b"hello").await.unwrap(), b"hello");
     let (peers, address) = (a.peers.clone(), b.address());
     let under_way = tokio::spawn(async move { peers.call(&address, None, b"wait".into(), within).await });
@@ -420,13 +420,13 @@ async fn calls_to_a_node_that_is_gone_end_at_their_deadlines_and_not_later() {
         CallError::TimedOut { .. }
     ));
     assert_eq!(lost.elapsed().as_millis(), within.as_millis());
-    // A long call hears of it when it is found silent.
+    // A long call fails when the node is detected as silent.
     let error = a.peers.call(&b.address(), None, b"hello".into(), Duration::from_secs(600)).await.unwrap_err();
     assert!(matches!(&error, CallError::Lost { .. }), "{error}");
     let silent = lost.elapsed();
     assert!(silent <= wire::IDLE_TIMEOUT + 2 * wire::KEEP_ALIVE, "{silent:?}");
     until("both have let go", || b.echo.dropped.load(SeqCst) == 1 && b.counted("peers_lost") == 1).await;
-    // And it is back.
+    // The node comes back.
     memory.plug_in();
     assert_eq!(a.ask(&b, b"again").await.unwrap(), b"again");
 }
@@ -449,7 +449,7 @@ async fn small_requests_wait_neither_for_a_lane_that_is_not_read_nor_for_large_r
     let full = written.load(SeqCst);
     assert!(full > 0);
 
-    // As the parts of a checkpoint for a node that is to have a copy.
+    // Imitates the transfer of checkpoint parts to a new replica.
     let answered = Arc::new(AtomicUsize::new(0));
     let copying: Vec<_> = (0..2)
         .map(|_| {
@@ -485,7 +485,7 @@ async fn a_request_that_is_given_up_is_given_up_on_the_other_side() {
     let error = a.peers.call(&b.address(), None, b"wait".into(), within).await.unwrap_err();
     assert!(error.to_string().contains("had not answered 300 ms"), "{error}");
     until("it is dropped", || b.echo.dropped.load(SeqCst) == 1).await;
-    // So is one whose caller is gone.
+    // A request whose caller has gone is cancelled too.
     let (peers, address) = (a.peers.clone(), b.address());
     let call = tokio::spawn(async move { peers.call(&address, None, b"wait".into(), SOON).await });
     until("it is asked", || b.echo.waiting.load(SeqCst) == 2).await;
@@ -535,7 +535,7 @@ async fn a_node_that_has_restarted_is_found_again() {
     assert_eq!(b.ask(&a, b"as its client").await.unwrap(), b"as its client");
     for round in 0..3 {
         assert_eq!(a.ask(&b, b"hello").await.unwrap(), b"hello");
-        // In good order: its connections are closed, in both directions.
+        // A graceful shutdown closes the node's connections in both directions.
         let address = b.server.address();
         b.peers.stop();
         b.server.drain(Duration::from_secs(5)).await;
@@ -572,7 +572,7 @@ async fn an_address_that_is_forgotten_is_forgotten() {
     until("the other has let go", || b.echo.dropped.load(SeqCst) == 1).await;
     assert_eq!(b.counted("peers_lost"), 0, "it was told");
     assert_eq!(a.ask(&b, b"hello").await.unwrap(), b"hello");
-    // When nobody has it any more, so are all.
+    // Dropping the last handle also closes all connections.
     drop(a);
     sleep(Duration::from_millis(50)).await;
     assert_eq!(b.counted("peers_lost"), 0);
@@ -582,7 +582,7 @@ async fn an_address_that_is_forgotten_is_forgotten() {
 async fn garbage_between_nodes_ends_the_connection_with_a_reason() {
     let (a, b) = pair();
     assert_eq!(a.ask(&b, b"hello").await.unwrap(), b"hello");
-    // Instead of a hello: not decoded, or too long.
+    // The hello cannot be decoded, or is too long.
     let (connection, _send, _recv) =
         b.raw_saying(&a.identity, &[3, 0, 0, 0, wire::VERSION as u8, wire::VERSION as u8, 0xff]).await;
     let (code, reason) = closed(&connection).await;
@@ -590,11 +590,11 @@ async fn garbage_between_nodes_ends_the_connection_with_a_reason() {
     assert!(reason.contains("hello is not valid"), "{reason}");
     let (connection, _send, _recv) = b.raw_saying(&a.identity, &[0xff; 8]).await;
     assert_eq!(closed(&connection).await.0, Close::Control as u64);
-    // On the control stream.
+    // Garbage on the control stream.
     let (connection, mut send, _recv) = b.raw_saying(&a.identity, &hello_of(9)).await;
     send.write_all(b"garbage").await.unwrap();
     assert_eq!(closed(&connection).await.0, Close::Control as u64);
-    // On a stream of its own; and streams that are none of a node's.
+    // Garbage on a separate stream, and kinds of streams that a node must not open.
     let others = [StreamKind::Control, StreamKind::Request, StreamKind::Lane, StreamKind::Peer];
     let others = others.map(|kind| Preamble::new(kind).to_bytes().to_vec());
     for bytes in others.into_iter().chain([b"GET / HTTP/1.1\r\n".to_vec()]) {
@@ -603,14 +603,14 @@ async fn garbage_between_nodes_ends_the_connection_with_a_reason() {
         send.write_all(&bytes).await.unwrap();
         assert_eq!(closed(&connection).await.0, Close::Preamble as u64, "{bytes:?}");
     }
-    // A client may not open a node's.
+    // A client may not open a peer stream.
     let first = [Preamble::new(StreamKind::PeerRequest).to_bytes().to_vec(), b"and more".to_vec()].concat();
     let connection = b.raw(&a.identity).await;
     let (mut send, _recv) = connection.open_bi().await.unwrap();
     send.write_all(&first).await.unwrap();
     assert_eq!(closed(&connection).await.0, Close::Preamble as u64);
 
-    // Requests of which anything may be wrong.
+    // Randomly corrupted requests.
     let mut seed = 0x9e37_79b9_7f4a_7c15u64;
     for round in 0..60 {
         let (connection, _control, _recv) = b.raw_saying(&a.identity, &hello_of(9)).await;

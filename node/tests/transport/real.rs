@@ -1,4 +1,4 @@
-//! Over the machine's loopback.
+//! Transport tests over the machine's loopback.
 
 use std::net::UdpSocket;
 use std::sync::Arc;
@@ -69,12 +69,12 @@ async fn certificates_of_another_authority_are_refused_on_both_sides() {
     let other = Authority::in_memory(&RealNetwork).unwrap();
     let stranger = other.identity(Role::Client, &RealNetwork).unwrap();
 
-    // It believes only its own authority: it does not talk to this node.
+    // The client trusts only its own authority, so it refuses this node.
     let error = Client::connect(node.options_as(stranger.clone())).await.err().unwrap();
     assert!(matches!(error, Error::ForeignNode { .. }), "{error}");
     assert!(error.to_string().contains("ca.pem"), "{error}");
 
-    // It believes the node, and shows a certificate that the node does not know.
+    // The client trusts the node, but presents a certificate that the node does not recognize.
     let identity = stranger.believing(&node.authority.anonymous().unwrap());
     let error = Client::connect(node.options_as(identity)).await.err().unwrap();
     assert!(matches!(error, Error::CertificateRefused { .. }), "{error}");
@@ -129,14 +129,15 @@ async fn addresses_that_do_not_work_are_explained() {
     assert!(error.to_string().contains("127.0.0.1:1"), "{error}");
     options.addresses = vec!["no such place".into()];
     assert!(matches!(Client::connect(options.clone()).await.err().unwrap(), Error::Resolve { .. }));
-    // From here on a handshake has to fit into the deadline, also on a busy machine.
+    // From here on, a handshake must finish within the deadline, even on a busy machine.
     options.connect_deadline = Duration::from_secs(3);
-    // Of a node that says something and one that says nothing, the former is told of.
+    // If one node refuses and another does not answer, the error reports the refusal.
     let stranger = Options { identity: node.authority.anonymous().unwrap(), ..options.clone() };
     let addresses = vec![node.server.address().to_string(), "127.0.0.1:1".into()];
     let error = Client::connect(Options { addresses, ..stranger }).await.err().unwrap();
     assert!(matches!(error, Error::CertificateRequired { .. }), "{error}");
-    // A name with two addresses, of which one has a node; and the next address is tried.
+    // A name resolves to two addresses, only one of which has a node. The client also falls back to the next configured
+    // address.
     options.addresses = vec![format!("localhost:{}", node.server.address().port())];
     Client::connect(options.clone()).await.unwrap();
     options.addresses = vec!["127.0.0.1:1".into(), node.server.address().to_string()];
@@ -235,7 +236,7 @@ async fn each_bad_frame_closes_its_connection_with_a_reason_and_is_counted_by_ca
     raw.lane.write_all(&frame(0, &[tell(1)])[..40]).await.unwrap();
     raw.lane.finish().unwrap();
     assert!(raw.closed().await.1.contains("ended inside a frame"));
-    // Nothing of a bad frame was handed on, and nobody else noticed.
+    // No part of a bad frame was delivered, and other clients were unaffected.
     assert_eq!(node.ingress.count.load(SeqCst), 0);
     assert_eq!(bystander.ask(1, Number(5)).await.unwrap(), Number(5));
 }
@@ -254,7 +255,7 @@ async fn random_bytes_on_a_lane_are_survived() {
         let mut raw = node.raw_lane().await;
         let _ = raw.lane.write_all(&bytes).await;
         let _ = raw.lane.finish();
-        // It was either refused or understood as something else; either way the lane comes to its end.
+        // The frame was either refused or decoded as something else. In both cases the lane ends.
         while let Ok(Some(_)) = raw.answers.read_chunk(1 << 16, true).await {}
         raw.connection.close(Close::Done.code(), b"");
         until("its session is gone", || node.server.sessions().is_empty()).await;
@@ -330,7 +331,7 @@ async fn a_node_without_room_holds_its_client_back_and_loses_nothing() {
         }
     });
     until("the node holds back", || node.counters().held_back_room.load(Relaxed) > 0).await;
-    // Held back somewhere between the outbox, the windows and the node's buffer.
+    // The sender is blocked once the outbox, the flow-control windows and the node's buffer are full.
     let mut last = u64::MAX;
     loop {
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -342,7 +343,7 @@ async fn a_node_without_room_holds_its_client_back_and_loses_nothing() {
     }
     assert!(last < 399_999, "the teller was never held back");
     assert_eq!(node.ingress.count.load(SeqCst), 0);
-    // Another client is not concerned as soon as there is room for its message.
+    // The node accepts messages as soon as there is room for them.
     for slots in [1, 10, 1_000] {
         node.ingress.make_room(slots);
         until("what there is room for is taken", || node.ingress.slots.load(SeqCst) == 0).await;
@@ -365,7 +366,7 @@ async fn a_client_that_does_not_read_its_answers_is_bounded() {
             raw.lane.write_all(&frame(round * 1_000, &asks)).await.unwrap();
         }
     };
-    // A million asks and nobody who reads: the node stops to read, and the writer can go no further.
+    // A million asks whose replies are never read: the node stops reading, which blocks the writer.
     let held_back = async {
         tokio::time::sleep(Duration::from_secs(3)).await;
         until("the session is held back", || node.server.sessions().status()[0].held_back).await;
@@ -408,7 +409,7 @@ async fn one_ask_among_millions_of_tells_is_not_delayed() {
     let node = node();
     node.ingress.record.store(false, SeqCst);
     let client = node.client().await;
-    // Alone: no timer may be in the way, so it takes far less than any timer would.
+    // A single ask must not wait for a timer, so it takes far less time than any timer interval.
     let mut alone: Vec<Duration> = Vec::new();
     for i in 0..200 {
         let started = Instant::now();
@@ -434,7 +435,7 @@ async fn one_ask_among_millions_of_tells_is_not_delayed() {
     teller.await.unwrap();
     client.flush().await.unwrap();
     among.sort();
-    // Behind at most an outbox and the windows of data, which are milliseconds.
+    // An ask waits behind at most one outbox and the flow-control windows, which take milliseconds to drain.
     assert!(among[among.len() / 2] < Duration::from_millis(500), "{:?}", among[among.len() / 2]);
 }
 
@@ -461,7 +462,7 @@ async fn a_drain_in_the_middle_of_a_stream_loses_nothing_and_the_client_goes_on_
     until("some have arrived", || node.ingress.count.load(SeqCst) > 50_000).await;
     let drained = node.server.drain(Duration::from_secs(10)).await;
     assert!(drained.complete, "{drained:?}");
-    // Both nodes hand on to the same ingress: what still comes has come through the second.
+    // Both nodes deliver to the same ingress, so any further messages have come through the second node.
     let before = node.ingress.count.load(SeqCst);
     until("more arrive elsewhere", || node.ingress.count.load(SeqCst) > before + 50_000).await;
     enough.store(true, SeqCst);
@@ -484,7 +485,7 @@ async fn a_request_is_answered_or_its_failure_explained() {
     assert!(client.settle(Duration::from_secs(1)).await.unwrap().settled);
     let error = client.request(Request::ActorTypes, Duration::from_secs(5)).await.unwrap_err();
     assert!(matches!(&error, Error::Failed(failed) if failed.text.contains("nothing of the kind")), "{error}");
-    // One that is never answered.
+    // A request that is never answered.
     let error = client.request(Request::Devices, Duration::from_millis(50)).await.unwrap_err();
     assert!(error.to_string().contains("its devices"), "{error}");
 }
@@ -500,7 +501,7 @@ async fn a_closed_client_says_so() {
     assert!(matches!(other.tell(1, Number(2)).await, Err(Error::Closed)));
     assert!(matches!(other.ask(1, Number(2)).await, Err(AskError::NotSent(Error::Closed))));
     assert!(matches!(other.request(Request::Status, Duration::from_secs(1)).await, Err(Error::Closed)));
-    // The last handle of another one goes without a close: what was told is written all the same.
+    // The last handle of another client is dropped without closing. Its tells are still sent.
     let dropped = node.client().await;
     dropped.tell(1, Number(3)).await.unwrap();
     drop(dropped);

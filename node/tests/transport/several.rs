@@ -1,5 +1,5 @@
-//! Several nodes of one cluster, and a client that talks to all of them while shards move between them. In memory and in
-//! paused time.
+//! A client that talks to several nodes of a cluster while shards move between them. The tests use an in-memory network
+//! and paused time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// So many nodes, to which the shards are dealt out in turn.
+    /// Starts `count` nodes, and assigns the shards round-robin.
     fn new(count: u32) -> Cluster {
         let (network, shared) = (MemoryNetwork::default(), Arc::<Shared>::default());
         let machine: Arc<dyn Network> = Arc::new(network.clone());
@@ -45,7 +45,7 @@ impl Cluster {
         &self.nodes[number as usize - 1]
     }
 
-    /// Has each shard be this node's. Only these nodes know yet.
+    /// Reassigns each shard to the node that `node_of` returns. Only the nodes in `known_to` learn of the change.
     fn give(&mut self, node_of: impl Fn(usize, u32) -> u32, known_to: &[u32]) {
         let before: Vec<u32> = self.table.of_shards().collect();
         self.table.version += 1;
@@ -53,9 +53,9 @@ impl Cluster {
         self.tell(known_to);
     }
 
-    /// Has these nodes know who has which shard.
+    /// Gives these nodes the current shard table.
     fn tell(&self, nodes: &[u32]) {
-        // All at once: no two nodes have a shard.
+        // Update all tables at once, so that no two nodes own the same shard.
         let mut tables: Vec<_> = nodes.iter().map(|number| self.node(*number).ingress.owners.lock()).collect();
         tables.iter_mut().for_each(|table| **table = self.table.clone());
     }
@@ -68,7 +68,7 @@ impl Cluster {
         self.nodes.iter().for_each(|node| node.ingress.hold.store(hold, SeqCst));
     }
 
-    /// What was taken for each key, by whichever node.
+    /// Returns the messages that any node accepted, by key.
     fn by_key(&self) -> BTreeMap<u64, Vec<u64>> {
         let mut keys: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
         self.shared.taken.lock().iter().for_each(|(_, key, number)| keys.entry(*key).or_default().push(*number));
@@ -80,7 +80,7 @@ impl Cluster {
     }
 }
 
-/// A key whose shard is of this remainder.
+/// Returns a key whose shard number has this remainder modulo `nodes`.
 fn key(nodes: usize, remainder: usize) -> u64 {
     (0..).find(|key| shard_of(Key(*key)) % nodes == remainder).unwrap()
 }
@@ -134,7 +134,7 @@ async fn while_shards_move_nothing_is_lost_doubled_or_out_of_order() {
     const MESSAGES: u64 = 30_000;
     let mut cluster = Cluster::new(3);
     for node in &cluster.nodes {
-        // Some of what was taken is kept by the client, and comes again.
+        // Only some accepted messages are durable. The client keeps the others and resends them.
         node.ingress.durable.store(MESSAGES / 2, SeqCst);
     }
     let client = Client::connect(cluster.options()).await.unwrap();
@@ -146,7 +146,7 @@ async fn while_shards_move_nothing_is_lost_doubled_or_out_of_order() {
                 if i % 10 == 3 {
                     let ask = client.ask_with(i % KEYS, Number(i), Duration::from_secs(3_600));
                     asked.push((i, tokio::spawn(ask)));
-                    // It is sent when it is first polled, and the next message of its key after it.
+                    // An ask is sent when it is first polled, and must precede the next message for its key.
                     tokio::task::yield_now().await;
                 } else {
                     client.tell(i % KEYS, Number(i)).await.unwrap();
@@ -165,7 +165,7 @@ async fn while_shards_move_nothing_is_lost_doubled_or_out_of_order() {
         let from = round as usize * 1_000 % SHARDS;
         let (to, all) = (round % 3 + 1, [1, 2, 3]);
         let moves = |shard: usize, node: u32| if (from..from + 1_500).contains(&shard) { to } else { node };
-        // Those that lose them know first, and the one that gets them later.
+        // The old owners learn of the move first, and the new owner later.
         let others: Vec<u32> = all.into_iter().filter(|number| *number != to).collect();
         cluster.give(moves, &others);
         sleep(Duration::from_millis(if round % 4 == 0 { 400 } else { 3 })).await;
@@ -191,7 +191,7 @@ async fn a_client_keeps_its_connections_while_shards_move() {
     let mut cluster = Cluster::new(2);
     let client = Client::connect(cluster.options()).await.unwrap();
     for round in 0..20u64 {
-        // Each node has something to do for it all the time.
+        // Each node always has messages from the client to handle.
         for i in 0..60 {
             client.tell(i, Number(60 * round + i)).await.unwrap();
         }
@@ -216,7 +216,7 @@ async fn an_ask_that_its_shard_took_along_is_answered_by_the_node_that_has_it_no
         asks.push(tokio::spawn(client.ask_with(key, Number(i), Duration::from_secs(3_600))));
     }
     until("they are taken", || cluster.shared.held.lock().len() == 5).await;
-    // All of it is durable, so it does not come again.
+    // All messages are durable, so the client does not resend them.
     sleep(Duration::from_secs(1)).await;
     cluster.give(|_, _| 2, &[1, 2]);
     client.tell(key, Number(5)).await.unwrap();
@@ -234,7 +234,7 @@ async fn an_ask_that_its_shard_took_along_is_answered_by_the_node_that_has_it_no
 async fn what_is_for_a_node_that_is_gone_waits_and_goes_to_who_has_its_shards_then() {
     let mut cluster = Cluster::new(3);
     let client = Client::connect(cluster.options()).await.unwrap();
-    // Only the first node's address was given, and there is a connection to no other.
+    // The client knows only the first node's address, and is not connected to any other node.
     let (gone, alive) = (key(3, 0), key(3, 1));
     client.tell(gone, Number(0)).await.unwrap();
     client.flush().await.unwrap();
@@ -284,7 +284,7 @@ async fn a_node_that_is_not_to_be_reached_for_too_long_ends_the_client_where_the
 #[tokio::test(start_paused = true)]
 async fn a_node_that_is_meant_for_another_says_so() {
     let cluster = Cluster::new(2);
-    // What listens where the second node was is the first.
+    // The first node listens at the address that the table lists for the second node.
     let first = cluster.node(1);
     let identity = first.authority.identity(Role::Node, &*first.network).unwrap();
     let impostor =

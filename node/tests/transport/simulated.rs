@@ -1,4 +1,4 @@
-//! In memory and in paused time.
+//! Transport tests on an in-memory network, in paused time.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -51,7 +51,7 @@ async fn a_node_that_is_down_delays_the_next_by_a_moment_only() {
     assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
     assert_eq!(client.ask(1, Number(7)).await.unwrap(), Number(7));
 
-    // All of them have one deadline.
+    // All addresses share one deadline.
     let (began, limit) = (Instant::now(), options.connect_deadline);
     let error = Client::connect(Options { addresses: vec![down(1), down(2), down(3)], ..options }).await.err().unwrap();
     assert!(matches!(&error, Error::NoneAnswers { tried } if tried.len() == 3), "{error}");
@@ -75,7 +75,7 @@ async fn a_client_closes_in_about_a_round_trip_and_its_node_knows() {
 #[tokio::test(start_paused = true)]
 async fn a_byte_now_and_then_does_not_hold_a_connection_open() {
     let (_, node) = node();
-    // A hello, drop by drop.
+    // A hello that trickles in.
     let connection = node.raw().await;
     let (mut send, _recv) = connection.open_bi().await.unwrap();
     let bytes = [&Preamble::new(StreamKind::Control).to_bytes()[..], &wire::encode(&hello()).unwrap()].concat();
@@ -90,7 +90,7 @@ async fn a_byte_now_and_then_does_not_hold_a_connection_open() {
     let (_, (code, reason)) = tokio::join!(drip, closed(&connection));
     assert_eq!(code, Close::TooSlow as u64, "{reason}");
 
-    // A frame, drop by drop.
+    // A frame that trickles in.
     let mut raw = node.raw_lane().await;
     let bytes = frame(0, &[tell(1)]);
     let started = Instant::now();
@@ -104,7 +104,7 @@ async fn a_byte_now_and_then_does_not_hold_a_connection_open() {
     assert_eq!(code, Close::TooSlow as u64, "{reason}");
     assert!(started.elapsed() < wire::FRAME_DEADLINE * 2);
 
-    // A stream without a preamble, a request without its end.
+    // A stream with an incomplete preamble, and an incomplete request.
     for part in [&b"RH"[..], &[&Preamble::new(StreamKind::Request).to_bytes()[..], &[9]].concat()] {
         let raw = node.raw_lane().await;
         let (mut send, _recv) = raw.connection.open_bi().await.unwrap();
@@ -130,7 +130,7 @@ async fn a_half_open_connection_is_given_up_after_the_idle_timeout() {
     let (network, node) = node();
     let raw = node.raw_lane().await;
     until("its session", || node.server.sessions().len() == 1).await;
-    // Nothing is said any more, not even good bye.
+    // The connection goes silent, without a close.
     network.unplug(node.server.address());
     let started = Instant::now();
     until("it is gone", || node.server.sessions().is_empty()).await;
@@ -146,7 +146,7 @@ async fn after_a_loss_the_client_comes_back_and_goes_on_once_and_in_order() {
     client.tell(1, Number(0)).await.unwrap();
     client.flush().await.unwrap();
 
-    // An ask that is under way when the network goes, of which this node keeps nothing.
+    // An ask is in flight when the network fails, and this node does not retain it.
     node.ingress.hold.store(true, SeqCst);
     let under_way = tokio::spawn(client.ask_with(1, Number(100), Duration::from_secs(60)));
     until("it is there", || node.ingress.held.lock().len() == 1).await;
@@ -156,7 +156,7 @@ async fn after_a_loss_the_client_comes_back_and_goes_on_once_and_in_order() {
     node.ingress.answer_held();
     assert_eq!(node.counters().answers_dropped.load(Relaxed), 1);
 
-    // Told and asked without a connection: sent when there is one again, once and in order.
+    // Tells and asks made while disconnected are sent after the reconnect, exactly once and in order.
     for i in 1..50 {
         client.tell(1, Number(i)).await.unwrap();
     }
@@ -185,7 +185,7 @@ async fn tells_that_were_on_their_way_are_sent_again() {
     let (network, node) = node();
     let client = node.client().await;
     for round in 0..4 {
-        // Some get through, and some do not; or all do, and the client does not hear of it.
+        // Either some tells are lost, or all arrive but the acknowledgement is lost.
         for i in 0..10 {
             client.tell(1, Number(round * 20 + i)).await.unwrap();
         }
@@ -214,7 +214,7 @@ async fn what_nobody_can_know_is_reported_once() {
     }
     let asked = tokio::spawn(client.ask_with(1, Number(10), Duration::from_secs(600)));
     until("the session is gone", || node.server.sessions().is_empty()).await;
-    // Another node is there now.
+    // A different node is at the address now.
     *node.ingress.id.lock() = "2".into();
     network.plug_in();
     let error = client.flush().await.unwrap_err();
@@ -237,7 +237,7 @@ async fn a_client_that_comes_back_ends_its_last_session_and_is_who_it_was() {
     assert_eq!(welcome.resumed, Resumed::New);
     first.lane.write_all(&frame(0, &[tell(1), tell(2)])).await.unwrap();
     until("they arrive", || node.ingress.numbers().len() == 2).await;
-    // Until quinn has found out how large datagrams may be: a close waits behind its probes, and this one would come too late.
+    // Wait until quinn has finished MTU discovery. A close queues behind the probes, and would arrive too late here.
     sleep(Duration::from_secs(1)).await;
     hello.lane.before = Some(wire::Before { home: welcome.home, session: welcome.session, born: welcome.born });
     hello.lane.first = 2;
@@ -247,14 +247,15 @@ async fn a_client_that_comes_back_ends_its_last_session_and_is_who_it_was() {
     second.lane.write_all(&frame(1, &[tell(2), tell(3)])).await.unwrap();
     until("what is new arrives", || node.ingress.numbers().len() == 3).await;
     assert_eq!((node.ingress.numbers(), node.server.sessions().len()), (vec![1, 2, 3], 1));
-    // One that the node has not heard of since, or that was not born here.
+    // The node does not resume a session that it has forgotten or that began elsewhere.
     hello.lane.before.as_mut().unwrap().home = "another".into();
     let (_third, welcome) = node.raw_lane_as(&hello).await;
     assert_eq!(welcome.resumed, Resumed::Forgotten);
     assert_ne!(welcome.session, again.session);
 }
 
-/// QUIC says that a connection is closed where it is let go of, as by an attempt that took too long: then its client comes again.
+/// QUIC reports a connection as closed when the client drops it, for example after an attempt has timed out. In that
+/// case the client reconnects.
 #[tokio::test(start_paused = true)]
 async fn a_client_that_has_let_go_of_its_connection_is_known_until_it_is_done() {
     let (_, node) = node();
@@ -294,7 +295,7 @@ async fn a_client_keeps_so_much_until_it_is_durable_and_then_waits() {
     let taken = node.ingress.numbers().len() as u64;
     assert!(taken > 1_000 && taken < TELLS / 2, "{taken}");
     assert!(node.ingress.hurried.load(SeqCst) > 0, "and has said so");
-    // All of that comes again on another connection, and is dropped.
+    // The client resends all these messages on a new connection, and the node drops the duplicates.
     network.unplug(node.server.address());
     until("the session is gone", || node.server.sessions().is_empty()).await;
     network.plug_in();
@@ -343,14 +344,14 @@ async fn who_waits_for_a_node_that_takes_nothing_is_told_and_nothing_is_lost() {
     while error.is_none() {
         started = Instant::now();
         match client.tell(1, Number(told)).await {
-            // What was written when the node went has left some room.
+            // The messages that were written before the node went away have freed some room.
             Ok(()) => told += 1,
             Err(e) => error = Some(e),
         }
     }
     told_after(started, &error.unwrap());
 
-    // It is there again, and has no room for anything.
+    // The node is reachable again, but has no room for messages.
     node.ingress.slots.store(0, SeqCst);
     network.plug_in();
     until("the client is back", || client.stats().reconnects == 1).await;
@@ -392,7 +393,7 @@ async fn a_client_that_cannot_be_helped_fails_for_good() {
     let client = node.client().await;
     network.unplug(node.server.address());
     until("the session is gone", || node.server.sessions().is_empty()).await;
-    // The node comes back with another layout.
+    // The node comes back with a different layout.
     node.ingress.types.lock()[0].layout_hash = 1;
     network.plug_in();
     let waiting = client.ask_with(1, Number(1), Duration::from_secs(60)).await.unwrap_err();
@@ -400,7 +401,7 @@ async fn a_client_that_cannot_be_helped_fails_for_good() {
     let error = client.tell(1, Number(1)).await.unwrap_err();
     assert!(matches!(&error, Error::Refused { .. }), "{error}");
 
-    // Or not at all, and there is a limit.
+    // The node never comes back, and the client has a reconnect limit.
     let mut options = node.options();
     node.ingress.types.lock().clear();
     options.reconnect_limit = Some(Duration::from_secs(20));
@@ -410,7 +411,7 @@ async fn a_client_that_cannot_be_helped_fails_for_good() {
     loop {
         match client.ask_with(1, Number(1), Duration::from_secs(1)).await.unwrap_err() {
             AskError::NotSent(Error::Unreachable { .. }) => break,
-            // Its type is gone from this node; what matters is the connection.
+            // The type no longer exists on this node, but only the connection matters here.
             _ => sleep(Duration::from_secs(1)).await,
         }
         assert!(started.elapsed() < Duration::from_secs(90));
@@ -455,7 +456,7 @@ async fn a_drain_ends_at_its_limit_whoever_does_not_answer() {
     let drained = node.server.drain(Duration::from_secs(3)).await;
     assert_eq!((drained.complete, drained.unanswered), (false, 1));
     assert!(started.elapsed() < Duration::from_secs(5));
-    // Another node may have the answer, as far as the client knows.
+    // As far as the client knows, another node may have the reply.
     let error = ask.await.unwrap().unwrap_err();
     assert!(matches!(error, AskError::Deadline { .. }), "{error}");
     // A close does not wait for a node that is gone.

@@ -1,4 +1,5 @@
-//! What the transport costs beside a bare quinn stream with the same bytes, in the same process, in turns.
+//! The transport's overhead compared with a bare quinn stream. Both carry the same bytes, and run alternately in one
+//! process.
 //!
 //! `cargo test --release -p ringhold --test transport -- --ignored --nocapture speed`
 
@@ -27,7 +28,7 @@ const ASKS: usize = 5_000;
 const ROUNDS: usize = 5;
 const LOOPBACK: &str = "127.0.0.1:0";
 
-/// Ingress that read every message and answer asks at once.
+/// An ingress that reads every message and answers asks immediately.
 #[derive(Default)]
 struct Counting {
     tells: AtomicUsize,
@@ -78,7 +79,7 @@ impl Requests for Counting {
     }
 }
 
-/// Answers a byte for each byte on the first stream, and the number of bytes on each other at its end.
+/// On the first stream, answers each byte with one byte. On every other stream, answers with the byte count at the end.
 async fn bare_server(endpoint: Endpoint) {
     let connection = endpoint.accept().await.unwrap().await.unwrap();
     let (mut send, mut recv) = connection.accept_bi().await.unwrap();
@@ -132,7 +133,7 @@ fn us(all: Vec<Duration>) -> f64 {
     median(all.into_iter().map(|d| d.as_secs_f64() * 1e6).collect())
 }
 
-/// Each end has a thread and a current-thread runtime of its own, as the bare program has.
+/// Each side has a dedicated thread and current-thread runtime, as in the bare program.
 fn on_a_thread<T: Send + 'static>(make: impl FnOnce() -> T + Send + 'static) -> T {
     let (sender, receiver) = std::sync::mpsc::channel();
     std::thread::spawn(move || {

@@ -1,4 +1,4 @@
-//! Clients and nodes that are one version of the protocol apart, and more.
+//! Clients and nodes that are one or more protocol versions apart.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,7 +19,7 @@ async fn a_client_of_the_release_before_is_served_in_the_newest_version_that_it_
     let node = Node::start(Arc::new(MemoryNetwork::default()));
     let connection = node.raw().await;
     let (mut send, mut recv) = connection.open_bi().await.unwrap();
-    // Its hello is written in the oldest version that it speaks, which this node does not speak any more.
+    // The client encodes its hello in its oldest version, which this node no longer supports.
     let hello = Hello { version_min: VERSION_MIN - 1, version_max: VERSION_MIN, ..hello() };
     let first = Preamble { version: hello.version_min, kind: StreamKind::Control };
     send.write_all(&first.to_bytes()).await.unwrap();
@@ -39,7 +39,7 @@ async fn a_client_without_a_common_version_is_told_both_ranges() {
     let connection = node.raw().await;
     let (mut send, mut recv) = connection.open_bi().await.unwrap();
     send.write_all(&Preamble { version: 700, kind: StreamKind::Control }.to_bytes()).await.unwrap();
-    // Only the beginning of its hello is the same.
+    // The hello shares only its prefix with the current format.
     wire::send(&mut send, &(700u16, 701u16, [9u64; 5])).await.unwrap();
     let greeting: Greeting = wire::receive(&mut recv, wire::RESPONSE_BYTES_MAX).await.unwrap();
     let refused = Refused::Version { client_min: 700, client_max: 701, node_min: VERSION_MIN, node_max: VERSION };
@@ -50,7 +50,7 @@ async fn a_client_without_a_common_version_is_told_both_ranges() {
     assert_eq!(node.counters().refused_version.load(Relaxed), 1);
 }
 
-/// An older node closes a connection on which anything newer is said, for good.
+/// An older node permanently closes a connection on which it receives anything in a newer version.
 #[tokio::test(start_paused = true)]
 async fn after_the_welcome_a_client_writes_in_the_version_that_the_node_has_named() {
     let node = Node::start(Arc::new(MemoryNetwork::default()));

@@ -13,9 +13,9 @@ pub mod purse {
         Add {
             cents: i64,
         },
-        /// Keeps the asker, and sets a timer.
+        /// Stores the asker and sets a timer.
         Await,
-        /// Comes again and again.
+        /// Repeats on a timer.
         Tick,
     }
 
@@ -54,7 +54,7 @@ pub mod purse {
     }
 }
 
-/// Counts its messages. No edit is about it.
+/// Counts its messages. No edit targets this type.
 #[ringhold::actor]
 pub mod counter {
     pub struct State {
@@ -75,7 +75,7 @@ pub mod counter {
     }
 }
 
-/// Its state is larger than a request.
+/// An actor whose state is larger than one request.
 #[ringhold::actor]
 pub mod sheet {
     pub struct State {

@@ -1,4 +1,4 @@
-//! Edits in a cluster: shards that move, a node that goes, tenants, roles and the audit log.
+//! Edits in a cluster: moving shards, the loss of a node, tenants, roles and the audit log.
 
 use ringhold::client::{Client, Edited, Existing, ImportOptions};
 use ringhold::node::Node;
@@ -33,7 +33,7 @@ async fn every_shard_is_edited_once_while_shards_move_and_what_was_edited_outliv
     let client = connect(options(&b, &authority, Role::Client)).await;
     let load = Load::start(&client);
 
-    // A sixth of the shards at a time, so that some leave before, during and after each edit.
+    // Move a sixth of the shards at a time, so that some move before, during and after each edit.
     let moves = async |sixths: [(usize, u16); 2]| {
         for (sixth, to) in sixths {
             let shards = || (0..SHARDS).filter(|shard| shard % 6 == sixth).collect();
@@ -49,7 +49,8 @@ async fn every_shard_is_edited_once_while_shards_move_and_what_was_edited_outliv
     assert_eq!(replaced, Edited { replaced: 1_000, ..created(1_000) });
     load.end().await;
 
-    // The node that the client is connected to goes, and another goes on from its copies. Counts may lack what it had done.
+    // The client's node stops, and another node takes over from its replicas. The counts may omit the stopped node's
+    // work.
     let (deleted, _) = tokio::join!(delete(&client, Some("cents >= 5000"), None), b.drain());
     assert!(deleted.unwrap() <= 6_000);
     for key in 4_990..5_000 {

@@ -1,4 +1,4 @@
-//! Actors are imported into running nodes, and deleted by filter.
+//! Importing actors into running nodes, and deleting actors by filter.
 
 mod actors;
 mod cluster;
@@ -54,7 +54,7 @@ async fn import(
     import.finish().await
 }
 
-/// Imports purses, each with as many cents as its key says.
+/// Imports purses whose balance in cents equals their key.
 async fn import_purses(
     client: &Client,
     options: ImportOptions,
@@ -72,7 +72,7 @@ async fn cents(client: &Client, key: u64) -> i64 {
     cents
 }
 
-/// Returns how many actors of a type a node has.
+/// Returns the number of actors of a type on a node.
 async fn count<A: Actor>(client: &Client) -> u64 {
     let Ok(Response::ActorTypes(types)) = client.request(Request::ActorTypes, PATIENCE).await else { panic!() };
     types.iter().find(|of| of.type_id == A::TYPE).unwrap().actors
@@ -86,7 +86,7 @@ fn created(created: u64) -> Edited {
     Edited { created, ..Edited::default() }
 }
 
-/// Asks counters without a break. Each answer must be the next number: none is lost, repeated or refused.
+/// Asks counters continuously. Each reply must be the next number, so no message is lost, repeated or refused.
 struct Load {
     stop: Arc<AtomicBool>,
     askers: JoinSet<()>,
@@ -146,13 +146,13 @@ async fn actors_come_and_go_on_a_cpu_and_in_a_ring_kernel_while_others_are_asked
     assert_eq!((ninth.handled, ninth.faults, ninth.state), (7, 1, purse_of(9)));
     assert_eq!(pauses(&node), [1, 1]);
 
-    // What changes nothing pauses nothing.
+    // An edit that changes nothing does not pause any device.
     let again = import_purses(&client, how(Existing::Keep), 0..100).await.unwrap();
     assert_eq!(again, Edited { kept: 100, ..Edited::default() });
     assert_eq!(delete(&client, Some("cents < 0"), None).await.unwrap(), 0);
     assert_eq!(pauses(&node), [1, 1]);
 
-    // Rows with one key count as if they came one after the other.
+    // Rows with the same key are applied as if they had arrived one after the other.
     let rows = |new| [(5, -1), (5, -2), (new, -3), (new, -4)].map(|(key, cents)| (key, purse_of(cents)));
     let kept = import(&client, &schema, how(Existing::Keep), rows(5_000)).await.unwrap();
     assert_eq!((kept, cents(&client, 5).await, cents(&client, 5_000).await), (Edited { kept: 3, ..created(1) }, 5, -3));
@@ -160,7 +160,7 @@ async fn actors_come_and_go_on_a_cpu_and_in_a_ring_kernel_while_others_are_asked
     assert_eq!(replaced, Edited { replaced: 3, ..created(1) });
     assert_eq!((cents(&client, 5).await, cents(&client, 5_001).await), (-2, -4));
 
-    // Timers of deleted actors do not bring them back. Those of others stay.
+    // Timers of deleted actors do not recreate them. Timers of other actors are kept.
     for key in 0..40 {
         client.tell(Key(key), purse::Message::Tick).await.unwrap();
         client.ask(Key(key), purse::Message::Add { cents: if key < 20 { -100 } else { 0 } }).await.unwrap();
@@ -170,7 +170,7 @@ async fn actors_come_and_go_on_a_cpu_and_in_a_ring_kernel_while_others_are_asked
     eventually("the other timers run", timers, |timers| *timers == 20).await;
     has::<purse::Actor>(&client, 1_980).await;
 
-    // A state of many pieces arrives whole, and a ring kernel takes no more than fits.
+    // A state that spans many pieces arrives intact, and a ring kernel accepts only as many states as fit.
     let sheets = |keys: Vec<u64>| {
         let cells = |key: u64| (0..12_000).flat_map(|at: u64| (key + at).to_le_bytes()).collect();
         keys.into_iter().map(move |key| (key, cells(key)))
@@ -185,7 +185,7 @@ async fn actors_come_and_go_on_a_cpu_and_in_a_ring_kernel_while_others_are_asked
     load.end().await;
     assert!(devices(&client).await.iter().all(|device| device.restarts == 0 && device.unhandled.is_empty()));
 
-    // The next node has only what was on the disk when the deletion had returned.
+    // The next node starts from the disk's contents at the moment when the deletion returned.
     assert_eq!(delete(&client, Some("cents >= 1000"), None).await.unwrap(), 1_000);
     setup.checkpoints = Some(copy_of(&**setup.checkpoints.as_ref().unwrap()));
     client.close().await.unwrap();
@@ -203,7 +203,7 @@ async fn actors_come_and_go_on_a_cpu_and_in_a_ring_kernel_while_others_are_asked
     node.drain().await;
 }
 
-/// Returns what a disk has at one moment, as a crash would leave it.
+/// Returns a point-in-time copy of a disk, as a crash would leave it.
 fn copy_of(disk: &dyn Blocks) -> Arc<Disk> {
     let read = || {
         let next = |key: &Vec<u8>| disk.first_from(&[key, &[0][..]].concat()).unwrap();
@@ -250,7 +250,7 @@ async fn rows_are_converted_and_cleaned_or_refused_before_anything_changes() {
     );
     assert_eq!(cents(&client, 1).await, 300);
 
-    // A copy of an actor has neither the right to answer its asker, nor its timer.
+    // A copy of an actor inherits neither the right to answer the original's asker nor the original's timer.
     let waiting = tokio::spawn(client.ask(Key(1), purse::Message::Await));
     let add = async |key| client.ask(Key(key), purse::Message::Add { cents: 0 }).await.unwrap();
     eventually("it keeps the asker", async || add(1).await, |purse::Reply::Has { waits, .. }| *waits).await;
@@ -271,7 +271,7 @@ async fn an_edit_needs_checkpoints_and_waits_for_a_disk_that_is_full() {
     let node = setup.start().await;
     let client = connect(options(&node, &authority, Role::Client)).await;
     let load = Load::start(&client);
-    // Enough for the two checkpoints before the amendment, and not for that.
+    // Enough space for the two checkpoints before the amendment, but not for the amendment itself.
     disk.fill_after(16);
     let importer = client.clone();
     let importing = tokio::spawn(async move { import_purses(&importer, how(Existing::Keep), 0..50_000).await });

@@ -35,7 +35,7 @@ fn mutate_json(mutator: &mut Mutator, value: &mut Value) {
             mutator.bytes(&mut bytes);
             String::from_utf8_lossy(&bytes).into()
         }
-        // Types of a schema.
+        // Replace the string with a schema type.
         Value::String(text) if mutator.below(2) == 0 => json!({"Array": [text, mutator.edge()]}),
         Value::String(_) => ["Bool", "U8", "F64", "ActorId"][mutator.below(4)].into(),
         Value::Array(items) if mutator.below(2) == 0 => [items.clone(), items].concat().into(),
@@ -44,7 +44,8 @@ fn mutate_json(mutator: &mut Mutator, value: &mut Value) {
     };
 }
 
-/// Writes a new file in place of the last case's. File systems flush a file that is overwritten, which is slow on a busy disk.
+/// Replaces the previous case's file with a new file. File systems flush an overwritten file, which is slow on a busy
+/// disk.
 fn replace(path: &Path, bytes: &[u8]) {
     if path.exists() {
         fs::remove_file(path).unwrap();
@@ -115,7 +116,7 @@ fn write_backup_file(path: &Path, owner: u32, frames: &[&[u8]]) -> (u64, String)
     (bytes, format!("{crc32:08x}"))
 }
 
-/// The contents of the files of devices are fuzzed in the tests of `ringhold-storage`.
+/// The contents of the device files are fuzzed in the tests of `ringhold-storage`.
 #[test]
 fn the_manifest_of_a_backup_is_refused_or_verified() {
     let directory = tempfile::tempdir().unwrap();
@@ -155,7 +156,7 @@ fn the_manifest_of_a_backup_is_refused_or_verified() {
 
 #[test]
 fn an_actor_export_is_refused_or_has_valid_states() {
-    // Its state has an enum, an array and a bool, for which not all bytes are valid.
+    // The state contains an enum, an array and a bool, so not every byte pattern is valid.
     let mut schema = account::Actor::schema();
     let flags = || Type::Array(Box::new(Type::Bool), 8);
     schema.state =

@@ -1,4 +1,5 @@
-//! A state at the limit, with parts that Rust lays out as it likes: in handlers, faults, a conversion, a restart and a test.
+//! A state of the maximum size, with parts whose layout Rust chooses. Covers handlers, faults, a conversion, a restart
+//! and a test.
 
 use ringhold_kernels::plain::Plain;
 use ringhold_kernels::registry::STATE_BYTES_MAX;
@@ -60,7 +61,7 @@ pub mod after {
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         let at = match message {
             Message::Set { at, value, by } => {
-                // A local that is larger than the stack of a usual thread.
+                // A local variable that is larger than a typical thread's stack.
                 let mut own = [0u64; 300_000];
                 own[at % 300_000] = value;
                 state.rows[at].0 = own.iter().sum();
@@ -110,7 +111,7 @@ pub mod after {
 use after::{Message, ROWS, Reply};
 
 const LAST: u32 = ROWS - 1;
-/// Each is undone: an item, the whole state, and more writes than a journal holds.
+/// Each fault is rolled back: a write to one item, to the whole state, and more writes than the journal holds.
 const FAULTS: [Message; 3] = [
     Message::Set { at: LAST, value: 1, by: 0 },
     Message::Fill { value: 1, by: 0 },
@@ -128,7 +129,7 @@ async fn outlives_its_node(kind: DeviceKind) {
     drop(client);
     assert!(node.drain().await.complete);
 
-    // The first start converts it, and the second finds it as it is.
+    // The first start converts the state, and the second finds it already converted.
     for (start, counted) in [(1, 0), (2, 2)] {
         let began = Instant::now();
         let node = release::<after::Actor>(&kept).start().await;

@@ -1,4 +1,4 @@
-//! What the actors of one release left behind, and its clients, with the next release, in which a type has changed.
+//! Upgrades to a release in which an actor type has changed, with the previous release's stored state and clients.
 
 mod largest;
 
@@ -19,7 +19,7 @@ use crate::setup::{Setup, authority, in_process, options, types};
 use crate::testkit::net::free_address;
 use crate::testkit::{PATIENCE, eventually};
 
-/// In whole euros.
+/// An account that counts in whole euros.
 #[ringhold::actor(name = "account")]
 pub mod first {
     pub struct State {
@@ -34,7 +34,7 @@ pub mod first {
             amount: i32,
             after_us: u64,
         },
-        /// To another account.
+        /// Transfers an amount to another account.
         Give {
             to: u64,
             amount: i32,
@@ -133,7 +133,7 @@ pub mod second {
     }
 }
 
-/// A release that has forgotten what came before.
+/// A release that does not declare the previous version of the type.
 #[ringhold::actor(name = "account")]
 pub mod forgetful {
     pub struct State {
@@ -147,7 +147,7 @@ pub mod forgetful {
     pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
 }
 
-/// A node with one device of this kind, which has no actor types until it is given a [`release`].
+/// Describes a node with one device of this kind. The node has no actor types until [`release`] adds one.
 fn setup(id: u8, kind: DeviceKind, authority: &Authority) -> Setup {
     let mut setup = Setup::new(id, authority, Registry::new);
     setup.config.devices = in_process(&[kind], 2);
@@ -155,7 +155,7 @@ fn setup(id: u8, kind: DeviceKind, authority: &Authority) -> Setup {
     setup
 }
 
-/// The same node, with all that it has stored, in a release that has this actor type.
+/// Returns the same node, with all its stored data, running a release that contains this actor type.
 fn release<A: Actor>(setup: &Setup) -> Setup {
     let mut setup = setup.clone();
     setup.types = types![A];
@@ -179,9 +179,9 @@ async fn goes_on_with(kind: DeviceKind) {
         let first::Reply::Is { balance } = client.ask(Key(key), first::Message::Read).await.unwrap();
         assert_eq!(balance, key as i32 - 100);
     }
-    // Due once the next release runs.
+    // The timer fires after the next release has started.
     client.tell(Key(7), first::Message::PayLater { amount: 1_000, after_us: 3_000_000 }).await.unwrap();
-    // Its timer is set once the next message is answered.
+    // Once the next message is answered, the timer has been set.
     client.ask(Key(7), first::Message::Read).await.unwrap();
     drop(client);
     assert!(node.drain().await.complete);
@@ -205,7 +205,7 @@ async fn goes_on_with(kind: DeviceKind) {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
-    // A client of the former release goes on as before.
+    // A client of the previous release works as before.
     let old = connect::<first::Actor>(&node, &authority).await;
     old.tell(Key(200), first::Message::Pay { amount: 5 }).await.unwrap();
     let first::Reply::Is { balance } = old.ask(Key(200), first::Message::Read).await.unwrap();
@@ -213,7 +213,7 @@ async fn goes_on_with(kind: DeviceKind) {
     drop((client, old));
     assert!(node.drain().await.complete);
 
-    // By now all is as the present version has it.
+    // By now everything is stored in the layout of the current version.
     let node = release::<second::Actor>(&kept).start().await;
     let client = connect::<second::Actor>(&node, &authority).await;
     let second::Reply::Is { cents, payments } = client.ask(Key(200), second::Message::Read).await.unwrap();
@@ -232,7 +232,7 @@ async fn the_next_release_goes_on_with_what_the_one_before_left_to_a_ring_kernel
     goes_on_with(DeviceKind::Emulated).await;
 }
 
-/// Asks an account of the second release until it has so much.
+/// Asks an account of the second release until its balance is `wanted`.
 async fn until_it_has(client: &Client, key: u64, wanted: i64) {
     let began = Instant::now();
     loop {
@@ -265,7 +265,7 @@ async fn nodes_of_two_releases_run_side_by_side_and_actors_move_to_the_newer_one
     let updated = connect::<second::Actor>(&after, &authority).await;
     until_it_has(&updated, moves, 1_000).await;
 
-    // From the one release to the other, and back as far as the older one knows the message.
+    // Messages go from the old release to the new one, and back if the old release knows the message.
     client.tell(Key(stays), first::Message::Give { to: moves, amount: 5 }).await.unwrap();
     until_it_has(&updated, moves, 1_500).await;
     updated.tell(Key(moves), second::Message::Give { to: stays, amount: 7 }).await.unwrap();
@@ -275,14 +275,15 @@ async fn nodes_of_two_releases_run_side_by_side_and_actors_move_to_the_newer_one
         assert!(began.elapsed() < PATIENCE);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    // Its payment in cents, which it can send again later; to the older node it is no message.
+    // The payment in cents becomes a dead letter. The new node can resend it later; for the old node it is not a valid
+    // message.
     let letters = async || (new.letters.count(), old.letters.count());
     assert_eq!(eventually("a dead letter on each node", letters, |&(new, old)| new > 0 && old > 0).await, (1, 1));
 
     let why = after.migrator().migrate_to(shards, 0).await.unwrap_err().to_string();
     assert!(why.contains("this node's version of `account`"), "{why}");
 
-    // The last one is brought up to date.
+    // Upgrade the last node.
     drop(client);
     before.drain().await;
     let before = release::<second::Actor>(&old).start().await;

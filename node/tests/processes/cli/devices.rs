@@ -1,5 +1,5 @@
-//! `ringhold devices` on machines of every kind: those whose driver is missing, broken, old or unwilling, and those with
-//! GPUs. The drivers are small libraries that are compiled here and loaded by the real binary.
+//! `ringhold devices` on machines whose driver is missing, broken, old or failing, and on machines with GPUs. The
+//! drivers are small libraries that the tests compile and the real binary loads.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +19,7 @@ impl Machine {
         Machine(tempfile::tempdir().unwrap())
     }
 
-    /// Compiles a library from `kernels/tests/fake`, or from nothing, as `name`.
+    /// Compiles a library named `name` from a file in `kernels/tests/fake`, or from an empty source.
     fn with(self, name: &str, source: Option<&str>, defines: &[&str]) -> Machine {
         let source = match source {
             Some(source) => fake(source),
@@ -51,7 +51,7 @@ impl Machine {
             .args(args)
             .current_dir(self.0.path())
             .env("LD_LIBRARY_PATH", self.0.path())
-            // The compiler of this machine, if it has one, is not of the one that is made up.
+            // Hide the real machine's compiler, if there is one, from the fake machine.
             .env("RINGHOLD_NVRTC", self.0.path())
             .env_remove("CUDA_VISIBLE_DEVICES")
             .stdin(Stdio::null())
@@ -71,7 +71,7 @@ impl Machine {
         value["machine"].clone()
     }
 
-    /// Why it has no GPUs, for programs; people are told the same.
+    /// Checks the reason for having no GPUs, in both the JSON and the text output.
     #[track_caller]
     fn has_no_gpus_because(&self, why: &str) {
         let machine = self.json();
@@ -109,7 +109,7 @@ fn a_file_that_is_no_library_is_named_with_what_the_loader_says() {
 fn a_library_without_its_functions_is_broken() {
     let machine = Machine::new().with("libcuda.so.1", None, &[]);
     machine.has_no_gpus_because("the driver library libcuda.so.1 lacks cuInit, cuDriverGetVersion, ");
-    // One that has an older form of a function.
+    // A driver with an older version of a function.
     let machine = Machine::new().driver(&["cuMemGetInfo_v2=cuMemGetInfo"]);
     machine.has_no_gpus_because("the driver library libcuda.so.1 lacks cuMemGetInfo_v2: it is broken, or older than");
 }
@@ -119,7 +119,7 @@ fn a_driver_that_does_not_start_is_quoted() {
     Machine::new().driver(&["INIT=100"]).has_no_gpus_because("the NVIDIA driver sees no GPU");
     let unknown = "the NVIDIA driver does not start: cuInit failed with 999 (CUDA_ERROR_UNKNOWN: unknown error)";
     Machine::new().driver(&["INIT=999"]).has_no_gpus_because(unknown);
-    // A code that no header has, for which the driver has no words either.
+    // An error code that no header defines, and for which the driver has no description either.
     Machine::new().driver(&["INIT=35"]).has_no_gpus_because("cuInit failed with 35;");
     Machine::new().driver(&["INIT=-1"]).has_no_gpus_because("cuInit failed with -1;");
 }
@@ -236,7 +236,7 @@ fn an_nvml_of_no_use_costs_no_gpu() {
     fs::write(text.0.path().join("libnvidia-ml.so.1"), "this is text").unwrap();
     usable(text, "there is no NVML, NVIDIA's management library, here: libnvidia-ml.so.1 does not load (");
 
-    // One that does not know this GPU, and one that is older than a question.
+    // An NVML library that does not know this GPU, and one that is too old for a query.
     let stranger = machine().nvml(&["nvmlDeviceGetHandleByPciBusId_v2=old"]).json();
     let said = "nvmlDeviceGetHandleByPciBusId_v2 failed with 13 (the library has no such function)";
     assert_eq!((&stranger["gpus"][0]["health"], &stranger["gpus"][0]["no_health"]), (&Value::Null, &json!(said)));

@@ -1,4 +1,4 @@
-//! The command line as a user meets it: the real binary, its exit codes, stdout and stderr.
+//! The command line from a user's point of view: the real binary, its exit codes, stdout and stderr.
 
 mod devices;
 mod node;
@@ -16,19 +16,19 @@ use serde_json::Value;
 
 use crate::testkit;
 
-/// `ringhold` in the folder.
+/// Returns a `ringhold` command that runs in this directory.
 fn command(folder: &Path, args: &[&str]) -> Command {
     let mut command = testkit::ringhold();
     command.args(args).current_dir(folder);
     command
 }
 
-/// Runs it to its end.
+/// Runs the command to completion.
 fn run(folder: &Path, args: &[&str]) -> Ran {
     Ran::of(&mut command(folder, args), args)
 }
 
-/// What became of a run.
+/// The outcome of a command.
 struct Ran {
     args: String,
     code: i32,
@@ -116,7 +116,7 @@ fn all_errors_of_a_configuration_are_listed_with_field_value_rule_and_fix() {
             assert!(!problem[part].is_null(), "{part} of {problem}");
         }
     }
-    // A node does not start with it either, and says the same.
+    // A node also refuses to start with this configuration, with the same message.
     run(folder.path(), &["node", "start", "--config", "node.toml"]).ends(2).says(expected);
 }
 

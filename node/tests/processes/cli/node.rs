@@ -1,5 +1,4 @@
-//! The command line against a node: a real server behind which a script stands in for the devices, so that every
-//! answer there can be is given.
+//! The command line against a real server. A script replaces the devices, so that every possible response is covered.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -63,7 +62,7 @@ fn key(name: &str) -> Key {
     Key::name(name).unwrap()
 }
 
-/// One account, `alice`; what other keys do is in their names.
+/// Serves one account, `alice`. The other keys behave as their names suggest.
 #[derive(Default)]
 struct Script {
     balance: AtomicI64,
@@ -89,7 +88,7 @@ impl Script {
             k if k == key("mute") => error(Reason::NoReply, ""),
             k if k == key("lost") => error(Reason::StateLost, ""),
             k if k == key("odd") => reply(Kind::Reply, &[9; 16]),
-            // Nobody answers: the deadline has to.
+            // No reply, so the deadline must expire.
             _ => {}
         }
     }
@@ -263,11 +262,11 @@ fn actor_type(schema: Schema) -> ActorType {
     ActorType { type_id: schema.type_id(), layout_hash: schema.layout_hash(), schema, actors: 1, handled: 2, faults: 0 }
 }
 
-/// A running server with a folder of certificates.
+/// A running server with a directory of certificates.
 struct Node {
     folder: tempfile::TempDir,
     address: String,
-    /// Dropped, it would answer no more.
+    /// Kept alive, because dropping the server stops it.
     _server: Server,
     _runtime: tokio::runtime::Runtime,
 }
@@ -296,13 +295,13 @@ impl Node {
         self.folder.path()
     }
 
-    /// Runs a command: its exit code, stdout and stderr.
+    /// Runs a command, and returns its exit code, stdout and stderr.
     #[track_caller]
     fn run(&self, args: &[&str]) -> (i32, String, String) {
         self.run_at(&self.address, args)
     }
 
-    /// The same at these addresses.
+    /// Like `run`, with these addresses.
     #[track_caller]
     fn run_at(&self, addresses: &str, args: &[&str]) -> (i32, String, String) {
         let mut command = command(self.path(), args);
@@ -510,7 +509,7 @@ fn without_the_right_certificate_nobody_gets_in_and_everybody_is_told_why() {
     let copied = node.path().join("copied");
     copy(&copied, &["ca.pem", "client.pem", "client.key"]);
     assert_eq!(node.run(&["status", "--tls", "copied"]).0, 0);
-    // An operator's certificate comes before a client's, here one that no node would take.
+    // The operator certificate takes precedence over the client certificate, which no node would accept here.
     for end in ["pem", "key"] {
         std::fs::rename(copied.join("client").with_extension(end), copied.join("operator").with_extension(end))
             .unwrap();
@@ -522,7 +521,7 @@ fn without_the_right_certificate_nobody_gets_in_and_everybody_is_told_why() {
 #[test]
 fn a_node_that_is_gone_is_unreachable() {
     let node = Node::start();
-    // Certificates are there; at the port is nobody.
+    // The certificates exist, but nothing listens on the port.
     run(node.path(), &["status", "--deadline", "300ms", "--address", "127.0.0.1:9"])
         .ends(3)
         .says("no node answers at 127.0.0.1:9: start one with `ringhold node start`");

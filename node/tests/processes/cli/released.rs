@@ -1,4 +1,4 @@
-//! What every release has written, opened by this one: see `node/tests/released`.
+//! This release opens the data that every release has written: see `node/tests/released`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::testkit::{self, Node};
 const CONFIG: &str =
     "[node]\nname = \"a\"\n[[devices]]\nkind = \"cpu\"\nworkers = 2\n[actors]\ncommitted = [\"counter\"]\n";
 
-/// Calls `open` for each release, with its folder and an empty one.
+/// Calls `open` for each release, with the release's directory and an empty directory.
 pub(super) fn each_release(open: impl Fn(&Path, &Path)) {
     let all = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")).unwrap();
     let mut opened = 0;
@@ -32,7 +32,7 @@ pub(super) fn unpack(archive: &Path, to: &Path) {
     assert!(done.expect("`tar` is there").success(), "{}", archive.display());
 }
 
-/// Starts a node with this data folder, and checks that the actors are what they were.
+/// Starts a node with this data directory, and checks that the actors' states are unchanged.
 fn has_all(folder: &Path, data: &Path, config: &str) {
     let node = Node::try_start(folder, data, config).unwrap();
     let ask = |name: &str, key: &str, message: &str| -> Value {
@@ -52,7 +52,7 @@ fn a_node_starts_with_the_data_folder_of_every_release() {
         unpack(&release.join("data.tar.gz"), folder);
         run(folder, &["storage", "verify", "--data-dir", "d"]).ends(0);
         has_all(folder, &folder.join("d"), CONFIG);
-        // And once more, with what this release has written.
+        // Check again with the data that this release has written.
         has_all(folder, &folder.join("d"), CONFIG);
     });
 }
@@ -78,7 +78,7 @@ fn the_export_of_every_release_is_imported() {
     });
 }
 
-/// ca17ee6 is the first release with either.
+/// ca17ee6 is the first release with tenants or revocation.
 #[test]
 fn tenants_and_revoked_certificates_outlive_an_upgrade() {
     let folder = scratch();
@@ -93,7 +93,7 @@ fn tenants_and_revoked_certificates_outlive_an_upgrade() {
     node.stop();
 }
 
-/// A node of the cluster that is upgraded, which starts again where it was.
+/// A node of the cluster being upgraded. It restarts at the same address.
 struct Member {
     name: String,
     folder: PathBuf,
@@ -114,7 +114,7 @@ impl Member {
     }
 }
 
-/// `RINGHOLD_RELEASED` is the last release's binary: `.ci/run` builds it.
+/// `RINGHOLD_RELEASED` names the last release's binary, which `.ci/run` builds.
 #[test]
 fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_its_clients_go_on() {
     let Some(released) = std::env::var_os("RINGHOLD_RELEASED") else {
@@ -127,7 +127,7 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_its_clients_go_o
     let data = members[0].folder.join("data");
     let mut nodes = vec![members[0].start(released(), &[])];
     let first = members[0].listen.clone();
-    // At any node that answers.
+    // The commands use whichever node answers.
     let to = |at: &str| ["--address", at, "--data-dir", data.to_str().unwrap(), "--deadline", "20s"].map(String::from);
     let old = |at: &str, arguments: &[&str]| {
         Ran::of(released().args(arguments).args(to(at)).current_dir(folder.path()), arguments)
@@ -142,8 +142,8 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_its_clients_go_o
 
     const KEYS: u64 = 20;
     let done = AtomicBool::new(false);
-    // A command ends with exit code 3, before it sends anything, if the node that it asks for the actor types stops just then. So
-    // the sender is not given the address of a node while that restarts.
+    // A command exits with code 3, before sending anything, if the node that it asks for the actor types stops at that
+    // moment. So the sender is not given the address of a node that is restarting.
     let serving = RwLock::new(all.clone());
     let sent = thread::scope(|scope| {
         let sending = scope.spawn(|| {

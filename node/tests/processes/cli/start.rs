@@ -1,4 +1,4 @@
-//! `ringhold node start` as its operator meets it: real processes, signals, folders and ports.
+//! `ringhold node start` from an operator's point of view: real processes, signals, directories and ports.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::{Ran, command, run};
 use crate::testkit::{self, until};
 
-/// A node with a folder of its own.
+/// A node with its own directory.
 type Node = testkit::Node<tempfile::TempDir>;
 
 impl Node {
@@ -42,7 +42,7 @@ impl Node {
     }
 }
 
-/// A start that fails: the exit code and what stderr says.
+/// Checks that a start fails with this exit code and these texts on stderr.
 #[track_caller]
 fn refuses(folder: &Path, args: &[&str], code: i32, says: &[&str]) {
     let ran = run(folder, &[&["node", "start", "--listen", "127.0.0.1:0"], args].concat());
@@ -127,7 +127,7 @@ fn signals_within_a_moment_are_one_request_to_stop() {
         }
         let took = first.elapsed();
         let code = node.exit().code();
-        // On a busy machine the last may have come so late that it was another request.
+        // On a busy machine, the last signal may have arrived late enough to count as a separate request.
         if took < Duration::from_millis(250) {
             assert_eq!(code, Some(0), "{}", node.log());
             assert!(node.log().contains("the node drained"), "{}", node.log());
@@ -145,7 +145,8 @@ fn every_line_of_a_json_log_is_json_up_to_why_the_node_ended() {
         let args = ["node", "start", "--config", "json.toml", "--data-dir", "other"];
         run(node.folder.path(), &[&args, more].concat()).ends(1).stderr
     };
-    // The port is taken; and this machine does not have the address, which is found before anything is logged.
+    // First the port is in use. Then the address does not belong to this machine, which is detected before anything is
+    // logged.
     for (log, why) in [
         (starts(&["--listen", &node.address]), "in use"),
         (starts(&["--listen", "192.0.2.1:7420"]), "at which this machine can listen"),
@@ -157,7 +158,7 @@ fn every_line_of_a_json_log_is_json_up_to_why_the_node_ended() {
     }
 }
 
-/// The session of docs/wide-actors.md.
+/// The example session in docs/wide-actors.md.
 #[test]
 fn a_wide_actor_answers_on_a_cpu_device_and_loses_no_heat() {
     let node = Node::start();
@@ -286,7 +287,7 @@ fn a_folder_that_cannot_be_used_is_refused_with_the_reason() {
     let scratch = tempfile::tempdir().unwrap();
     let folder = scratch.path();
     fs::write(folder.join("file"), "").unwrap();
-    // Where the check of the configuration can tell, it does, before anything starts.
+    // The configuration check reports the problems that it can detect before anything starts.
     refuses(folder, &["--data-dir", "file"], 2, &["node.data_dir", "is a file"]);
     refuses(folder, &["--data-dir=~/data"], 2, &["only a shell takes `~` for the home folder", "./~/data"]);
     assert!(!folder.join("~").exists());
@@ -299,7 +300,7 @@ fn a_folder_that_cannot_be_used_is_refused_with_the_reason() {
     fs::write(folder.join("newer/VERSION"), "99\n").unwrap();
     refuses(folder, &["--data-dir", "newer"], 1, &["format version 99", "reads 3"]);
 
-    // Every write to /dev/full finds the disk full.
+    // Every write to /dev/full fails as if the disk were full.
     fs::create_dir(folder.join("full")).unwrap();
     std::os::unix::fs::symlink("/dev/full", folder.join("full/PROBE")).unwrap();
     refuses(folder, &["--data-dir", "full"], 1, &["no space is left"]);
@@ -334,7 +335,7 @@ fn the_log_is_json_lines_where_the_configuration_says_so() {
     assert!(rest.lines().all(|line| serde_json::from_str::<Value>(line).is_ok()), "{rest}");
 }
 
-/// As behind a paused terminal, or a container runtime that hangs.
+/// This happens with a paused terminal or a hung container runtime.
 #[test]
 fn a_log_that_is_not_read_blocks_neither_the_node_nor_its_end() {
     let folder = tempfile::tempdir().unwrap();
@@ -343,7 +344,7 @@ fn a_log_that_is_not_read_blocks_neither_the_node_nor_its_end() {
     let mut process = command(folder.path(), &args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let address = testkit::listening(&mut process).unwrap();
     let mut node = Node { process, address, log: PathBuf::new(), folder };
-    // A trace of each ask is more than a pipe holds.
+    // Tracing each ask produces more output than a pipe holds.
     for number in 1..=10 {
         assert_eq!(
             node.json(&["actor", "ask", "counter", "1", "{\"Add\": {\"amount\": 1}}"])["Count"]["count"],

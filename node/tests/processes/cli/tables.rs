@@ -1,4 +1,5 @@
-//! The commands about many actors, with real clusters: lists, changes, exports, imports, deletions, and one type of a backup.
+//! The commands that work on many actors, against real clusters: lists, changes, exports, imports, deletions, and
+//! restoring one type from a backup.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -21,11 +22,11 @@ use super::{Ran, command, run, scratch};
 use crate::testkit::{self, Node, PATIENCE};
 
 const CONFIG: &str = "[[devices]]\nkind = \"cpu\"\nworkers = 1\n[checkpoints]\ninterval = \"100ms\"\n";
-/// Accounts from this key on have as many cents as their place among them, counted from 1.
+/// The first key of a range of accounts whose balance in cents is their position in the range, counted from 1.
 const FIRST: u64 = 1_000;
 const ACCOUNTS: u64 = 150;
 
-/// A user of a node's cluster, in a folder.
+/// A user who runs commands in a directory against a node's cluster.
 struct User<'a> {
     folder: &'a Path,
     to: Vec<String>,
@@ -109,7 +110,8 @@ impl Drop for Following {
     }
 }
 
-/// Starts a node in a folder of its name. `node` is more of its configuration's first table, or other tables.
+/// Starts a node in a directory named after it. `node` adds keys to the `[node]` table of the configuration, or further
+/// tables.
 fn start(folder: &Path, name: &str, node: &str, joins: Option<(&User, &Node)>) -> Node {
     let (config, data) = (format!("{name}.toml"), folder.join(name));
     fs::write(folder.join(&config), format!("[node]\nname = \"{name}\"\nlease = \"3s\"\n{node}")).unwrap();
@@ -194,7 +196,7 @@ fn lists(user: &User) {
     assert_eq!(user.count("account --where '-6 < balance'"), 151);
     user.run("actor list rod").ends(0).prints("no actor of `rod` exists");
 
-    // More often than a node keeps snapshots open.
+    // Repeat more times than the number of snapshots that a node keeps open.
     for _ in 0..9 {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
@@ -236,7 +238,7 @@ fn changes(user: &User) {
     assert_eq!(following.next(), "unmatched,,7,7,");
     following.end(Signal::INT);
 
-    // What happens during a break is not skipped.
+    // Changes made while the feed is interrupted are not skipped.
     user.json("actor delete account 7 --yes");
     let following = user.follow(&format!("{line} --json"));
     let deleted = json!({"_change": "deleted", "_key": 7, "_name": null});
@@ -348,8 +350,8 @@ fn one_type_of_the_backup_of_every_release_is_restored() {
     });
 }
 
-/// Adds an adoption of these keys' shards, with one counter, to the first device of a backup. A real one is in a backup only if
-/// that begins within milliseconds of a move.
+/// Adds an adoption of these keys' shards, with one counter, to the first device of a backup. A real backup contains an
+/// adoption only if the backup starts within milliseconds of a move.
 fn add_adoption(folder: &Path, keys: &[Key], counter: Key, count: u64) {
     const ADOPTION: u8 = 15;
     let (number, shards): (u64, ShardSet) = (1_000, keys.iter().map(|key| shard_of(*key)).collect());

@@ -1,4 +1,4 @@
-//! A node whose start takes long, as whatever watches it sees it: over HTTP, by its port, and as systemd.
+//! A node that is slow to start, as monitors see it: over HTTP, on its port, and through systemd.
 
 use std::fs;
 use std::net::UdpSocket;
@@ -15,7 +15,7 @@ use super::{command, run, scratch};
 use crate::testkit::PATIENCE;
 use crate::testkit::net::{free_address, get};
 
-/// The socket that systemd listens on for news of its services.
+/// The socket on which systemd receives notifications from its services.
 struct Systemd(UnixDatagram);
 
 impl Systemd {
@@ -25,7 +25,7 @@ impl Systemd {
         Systemd(socket)
     }
 
-    /// Waits until it is told this, and returns all that it was told until then.
+    /// Waits for this notification, and returns all notifications received up to then.
     #[track_caller]
     fn hears(&self, news: &str) -> String {
         let (mut all, mut bytes) = (String::new(), [0; 4096]);
@@ -41,7 +41,7 @@ impl Systemd {
 fn a_node_that_waits_for_others_lives_and_says_so_from_the_first_moment() {
     let folder = scratch();
     Authority::open_or_create(&folder.path().join("tls"), &RealNetwork).unwrap();
-    // Nobody is there to take it into a cluster: this socket answers nothing.
+    // No node admits it to a cluster: this socket never answers.
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let (address, health) = (free_address().to_string(), free_address());
     let config = format!(
@@ -73,7 +73,7 @@ fn a_node_that_waits_for_others_lives_and_says_so_from_the_first_moment() {
     assert_eq!(get(health, "/devices"), (503, json!({"devices": []})));
     let at = ["--tls", "tls", "--address", &address];
     says_so("ready", &run(folder.path(), &[&["health", "ready", "--json"], &at[..]].concat()).ends(1).json());
-    // Since the health was asked for, the start has taken more than a moment.
+    // Since the health request, the start has been running for a noticeable time.
     let status = run(folder.path(), &[&["status"], &at[..]].concat()).ends(3).says("still starting (it waits ");
     status.says("; it began ").says("wait, and try again");
 

@@ -1,4 +1,4 @@
-//! Who may do what in a cluster, and which nodes have the authority's key.
+//! Permissions in a cluster, and which nodes hold the authority's key.
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn a_node_without_the_authoritys_key_has_certificates_issued_and_changes_are_aud
     let (code, _, stderr) = as_shop(&add);
     assert!(code != 0 && stderr.contains("was revoked"), "{stderr}");
 
-    // A node's own certificate is renewed where it lies.
+    // A node's own certificate is renewed in place.
     let before = std::fs::read(b.folder.join("tls/node.pem")).unwrap();
     b.json(&["cluster", "certificate", "--role", "node"]);
     assert_ne!(std::fs::read(b.folder.join("tls/node.pem")).unwrap(), before);
@@ -52,7 +52,7 @@ fn a_node_without_the_authoritys_key_has_certificates_issued_and_changes_are_aud
     );
 }
 
-/// A client of a tenant, as the command line.
+/// A tenant's client that uses the command line.
 struct Tenant<'a> {
     node: &'a Node,
     tls: String,
@@ -63,7 +63,7 @@ impl Tenant<'_> {
         self.node.run(&[args, &["--tls", &self.tls]].concat())
     }
 
-    /// Adds to a counter, and returns what it has then.
+    /// Adds to a counter, and returns the new count.
     fn add(&self, key: u64, amount: u64) -> Result<u64, String> {
         let message = format!("{{\"Add\": {{\"amount\": {amount}}}}}");
         let (code, stdout, stderr) = self.run(&["actor", "ask", "counter", &key.to_string(), &message, "--json"]);
@@ -99,7 +99,7 @@ fn tenants_have_actors_of_their_own_and_no_more_than_they_may() {
     let state: Value = serde_json::from_str(&stdout).unwrap_or_default();
     assert_eq!((code, &state["state"]["count"]), (0, &2.into()), "{stdout}{stderr}");
 
-    // An operator sees whose a busy actor is, and stops that one.
+    // An operator can see which tenant owns a busy actor, and can stop that actor.
     let flows = ["actor", "ask", "rod", "run", r#"{"Flow": {"steps": 4000000000}}"#];
     assert_eq!(shop.run(&flows).0, 0);
     testkit::until("the actor is busy", || {
@@ -131,11 +131,11 @@ fn tenants_have_actors_of_their_own_and_no_more_than_they_may() {
     assert!(listed["silent"] == serde_json::json!([]) && tenant["quota"]["actors"] == 6, "{listed}");
     assert!(tenant["uses"]["actors"].as_u64().is_some_and(|actors| actors >= 6), "{listed}");
 
-    // What a tenant has lasts as long as all else.
+    // A tenant's data survives a crash like all other data.
     let (shop, all) = (shop.tls, all.tls);
     b.kill();
     a.kill();
-    // Each compares its copies with those of the other.
+    // At startup, each node compares its replicas with the other node's.
     let (_b, a) = (place.start_waiting("b"), place.start("a", &[]));
     let client = |tls| Tenant { node: &a, tls };
     assert_eq!((client(shop).add(7, 1), client(all).add(7, 1)), (Ok(4), Ok(8)));
@@ -181,12 +181,12 @@ fn a_tenant_without_actors_is_removed_with_its_clients_and_dead_letters() {
     assert!(a.fails(&remove[..4]).contains("--yes"));
     assert!(shop.run(&remove).2.contains("only clients of the tenant `default` may remove a tenant"));
 
-    // The node that is asked has no shards: it counts on the other one.
+    // The node that receives the request has no shards, so the actors are counted on the other node.
     let refused = testkit::until("the count", || Some(b.fails(&remove)).filter(|why| why.contains("it has")));
     assert!(refused.contains("it has 1 actor") && refused.contains("actor delete --tenant shop --all"), "{refused}");
     assert_eq!(b.json(&["cluster", "tenant"])["tenants"][0]["quota"]["actors"], Value::Null);
 
-    // A client that stays connected leaves a dead letter; another one is the default tenant's.
+    // A client that stays connected leaves a dead letter. A second dead letter belongs to the default tenant.
     let runtime = Runtime::new().unwrap();
     let identity = Identity::load(Files::client(&tls), Role::Client, &RealNetwork).unwrap();
     let options = Options::new(a.address.clone(), identity).with::<counter::Actor>();
@@ -213,7 +213,7 @@ fn a_tenant_without_actors_is_removed_with_its_clients_and_dead_letters() {
     assert_eq!(serde_json::from_str::<Value>(&removed.1).unwrap()["removed"], "shop");
     assert!(ask().is_err(), "a client that is still connected creates no actor");
     testkit::until("the client is cut off", || ask().unwrap_err().to_string().contains("was removed").then_some(()));
-    // It was the last tenant, and its certificates do not fall into the default one.
+    // The last tenant was removed, but its certificates do not fall back to the default tenant.
     assert!(shop.add(7, 1).unwrap_err().contains("the tenant `shop` was removed"));
     testkit::until("its dead letters are dropped", || (!has("over_quota")).then_some(()));
     assert!(has("stopped"), "the letters of others stay");
@@ -224,7 +224,7 @@ fn a_tenant_without_actors_is_removed_with_its_clients_and_dead_letters() {
     assert_eq!(shop.add(7, 1), Ok(1), "a tenant of the same name is a new one");
     a.json(&["actor", "delete", "counter", "7", "--tenant", "shop", "--yes"]);
 
-    // The shards of a node that is away may have actors of the tenant.
+    // The shards of an unreachable node may contain actors of the tenant.
     b.kill();
     testkit::until("the refusal", || a.fails(&remove).contains("these nodes did not answer: `b`").then_some(()));
 }

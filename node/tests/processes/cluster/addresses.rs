@@ -1,4 +1,4 @@
-//! Where nodes are: what changes, what is wrong, and what nothing answers at.
+//! Node addresses that change, are wrong, or do not answer.
 
 use std::net::UdpSocket;
 
@@ -11,7 +11,7 @@ fn free<const N: usize>() -> [String; N] {
     [(); N].map(|()| free_address().to_string())
 }
 
-/// Waits until a log says this.
+/// Waits until a log contains these texts.
 #[track_caller]
 fn says(log: &Path, what: &[&str]) {
     let since = Instant::now();
@@ -38,7 +38,7 @@ fn a_cluster_all_of_whose_nodes_have_new_addresses_comes_back() {
     for (name, address) in names.iter().zip(&now) {
         std::fs::write(place.folder(&format!("{name}.address")), address).unwrap();
     }
-    // One is told where the second is, that one where the third is, and the third nothing.
+    // The first node knows the second node's address, the second knows the third's, and the third knows none.
     place.config("a", &format!("join = [\"{}\"]", now[1]));
     place.config("b", &format!("join = [\"{}\"]", now[2]));
     let nodes = std::thread::scope(|scope| {

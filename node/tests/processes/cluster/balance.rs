@@ -1,8 +1,8 @@
-//! Shards that move by themselves.
+//! Automatic rebalancing of shards.
 
 use super::*;
 
-/// Returns whether each of so many nodes has its share.
+/// Returns a predicate that checks whether each of `nodes` nodes has its share of the shards.
 fn is_even(nodes: usize) -> impl Fn(&Value) -> bool {
     move |status| {
         let all: Vec<u64> =
@@ -12,13 +12,13 @@ fn is_even(nodes: usize) -> impl Fn(&Value) -> bool {
     }
 }
 
-/// Every device is on two nodes at least.
+/// Returns whether every device is stored on at least two nodes.
 fn is_copied(status: &Value) -> bool {
     let devices = status["devices"].as_array().unwrap();
     devices.iter().all(|device| device["in_sync"].as_array().unwrap().len() >= 2)
 }
 
-/// Waits until the cluster says that it is well: on a busy machine, a node may not be heard from for a moment.
+/// Waits until the cluster reports that it is healthy. On a busy machine, a node may miss heartbeats for a moment.
 #[track_caller]
 fn is_well(node: &Node) {
     testkit::until("the cluster is well", || {
@@ -85,7 +85,7 @@ fn with_manual_nothing_moves_and_the_cluster_says_that_it_is_not_well() {
     let (_, said, _) = b.run(&["cluster", "status"]);
     assert!(said.contains("balance  manual") && said.contains("`ringhold cluster rebalance` spreads them"), "{said}");
 
-    // Two operators do it at once.
+    // Two operators rebalance concurrently.
     let [one, other] = std::thread::scope(|scope| {
         let moving = [&a, &b].map(|node| scope.spawn(|| node.run(&["cluster", "rebalance", "--yes"])));
         moving.map(|moving| moving.join().unwrap())

@@ -1,4 +1,4 @@
-//! What becomes of actors whose node has gone.
+//! Failover of actors whose node has stopped or died.
 
 use super::*;
 
@@ -17,32 +17,32 @@ fn what_is_committed_is_on_another_node_which_is_waited_for_until_the_cluster_ha
     assert_eq!(status["devices"][0]["replicas"], serde_json::json!([2]));
     let devices = a.json(&["cluster", "devices"]);
     assert_eq!(devices["devices"][0]["in_sync"], serde_json::json!([1, 2]), "{devices}");
-    // Its device's threads run wherever this process may, on a machine with several memory nodes too.
+    // The device's threads may run on any core that this process may use, even on a machine with several NUMA nodes.
     let numa_node = topology::of_this_process().numa_node;
     assert_eq!(devices["devices"][0]["place"]["numa_node"], serde_json::json!(numa_node), "{devices}");
     let add = r#"{"Add": {"amount": 5}}"#;
     assert_eq!(a.json(&["actor", "ask", "counter", "7", add])["Count"]["count"], 5);
-    // The type is `committed`: who was answered has it on both.
+    // The type is `committed`, so an acknowledged change is stored on both nodes.
     let killed = Instant::now();
     b.kill();
     assert_eq!(copied(&place, "b", "7"), 5);
 
-    // The answer waits for the cluster to agree that the node is not waited for.
+    // The reply waits until the cluster has agreed to stop waiting for the dead node.
     let (code, stdout, stderr) = a.run(&["actor", "ask", "counter", "7", add, "--json"]);
     assert!(killed.elapsed() >= Duration::from_secs(2), "{:?}: {stdout}{stderr}{}", killed.elapsed(), a.log());
-    // Who was slow to agree has kept it longer than it was waited for.
+    // If that agreement was slow, the ask may have missed its deadline.
     assert!(code != 0 || stdout.contains("10"), "{stdout}");
     a.until("it is put out", |status| in_sync(status) == [1]);
     assert_eq!(a.json(&["actor", "inspect", "counter", "7"])["state"]["count"], 10);
     assert_eq!(copied(&place, "b", "7"), 5, "it has what it had");
 
-    // Once it is back it is brought up to date.
+    // When the node returns, its replica catches up.
     let b = place.start("b", &[]);
     a.until("the replica is in sync again", |status| in_sync(status) == [1, 2]);
     b.kill();
     assert_eq!(copied(&place, "b", "7"), 10);
 
-    // Without a majority nothing commits, and that is said.
+    // Without a quorum nothing commits, and the node reports that.
     c.kill();
     let mut ask = ringhold();
     ask.args(["actor", "ask", "counter", "7", add, "--json", "--address", &a.address, "--data-dir"]).arg(&a.folder);
@@ -71,13 +71,13 @@ fn actors_of_a_node_that_is_killed_go_on_at_another_with_all_that_was_committed(
     let a = place.start("a", &[]);
     let (b, c) = (place.join("b", &a), place.join("c", &a));
     c.until("three voters", three_voters);
-    // The first has all shards; another has a copy of everything.
+    // The first node owns all shards, and the others have complete replicas.
     c.until("a copy is in sync", |status| status["devices"][0]["in_sync"].as_array().unwrap().len() == 3);
     let client = runtime.block_on(client(&[&b, &c]));
     runtime.block_on(add_to_all(&client, 1));
     runtime.block_on(add_to_all(&client, 2));
 
-    // Some are on their way as the node dies.
+    // Some asks are in flight when the node dies.
     let asked = {
         let client = client.clone();
         runtime.spawn(async move { add_to_all(&client, 3).await })
@@ -90,18 +90,18 @@ fn actors_of_a_node_that_is_killed_go_on_at_another_with_all_that_was_committed(
     let status = b.until("a majority agrees", |status| status["leader"] != 1);
     let device = &status["devices"][0];
     assert!(device["node"] != 1 && device["shards"] == 4096, "{device:#}");
-    // Shards move though the one that died cannot be asked: it has nothing any more.
+    // Shards can move although the dead node is unreachable, because it no longer owns any.
     let free = status["devices"].as_array().unwrap().iter().find(|other| other["node"] != device["node"]).unwrap();
     let to = free["number"].to_string();
     assert_eq!(b.json(&["cluster", "migrate", "0-1023", "--to", &to])["migrated"]["shards"], 1_024);
     runtime.block_on(add_to_all(&client, 5));
 
-    // The one that died comes back as a node whose device has nothing yet.
+    // The dead node returns with an empty device.
     let a = place.start("a", &[]);
     let status = a.until("it is there", |status| status["nodes"][0]["heard_ms"].as_u64().is_some_and(|ms| ms < 1_000));
     assert_eq!(status["nodes"][0]["shards"], 0, "{status:#}");
     runtime.block_on(add_to_all(&client, 6));
-    // What stood in for its device has nothing any more once shards are spread anew, and goes.
+    // After rebalancing, the stand-in for the dead node's device owns no shards and is removed.
     let is_copied = |status: &Value| {
         let devices = status["devices"].as_array().unwrap();
         devices.iter().all(|device| device["in_sync"].as_array().unwrap().len() == 3)
@@ -115,12 +115,12 @@ fn actors_of_a_node_that_is_killed_go_on_at_another_with_all_that_was_committed(
         status["devices"].as_array().unwrap().iter().all(|device| device["shards"].as_u64() > Some(1_000)),
         "{status:#}"
     );
-    // Each runs its own device alone, once its node has noticed.
+    // Once the nodes have noticed, each runs only its own device.
     let (devices, since) = (|node: &Node| node.json(&["status"])["devices"].as_array().unwrap().len(), Instant::now());
     while devices(&b) + devices(&c) > 2 {
         assert!(since.elapsed() < PATIENCE, "it still runs\n{}", b.log());
     }
-    // And all of it outlives another node.
+    // All state survives the loss of another node.
     b.until("all copies are in sync", is_copied);
     b.kill();
     runtime.block_on(add_to_all(&client, 8));
@@ -151,9 +151,9 @@ fn a_whole_cluster_stops_at_once_and_has_everything_when_it_starts_again() {
         let log = node.wait_for_success();
         assert!(!log.contains("ERROR"), "{log}");
     }
-    // Far less than the 30 s after which a node ends in any case.
+    // Much less than the 30 s after which a node exits regardless.
     assert!(asked.elapsed() < Duration::from_secs(20), "it took {:?}", asked.elapsed());
-    // None is up before a majority is.
+    // No node finishes starting until a quorum is up.
     let again: Vec<Node> = std::thread::scope(|scope| {
         let starting = ["a", "b", "c"].map(|name| scope.spawn(|| place.start(name, &[])));
         starting.map(|started| started.join().unwrap()).into()
@@ -169,7 +169,7 @@ fn a_node_that_was_emptied_leaves_and_the_only_other_one_goes_on() {
     let a = place.start("a", &[]);
     let b = place.join("b", &a);
     a.json(&["actor", "ask", "counter", "7", r#"{"Add": {"amount": 5}}"#]);
-    // It leads, and votes alone.
+    // `a` is the leader and the only voter.
     a.json(&["node", "drain", "a"]);
     a.json(&["cluster", "rebalance", "--yes"]);
     a.stop();
@@ -187,7 +187,7 @@ fn a_node_whose_own_checkpoints_are_gone_waits_for_one_that_has_them_which_goes_
     a.until("a copy is in sync", |status| in_sync(status) == [1, 2]);
     let add = ["actor", "ask", "counter", "7", r#"{"Add": {"amount": 5}}"#];
     a.json(&add);
-    // It votes alone, so nobody could go on without it.
+    // `a` is the only voter, so the cluster cannot continue without it.
     a.kill();
     b.kill();
     std::fs::rename(place.folder("a").join("checkpoints"), place.folder("damaged")).unwrap();
@@ -221,7 +221,7 @@ fn shards_whose_only_copy_is_gone_for_good_can_be_given_up_and_begin_with_nothin
     let loses = [&remove[..], &["--lose-shards"]].concat();
     assert!(a.fails(&loses).contains("node 3 is alive, or has just died"), "nothing is lost of who lives");
     c.kill();
-    // Its lease is of 3 s.
+    // The node's lease is 3 s.
     let is_away = |status: &Value| status["nodes"][2]["heard_ms"].as_u64().is_some_and(|ms| ms > 4_000);
     let status = a.until("it is silent", is_away);
     let shards = status["nodes"][2]["shards"].as_u64().unwrap();

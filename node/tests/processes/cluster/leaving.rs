@@ -1,4 +1,4 @@
-//! What leaves a cluster (nodes, devices, certificates), and what must not leave with it.
+//! Removing nodes, devices and certificates from a cluster without losing anything else.
 
 use super::*;
 
@@ -16,7 +16,7 @@ fn ask(node: &Node, key: &str) -> Value {
     node.json(&["actor", "ask", "counter", key, r#"{"Add": {"amount": 1}}"#])
 }
 
-/// Removes a node, which may take until the others have settled what was under way.
+/// Removes a node. This may have to wait until the other nodes have finished operations in progress.
 pub fn remove(node: &Node, which: &str) -> Value {
     testkit::until("the node is removed", || {
         let (code, stdout, stderr) = node.run(&["node", "remove", which, "--yes", "--json"]);
@@ -77,7 +77,7 @@ fn the_authoritys_key_stays_when_the_node_that_has_it_goes() {
         b.run(&["cluster", "rebalance", "--yes"]);
         (shards_of(&b.json(&["cluster", "status"]), "a") == 0).then_some(())
     });
-    // It is asked itself, and has another fetch the key. It may end before it has answered.
+    // The node is asked to remove itself, and first has another node fetch the key. It may exit before it replies.
     testkit::until("it is no member", || {
         a.run(&["node", "remove", "a", "--yes"]);
         let (_, status, _) = b.run(&["cluster", "status", "--json"]);
@@ -116,7 +116,7 @@ fn a_device_without_shards_can_be_left_out_of_the_configuration() {
         assert_eq!(ask(&a, &key.to_string())["Count"]["count"], 2, "actor {key}");
     }
     assert_eq!(a.json(&["cluster", "status"])["devices"].as_array().unwrap().len(), 1);
-    // One of that name is another device.
+    // A new device with the same name is a different device.
     a.stop();
     place.devices("a", 2);
     let a = place.start("a", &[]);
@@ -124,7 +124,7 @@ fn a_device_without_shards_can_be_left_out_of_the_configuration() {
     assert_eq!((number_of(&status, "a"), status["devices"][1]["shards"].as_u64()), (1, Some(0)), "{status:#}");
 }
 
-/// Returns what another machine was issued, by a node's audit log.
+/// Returns the entry in a node's audit log for a certificate that was issued to another machine.
 fn issued(node: &Node, is_it: impl Fn(&Value) -> bool) -> Value {
     audited(node, |lines| lines.iter().map(|line| &line["issued"]).find(|issued| is_it(issued)).cloned())
 }
@@ -167,7 +167,7 @@ fn a_certificate_replaces_only_that_of_its_own_holder_and_leaves_programs_what_t
     let read = |folder: &Path, file: &str| std::fs::read(folder.join(file)).unwrap();
     let issue = |more: &[&str]| a.run(&[&["cluster", "certificate", "--role"], more].concat());
 
-    // A lost operator's certificate is made with the authority's key, and is no client's.
+    // A lost operator certificate is reissued with the authority's key, without overwriting the client certificate.
     let client = read(&tls, "client.pem");
     for file in ["operator.pem", "operator.key"] {
         std::fs::remove_file(tls.join(file)).unwrap();

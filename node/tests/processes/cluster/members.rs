@@ -1,4 +1,4 @@
-//! Who is in a cluster: how nodes come together, agree, and are refused.
+//! Cluster membership: how nodes join, reach agreement, and are refused.
 
 use super::*;
 
@@ -14,7 +14,7 @@ fn three_nodes_agree_and_go_on_when_one_dies_and_comes_back() {
     assert_eq!(names, ["a", "b", "c"]);
     c.json(&["cluster", "settings", "voters_max=3"]);
     assert_eq!(setting(&b.json(&["cluster", "status"])), "3");
-    // A client of a node that has no actors is told where they are, and goes there.
+    // A client of a node without actors is redirected to the node that owns them.
     b.json(&["actor", "ask", "counter", "7", r#"{"Add": {"amount": 5}}"#]);
 
     let top = b.json(&["top", "--times", "1"]);
@@ -36,7 +36,7 @@ fn three_nodes_agree_and_go_on_when_one_dies_and_comes_back() {
     let read = b.json(&["actor", "inspect", "counter", "7"]);
     assert_eq!(read["state"]["count"], 5, "{read}");
 
-    // Who leads and ends in good order has another lead at once.
+    // A leader that shuts down gracefully hands over leadership immediately.
     let leader = status["leader"].as_u64().unwrap();
     let mut nodes = vec![(1, a), (2, b), (3, c)];
     let at = nodes.iter().position(|(number, _)| *number == leader).unwrap();
@@ -53,7 +53,7 @@ fn without_its_lease_a_node_answers_nobody_and_goes_on_once_it_has_it_again() {
     let add = ["actor", "ask", "counter", "7", r#"{"Add": {"amount": 5}}"#];
     a.json(&add);
     let send = |signal| [&b, &c].map(|node| node.signal(signal));
-    // Nobody else takes it for the leader any more, as far as it can know.
+    // From the leader's point of view, no other node recognizes it as the leader any more.
     send(Signal::STOP);
     let since = Instant::now();
     loop {
@@ -90,7 +90,7 @@ fn without_a_majority_nothing_is_decided_and_that_is_said() {
         let (code, stdout, stderr) = c.run(command);
         assert!(code == 1 && stdout.contains("no majority"), "{code}: {stdout}{stderr}");
     }
-    // One that is started without the others waits for them, and says so to whoever asks.
+    // A node that starts without the others waits for them, and reports this when asked.
     c.kill();
     let mut alone = place.command("c", &[]).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     std::thread::sleep(Duration::from_secs(1));
@@ -114,7 +114,7 @@ fn who_does_not_belong_is_refused_and_told_why() {
         place.refused(name, &args.each_ref().map(String::as_str))
     };
 
-    // Wrong tokens.
+    // Invalid tokens.
     let text = std::fs::read_to_string(&token).unwrap();
     let cut = place.folder("cut.token");
     std::fs::write(&cut, &text[..text.len() - 5]).unwrap();
@@ -131,7 +131,7 @@ fn who_does_not_belong_is_refused_and_told_why() {
     let error = refused("x3", &token);
     assert!(error.contains("used"), "{error}");
 
-    // Without a token, a node's own authority is a stranger.
+    // Without a token, a node has its own authority, which the cluster does not trust.
     let error = place.refused("x4", &["--join", &a.address]);
     assert!(error.contains("authority") && error.contains("--token"), "{error}");
     let x4 = place.join("x4", &a);
@@ -141,7 +141,7 @@ fn who_does_not_belong_is_refused_and_told_why() {
     a.until_status("that it is forgotten", &["--json"], |status| !status.is_empty() && !knows_x4(status));
     x4.kill();
 
-    // Names.
+    // Node names.
     let of_b = "[node]\nname = \"b\"\nlease = \"3s\"\n[[devices]]\nkind = \"cpu\"\nworkers = 1\n";
     std::fs::write(place.folder("x5.toml"), of_b).unwrap();
     let error = refused("x5", &place.token("x5", &a));
@@ -158,17 +158,17 @@ fn who_does_not_belong_is_refused_and_told_why() {
     let error = refused("x8", &place.token("x8", &a));
     assert!(error.contains("`counter` is `fast` here and `committed` on node 1"), "{error}");
 
-    // A data folder that is used twice.
+    // A data directory that is used twice.
     copy(&place.folder("b"), &place.folder("twin"));
     let error = place.refused("twin", &[]);
     assert!(error.contains("another process is already running as this node"), "{error}");
 
-    // A folder that is a cluster's already.
+    // A data directory that already belongs to a cluster.
     place.start("own", &[]).stop();
     let error = place.refused("own", &["--join", &a.address]);
     assert!(error.contains("belongs to cluster") && error.contains("empty data folder"), "{error}");
 
-    // Copies.
+    // Replicas.
     let error = a.fails(&["cluster", "settings", "replication_factor=1"]);
     assert!(error.contains("of 2 devices would be deleted") && error.contains("--yes"), "{error}");
 
@@ -181,7 +181,7 @@ fn who_does_not_belong_is_refused_and_told_why() {
     assert!(error.contains("--yes"), "{error}");
     a.json(&["node", "drain", "b"]);
     a.json(&["node", "remove", "b", "--yes"]);
-    // It is told.
+    // The removed node is notified, and exits.
     let log = b.log.clone();
     assert_eq!(b.ended(), Some(1));
     let log = std::fs::read_to_string(log).unwrap();
@@ -191,8 +191,7 @@ fn who_does_not_belong_is_refused_and_told_why() {
     let status = a.json(&["cluster", "status"]);
     assert_eq!(status["nodes"].as_array().unwrap().len(), 1, "{status:#}");
 
-    // Settings.
-    // None is set where one of them cannot be.
+    // Settings. If one setting is invalid, none is applied.
     let error = a.fails(&["cluster", "settings", "voters_max=7", "placement=near"]);
     assert!(error.contains("`placement` cannot be `near`"), "{error}");
     assert_ne!(setting(&a.json(&["cluster", "status"])), "7");
@@ -236,7 +235,7 @@ fn a_node_that_was_removed_while_it_was_out_of_reach_ends_once_it_is_back() {
     a.json(&["node", "drain", "c"]);
     c.signal(Signal::STOP);
     a.json(&["node", "remove", "c", "--yes"]);
-    // Until nobody has anything to tell it any more.
+    // Wait until the other nodes have stopped sending to the removed node.
     std::thread::sleep(Duration::from_secs(5));
     c.signal(Signal::CONT);
     let log = c.log.clone();
@@ -258,7 +257,7 @@ fn a_node_whose_place_a_copy_of_it_has_taken_ends() {
     let log = c.log.clone();
     assert_eq!(c.ended(), Some(1));
     let log = std::fs::read_to_string(log).unwrap();
-    // Where all of this has taken longer than its lease it was given up before.
+    // If these steps took longer than the node's lease, the node was declared dead first.
     assert!(log.contains("another process runs as this node") || log.contains("has given it up"), "{log}");
     twin.until("it goes on", |status| status["asked"] == 3 && roles(status, "leader") == 1);
 }

@@ -1,4 +1,4 @@
-//! Clusters of real nodes: how they come together, agree, lose members and take them back, and whom they refuse.
+//! Clusters of real nodes: how they form, reach agreement, lose and readmit members, and refuse nodes.
 
 mod access;
 mod addresses;
@@ -34,13 +34,13 @@ use tokio::task::JoinSet;
 use crate::testkit::net::free_address;
 use crate::testkit::{self, Node, PATIENCE, ringhold};
 
-/// How a command ends to which no reply came in time.
+/// The exit code of a command that received no reply in time.
 const DEADLINE: i32 = 6;
 
-/// A place for the nodes of a test.
+/// The directory that holds the nodes of a test.
 struct Place {
     folder: tempfile::TempDir,
-    /// What they run.
+    /// The binary that the nodes run.
     binary: PathBuf,
 }
 
@@ -62,7 +62,7 @@ impl Place {
         file
     }
 
-    /// Has a node of this name have so many devices.
+    /// Configures the node `name` with this many devices.
     fn devices(&self, name: &str, devices: usize) {
         let config = self.config(name, "");
         let text = std::fs::read_to_string(&config).unwrap();
@@ -70,13 +70,13 @@ impl Place {
         std::fs::write(&config, text + &more).unwrap();
     }
 
-    /// The arguments that start a node of this name, in its own folder.
+    /// Returns the command that starts the node `name` in its own directory.
     fn command(&self, name: &str, more: &[&str]) -> Command {
         let config = self.folder(&format!("{name}.toml"));
         if !config.exists() {
             self.config(name, "");
         }
-        // Where it was before, if it was: others know it there.
+        // Reuse the node's previous address, if it has one, because the other nodes know that address.
         let listen = std::fs::read_to_string(self.folder(&format!("{name}.address")));
         let listen = listen.unwrap_or_else(|_| free_address().to_string());
         let mut command = Command::new(&self.binary);
@@ -93,13 +93,13 @@ impl Place {
         let node = started.unwrap_or_else(|why| panic!("{name} did not start: {why}"));
         std::fs::write(self.folder(&format!("{name}.address")), &node.address).unwrap();
         if founds && self.binary == Path::new(env!("CARGO_BIN_EXE_ringhold")) {
-            // Most tests say themselves which shards move, and when.
+            // Most tests decide for themselves which shards move and when.
             node.json(&["cluster", "settings", "rebalance=manual"]);
         }
         node
     }
 
-    /// Starts a node that joins by a token.
+    /// Starts a node that joins with a token.
     fn join(&self, name: &str, to: &Node) -> Node {
         let file = self.token(name, to);
         self.start(name, &["--join", &to.address, "--token", file.to_str().unwrap()])
@@ -112,7 +112,7 @@ impl Place {
         file
     }
 
-    /// Starts a node again that may have to wait before it listens.
+    /// Restarts a node that may have to wait before it listens.
     fn start_waiting(&self, name: &str) -> Node {
         let address = std::fs::read_to_string(self.folder(&format!("{name}.address"))).unwrap();
         let log = self.folder(&format!("{name}.log"));
@@ -121,7 +121,7 @@ impl Place {
         Node { process, address, folder: self.folder(name), log }
     }
 
-    /// Starts a node that must not come up, and returns what it says.
+    /// Starts a node that must fail to start, and returns its error output.
     fn refused(&self, name: &str, more: &[&str]) -> String {
         let output = self.command(name, more).output().unwrap();
         assert!(!output.status.success(), "{name} came up");
@@ -135,7 +135,7 @@ impl Node {
         testkit::run(ringhold().args(args).args(["--address", &self.address, "--data-dir"]).arg(&self.folder))
     }
 
-    /// What a command says that succeeds.
+    /// Runs a command that must succeed, and returns its JSON output.
     #[track_caller]
     fn json(&self, args: &[&str]) -> Value {
         let (code, stdout, stderr) = self.run(&testkit::for_json(args));
@@ -143,7 +143,7 @@ impl Node {
         serde_json::from_str(&stdout).unwrap()
     }
 
-    /// What a command says that fails.
+    /// Runs a command that must fail, and returns its error output.
     #[track_caller]
     fn fails(&self, args: &[&str]) -> String {
         let (code, stdout, stderr) = self.run(args);
@@ -151,7 +151,7 @@ impl Node {
         stderr
     }
 
-    /// Looks at the cluster until this is so.
+    /// Polls the cluster status until the condition holds.
     #[track_caller]
     fn until(&self, what: &str, is_so: impl Fn(&Value) -> bool) -> Value {
         let since = Instant::now();
@@ -165,7 +165,7 @@ impl Node {
         }
     }
 
-    /// Asks whether the node is ready until the answer is this.
+    /// Polls the node's readiness until the condition holds.
     #[track_caller]
     fn until_ready(&self, what: &str, is_so: impl Fn(i32, &str) -> bool) {
         let since = Instant::now();
@@ -178,7 +178,7 @@ impl Node {
         }
     }
 
-    /// Asks for the node's status until it says this.
+    /// Polls the node's status until the condition holds.
     #[track_caller]
     fn until_status(&self, what: &str, more: &[&str], is_so: impl Fn(&str) -> bool) {
         let since = Instant::now();
@@ -191,18 +191,18 @@ impl Node {
         }
     }
 
-    /// Sets the replication settings that a cluster of an earlier release has: one replica, which commits can do without.
+    /// Applies the replication settings of an earlier release: one replica, which commits do not require.
     fn keep_two_copies(&self) {
         self.json(&["cluster", "settings", "replication_factor=2", "min_copies=1", "--yes"]);
     }
 
-    /// Waits until it has ended by itself; how.
+    /// Waits until the node exits on its own, and returns the exit code.
     fn ended(mut self) -> Option<i32> {
         self.exit().code()
     }
 }
 
-/// Looks at a node's audit log until this is found there. Lines are written a moment after the answer.
+/// Polls a node's audit log until `find` returns a value. Lines are written shortly after the response.
 #[track_caller]
 fn audited<T>(node: &Node, find: impl Fn(&[Value]) -> Option<T>) -> T {
     testkit::until("it is in the audit log", || {
@@ -226,7 +226,7 @@ fn setting(status: &Value) -> &str {
     settings.iter().find(|s| s["name"] == "voters_max").unwrap()["value"].as_str().unwrap()
 }
 
-/// What a node that does not run has of an actor in its copy of the first device.
+/// Reads an actor from a stopped node's replica of the first device.
 fn copied(place: &Place, node: &str, key: &str) -> Value {
     copied_of(place, node, 0, key)
 }
@@ -247,7 +247,7 @@ fn in_sync(status: &Value) -> Vec<u64> {
 
 const ACTORS: u64 = 64;
 
-/// A client that knows these nodes.
+/// Connects a client that knows the addresses of these nodes.
 async fn client(nodes: &[&Node]) -> Client {
     let identity = Identity::load(Files::client(&nodes[0].folder.join("tls")), Role::Client, &RealNetwork).unwrap();
     let mut options = Options::new(nodes[0].address.clone(), identity).with::<counter::Actor>();

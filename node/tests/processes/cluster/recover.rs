@@ -1,4 +1,4 @@
-//! Clusters that have lost their majority for good, and go on from what is left on the disks of some nodes.
+//! Clusters that have permanently lost their quorum, and are recovered from the disks of the remaining nodes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,7 +7,7 @@ use ringhold::client::{AskError, Error};
 
 use super::*;
 
-/// Runs `cluster recover` on the data folder of a node that does not run, and returns its exit code and its JSON.
+/// Runs `cluster recover` on the data directory of a stopped node, and returns the exit code and the JSON output.
 fn recover(place: &Place, node: &str, more: &[&str]) -> (i32, Value) {
     let mut command = ringhold();
     command.args(["cluster", "recover", "--json", "--config"]).arg(place.folder(&format!("{node}.toml")));
@@ -49,13 +49,13 @@ fn of_two_nodes_that_are_destroyed_every_actor_is_back_if_the_third_has_its_copy
         fs::remove_dir_all(place.folder(name)).unwrap();
     }
 
-    // An export has the node's own device only, and says so.
+    // An export contains only the node's own device, and the command reports that.
     let mut export = ringhold();
     export.args(["storage", "export"]).arg(place.folder("saved")).arg("--data-dir").arg(place.folder("c"));
     let (code, _, stderr) = testkit::run(&mut export);
     assert!(code == 1 && stderr.contains("which other devices own") && stderr.contains("cluster recover"), "{stderr}");
 
-    // It asks before it does anything, and says what there is.
+    // The command asks for confirmation first, and lists the data that it found.
     let (code, asked) = recover(&place, "c", &[]);
     assert!(code == 2 && asked["error"]["message"].as_str().unwrap().contains("--yes"), "{asked:#}");
     let left = |value: &Value| {
@@ -70,7 +70,8 @@ fn of_two_nodes_that_are_destroyed_every_actor_is_back_if_the_third_has_its_copy
     let (code, again) = recover(&place, "c", &["--yes"]);
     assert!(code == 2 && again["error"]["message"].as_str().unwrap().contains("start it"), "{again:#}");
 
-    // A client that has run all the time goes on. What it had sent to the lost cluster fails, because the outcome is not known.
+    // A client that kept running reconnects. The messages that it had sent to the lost cluster fail, because their
+    // outcome is unknown.
     let c = place.start("c", &[]);
     for key in 0..ACTORS {
         let since = Instant::now();
@@ -88,7 +89,7 @@ fn of_two_nodes_that_are_destroyed_every_actor_is_back_if_the_third_has_its_copy
     let factor = status["settings"].as_array().unwrap().iter().find(|s| s["name"] == "replication_factor").unwrap();
     assert_eq!(factor["value"], "3");
 
-    // Other machines join with empty folders, as before.
+    // Other machines join with empty directories, as usual.
     let (a, b) = (place.join("a", &c), place.join("b", &c));
     c.until("three voters", three_voters);
     c.until("each node has everything again", |status| copies(status, 3));
@@ -119,7 +120,7 @@ fn what_no_node_that_is_left_has_is_named_and_the_rest_goes_on() {
     a.kill();
     others.into_iter().for_each(Node::kill);
 
-    // Two of three voters are gone. The node that votes and the one that does not have what they have.
+    // Two of the three voters are lost. Only the data on the remaining voter and the learner is left.
     let voter = ["b", "c", "d"].into_iter().find(|name| *name != learner).unwrap();
     let numbers = [voter, &learner].map(|name| {
         let nodes = status["nodes"].as_array().unwrap();
@@ -274,7 +275,7 @@ fn old_nodes_are_fenced_whichever_side_has_moved_and_a_second_recovery_undoes_th
     let c = place.start("c", &[]);
     assert_fenced(a);
 
-    // Only the old node does.
+    // Only the old node knows the address of the other side.
     c.stop();
     fs::write(place.folder("c.address"), old_address).unwrap();
     let c = place.start("c", &[]);
@@ -282,7 +283,8 @@ fn old_nodes_are_fenced_whichever_side_has_moved_and_a_second_recovery_undoes_th
     let refused = place.refused("b", &[]);
     assert!(refused.contains("was replaced by cluster"), "{refused}");
 
-    // The fenced directories can be recovered, although they are a majority. That fences the first recovered cluster.
+    // The fenced directories can be recovered, although they form a quorum. Doing so fences the first recovered
+    // cluster.
     c.stop();
     let also = place.folder("b");
     let (_, asked) = recover(&place, "a", &["--also", also.to_str().unwrap()]);

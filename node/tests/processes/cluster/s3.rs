@@ -27,7 +27,7 @@ pub(super) struct Bucket {
     credentials: Credentials,
 }
 
-/// A proxy's treatment of a request.
+/// The proxy's treatment of a request.
 pub(super) enum Fault {
     None,
     /// Answers with this status, without forwarding the request.
@@ -128,7 +128,7 @@ fn forward(mut client: TcpStream, server: SocketAddr, fault: &dyn Fn(&str) -> Fa
     client.write_all(&response[..if is_cut { response.len() / 2 } else { response.len() }])
 }
 
-/// Points a command at this endpoint, whatever the test's environment says, and gives it a `TMPDIR` of its own.
+/// Points a command at this endpoint, regardless of the test's environment, and gives it a dedicated `TMPDIR`.
 pub(super) fn use_endpoint<'a>(command: &'a mut Command, place: &Place, endpoint: SocketAddr) -> &'a mut Command {
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("AWS_")) {
         command.env_remove(name);

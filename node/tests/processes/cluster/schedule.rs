@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use super::s3::{self, Bucket, Fault};
 use super::*;
 
-/// Gives a node this section `[backup]`, and returns the address of its metrics.
+/// Gives a node this `[backup]` section, and returns the address of its metrics.
 fn configure(place: &Place, name: &str, backup: &str) -> SocketAddr {
     let health = free_address();
     place.config(name, &format!("[health]\nlisten = \"{health}\"\n[backup]\n{backup}"));

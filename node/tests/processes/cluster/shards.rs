@@ -1,4 +1,4 @@
-//! Which device has which shards, and how they move.
+//! The placement of shards on devices, and their migration.
 
 use super::*;
 
@@ -42,14 +42,14 @@ fn shards_that_have_moved_are_where_the_cluster_says_after_the_node_died() {
     a.stop();
 }
 
-/// What is planned, by the node that was asked.
+/// Returns the plan of the node that was asked.
 fn planned(node: &Node) -> Value {
     let mut plans = node.json(&["cluster", "plan"]);
     assert!(plans["plans"][0]["plan"]["Ok"].is_object(), "{plans:#}");
     plans["plans"][0]["plan"]["Ok"].take()
 }
 
-/// The move of a plan that has this shard.
+/// Returns the move in a plan that contains this shard.
 fn move_of(plan: &Value, shard: u64) -> Option<&Value> {
     let has = |range: &Value| (range["start"].as_u64().unwrap()..range["end"].as_u64().unwrap()).contains(&shard);
     plan["moves"].as_array().unwrap().iter().find(|each| each["shards"].as_array().unwrap().iter().any(has))
@@ -62,7 +62,7 @@ fn a_plan_goes_by_the_strategy_that_is_set() {
     place.devices("b", 2);
     let b = place.join("b", &a);
     let set = |setting: &str| drop(a.json(&["cluster", "settings", setting]));
-    // All shards are on the last device. The first is on another node, the second on its own.
+    // All shards are on the last device. The first device is on another node, and the second is on the same node.
     a.json(&["cluster", "migrate", "0-4095", "--to", "2"]);
     assert_eq!(move_of(&planned(&a), 0).unwrap()["to"], 0, "the lowest number is served first");
     set("placement=topology");
@@ -71,7 +71,7 @@ fn a_plan_goes_by_the_strategy_that_is_set() {
     a.json(&["cluster", "migrate", "0-1299", "--to", "0"]);
     b.json(&["cluster", "migrate", "1300-2599", "--to", "1"]);
     set("placement=load");
-    // The node that is asked has seen both, or neither: it goes by what is agreed on.
+    // Each node has seen both migrations or neither, because plans are based on the agreed state.
     for node in [&a, &b] {
         let early = planned(node);
         assert!(early["obstacles"][0]["LoadUnknown"].is_array(), "{early:#}");
@@ -114,7 +114,7 @@ fn by_load_the_shard_moves_that_has_much_to_do() {
         a.fails(&["cluster", "settings", "affinity=0-3;4096"]).contains("names shard 4096, and the last one is 4095")
     );
     a.json(&["cluster", "settings", "placement=load"]);
-    // Shards are dealt out in turn.
+    // Shards are assigned round-robin.
     let hot: Vec<u64> = (0..).filter(|key| shard_of(Key(*key)).is_multiple_of(2)).take(2).collect();
     let client = runtime.block_on(client(&[&a]));
     let telling = runtime.spawn({
@@ -132,7 +132,7 @@ fn by_load_the_shard_moves_that_has_much_to_do() {
     loop {
         let plan = planned(&a);
         let moves = |key: &u64| move_of(&plan, shard_of(Key(*key)) as u64).is_some();
-        // One of the two, and next to nothing else.
+        // The plan moves one of the two hot shards, and almost nothing else.
         let moved = u64::from(hot.iter().filter(|key| moves(key)).count() == 1)
             * plan["after"]["1"]["shards"].as_u64().unwrap();
         if (2_049..2_100).contains(&moved) {
@@ -174,7 +174,7 @@ fn a_migration_is_waited_for_however_long_it_takes_and_that_is_shown() {
     let (code, stdout, _) = std::thread::scope(|scope| {
         let moving = scope.spawn(|| testkit::run(&mut migrate));
         testkit::until("its progress", || (said().contains("shards moved") || moving.is_finished()).then_some(()));
-        // Longer than its deadline.
+        // Longer than the command's deadline.
         std::thread::sleep(Duration::from_millis(1_200));
         signal(Signal::CONT);
         moving.join().unwrap()
@@ -220,8 +220,9 @@ fn shards_that_have_moved_are_in_the_copies_of_their_new_device() {
     }
 }
 
-/// Every command of the page, in its order, with an emulated device in the place of a GPU. Each says what the page shows, but for numbers
-/// and who leads: a node that drains gives that up some time.
+/// Runs every command of the runbook in order, with an emulated device instead of a GPU. Each command must print the
+/// output that the page shows, apart from numbers and the leader: a draining node gives up leadership at an arbitrary
+/// time.
 #[test]
 fn the_runbook_for_the_maintenance_of_a_gpu_goes_as_it_says() {
     let page = include_str!("../../../../docs/runbooks/gpu-maintenance.md");
@@ -254,7 +255,7 @@ fn the_runbook_for_the_maintenance_of_a_gpu_goes_as_it_says() {
         assert!(said.lines().all(is_shown), "`{command}` does not say {shown:?}, but {said}");
     }
 
-    // What its end has one look at.
+    // The final check that the runbook recommends.
     let since = Instant::now();
     while !a.run(&["status"]).1.contains("gpu0: last recovered from cpu on emulated") {
         assert!(since.elapsed() < PATIENCE, "it does not come back\n{}", a.log());

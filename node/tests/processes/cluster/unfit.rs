@@ -1,4 +1,4 @@
-//! Nodes that run and cannot do their work: others do it, and they are back without a hand.
+//! Nodes that are running but cannot do their work. Other nodes take over, and the unfit nodes return automatically.
 
 use std::fs;
 
@@ -7,14 +7,14 @@ use ringhold_kernels::trial::skipped;
 use super::*;
 use crate::testkit::SmallDisk;
 
-/// The node that runs the first device, which has all shards.
+/// Returns the node that runs the first device, which owns all shards.
 fn has_all(status: &Value) -> u64 {
     let devices = status["devices"].as_array().unwrap();
     let device = devices.iter().find(|device| device["shards"] == 4096);
     device.map_or(0, |device| device["node"].as_u64().unwrap())
 }
 
-/// The first node, by its number, is a member like any other, whose devices have no shards.
+/// Returns whether the node with the first number is an ordinary member again, with no shards on its devices.
 fn is_back(status: &Value) -> bool {
     let node = &status["nodes"][0];
     node["number"] == 1 && node["shards"] == 0 && node["heard_ms"].as_u64().is_some_and(|ms| ms < 1_000)
@@ -41,7 +41,7 @@ fn copies_take_over_from_a_full_disk_and_its_node_is_back_once_there_is_room() {
     runtime.block_on(add_to_all(&client, 2));
     runtime.block_on(add_to_all(&client, 3));
     let status = b.until("another node has the shards", |status| has_all(status) > 1);
-    // Whichever it misses first: its checkpoints, or its part in what the cluster agrees on.
+    // Either the node's checkpoints or its writes of the agreed state may fail first.
     assert!(a.log().contains("Other nodes take over the devices"), "{status:#}\n{}", a.log());
 
     fs::remove_file(filler).unwrap();
@@ -57,7 +57,7 @@ fn copies_take_over_from_a_full_disk_and_its_node_is_back_once_there_is_room() {
     drop((a, b, c, disk));
 }
 
-/// A library that holds each sync of a process while the file `$SYNCS_HANG` exists.
+/// A library that blocks every sync call of a process while the file `$SYNCS_HANG` exists.
 const HANG_SYNCS: &str = r#"
 #define _GNU_SOURCE
 #include <stdlib.h>
@@ -68,7 +68,8 @@ int fsync(int file) { return held(SYS_fsync, file); }
 int fdatasync(int file) { return held(SYS_fdatasync, file); }
 "#;
 
-/// Starts the nodes `a`, which leads and has all shards, `b` and `c`. The disk of each hangs while `NAME.hangs` exists.
+/// Starts the nodes `a`, `b` and `c`. `a` is the leader and owns all shards. Each node's disk hangs while `NAME.hangs`
+/// exists.
 fn with_disks_that_can_hang(place: &Place) -> [Node; 3] {
     let (source, library) = (place.folder("hang.c"), place.folder("hang.so"));
     fs::write(&source, HANG_SYNCS).unwrap();
@@ -123,7 +124,7 @@ fn no_node_steps_down_while_all_disks_stall() {
     files.iter().for_each(|file| fs::write(file, "").unwrap());
     let asking = client.clone();
     let asked = runtime.spawn(async move { add_to_all(&asking, 2).await });
-    // Longer than a node with the only hung disk takes to step down.
+    // Longer than a node takes to step down if only its own disk hangs.
     std::thread::sleep(Duration::from_secs(12));
     assert!(!asked.is_finished(), "the disks do not stall");
     files.iter().for_each(|file| fs::remove_file(file).unwrap());
@@ -179,14 +180,14 @@ fn a_node_renews_its_certificate_and_steps_down_where_it_cannot() {
         from.json(&args);
     };
 
-    // Long enough for a busy machine: the node renews it when half of the time is over.
+    // Long enough for a busy machine: the node renews the certificate halfway through its lifetime.
     renew("12s", &a);
     testkit::until("it is renewed twice", || {
         (a.log().matches("the node has renewed its certificate").count() > 1).then_some(())
     });
     a.json(&["actor", "inspect", "counter", "1"]);
 
-    // Without the authority's key there is no other certificate.
+    // Without the authority's key, the node cannot issue a new certificate.
     let key = a.folder.join("tls/ca.key");
     let elsewhere = place.folder("ca.key");
     renew("4s", &a);

@@ -30,7 +30,7 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
             let mut rounds = 0;
             while !over.load(SeqCst) {
                 rounds += 1;
-                // Each counter has had every message once.
+                // Each counter has received every message exactly once.
                 add_to_all(&client, rounds).await;
             }
             rounds
@@ -55,7 +55,7 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
     let mut nodes = [("a", a), ("b", b), ("c", c)];
     for at in 0..nodes.len() {
         asked_by_both([&nodes[0].1, &nodes[1].1, &nodes[2].1]);
-        // Its address has to be free before it starts again.
+        // The node's address must be free before it restarts.
         let (name, node) = &mut nodes[at];
         node.signal(Signal::TERM);
         node.wait_for_success();

@@ -1,4 +1,4 @@
-//! Messages, alone and in batches, and what is wrong with them.
+//! Single and batched messages, and the errors for invalid ones.
 
 use std::path::Path;
 

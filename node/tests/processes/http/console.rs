@@ -1,4 +1,4 @@
-//! The console's files and routes: what they show, what they do, and for which role.
+//! The console's files and routes: their content, their actions, and the roles that they require.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use super::{CONFIG, Http};
 use crate::testkit::{self, Node};
 
 impl Http {
-    /// Repeats a request of the console until its answer is so.
+    /// Repeats a console request until the response satisfies the condition.
     fn shows(&self, route: &str, is_so: impl Fn(&Value) -> bool) -> Value {
         testkit::until(route, || Some(self.until(&format!("/console/{route}"), 200).json(200)).filter(&is_so))
     }
@@ -18,7 +18,7 @@ impl Http {
         self.post(&format!("/console/operate/{action}/preview"), parameters).json(200)
     }
 
-    /// Previews an action and does it. Returns the preview, and what was said.
+    /// Previews an action and then performs it. Returns the preview and the action's output.
     fn operate(&self, action: &str, mut parameters: Value) -> (Value, String) {
         let preview = self.preview(action, &parameters);
         assert_eq!(preview["nothing_to_do"], false, "{preview}");
@@ -221,7 +221,7 @@ fn the_demo_and_its_console_go_on_without_a_node() {
     let http = Http(demo);
     http.shows("cluster", |cluster| each(&cluster["nodes"]).filter(|node| node["answers"] == true).count() == 3);
 
-    // The first node leads, and is the one that `ringhold http` has connected to.
+    // The first node is the leader, and is the node that `ringhold http` connected to.
     kill_process(Pid::from_raw(after("node a       process ").parse().unwrap()).unwrap(), Signal::KILL).unwrap();
     let cluster = http.shows("cluster", |cluster| {
         let first = named(&cluster["nodes"], "a");

@@ -1,4 +1,4 @@
-//! What the server refuses, and where it listens.
+//! Requests that the server refuses, and the addresses that it listens on.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -33,7 +33,7 @@ pub fn connections(node: &Node) {
     let feeds = [(); 2].map(|()| http.until("/changes/account", 200));
     http.get("/actors").fails(503, "unreachable", "--max-connections");
     drop(feeds);
-    // Both places are free again, although no change has made the server write.
+    // Both feed slots are free again, although no change has made the server write.
     let _feeds = [(); 2].map(|()| http.until("/changes/account", 200));
 }
 

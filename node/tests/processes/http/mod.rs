@@ -1,4 +1,4 @@
-//! `ringhold http` as its users meet it: the real binary, in front of real nodes.
+//! `ringhold http` from a user's point of view: the real binary in front of real nodes.
 
 mod actors;
 mod console;
@@ -30,7 +30,7 @@ fn command(address: &str, data: &Path, args: &[&str]) -> Command {
 }
 
 impl Http {
-    /// Starts it on a free port, and waits until it has reached the node.
+    /// Starts the server on a free port, and waits until it has reached the node.
     fn start(node: &Node, args: &[&str]) -> Http {
         let http = Http::spawn(&node.address, &node.folder, &[&["--listen", "127.0.0.1:0"], args].concat()).unwrap();
         http.until("/actors", 200);
@@ -48,7 +48,7 @@ impl Http {
         stream
     }
 
-    /// Sends a request with further lines of headers, and returns once the headers of the answer are there.
+    /// Sends a request with additional header lines, and returns once the response headers have arrived.
     fn send(&self, method: &str, path: &str, headers: &str, body: &str) -> Answer {
         Answer::to(self.connect(), &wire::request(method, path, headers, body))
     }

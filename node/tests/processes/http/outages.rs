@@ -1,4 +1,4 @@
-//! Nodes that go away, and come back with other actor types.
+//! Nodes that stop, and restart with different actor types.
 
 use std::path::Path;
 
@@ -101,7 +101,7 @@ fn embedded(runtime: &Runtime, data: &Path, address: &str, register: fn(&mut Reg
     let mut config = Config::default();
     (config.node.data_dir, config.node.listen) = (data.into(), address.parse().unwrap());
     config.devices = Devices(vec![Device { kind: DeviceKind::Cpu, host: Host::InProcess, ..Device::default() }]);
-    // The node before it releases its port and its folder a moment after it has ended.
+    // The previous node releases its port and its directory a moment after it stops.
     testkit::until("the node's start", || {
         let mut registry = Registry::new();
         register(&mut registry);

@@ -54,7 +54,7 @@ pub fn changes(http: &Http, node: &Node) {
     assert!(whole.event("reset").1["shards"][0].is_array());
     assert_eq!(whole.event("rows").1, dora);
 
-    // What changes while the reader is away follows its cursor. The header overrides the parameter.
+    // Changes made while the reader is disconnected follow its cursor. The header overrides the parameter.
     http.deposit("dora", -2);
     let mut feed = http.send("GET", &format!("{path}&start={first}"), &format!("Last-Event-ID: {cursor}\r\n"), "");
     assert_eq!(feed.event("unmatched").1, json!([{"_key": key, "_name": "dora"}]));

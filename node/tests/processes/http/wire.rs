@@ -1,4 +1,4 @@
-//! A client of HTTP/1.1 that shows what libraries hide: whether a chunked body has ended or was broken off.
+//! An HTTP/1.1 client that exposes a detail that libraries hide: whether a chunked body is complete or truncated.
 
 use std::io::{BufRead, BufReader, Read, Write};
 
@@ -13,7 +13,7 @@ pub struct Answer {
     pub status: u16,
     headers: Vec<String>,
     reader: BufReader<Box<dyn Read>>,
-    /// The part of a stream of events that has been read but not returned.
+    /// The part of an event stream that has been read but not yet returned.
     unread: String,
 }
 
@@ -38,13 +38,13 @@ impl Answer {
         Some(String::from_utf8(bytes).unwrap())
     }
 
-    /// Returns the next chunk, which is empty at the end, or `None` if the connection has ended.
+    /// Returns the next chunk, which is empty at the end of the body, or `None` if the connection has closed.
     fn chunk(&mut self) -> Option<String> {
         let size = usize::from_str_radix(&self.reader.by_ref().lines().next()?.ok()?, 16).ok()?;
         self.exactly(size + 2)?.strip_suffix("\r\n").map(String::from)
     }
 
-    /// Returns the rest of the body, or `None` if it was broken off.
+    /// Returns the rest of the body, or `None` if the body was truncated.
     pub fn rest(&mut self) -> Option<String> {
         if let Some(length) = self.header("content-length") {
             return self.exactly(length.parse().unwrap());
@@ -75,7 +75,7 @@ impl Answer {
         self.text(200).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
-    /// Checks that it is an error with these words, and returns it.
+    /// Checks that the response is an error that contains these words, and returns the error.
     #[track_caller]
     pub fn fails(self, status: u16, kind: &str, words: &str) -> Value {
         assert_eq!(self.header("retry-after").is_some(), matches!(self.status, 429 | 503));

@@ -25,7 +25,7 @@ const HALF_TRANSFER_CENTS_MAX: u64 = 250;
 /// The longest pause of a teller between two steps. It keeps the histories short enough for the checker.
 const PAUSE_MS_MAX: u64 = 80;
 
-/// One client on each machine of the network. Those on the machines of nodes are cut off with their nodes.
+/// One client on each machine of the network. A client that shares a machine with a node is cut off with that node.
 pub struct Bank {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,

@@ -1,4 +1,5 @@
-//! Records what clients asked of an account and what it replied, and checks that with the Wing-Gong-Lowe checker of `todc-utils`.
+//! Records the asks to accounts and their replies, and checks the history with the Wing-Gong-Lowe checker of
+//! `todc-utils`.
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
@@ -70,7 +71,7 @@ impl Specification for Account {
 
 /// Returns whether the operations on one account are linearizable.
 pub fn is_linearizable(operations: &[Operation]) -> bool {
-    // Each operation counts as a process of its own, because a client continues after an ask with an unknown outcome.
+    // Each operation counts as a separate process, because a client continues after an ask with an unknown outcome.
     let mut events = Vec::new();
     for (process, operation) in operations.iter().enumerate() {
         events.push((operation.called, process, Action::Call(*operation)));

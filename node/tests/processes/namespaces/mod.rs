@@ -1,5 +1,4 @@
-//! A cluster of real nodes on machines of their own, as far as the network can tell: what becomes of their wires, and of them, while
-//! a client is served.
+//! A cluster of real nodes, each in its own network namespace. Links and nodes fail while the cluster serves a client.
 
 mod bank;
 mod history;
@@ -31,13 +30,13 @@ committed = ["account"]
 kind = "cpu"
 workers = 1
 "#;
-/// How long a machine stands still: longer than the lease.
+/// How long a machine is paused: longer than the lease.
 const PAUSE: Duration = Duration::from_secs(3);
 
 struct Cluster {
     lan: Lan,
     folder: tempfile::TempDir,
-    /// Machine by machine: `None` while none runs there.
+    /// The node process of each machine, or `None` while the node is down.
     nodes: Vec<Option<Child>>,
     /// The node that was last given an old copy of its data directory.
     rolled_back: Option<usize>,
@@ -53,7 +52,7 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    /// Founds one, has the other nodes join, and gives each its part of the shards.
+    /// Creates a cluster, joins the other nodes, and gives each node its share of the shards.
     fn start(lan: Lan) -> Cluster {
         let mut cluster = Cluster { lan, folder: tempfile::tempdir().unwrap(), nodes: Vec::new(), rolled_back: None };
         for node in 0..NODES {
@@ -62,7 +61,7 @@ impl Cluster {
         }
         cluster.nodes.resize_with(NODES, || None);
         cluster.start_node(0, &[]);
-        // The tests say when shards move.
+        // The tests decide when shards move.
         cluster.json(0, &["cluster", "settings", "rebalance=manual"]);
         for node in 1..NODES {
             cluster.join(node, 0);
@@ -80,7 +79,8 @@ impl Cluster {
         self.start_node(node, &["--join", &address, "--token", file.to_str().unwrap()]);
     }
 
-    /// Restarts a node that has exited. A node that has found its Raft log rolled back is replaced, as its error tells the operator.
+    /// Restarts a node that has exited. A node that detected a rollback of its Raft log is replaced instead, as its
+    /// error message advises.
     fn restart(&mut self, node: usize) {
         let log = std::fs::read_to_string(self.file(node, "log")).unwrap();
         let is_outdated =
@@ -140,7 +140,7 @@ impl Cluster {
         self.nodes[node].insert(process)
     }
 
-    /// Asks a node, on its own machine.
+    /// Runs a command against a node, on that node's machine.
     fn run(&self, node: usize, args: &[&str]) -> (bool, Value, String) {
         let address = self.lan.address(node).to_string();
         let mut command = self.command(node);
@@ -157,7 +157,7 @@ impl Cluster {
         value
     }
 
-    /// Runs a command that only reads, on whichever node answers first.
+    /// Runs a read-only command on whichever node answers first.
     fn status(&self, args: &[&str]) -> Value {
         until("a node to answer", || (0..NODES).map(|node| self.run(node, args)).find(|(well, ..)| *well)).1
     }
@@ -178,7 +178,7 @@ impl Cluster {
                     self.restart(node);
                 }
             }
-            // One that was given up may be about to end.
+            // A node that was declared dead may be about to exit.
             let (well, status, _) = self.run(0, &["cluster", "status", "--deadline", "1s"]);
             let rows = |what: &str| status[what].as_array().cloned().unwrap_or_default();
             let role = |role: &str| rows("nodes").iter().filter(|node| node["role"] == role).count();
@@ -201,7 +201,7 @@ impl Cluster {
         }
     }
 
-    /// The node that leads.
+    /// Returns the leader.
     #[track_caller]
     fn leader(&self) -> usize {
         let since = Instant::now();
@@ -214,7 +214,7 @@ impl Cluster {
         }
     }
 
-    /// Sends all processes of a node a signal, as if it were one to the whole machine.
+    /// Sends a signal to all processes of a node, to imitate an event that affects the whole machine.
     fn signal(&self, node: usize, hosts: &[Pid], signal: Signal) {
         let process = self.nodes[node].as_ref().expect("it runs");
         for pid in [Pid::from_child(process)].iter().chain(hosts) {
@@ -230,7 +230,7 @@ impl Cluster {
         waitid(WaitId::Pid(pid), options).unwrap();
     }
 
-    /// The processes of a node's devices.
+    /// Returns the processes of a node's device hosts.
     fn hosts(&self, node: usize) -> Vec<Pid> {
         let status = self.json(node, &["status"]);
         let pids = status["devices"].as_array().unwrap().iter().filter_map(|device| device["pid"].as_i64());
@@ -276,7 +276,7 @@ fn nothing_is_lost_or_done_twice_whatever_becomes_of_the_network_and_the_nodes()
     let mut stream = Stream::start(cluster.machine(NODES), addresses, cluster.file(0, "data").join("tls"));
     stream.goes_on("with nothing the matter", || cluster.logs());
 
-    // Who leads is cut off from the others, and the client is not.
+    // The leader is cut off from the other nodes, but the client is not.
     let apart = cluster.leader();
     let others: Vec<usize> = (0..NODES).filter(|node| *node != apart).collect();
     for other in &others {
@@ -290,7 +290,7 @@ fn nothing_is_lost_or_done_twice_whatever_becomes_of_the_network_and_the_nodes()
     }
     cluster.is_well_again();
 
-    // One does not reach who leads, who reaches it.
+    // A one-way partition: the leader reaches a node that cannot reach the leader.
     let leader = cluster.leader();
     let mute = (leader + 1) % NODES;
     cluster.lan.cut(mute, leader);
@@ -298,7 +298,7 @@ fn nothing_is_lost_or_done_twice_whatever_becomes_of_the_network_and_the_nodes()
     cluster.lan.mend(mute, leader);
     cluster.is_well_again();
 
-    // Some of what one sends is lost, and then what another sends comes late, through a thin wire.
+    // One node loses some outgoing packets. Then another node's packets are delayed and its bandwidth is limited.
     cluster.lan.lose_some(leader);
     stream.goes_on("with loss", || cluster.logs());
     until("enough lost packets", || (cluster.lan.wire(leader).lost >= 20).then_some(()));
@@ -311,14 +311,14 @@ fn nothing_is_lost_or_done_twice_whatever_becomes_of_the_network_and_the_nodes()
     }
     cluster.is_well_again();
 
-    // A node dies, and is started again.
+    // A node is killed and restarted.
     let dead = cluster.leader();
     cluster.kill(dead);
     stream.goes_on("with the leader killed", || cluster.logs());
     cluster.start_node(dead, &[]);
     cluster.is_well_again();
 
-    // A machine stands still for longer than its lease, and goes on.
+    // A machine is paused for longer than its lease, and then resumes.
     let paused = (dead + 1) % NODES;
     let hosts = cluster.hosts(paused);
     cluster.signal(paused, &hosts, Signal::STOP);

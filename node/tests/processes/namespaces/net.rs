@@ -1,10 +1,11 @@
-//! Machines of a test, and what is between them: network namespaces of this kernel, and a switch that is a thread of this process.
+//! The machines of a test and the network between them. Each machine is a network namespace, and the switch is a thread
+//! of this process.
 //!
-//! What a machine sends comes out of a TUN device, and the switch puts it into that of another: at once, late, or never. So it needs
-//! no more of the kernel than that device; few have the module that delays packets.
+//! The switch reads a machine's packets from its TUN device, and writes them to the destination's device immediately,
+//! late or never. So the kernel only needs to support TUN; few kernels have the module that delays packets.
 //!
-//! Nothing of it has a name outside. A namespace is there for as long as somebody has it open or runs in it, and a device for as long as
-//! it is open, so that however a test ends, nothing of them is left on the machine.
+//! All of these resources are anonymous. A namespace exists while a process has it open or runs in it, and a device
+//! exists while it is open. However a test ends, it leaves nothing behind.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
@@ -24,29 +25,29 @@ use rustix::ioctl::{Updater, ioctl, opcode};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 
-/// A network of its own: interfaces, addresses, routes.
+/// A network namespace, with its own interfaces, addresses and routes.
 #[derive(Clone)]
 pub struct Namespace(Arc<OwnedFd>);
 
 impl Namespace {
     fn new() -> io::Result<Namespace> {
         let thread = std::thread::spawn(|| {
-            // SAFETY: only this thread's network changes, of which it has nothing open, and the thread ends.
+            // SAFETY: only this thread's network namespace changes. The thread has nothing open in it, and then exits.
             unsafe { unshare_unsafe(UnshareFlags::NEWNET) }?;
             Ok(Namespace(Arc::new(File::open("/proc/thread-self/ns/net")?.into())))
         });
         thread.join().expect("it does not panic")
     }
 
-    /// What the calling thread opens from now on is of this network.
+    /// Moves the calling thread into this namespace, so that sockets it opens from now on belong to the namespace.
     pub fn enter(&self) -> io::Result<()> {
         Ok(move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network))?)
     }
 
-    /// A program that runs in this network, and dies with the thread that starts it.
+    /// Returns a command that runs in this namespace, and is killed when the thread that started it exits.
     pub fn command(&self, program: &str) -> Command {
         let (mut command, namespace) = (Command::new(program), self.clone());
-        // SAFETY: between fork and exec there are two system calls, and nothing is allocated.
+        // SAFETY: between fork and exec, the closure makes two system calls and does not allocate.
         unsafe {
             command.pre_exec(move || {
                 set_parent_process_death_signal(Some(Signal::KILL))?;
@@ -56,7 +57,7 @@ impl Namespace {
         command
     }
 
-    /// Runs a command of words that there are no spaces in, and gives what it said.
+    /// Runs a command whose arguments are separated by spaces, and returns its output.
     fn run(&self, words: &str) -> io::Result<String> {
         let mut split = words.split(' ');
         let output = self.command(split.next().expect("there is a program")).args(split).output();
@@ -69,9 +70,9 @@ impl Namespace {
         Err(io::Error::new(kind, format!("`{words}`: {}", said.trim())))
     }
 
-    /// Makes an interface `eth0` whose packets come out here, and go in.
+    /// Creates the interface `eth0`, and returns the file through which its packets are read and written.
     fn interface(&self) -> io::Result<File> {
-        /// What `TUNSETIFF` takes: the kernel's `ifreq`.
+        /// The argument of `TUNSETIFF`: the kernel's `ifreq`.
         #[repr(C)]
         struct Request {
             name: [u8; 16],
@@ -79,17 +80,17 @@ impl Namespace {
             rest: [u8; 22],
         }
         const TUNSETIFF: rustix::ioctl::Opcode = opcode::write::<i32>(b'T', 202);
-        /// `IFF_TUN | IFF_NO_PI`: packets of IP, and nothing before them.
+        /// `IFF_TUN | IFF_NO_PI`: IP packets without a prefix.
         const FLAGS: u16 = 0x1001;
         let namespace = self.clone();
-        // A device is of the network that it was opened in.
+        // A device belongs to the namespace in which it was opened.
         let thread = std::thread::spawn(move || {
             namespace.enter()?;
             let open = File::options().read(true).write(true).open("/dev/net/tun");
-            // Whatever keeps it from being opened, there is none.
+            // Treat any failure to open the device as if the device did not exist.
             let device = open.map_err(|e| io::Error::new(ErrorKind::NotFound, format!("/dev/net/tun: {e}")))?;
             let mut request = Request { name: *b"eth0\0\0\0\0\0\0\0\0\0\0\0\0", flags: FLAGS, rest: [0; 22] };
-            // SAFETY: that is what the call takes, and writes the name into.
+            // SAFETY: `Request` is the argument type of this ioctl, which writes the interface name into it.
             unsafe { ioctl(&device, Updater::<TUNSETIFF, Request>::new(&mut request)) }?;
             Ok(device)
         });
@@ -97,32 +98,33 @@ impl Namespace {
     }
 }
 
-/// Whether an error says that this machine or user has not what a [`Lan`] needs. Any other is a failure.
+/// Returns whether an error means that this machine or user lacks a prerequisite of a [`Lan`]. Any other error is a
+/// test failure.
 pub fn is_lacking(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::NotFound | ErrorKind::Unsupported)
 }
 
-/// Machines at one switch, by number.
+/// Numbered machines that are connected to one switch.
 pub struct Lan {
     pub machines: Vec<Namespace>,
     wires: Arc<Mutex<Vec<Wire>>>,
 }
 
-/// What becomes of what a machine sends.
+/// The faults that apply to a machine's outgoing packets.
 #[derive(Clone, Debug, Default)]
 pub struct Wire {
-    /// Machines that nothing comes to.
+    /// The machines that receive no packets from this one.
     cut: HashSet<usize>,
     loses_some: bool,
     is_long: bool,
-    /// Packets that were lost though there is a way, and those that came late.
+    /// The numbers of packets that were lost although the link is up, and of packets that were delayed.
     pub lost: u64,
     pub late: u64,
 }
 
-/// One packet in so many is lost where some are.
+/// A lossy link drops one in this many packets.
 const LOST_ONE_IN: u64 = 10;
-/// How late a packet comes at least where the way is long, and how much later it may: such packets overtake each other.
+/// The minimum delay on a slow link, and the maximum jitter added to it. The jitter reorders packets.
 const DELAY: Duration = Duration::from_millis(15);
 const DELAY_MORE_US: u64 = 10_000;
 const THIN: &str = "tbf rate 4mbit burst 6000 latency 200ms";
@@ -138,7 +140,7 @@ impl Lan {
             namespace.run("ip link set eth0 up")?;
             lan.machines.push(namespace);
         }
-        // Whether there is what makes a wire thin, before anything depends on it.
+        // Check that traffic shaping is available before a test depends on it.
         lan.shape(0, THIN)?;
         lan.shape(0, "pfifo")?;
         lan.wires.lock().resize_with(machines, Wire::default);
@@ -151,7 +153,7 @@ impl Lan {
         (ip(machine), 7420).into()
     }
 
-    /// From now on nothing that one machine sends comes to the other. The way back is as it was.
+    /// Drops all packets from one machine to another from now on. The opposite direction is unaffected.
     pub fn cut(&self, from: usize, to: usize) {
         self.wires.lock()[from].cut.insert(to);
     }
@@ -160,12 +162,12 @@ impl Lan {
         self.wires.lock()[from].cut.remove(&to);
     }
 
-    /// Some of what a machine sends is lost.
+    /// Drops some of a machine's outgoing packets.
     pub fn lose_some(&self, machine: usize) {
         self.wires.lock()[machine].loses_some = true;
     }
 
-    /// All that a machine sends has to go through a thin wire, and a long one.
+    /// Limits the bandwidth of a machine's outgoing packets, and delays them.
     pub fn slow_down(&self, machine: usize) {
         self.shape(machine, THIN).expect("it was done before");
         self.wires.lock()[machine].is_long = true;
@@ -184,7 +186,7 @@ impl Lan {
         self.wires.lock()[machine].clone()
     }
 
-    /// How many bytes have gone through a machine's thin wire.
+    /// Returns the number of bytes that have passed through a machine's traffic shaper.
     pub fn shaped(&self, machine: usize) -> u64 {
         let told = self.machines[machine].run("tc -s qdisc show dev eth0 root").expect("it was done before");
         let number = told.split_once("Sent ").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
@@ -193,7 +195,7 @@ impl Lan {
 }
 
 impl Wire {
-    /// How late a packet comes to a machine, if it does.
+    /// Returns the delay of a packet to a machine, or `None` if the packet is dropped.
     fn send(&mut self, to: usize, chance: u64) -> Option<Duration> {
         if self.cut.contains(&to) {
             return None;
@@ -210,9 +212,9 @@ impl Wire {
     }
 }
 
-/// The switch, which works for as long as the process lives.
+/// The switch, which runs until the process exits.
 fn carry(devices: &[File], wires: &Mutex<Vec<Wire>>) {
-    // By when each is due, and in the order in which they came where that is the same.
+    // Ordered by due time, then by arrival.
     let mut under_way: BTreeMap<(Instant, u64), (usize, Vec<u8>)> = BTreeMap::new();
     let (chance, mut number, mut packet) = (RandomState::new(), 0, [0; 1 << 16]);
     loop {
@@ -229,7 +231,7 @@ fn carry(devices: &[File], wires: &Mutex<Vec<Wire>>) {
         let ready = (0..).zip(&looked).filter(|(_, device)| device.revents().contains(PollFlags::IN));
         for (from, _) in ready {
             let length = (&devices[from]).read(&mut packet).expect("there is a packet");
-            // IPv4, whose addresses tell the machine; others are nobody's.
+            // The IPv4 destination address identifies the machine. Other packets are dropped.
             let to = usize::from(packet[19]).wrapping_sub(1);
             if packet[0] >> 4 != 4 || to >= devices.len() {
                 continue;

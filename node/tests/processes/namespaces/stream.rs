@@ -1,4 +1,4 @@
-//! A client on a machine of its own that tells and asks for as long as it is let, and knows what must come of it.
+//! A client on its own machine that sends tells and asks until it is stopped, and verifies the results.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,39 +17,39 @@ use super::net::Namespace;
 use crate::testkit::PATIENCE;
 
 const ASKERS: u64 = 6;
-/// Accounts that each asker has to get through until it is said that all go on.
+/// The number of accounts that each asker must complete to show progress.
 const ENOUGH: u64 = 2;
 /// Deposits of 1, 2, 4, …: one bit of the balance for each.
 const DEPOSITS: u32 = 60;
 
-/// The stream, on a thread of its own.
+/// The stream of messages, sent from a dedicated thread.
 pub struct Stream {
-    /// Accounts that each asker is through with.
+    /// The number of accounts that each asker has completed.
     done: Arc<Vec<AtomicU64>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<u64>>,
 }
 
 impl Stream {
-    /// `certificates`: the folder of a client's.
+    /// `certificates` is a directory with a client certificate.
     pub fn start(machine: &Namespace, addresses: Vec<String>, certificates: PathBuf) -> Stream {
         let done: Arc<Vec<AtomicU64>> = Arc::new((0..ASKERS).map(|_| AtomicU64::new(0)).collect());
         let stop = Arc::new(AtomicBool::new(false));
         let (machine, done_too, stop_too) = (machine.clone(), done.clone(), stop.clone());
         let thread = std::thread::spawn(move || {
             machine.enter().unwrap();
-            // All its sockets are made by this thread.
+            // This thread creates all of the client's sockets.
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(ask_on(addresses, certificates, done_too, stop_too))
         });
         Stream { done, stop, thread: Some(thread) }
     }
 
-    /// Waits until every asker has got through some more accounts, begun from now on.
+    /// Waits until every asker has completed several more accounts that it started after this call.
     #[track_caller]
     pub fn goes_on(&mut self, when: &str, logs: impl Fn() -> String) {
         let (since, before): (_, Vec<u64>) = (Instant::now(), self.done.iter().map(|done| done.load(SeqCst)).collect());
-        // The account that each has in hand may have been done but for a message.
+        // Do not count each asker's current account, which may need only one more message.
         while self.done.iter().zip(&before).any(|(done, before)| done.load(SeqCst) <= before + ENOUGH) {
             if self.thread.as_ref().is_some_and(JoinHandle::is_finished) {
                 self.finish();
@@ -60,7 +60,7 @@ impl Stream {
         println!("{when} all go on: {} ms for {} accounts each", since.elapsed().as_millis(), ENOUGH + 1);
     }
 
-    /// Ends it: compares every account, and says how many those were.
+    /// Stops the stream, verifies every account, and returns the number of accounts.
     pub fn finish(&mut self) -> u64 {
         self.stop.store(true, SeqCst);
         let ended = self.thread.take().expect("it is ended once").join();
@@ -89,7 +89,7 @@ async fn ask_on(addresses: Vec<String>, tls: PathBuf, done: Arc<Vec<AtomicU64>>,
     while let Some(ended) = askers.join_next().await {
         ended.unwrap();
     }
-    // What there is in the end is what was sent, whatever there was meanwhile.
+    // The final balances must match the deposits, whatever faults occurred in between.
     let filled = (0..).zip(done.iter()).flat_map(|(asker, done)| (0..done.load(SeqCst)).map(move |n| asker << 32 | n));
     let filled: Vec<u64> = filled.collect();
     let mut balances = client.asks(filled.iter().map(|key| (Key(*key), account::Message::Read)), 64);
@@ -105,16 +105,17 @@ async fn ask_on(addresses: Vec<String>, tls: PathBuf, done: Arc<Vec<AtomicU64>>,
     filled.len() as u64
 }
 
-/// All deposits of an account, half of them told and half asked, two at a time.
+/// Makes all deposits of an account, two at a time: half as tells and half as asks.
 async fn fill(client: &Client, key: u64) {
     let deposit = |number: u32| account::Message::Deposit { cents: 1 << number };
     for first in (0..DEPOSITS).step_by(4) {
         client.tell(Key(key), deposit(first)).await.unwrap();
         client.tell(Key(key), deposit(first + 1)).await.unwrap();
-        // Polled in this order, and so sent in it.
+        // The asks are polled in this order, and therefore sent in this order.
         let [third, fourth] = [2, 3].map(|next| balance(client, key, deposit(first + next)));
         let found = tokio::join!(biased; third, fourth);
-        // One sender's messages are handled in its order, so that each answer has all up to its own, once, and no more.
+        // A sender's messages are handled in order. So each reply includes exactly the deposits up to its own, once
+        // each.
         assert_eq!(
             found,
             (all_up_to(first + 3), all_up_to(first + 4)),
