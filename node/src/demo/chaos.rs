@@ -1,4 +1,4 @@
-//! What `--chaos` does while the flights stream: it kills and hangs device hosts at random moments.
+//! The `--chaos` option: kills and hangs device hosts at random moments while the flights stream.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -19,7 +19,7 @@ pub enum Blow {
     Kill,
     /// SIGKILL while the device is making a checkpoint: the node chooses the moment.
     KillInCheckpoint,
-    /// SIGSTOP: the process stays, but does nothing any more.
+    /// SIGSTOP: the process stays alive but makes no progress.
     Hang,
 }
 
@@ -28,7 +28,7 @@ pub enum Blow {
 pub struct Recovery {
     blow: Blow,
     device: String,
-    /// From the signal until the device ran again with its state.
+    /// The time from the signal until the device was running again with its state.
     pub took: Duration,
 }
 
@@ -52,16 +52,16 @@ pub enum Error {
     NotBack { device: String },
 }
 
-/// The faults that are still to come, each with the number of flights after which it is due.
+/// The pending faults, each with the number of flights after which it is due.
 pub struct Chaos {
     devices: Vec<Arc<Device>>,
     network: Arc<dyn Network>,
     due: VecDeque<(u64, Blow)>,
 }
 
-/// How long a device may take until it runs again.
+/// How long a device may take to recover.
 const LIMIT: Duration = Duration::from_secs(30);
-/// How long to wait for a checkpoint; none is made while nothing happens.
+/// How long to wait for a checkpoint. An idle device makes none.
 const CHECKPOINT_LIMIT: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 /// The faults, which happen in random order.
@@ -111,7 +111,7 @@ async fn strike(device: Arc<Device>, mut blow: Blow) -> Result<Recovery, Error> 
     let struck = Instant::now();
     let signal = if blow == Blow::Hang { Signal::STOP } else { Signal::KILL };
     kill_process(old, signal).map_err(|e| Error::Signal(name.clone(), e))?;
-    // If the demo is interrupted meanwhile, the hung host continues, so that everything can end in an orderly way.
+    // If the demo is interrupted in the meantime, resume the hung host so that everything can shut down gracefully.
     let _hung = (blow == Blow::Hang).then_some(Hung(old));
     runs(&device, Some(old)).await?;
     Ok(Recovery { blow, device: name, took: struck.elapsed() })
@@ -132,7 +132,7 @@ async fn runs(device: &Device, old: Option<Pid>) -> Result<Pid, Error> {
     timeout(LIMIT, running).await.map_err(|_| Error::NotBack { device: device.name.clone() })
 }
 
-/// A stopped process, which is continued when this is dropped, if it still exists.
+/// A stopped process. Dropping this value resumes the process, if it still exists.
 struct Hung(Pid);
 
 impl Drop for Hung {

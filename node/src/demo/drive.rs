@@ -25,14 +25,14 @@ use crate::shipped::flights::{aircraft, airport, carrier};
 /// The result of a run over one node or several.
 pub struct Driven {
     pub found: States,
-    /// From the first flight told to the last message handled.
+    /// The time from the first flight sent to the last message handled.
     pub streaming: Duration,
     /// The number of messages that the devices report as handled; `None` if a node was killed, since its counts are
     /// lost.
     pub handled: Option<u64>,
     /// The number of existing actors, as counted by the devices.
     pub actors: u64,
-    /// The devices at the start, for people and programs.
+    /// A description of the devices at the start, for the text and JSON reports.
     pub device: String,
     pub met: Met,
 }
@@ -53,7 +53,7 @@ pub struct Met {
     pub failover: Option<Failover>,
 }
 
-/// A node that is driven, and the client that monitors it.
+/// A node under load, and the client that monitors it.
 pub struct Watched {
     client: Client,
     gone: AtomicBool,
@@ -66,8 +66,8 @@ impl Watched {
         Ok(Watched { client, gone: AtomicBool::new(false) })
     }
 
-    /// Sends a request, and repeats it after an error until `limit` has passed: on an overloaded machine a node may be declared
-    /// dead at any time, and is back a moment later.
+    /// Sends a request, and retries after errors until `limit` has passed. On an overloaded machine, a node may be
+    /// declared dead at any time and return a moment later.
     pub async fn request(&self, request: Request, limit: Duration) -> Result<Response, client::Error> {
         let began = Instant::now();
         loop {
@@ -107,10 +107,10 @@ pub enum Error {
 
 /// How long the actors may take to finish after the last flight was sent.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
-/// The limit for each request about devices.
+/// The timeout of each request about devices.
 const REQUEST_LIMIT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// The number of flights between two updates of the progress.
+/// The number of flights between two progress updates.
 const PROGRESS_STEP: u64 = 512;
 
 /// Streams all flights, at most `rate` a second, while injecting the faults of `harm`. Returns the states of the
@@ -147,7 +147,7 @@ async fn stream(client: &Client, flights: &[Flight], rate: Option<u32>, mut harm
     let mut met = Met { recoveries, failover: None };
     let mut under_way = JoinSet::new();
     let started = Instant::now();
-    // Paced flights are sent in batches worth a hundredth of a second.
+    // Paced flights are sent in batches of 10 ms.
     let step = rate.map_or(PROGRESS_STEP, |rate| (rate as u64 / 100).clamp(1, PROGRESS_STEP));
     for ((aircraft, message), number) in feed::messages(flights).zip(1u64..) {
         client.tell(aircraft, message).await?;
@@ -217,7 +217,7 @@ fn survived(
     Ok(())
 }
 
-/// Waits until no messages are left, whether on their way to a node, in one, or between two.
+/// Waits until no messages are left: none in flight to a node, queued in a node, or in flight between nodes.
 async fn settle(client: &Client, nodes: &[Arc<Watched>]) -> Result<(), Error> {
     client.flush().await?;
     let deadline = Instant::now() + SETTLE_LIMIT;
@@ -236,8 +236,8 @@ async fn settle(client: &Client, nodes: &[Arc<Watched>]) -> Result<(), Error> {
         if queued > 0 {
             return Err(Error::Unsettled { queued, waited: SETTLE_LIMIT });
         }
-        // Each node was idle when it was asked, but not all at the same time. If no node has handled anything between
-        // two such rounds, none sent anything to another in between.
+        // Each node was idle when it was asked, but not necessarily all at the same time. If no node has handled a
+        // message between two such rounds, no node has sent one to another node either.
         let now = handled(&devices(nodes).await?);
         if last.replace(now) == Some(now) {
             return Ok(());
@@ -245,7 +245,7 @@ async fn settle(client: &Client, nodes: &[Arc<Watched>]) -> Result<(), Error> {
     }
 }
 
-/// Returns the states of all actors, from one snapshot of the cluster. Takes another if a node fails meanwhile.
+/// Returns the states of all actors, from one snapshot of the cluster. Retries if a node fails in the meantime.
 async fn read_back(client: &Client) -> Result<States, TableError> {
     let began = Instant::now();
     loop {

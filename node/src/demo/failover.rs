@@ -1,9 +1,9 @@
-//! Kills one of the demo's nodes while the flights stream, and measures how long clients notice.
+//! Kills one of the demo's nodes while the flights stream, and measures the outage that clients see.
 //!
-//! Beside the client that streams the flights there is another, which has asked an actor in each shard of the node that
-//! will be killed. It asks them all again as soon as the node is killed: the last answer is the end of the failover.
-//! These actors are `counter`s, which are told to stop and so leave nothing behind. Like the flights' actors they are
-//! of grade `committed`, so an answer means that the state is durable again.
+//! A second client, separate from the one that streams the flights, first asks one actor in each shard of the victim
+//! node. As soon as the node is killed, this client asks all these actors again, and the last reply marks the end of
+//! the failover. The actors are `counter`s that are told to stop, so they leave no state behind. Like the flights'
+//! actors, they have the grade `committed`, so a reply means that the state is durable again.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -40,13 +40,13 @@ pub enum Error {
 #[derive(Clone, Debug)]
 pub struct Failover {
     pub node: &'static str,
-    /// Whether it led the cluster.
+    /// Whether the node was the leader.
     pub led: bool,
-    /// How many shards it had.
+    /// The number of shards that the node owned.
     pub shards: usize,
-    /// How many flights had been sent.
+    /// The number of flights sent before the kill.
     pub after: u64,
-    /// From SIGKILL until each of its shards had answered again.
+    /// The time from SIGKILL until each of the node's shards had answered again.
     pub took: Duration,
 }
 
@@ -62,7 +62,7 @@ impl fmt::Display for Failover {
 pub struct Kill {
     after: u64,
     node: Arc<Node>,
-    /// A node that keeps running, which is asked for the leader.
+    /// A surviving node, used to find out which node is the leader.
     other: Arc<Node>,
     /// One key in each of the node's shards.
     keys: Vec<Key>,
@@ -104,7 +104,7 @@ impl Kill {
         Ok(Failover { node: name, led, shards: self.keys.len(), after: self.after, took })
     }
 
-    /// Asks an actor in each shard. None of them exists before or after that.
+    /// Asks an actor in each shard. None of these actors exists before or after the call.
     async fn ask_all(&self, when: &'static str) -> Result<(), Error> {
         let messages = self.keys.iter().map(|key| (*key, counter::Message::Stop));
         let mut asks = self.client.asks(messages, self.keys.len());
@@ -118,7 +118,7 @@ impl Kill {
     }
 }
 
-/// Returns a key in each of these shards: the smallest number.
+/// Returns the smallest numeric key in each of these shards.
 fn one_in_each(shards: impl IntoIterator<Item = usize>) -> Vec<Key> {
     let mut wanted: BTreeSet<usize> = shards.into_iter().collect();
     let count = wanted.len();

@@ -1,4 +1,4 @@
-//! Flights as messages to aircraft, as the client sends them.
+//! Converts flights to the messages that the client sends to aircraft.
 
 use std::collections::HashMap;
 
@@ -8,7 +8,7 @@ use super::flights::{Flight, FlightOutcome};
 use crate::shipped::flights::aircraft::Message;
 
 /// Returns each flight's aircraft and message, in the given order. `sequence` numbers all flights from 1, and `leg`
-/// those of each aircraft.
+/// numbers the flights of each aircraft.
 pub fn messages(flights: &[Flight]) -> impl Iterator<Item = (Key, Message)> + '_ {
     let mut legs: HashMap<Key, u32> = HashMap::new();
     flights.iter().zip(1u32..).map(move |(flight, sequence)| {
@@ -18,7 +18,7 @@ pub fn messages(flights: &[Flight]) -> impl Iterator<Item = (Key, Message)> + '_
 }
 
 fn message(flight: &Flight, sequence: u32, leg: u32) -> Message {
-    // Names of three and two letters, packed: they fit.
+    // The packed names have three and two letters, so they fit.
     let (origin, destination) = (flight.origin.0 as u32, flight.destination.0 as u32);
     let carrier = flight.carrier.0 as u16;
     let (scheduled, block) = (flight.scheduled, flight.block);

@@ -24,14 +24,14 @@ pub struct Flight {
     pub outcome: FlightOutcome,
 }
 
-/// What became of a flight. Delays are minutes; early is negative.
+/// The outcome of a flight. Delays are in minutes, and negative if the flight was early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FlightOutcome {
     Flown {
         departure_delay: i16,
         arrival_delay: i16,
     },
-    /// It left, but no arrival is recorded against the schedule: mostly diversions.
+    /// The flight departed, but no arrival is recorded against the schedule. Most such flights were diverted.
     Diverted {
         departure_delay: i16,
     },
@@ -44,7 +44,7 @@ pub const NO_TAIL: Key = match Key::name("NOTAIL") {
     None => unreachable!(),
 };
 
-/// Why the bytes are not flights.
+/// Why a file of flights cannot be read.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("the flights are cut short: {what} needs {wanted} bytes, and {left} are left")]
@@ -155,7 +155,7 @@ fn columns(body: &mut Cursor<'_>, n: usize) -> Result<Vec<Flight>, Error> {
             let departure_delay = unzigzag(departure.at(i));
             let outcome = match status[i] {
                 0 => {
-                    // Each is within ±32,768, so their sum fits 32 bits; it must fit 16.
+                    // Each term is within ±32,768, so the sum fits in 32 bits. A valid sum also fits in 16 bits.
                     let sum = departure_delay as i32 + unzigzag(arrival.at(i)) as i32;
                     let arrival_delay = i16::try_from(sum).map_err(|_| Error::Range {
                         flight: i,
@@ -276,7 +276,7 @@ mod tests {
 
     use super::*;
 
-    /// What `make.py` printed about the package's own rows, before it encoded them.
+    /// The expected values are the statistics that `make.py` printed for the package's rows before encoding them.
     #[test]
     fn the_shipped_flights_are_those_of_the_package() {
         let flights = shipped().unwrap();

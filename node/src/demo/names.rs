@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use ringhold_kernels::id::Key;
 
-/// Code to name.
+/// A map from code to full name.
 pub struct Names(HashMap<Key, &'static str>);
 
 impl Names {
@@ -16,7 +16,7 @@ impl Names {
         Names::read(include_str!("../../data/carriers.csv"))
     }
 
-    /// Returns the name, or an empty text for a code without one.
+    /// Returns the name, or an empty string if the code has none.
     pub fn of(&self, code: Key) -> &'static str {
         self.0.get(&code).copied().unwrap_or("")
     }

@@ -1,7 +1,8 @@
 //! The demo's own cluster: nodes on this machine, each a process of this binary, as `ringhold node start` runs it.
 //!
-//! [`Nodes::start`] returns once the cluster can lose any one of them: each votes, each has shards, and whatever a
-//! device commits is also on another node. The nodes end with this process, however it ends.
+//! [`Nodes::start`] returns once the cluster can survive the loss of any one node: every node is a voter and owns
+//! shards, and every device's commits are replicated to another node. The nodes exit when this process exits, however
+//! that happens.
 
 use std::fmt;
 use std::fs::File;
@@ -30,12 +31,12 @@ use crate::config::{self, Config, DeviceKind};
 use crate::shipped::counter;
 use crate::shipped::flights::{aircraft, airport, carrier};
 
-/// The names of the nodes, which also determine their number.
+/// The names of the nodes. The length of this array determines how many there are.
 pub const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// How long a node may take to report its address.
 const UP_LIMIT: Duration = Duration::from_secs(60);
-/// How long the nodes may take to agree, to share the shards and to replicate each other's checkpoints.
+/// How long the nodes may take to form a cluster, distribute the shards and replicate each other's checkpoints.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 const REQUEST_LIMIT: Duration = Duration::from_secs(10);
@@ -43,12 +44,12 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 /// default lease.
 const CORES: usize = 2 * (NAMES.len() + 1);
 const LEASE: Duration = Duration::from_millis(700);
-/// The nodes are never restarted, so nothing is lost with unfinished work.
+/// Short, because the nodes are never restarted and their unfinished work does not matter.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time between SIGTERM and SIGKILL.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 const TOKEN_VALID_S: u64 = 600;
-/// How many lines of a node's log errors include.
+/// The number of lines of a node's log that an error includes.
 const LOG_LINES: usize = 8;
 
 /// Why the cluster did not start, or failed later.
@@ -80,13 +81,13 @@ pub struct Node {
     pub watched: Arc<Watched>,
 }
 
-/// The nodes, killed when dropped.
+/// The nodes of the cluster, which are killed when this value is dropped.
 pub struct Nodes {
-    /// Where each serves its metrics, if it does.
+    /// The address at which each node serves its metrics, if metrics are enabled.
     pub metrics: Vec<SocketAddr>,
-    /// What runs the actors of the first node. The others have a CPU device.
+    /// The kind of the first node's device. The other nodes have a CPU device.
     pub first_device: DeviceKind,
-    /// Replaces the lease that suits this machine.
+    /// Overrides the lease that is otherwise chosen to suit this machine.
     pub lease: Option<Duration>,
     folder: PathBuf,
     processes: Vec<(&'static str, Child)>,
@@ -94,7 +95,7 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// Starts no nodes yet. Each node gets a data folder, a configuration and a log in `folder`.
+    /// Does not start any nodes yet. Each node gets a data directory, a configuration and a log in `folder`.
     pub fn new(folder: &Path) -> Nodes {
         Nodes {
             metrics: Vec::new(),
@@ -106,13 +107,13 @@ impl Nodes {
         }
     }
 
-    /// Starts the first node, lets the others join it, and waits until all share the work and replicate it.
+    /// Starts the first node, joins the others to it, and waits until all nodes own and replicate shards.
     pub async fn start(&mut self) -> Result<(), Error> {
         let [first, others @ ..] = NAMES;
         self.spawn(first, None)?;
         let address = self.listens(0).await?;
         let founder = self.watch(first, &address).await?;
-        // The demo shares the shards out at once, and nothing else is to move while it measures.
+        // The demo distributes the shards once, and no shard may move during the measurement.
         let manual = admin::Request::Set { name: "rebalance".into(), value: "manual".into() };
         ask(first, &founder, manual).await?;
         for name in others {
@@ -153,7 +154,7 @@ impl Nodes {
         self.folder.join(name)
     }
 
-    /// Resolves once a node has ended without being killed by the demo.
+    /// Resolves when a node exits without having been killed by the demo.
     pub async fn ended(&mut self) -> Error {
         loop {
             for ((name, process), node) in self.processes.iter_mut().zip(&self.nodes) {
@@ -166,7 +167,7 @@ impl Nodes {
         }
     }
 
-    /// Resolves once no node is left. Each earlier one is reported to `gone`, with its log.
+    /// Resolves when the last node has exited. Each earlier exit is reported to `gone`, with the node's log.
     pub async fn all_ended(&mut self, gone: impl Fn(&str, ExitStatus, &Path)) -> Error {
         loop {
             let ended = self.ended().await;
@@ -194,17 +195,17 @@ impl Nodes {
         text
     }
 
-    /// Stops all nodes in an orderly way, and kills those that do not end in time.
+    /// Stops all nodes gracefully, and kills any node that does not exit in time.
     pub async fn stop(self) {
         let processes = || self.processes.iter();
         for pid in processes().filter_map(|(_, process)| Pid::from_raw(process.id()? as i32)) {
-            // A node that is already gone needs no signal.
+            // A node that has already exited needs no signal.
             let _ = kill_process(pid, Signal::TERM);
         }
         let deadline = Instant::now() + STOP_LIMIT;
         for (_, mut process) in self.processes {
             if timeout_at(deadline, process.wait()).await.is_err() {
-                // This also waits for the process, so that nothing writes into the folder any more.
+                // This also waits for the process, so that nothing writes to the directory any more.
                 let _ = process.kill().await;
             }
         }
@@ -272,23 +273,23 @@ impl Node {
     }
 }
 
-/// Returns a command for a process of this binary that ends with the demo, and logs to this file.
+/// Returns a command for a process of this binary that exits with the demo and logs to this file.
 pub fn this_binary(log: &Path) -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
     command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(File::create(log)?)
-        // A Ctrl-C in the terminal is for the demo, which then stops its nodes in an orderly way.
+        // Ctrl-C in the terminal should reach only the demo, which then stops its nodes gracefully.
         .process_group(0)
         .kill_on_drop(true);
-    // The signal is sent when the forking thread ends: it is the thread that waits for the whole demo.
+    // The signal is sent when the forking thread exits, and that thread waits for the whole demo.
     // SAFETY: between fork and exec only `prctl` is called.
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
     Ok(command)
 }
 
-/// Waits until a process that was started with `--json` reports its address, or why it has none.
+/// Waits until a process that was started with `--json` reports its address or an error.
 pub async fn listening(process: &mut Child) -> Result<String, String> {
     let stdout: ChildStdout = process.stdout.take().expect("it is piped, and taken once");
     let mut line = String::new();
@@ -314,7 +315,8 @@ fn config(name: &str, data_dir: PathBuf, device: DeviceKind) -> Config {
     config.node.drain_timeout = DRAIN_TIMEOUT;
     let workers = matches!(device, DeviceKind::Cpu | DeviceKind::Emulated).then_some(1);
     config.devices.0[0] = config::Device { kind: device, workers, ..Default::default() };
-    // With these types committed, nothing is lost with a node or done twice, and each answer confirms that.
+    // With these types committed, losing a node neither loses nor repeats a message, and each reply confirms
+    // durability.
     let committed = [aircraft::Actor::NAME, airport::Actor::NAME, carrier::Actor::NAME, counter::Actor::NAME];
     config.actors.committed = committed.map(Into::into).to_vec();
     config
@@ -341,13 +343,13 @@ async fn ready(name: &'static str, founder: &Watched) -> Result<admin::Status, E
     }
 }
 
-/// The first thing that the cluster lacks before it can lose a node.
+/// The first unmet condition for the cluster to survive the loss of a node.
 enum Missing {
     /// Only this many nodes vote.
     Voters(usize),
     /// All nodes vote, but a device has no shards.
     Shards,
-    /// No other node has a copy of what a device of this node has committed.
+    /// No other node has a replica of the commits of one of this node's devices.
     Copy(NodeNumber),
 }
 

@@ -1,4 +1,4 @@
-//! `--observe`: flights go on until Ctrl-C, with everything that is needed to look at the nodes.
+//! The `--observe` option: streams flights until Ctrl-C, and starts the tools for monitoring the nodes.
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
@@ -17,18 +17,19 @@ use super::nodes::{self, Node};
 use crate::client::Client;
 use crate::shipped::counter;
 
-/// Flights a second, unless the options say otherwise: enough to see, and little enough for any machine.
+/// The default number of flights per second: high enough to be visible, and low enough for any machine.
 const RATE: u32 = 1_000;
-/// Every so many flights the client asks an actor something, so that there are answers to time.
+/// The client sends an ask after this many flights, so that there are reply latencies to measure.
 const ASK_EVERY: u64 = 10;
-/// The nodes share the machine with a browser and whatever else its user does, and must not give each other up for that.
+/// A long lease. The nodes share the machine with a browser and other programs, and must not declare each other dead
+/// because of that load.
 pub const LEASE: Duration = Duration::from_secs(5);
-/// What the dashboards in `deploy/grafana` need, with the alerts.
+/// The Prometheus rules that the dashboards in `deploy/grafana` need, and the alerts.
 const RULES: &str = include_str!("../../data/ringhold.rules.yml");
 /// Where Prometheus listens by default.
 const PROMETHEUS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9090);
 
-/// Where `ringhold http` listens by default, and any free port.
+/// The default address of `ringhold http`, and any free port as a fallback.
 const CONSOLE: [&str; 2] = ["127.0.0.1:7481", "127.0.0.1:0"];
 
 /// Returns an address on which nothing listens now.
@@ -36,17 +37,17 @@ pub fn free_address() -> io::Result<SocketAddr> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()
 }
 
-/// What there is to look at.
+/// The nodes to monitor.
 pub struct Observed<'a> {
-    /// The addresses of the nodes, and the data folder of the first.
+    /// The addresses of the nodes, and the data directory of the first node.
     pub addresses: &'a [String],
     pub data_dir: &'a Path,
     pub metrics: &'a [SocketAddr],
-    /// The nodes that are processes of their own.
+    /// The nodes that run as separate processes.
     pub processes: &'a [Arc<Node>],
 }
 
-/// The console, and Prometheus if this machine has it. They end with the demo.
+/// The console, and Prometheus if it is installed. Both exit with the demo.
 pub struct Observers {
     _console: Child,
     _prometheus: Option<Child>,
@@ -68,7 +69,7 @@ async fn console(folder: &Path, observed: &Observed<'_>) -> io::Result<(Child, S
     Err(io::Error::other(format!("the console did not come up: {failed}")))
 }
 
-/// Starts the console and Prometheus, and says where everything is.
+/// Starts the console and Prometheus, and prints all addresses.
 pub async fn start(folder: &Path, observed: Observed<'_>) -> io::Result<Observers> {
     let (console, console_address) = console(folder, &observed).await?;
     let targets: Vec<String> = observed.metrics.iter().map(|address| format!("\"{address}\"")).collect();
@@ -130,13 +131,13 @@ pub async fn start(folder: &Path, observed: Observed<'_>) -> io::Result<Observer
     Ok(Observers { _console: console, _prometheus: process })
 }
 
-/// Tells the user that a node has gone.
+/// Tells the user that a node has exited.
 pub fn gone(name: &str, status: ExitStatus, log: &Path) {
     let (log, then) = (log.display(), "The flights go on for as long as two of the nodes run");
     let _ = writeln!(io::stderr(), "node {name} has ended ({status}); its log is {log}. {then}");
 }
 
-/// Streams the flights again and again.
+/// Streams the flights in an endless loop.
 pub async fn stream(client: &Client, flights: &[Flight], rate: Option<u32>) -> Result<(), drive::Error> {
     let (rate, started, mut sent) = (rate.unwrap_or(RATE), Instant::now(), 0u64);
     let step = u64::from(rate / 100).max(1);
@@ -145,7 +146,7 @@ pub async fn stream(client: &Client, flights: &[Flight], rate: Option<u32>) -> R
             client.tell(aircraft, message).await?;
             sent += 1;
             if sent.is_multiple_of(ASK_EVERY) {
-                // The flights do not wait for it. An answer that does not come is seen in the metrics.
+                // The flights do not wait for this ask. A missing reply shows up in the metrics.
                 let (client, key) = (client.clone(), sent % 100);
                 tokio::spawn(async move { client.ask(key, counter::Message::Add { amount: 1 }).await });
             }

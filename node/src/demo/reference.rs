@@ -1,7 +1,7 @@
 //! The expected final state of every actor, computed in plain sequential Rust.
 //!
-//! It shares the layout of the states and the definition of a knock-on delay with the actors, but no code. It goes
-//! through the flights aircraft by aircraft, while the actors go flight by flight.
+//! This module shares the layout of the states and the definition of a knock-on delay with the actors, but no code. It
+//! processes the flights aircraft by aircraft, while the actors process them flight by flight.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::shipped::flights::aircraft;
 /// The expected states of the actors that the flights create.
 pub struct Reference {
     pub states: States,
-    /// The number of messages that all of them handle: the flights, and the messages that the aircraft send.
+    /// The total number of messages that the actors handle: the flights, and the messages that the aircraft send.
     pub messages: u64,
 }
 
@@ -173,7 +173,7 @@ fn expect_aircraft(flights: &[Flight], legs: &[usize], knock_ons: &[Option<Knock
     }
 }
 
-/// Counts a message into an airport's or a carrier's tally: number, sum and exclusive or of hashes.
+/// Adds a message to an airport's or a carrier's tally: the count, and the sum and XOR of the hashes.
 fn note((received, sum, xor): (&mut u64, &mut u64, &mut u64), sequence: u32, kind: u64) {
     let hash = splitmix64(sequence as u64 * 256 + kind);
     *received += 1;

@@ -1,4 +1,4 @@
-//! The demo's final report: what the actors found out, and whether it is right.
+//! The demo's final report: the actors' results, and whether they are correct.
 
 use std::cmp::Reverse;
 use std::fmt::Write;
@@ -27,9 +27,9 @@ pub struct Run<'a> {
     pub messages: u64,
     /// The expected number of messages.
     pub messages_expected: u64,
-    /// From the first flight sent to the last message handled.
+    /// The time from the first flight sent to the last message handled.
     pub streaming: Duration,
-    /// What the actors ran on.
+    /// The devices that the actors ran on.
     pub device: String,
     /// The recoveries, with `--chaos`.
     pub recoveries: Option<Vec<Recovery>>,
@@ -78,7 +78,7 @@ impl Run<'_> {
         json
     }
 
-    /// Returns the tables and the verdict, for people.
+    /// Returns the tables and the verdict as human-readable text.
     pub fn text(&self) -> String {
         let (airports, carriers) = (Names::airports(), Names::carriers());
         let mut text = String::new();
@@ -143,7 +143,7 @@ impl Run<'_> {
         let mut aircraft: Vec<_> = self.found.aircraft.iter().filter(|(_, state)| state.worst_knock_on > 0).collect();
         aircraft.sort_by_key(|(key, state)| (Reverse(state.worst_knock_on), **key));
         let rows = aircraft.iter().take(ROWS).map(|(key, state)| {
-            // The sequence comes from an actor: a wrong one must not end the report.
+            // The sequence number comes from an actor, and a wrong one must not abort the report.
             let flight = self.flights.get((state.worst_sequence as usize).wrapping_sub(1));
             vec![
                 key.to_string(),
@@ -241,8 +241,8 @@ fn longest(recoveries: &[Recovery]) -> u64 {
     recoveries.iter().map(|recovery| recovery.took.as_millis() as u64).max().unwrap_or(0)
 }
 
-/// Formats a title, headings and rows. A heading that starts with `<` marks a column of text, aligned left; other
-/// columns are figures, aligned right.
+/// Formats a title, headings and rows. A heading that starts with `<` marks a left-aligned text column. The other
+/// columns contain numbers and are right-aligned.
 fn table(title: &str, headings: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut lines = vec![headings.iter().map(|heading| heading.trim_start_matches('<').to_string()).collect()];
     lines.extend(rows);

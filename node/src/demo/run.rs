@@ -96,13 +96,13 @@ fn device_kind(word: &str) -> Result<DeviceKind, String> {
 pub struct Report {
     /// Whether every state is as expected.
     pub passed: bool,
-    /// For programs.
+    /// The machine-readable report.
     pub json: Value,
-    /// For people: tables and the verdict.
+    /// The human-readable report: tables and the verdict.
     pub text: String,
 }
 
-/// Why there is no report.
+/// Why the demo failed to produce a report.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("the demo's flights cannot be read: {0}")]
@@ -140,8 +140,8 @@ const STALLED_AFTER: Duration = Duration::from_millis(500);
 const BACKOFF: Duration = Duration::from_millis(10);
 const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs the demo, either with a cluster of processes of this binary, or with one node in this process, whose device
-/// host is a separate process. The registry is the binary's own. SIGINT and SIGTERM end it early, with
+/// Runs the demo, either with a cluster of processes of this binary, or with one node in this process whose device host
+/// is a separate process. `registry` is the binary's own registry. SIGINT and SIGTERM stop the demo early, with
 /// [`Error::Interrupted`].
 pub fn run(options: &Options, registry: Registry) -> Result<Report, Error> {
     let count = options.count()?;
@@ -215,7 +215,7 @@ impl Interrupt {
     }
 }
 
-/// Starts a node in its own folder, drives the flights through it, and stops it.
+/// Starts a node in its own directory, drives the flights through it, and stops it.
 async fn with_node(flights: &[Flight], options: &Options, registry: Registry) -> Result<Driven, Error> {
     let mut interrupt = Interrupt::new()?;
     let folder = folder()?;
@@ -224,7 +224,7 @@ async fn with_node(flights: &[Flight], options: &Options, registry: Registry) ->
     config.node.listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     config.devices.0[0].kind = options.device.unwrap_or(DeviceKind::Auto);
     if options.chaos {
-        // The hosts' failures are not their own fault: the next one need not back off, and a hang is detected soon.
+        // The host failures are injected, so restart hosts without a growing backoff, and detect hangs quickly.
         config.supervision.stalled_after = STALLED_AFTER;
         (config.supervision.restart_backoff_min, config.supervision.restart_backoff_max) = (BACKOFF, BACKOFF);
         // A stream that lasts seconds should have checkpoints between the faults too.
@@ -285,7 +285,7 @@ async fn with_nodes(flights: &[Flight], options: &Options) -> Result<Driven, Err
     })
 }
 
-/// Runs a node with flights until a signal comes.
+/// Streams flights through one node until a signal arrives.
 async fn observe_node(flights: &[Flight], options: &Options, registry: Registry) -> Result<(), Error> {
     let mut interrupt = Interrupt::new()?;
     let folder = folder()?;
@@ -312,7 +312,7 @@ async fn observe_node(flights: &[Flight], options: &Options, registry: Registry)
     until_interrupted(streamed)
 }
 
-/// The same with a cluster of processes.
+/// Like `observe_node`, with a cluster of processes.
 async fn observe_nodes(flights: &[Flight], options: &Options) -> Result<(), Error> {
     let mut interrupt = Interrupt::new()?;
     let folder = folder()?;
@@ -343,7 +343,7 @@ async fn observe_nodes(flights: &[Flight], options: &Options) -> Result<(), Erro
     until_interrupted(streamed).map_err(|why| Error::WithLogs { why: Box::new(why), logs })
 }
 
-/// A signal is how this mode ends.
+/// A signal is the normal way to stop this mode, so it is not an error.
 fn until_interrupted(streamed: Result<(), Error>) -> Result<(), Error> {
     match streamed {
         Err(Error::Interrupted) => Ok(()),

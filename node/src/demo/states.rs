@@ -65,7 +65,7 @@ impl States {
         sum(&self.aircraft) + sum(&self.airports) + sum(&self.carriers)
     }
 
-    /// Compares these expected states with those found.
+    /// Compares these expected states with the states that were found.
     pub fn check(&self, found: &States) -> Check {
         let mut check = Check { actors: found.len(), ..Check::default() };
         check.compare::<carrier::Actor>(&self.carriers, &found.carriers);
@@ -151,9 +151,9 @@ impl Check {
     }
 }
 
-/// What a state records about the messages that led to it.
+/// A state's record of the messages that produced it.
 trait Tally: Plain {
-    /// Returns their number, and hashes that identify them independently of their order (0 if none are kept).
+    /// Returns the number of messages, and order-independent hashes that identify them (0 if the state keeps none).
     fn tally(&self) -> (u64, [u64; 2]);
 }
 

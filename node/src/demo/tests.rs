@@ -92,7 +92,7 @@ fn the_actors_agree_with_the_reference_on_every_flight() {
     assert_eq!(mill.handled, reference.messages);
 }
 
-/// Figures that `make.py` computed from the package's rows, by code of its own.
+/// The expected values were computed independently by `make.py` from the package's rows.
 #[test]
 fn the_reference_agrees_with_figures_computed_elsewhere() {
     let reference = Reference::of(&flights::shipped().unwrap());
