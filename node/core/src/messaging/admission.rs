@@ -1,4 +1,4 @@
-//! What a node does with the messages of its clients.
+//! Admits client messages to the devices' gateways.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ impl Ingress for Router {
         let began = Instant::now();
         let mut letters = Vec::new();
         let mut rest = batch;
-        // While lanes are full, nothing that actors send in response could leave.
+        // Admit nothing while a lane is full, because the messages that actors send in response could not leave.
         let mut full = self.lanes.are_crowded();
         let now = session.time(self.now());
         let shed = self.shedder.level();
@@ -40,8 +40,8 @@ impl Ingress for Router {
             && !full
         {
             let Some(number) = self.routes.device_of(first.to()) else {
-                // Do not reject it if a node owns the shard. That may be this one, with a device that is about to take the shard
-                // over.
+                // Do not reject the message if a node owns the shard. The owner may be this node, with a device that is
+                // about to take the shard over.
                 if self.routes.is_owned_here(first.to()).is_some() {
                     break;
                 }
@@ -61,7 +61,7 @@ impl Ingress for Router {
                 if shed == Level::Nothing {
                     rest = gateway.admit_tells(rest, &new, began, now, is_plain);
                 }
-                // There is none at all if the shard has just moved.
+                // Even the first message may not be for this device, if its shard has just moved.
                 let next = split_first(rest).filter(|(header, ..)| self.routes.device_of(header.to()) == Some(number));
                 let Some((mut header, payload, after)) = next else { break };
                 if header.is(Kind::Trace) {
@@ -79,7 +79,8 @@ impl Ingress for Router {
                 if traced.is_some() {
                     header = header.traced(0);
                 }
-                // A resent message is no new load. Its client may already have the answer, and would not hear of a refusal.
+                // A resent message is not new load. Its client may already have the answer, and would not see a
+                // refusal.
                 let shed = if sender.again { Level::Nothing } else { shed };
                 let before = gateway.last_stamp();
                 let changed;
@@ -97,7 +98,8 @@ impl Ingress for Router {
                     Ok(header) => {
                         let admitted = gateway.admit(header, payload, Some(sender), now, &mut letters);
                         if admitted == Admitted::Full {
-                            // Request a wake-up, then try once more: room that was freed in between triggers none.
+                            // Request a wake-up, then try once more, because room that was freed in between triggers no
+                            // wake-up.
                             device.pump.want_room();
                             gateway.want_room();
                             gateway.admit(header, payload, Some(sender), now, &mut letters)
@@ -108,7 +110,7 @@ impl Ingress for Router {
                     // A resent message that was already handled must not be reported as refused.
                     Err(reason) => gateway.turn_away(&header, sender, reason, now),
                 };
-                // One that has come before is traced already.
+                // A duplicate is already being traced.
                 if let Some((origin, came_ns)) = traced
                     && admitted == Admitted::Taken
                     && gateway.last_stamp() != before

@@ -8,7 +8,8 @@ use crate::device::Device;
 use crate::membership::shards::{ShardSet, Shards};
 use crate::membership::{Cluster, has};
 
-/// The moves whose target is a device of this node, by id. Each gathers its transfer in order, and takes no part after the last.
+/// The moves whose target is a local device, by id. Each move collects the parts of its transfer in order, and refuses
+/// further parts after the last one.
 #[derive(Default)]
 pub(crate) struct Arrivals(Mutex<Vec<Arriving>>);
 
@@ -16,11 +17,11 @@ struct Arriving {
     id: u64,
     shards: ShardSet,
     transfer: Transfer,
-    /// Whether the last part has come.
+    /// Whether the last part has arrived.
     whole: bool,
 }
 
-/// The state of moving shards, and the adoption of the device that receives it.
+/// The data of moving shards, with the receiving device and its adoption number.
 pub(crate) struct Transfer {
     pub target: Arc<Device>,
     pub adoption: u64,
@@ -28,14 +29,14 @@ pub(crate) struct Transfer {
 }
 
 impl Transfer {
-    /// Returns a copy that has the bytes, and leaves none here.
+    /// Moves the bytes into a copy of this transfer, and returns the copy.
     fn take(&mut self) -> Transfer {
         Transfer { target: self.target.clone(), adoption: self.adoption, bytes: std::mem::take(&mut self.bytes) }
     }
 }
 
 impl Arrivals {
-    /// Expects shards from now on, until [`Arrivals::remove`].
+    /// Registers an incoming move, until [`Arrivals::remove`].
     pub fn begin(&self, id: u64, shards: ShardSet, target: Arc<Device>, adoption: u64) {
         let transfer = Transfer { target, adoption, bytes: Vec::new() };
         self.0.lock().push(Arriving { id, shards, transfer, whole: false });
@@ -49,7 +50,8 @@ impl Arrivals {
         self.0.lock().iter().any(|arriving| arriving.id == id)
     }
 
-    /// Adds the part of a transfer that begins at byte `at`. After the `last` part, takes out the whole transfer.
+    /// Appends the part of a transfer that begins at byte `at`. After the `last` part, removes and returns the
+    /// transfer's data.
     ///
     /// # Errors
     /// The move is unknown, or the part is not the next one.
@@ -64,14 +66,14 @@ impl Arrivals {
         Ok(last.then(|| arriving.transfer.take()))
     }
 
-    /// Puts a whole transfer back once it is converted for this node, unless the move has ended.
+    /// Puts a complete transfer back after it was converted for this node, unless the move has ended.
     pub fn put_back(&self, id: u64, bytes: &[u8]) {
         if let Some(arriving) = self.0.lock().iter_mut().find(|arriving| arriving.id == id) {
             arriving.transfer.bytes = bytes.to_vec();
         }
     }
 
-    /// Takes out a transfer. The move stays until [`Arrivals::remove`].
+    /// Removes and returns a transfer's data. The move stays registered until [`Arrivals::remove`].
     pub fn take(&self, id: u64) -> Option<Transfer> {
         self.0.lock().iter_mut().find(|arriving| arriving.id == id).map(|arriving| arriving.transfer.take())
     }
@@ -83,8 +85,8 @@ impl Arrivals {
         Some(all.remove(at).transfer)
     }
 
-    /// Returns whether the cluster has agreed that a device of this node owns shards whose pending asks its gateway has yet to
-    /// take over. `map` is the node's own map of shards.
+    /// Returns whether the cluster has agreed that a device of this node owns shards whose pending asks its gateway has
+    /// yet to take over. `map` is the node's own map of shards.
     pub fn is_taking_over(&self, map: &Shards, cluster: &Cluster) -> bool {
         self.0.lock().iter().any(|Arriving { shards, transfer: Transfer { target, .. }, .. }| {
             !shards.without(&map.owned_by(target.index)).is_empty() && has(&cluster.state(), shards, target.number)

@@ -1,4 +1,4 @@
-//! The actor types of a node, as the clients of each tenant name them.
+//! A node's actor types, as the clients of each tenant name them.
 
 use std::sync::Arc;
 
@@ -12,11 +12,12 @@ use ringhold_wire::wire::{Tenancy, Tenants, TypeLayout};
 use super::former::FormerTypes;
 use crate::membership::Cluster;
 
-/// Translates between the names and ids of actor types and tenants. The default catalog has no types and only the default tenant.
+/// Translates between the names and ids of actor types and tenants. The default catalog has no types and only the
+/// default tenant.
 #[derive(Default)]
 pub(crate) struct Catalog {
     registry: Arc<Registry>,
-    /// Types of which all tenants have the same actors.
+    /// The types whose actors are shared by all tenants.
     shared: Arc<[TypeId]>,
     /// The cluster whose agreed state lists the tenants.
     cluster: Option<Arc<Cluster>>,
@@ -27,7 +28,7 @@ impl Catalog {
         Catalog { registry, shared, cluster: Some(cluster) }
     }
 
-    /// Returns whose actors a client reaches, by the tenant that its certificate names.
+    /// Looks up a tenant by the name in a client's certificate.
     ///
     /// # Errors
     /// There is no such tenant.
@@ -35,7 +36,7 @@ impl Catalog {
         self.cluster.as_ref().map_or(Ok(Tenant::DEFAULT), |cluster| cluster.state().tenant_number(name).map(Tenant))
     }
 
-    /// Returns whose actors a client of this tenant reaches.
+    /// Describes which actors a client of this tenant can reach.
     pub fn tenancy(&self, of: Tenant) -> Tenancy {
         let all = self.cluster.as_ref().map(|cluster| cluster.state().tenants()).unwrap_or_default();
         let shared = self.shared.to_vec();
@@ -54,12 +55,12 @@ impl Catalog {
         let name = |among: Vec<state::Tenant>| among.into_iter().find(|of| of.number == number).map(|of| of.name);
         match Tenant(number) {
             Tenant::DEFAULT => Some(DEFAULT_TENANT.into()),
-            // No tenant's name has a space, so this is not taken for a later tenant of the same name.
+            // Tenant names contain no spaces, so this cannot be mistaken for a later tenant of the same name.
             _ => name(state.tenants()).or_else(|| Some(format!("{} (removed)", name(state.removed_tenants())?))),
         }
     }
 
-    /// Returns how the type ids that a tenant's clients send are written inside the cluster.
+    /// Returns a function that maps the type ids that a tenant's clients send to the ids used inside the cluster.
     pub fn ids_for(&self, tenant: Tenant) -> impl Fn(TypeId) -> TypeId + use<> {
         let Catalog { registry, shared, .. } = self;
         let id = |of: TypeId| if shared.contains(&of) { of } else { of.of_tenant(tenant) };
@@ -68,18 +69,19 @@ impl Catalog {
         let registry = registry.clone();
         move |sent| match ids.binary_search_by_key(&sent, |(sent, _)| *sent) {
             Ok(at) => ids[at].1,
-            // That of another tenant's actors, or none at all: both are unknown.
+            // The id of another tenant's actors must look like an unknown id.
             Err(_) if registry.get(sent).is_some() => TypeId(!sent.0),
             Err(_) => sent,
         }
     }
 
-    /// Returns the names of the actor type and of the tenant whose actors have this id; `None` if there is no such type.
+    /// Returns the names of the actor type and of the tenant whose actors have this id; `None` if there is no such
+    /// type.
     pub fn names_of(&self, type_id: TypeId) -> Option<(String, String)> {
         Some((self.registry.get(type_id)?.schema.name.clone(), self.tenant_of(type_id)?))
     }
 
-    /// Returns of which actor types a client with these layouts knows a former version that is still understood.
+    /// Returns the actor types for which a client with these layouts uses a former version that is still supported.
     pub fn former_types(&self, client: &[TypeLayout]) -> FormerTypes {
         FormerTypes::of(client.iter().map(|t| (t.name.as_str(), t.layout_hash)), &self.registry)
     }

@@ -1,7 +1,7 @@
-//! The clients that a node knows, connected or not: their numbers, and what the node may still know of one that comes back.
+//! The clients that a node knows, connected or not: their numbers, and whether a returning client can resume.
 //!
-//! A client has the same number at all nodes of a cluster: the one that it got from the first node that it connected to. That
-//! node's own number is part of it, so no two nodes assign the same.
+//! A client has the same number on all nodes of a cluster: the number assigned by the first node that it connected to.
+//! That node's own number is part of the client's number, so no two nodes assign the same one.
 //!
 //! This module has no clock and no socket: the caller passes the time.
 
@@ -12,40 +12,41 @@ use ringhold_wire::wire::{Lane, Resumed};
 
 pub use crate::device::lanes::Client;
 
-/// The most clients that a node remembers. Beyond it, the one that has been away the longest is forgotten.
+/// The maximum number of clients that a node remembers. Beyond that, the client that has been disconnected the longest
+/// is forgotten.
 pub const CLIENTS_MAX: usize = 2_048;
-/// How long a client may be away before it is forgotten. One that closes in good order is forgotten at once.
+/// How long a client may be disconnected before it is forgotten. A client that closes cleanly is forgotten immediately.
 pub const CLIENT_KEPT: Duration = Duration::from_secs(3_600);
 
-/// See the module's documentation.
+/// The table of known clients: see the module's documentation.
 #[derive(Default)]
 pub struct Clients {
     known: BTreeMap<[u8; 16], KnownClient>,
     numbers: Numbers,
     connections: u64,
     last_born: u64,
-    /// When the youngest client that was forgotten was born.
+    /// The latest `born` time of any forgotten client.
     forgotten: u64,
     /// Numbers of forgotten clients for which answers may still arrive.
     reserved: BTreeSet<u32>,
 }
 
-/// The numbers that a node gives to clients.
+/// Generates the numbers that a node assigns to clients.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Numbers {
-    /// The leading bits, which all of them share.
+    /// The leading bits, which all numbers from this node share.
     prefix: u32,
-    /// The mask of the bits that count.
+    /// The mask of the counter bits.
     counter: u32,
     next: u32,
 }
 
-/// The width of the counter in a client's number when a node of a cluster assigns it; the node's own number is above it.
+/// The width of the counter in a client's number. The assigning node's number occupies the bits above it.
 const COUNTER_BITS: u32 = 20;
 
 impl Numbers {
-    /// Returns the numbers of the node with this number in its cluster. They start at a random one:
-    /// answers may still arrive for clients that the node no longer knows.
+    /// Creates the generator for the node with this number. The counter starts at a random value, because answers may
+    /// still arrive for clients that the node no longer knows.
     pub fn new(node: u32, random: u32) -> Numbers {
         let counter = if node == 0 { u32::MAX } else { (1 << COUNTER_BITS) - 1 };
         let prefix = if node == 0 { 0 } else { node << COUNTER_BITS };
@@ -72,11 +73,11 @@ pub struct NumberTaken;
 
 struct KnownClient {
     client: Client,
-    /// Its current connection, if any.
+    /// The client's current connection, if any.
     connection: Option<u64>,
 }
 
-/// What a node's checkpoints recorded about its clients.
+/// The clients recorded in a node's checkpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Remembered {
     pub clients: Vec<Client>,
@@ -88,7 +89,7 @@ pub struct Remembered {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arrival {
     pub client: Client,
-    /// The number of this connection, of all that the node has had.
+    /// The connection's serial number on this node.
     pub connection: u64,
     pub resumed: Resumed,
 }
@@ -97,13 +98,13 @@ pub struct Arrival {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gone {
     pub number: u32,
-    /// It will not come back under its old identity.
+    /// Whether the client will never return under its old identity.
     pub for_good: bool,
 }
 
 impl Clients {
-    /// Starts with the clients known from before. No client could connect while the node was down, and for how long it was is
-    /// uncertain: all count as away from now on.
+    /// Starts with the clients known from before a restart. No client could connect while the node was down, and the
+    /// downtime is unknown, so all count as disconnected from now.
     pub fn begin(&mut self, remembered: Remembered, numbers: Numbers, now_us: u64) {
         let Remembered { clients, forgotten, reserved } = remembered;
         self.numbers = numbers;
@@ -115,8 +116,8 @@ impl Clients {
         self.known = clients.into_iter().map(known).collect();
     }
 
-    /// Adds the clients known to a device that starts here while the node runs. They count as away from now on, because the
-    /// device's times come from another machine's clock. Clients that are already known here stay as they are.
+    /// Adds the clients known to a device that has failed over to this node. They count as disconnected from now,
+    /// because the device's times come from another machine's clock. Clients that are already known here are unchanged.
     pub fn remember(&mut self, clients: impl Iterator<Item = Client>, forgotten: u64, now_us: u64) {
         self.forgotten = self.forgotten.max(forgotten);
         for client in clients {
@@ -126,8 +127,8 @@ impl Clients {
         }
     }
 
-    /// Processes a client's hello. `named` is the number that a node of this cluster assigned to it earlier, if any. Adds the
-    /// clients that are forgotten as a result to `gone`.
+    /// Processes a client's hello. `named` is the number that a node of this cluster assigned to it earlier, if any.
+    /// Adds the clients that are forgotten as a result to `gone`.
     pub fn arrive(
         &mut self,
         lane: &Lane,
@@ -152,8 +153,9 @@ impl Clients {
             gone.push(Gone { number: other.client.number, for_good: true });
         }
         let resumed = match (named, &lane.before) {
-            // It was born after every forgotten client, so it is not one of them: either the node has taken nothing from it, or
-            // the node died before it could record that, and everything of the client died with it.
+            // The client was born after every forgotten client, so it is not one of them. Either the node has accepted
+            // nothing from it, or the node crashed before recording the client, and all of the client's messages were
+            // lost with it.
             (Some(named), _) if named.born > self.forgotten => Resumed::Known,
             (None, None) => Resumed::New,
             _ => Resumed::Forgotten,
@@ -168,7 +170,7 @@ impl Clients {
         Ok(Arrival { client, connection, resumed })
     }
 
-    /// Frees a number for this client alone. A client that has the number and is away is forgotten.
+    /// Frees `number` for the client `id`. A disconnected client with the same number is forgotten.
     fn vacate(&mut self, number: u32, id: [u8; 16], gone: &mut Vec<Gone>) -> Result<(), NumberTaken> {
         let other = self.known.iter().find(|(other, known)| known.client.number == number && **other != id);
         match other.map(|(other, known)| (*other, known.connection)) {
@@ -181,7 +183,7 @@ impl Clients {
         }
     }
 
-    /// Records that a connection has ended; `for_good` if its client will not come back.
+    /// Records that a connection has closed. `for_good` means that its client will not return.
     pub fn leave(&mut self, arrival: &Arrival, for_good: bool, now_us: u64) -> Option<Gone> {
         let known = self.known.get_mut(&arrival.client.id)?;
         if known.connection != Some(arrival.connection) {
@@ -194,7 +196,7 @@ impl Clients {
         })
     }
 
-    /// Forgets the clients that have been away for too long.
+    /// Forgets the clients that have been disconnected for too long.
     pub fn forget_old(&mut self, now_us: u64) -> Vec<Gone> {
         let kept_us = CLIENT_KEPT.as_micros() as u64;
         let old =
@@ -218,7 +220,7 @@ impl Clients {
         Gone { number: known.client.number, for_good: false }
     }
 
-    /// Returns a number that nothing refers to any longer. Zero is the node's own.
+    /// Returns an unused number. Zero is reserved for the node's own asks.
     fn free_number(&mut self) -> u32 {
         loop {
             let number = self.numbers.draw();
@@ -263,7 +265,7 @@ mod tests {
         assert_eq!((again.resumed, again.client.number, gone), (Resumed::Known, 7, vec![]));
         assert_eq!(clients.leave(&first, true, 300), None, "a newer connection has replaced it");
         assert_eq!(clients.leave(&again, true, 300), Some(Gone { number: 7, for_good: true }));
-        // It left for good: a client that comes now with its id is another one.
+        // The client left for good, so a new client with the same id is a different one.
         let (stranger, _) = arrive(&mut clients, 1, None, 400);
         assert_eq!((stranger.resumed, stranger.client.number), (Resumed::New, 9));
     }
@@ -280,19 +282,19 @@ mod tests {
         assert_eq!(clients.forget_old(late), [Gone { number: 1, for_good: false }]);
         assert_eq!(arrive(&mut clients, 1, named(&old), late).0.resumed, Resumed::Forgotten);
 
-        // A device that starts here has used the clock of a machine that has not been up for so long.
+        // A device that fails over to this node used the clock of a machine with a shorter uptime.
         let other = Client { number: 3, id: [3; 16], born: 150, seen_us: 1 };
         clients.remember([other].into_iter(), 0, late);
         assert_eq!(clients.forget_old(late + 1), []);
 
-        // The node dies, and remembers that it forgot a client.
+        // The node restarts, and remembers that it forgot a client.
         let mut clients = Clients::default();
         let remembered = Remembered { forgotten: old.client.born, reserved: vec![5], ..Remembered::default() };
         clients.begin(remembered, Numbers::new(0, 5), 0);
         assert_eq!(arrive(&mut clients, 1, named(&old), late).0.resumed, Resumed::Forgotten);
         let (back, _) = arrive(&mut clients, 2, named(&young), late);
         assert_eq!((back.resumed, back.client.number), (Resumed::Known, 2), "it keeps its number");
-        // A client whose home was elsewhere.
+        // A client from another cluster.
         let elsewhere = Named { number: 1, born: 9 };
         let strange = clients.arrive(&lane(3, Some(elsewhere)), None, late, &mut vec![]).unwrap();
         assert_eq!((strange.resumed, strange.client.number), (Resumed::Forgotten, 6), "5 is taken");
@@ -308,13 +310,13 @@ mod tests {
         let [(at_a, _), (at_b, _)] = [arrive(&mut a, 1, None, 100), arrive(&mut b, 2, None, 90)];
         assert_eq!((at_a.client.number, at_b.client.number), (0x1f_ffff, 0x2f_ffff));
         assert_eq!(arrive(&mut a, 9, None, 100).0.client.number, 0x10_0000, "the counter wraps around");
-        // It connects to another node, which has taken nothing from it.
+        // The client connects to another node, which has accepted nothing from it.
         let (also_at_b, _) = arrive(&mut b, 1, named(&at_a), 200);
         assert_eq!((also_at_b.resumed, also_at_b.client.number), (Resumed::Known, at_a.client.number));
         assert_eq!(arrive(&mut b, 1, named(&at_a), 300).0.client, Client { seen_us: 300, ..also_at_b.client });
 
-        // Two clients share a number only after something was lost: the connected one is not cut off, and is forgotten once it is
-        // away.
+        // Two clients share a number only after data was lost. The connected client is not cut off, and is forgotten
+        // once it disconnects.
         let impostor = lane(3, named(&at_a));
         assert_eq!(b.arrive(&impostor, named(&at_a), 400, &mut vec![]), Err(NumberTaken));
         let (back, _) = arrive(&mut b, 1, named(&at_a), 500);
@@ -332,7 +334,7 @@ mod tests {
             let mut lane = lane(0, None);
             lane.client[..8].copy_from_slice(&i.to_le_bytes());
             let arrival = clients.arrive(&lane, None, i, &mut gone).unwrap();
-            // Every second one is away.
+            // Every second client is disconnected.
             if i % 2 == 1 {
                 clients.leave(&arrival, false, i);
             }

@@ -32,7 +32,8 @@ impl DeadLetterSink {
         self.lost.load(SeqCst)
     }
 
-    /// Stores the dead letters of a device. If the disk refuses them they are only counted: that must not stop anything else.
+    /// Stores a device's dead letters. If the write fails they are only counted, because that failure must not stop
+    /// anything else.
     pub fn append(&self, device: &str, letters: Vec<Undelivered>) {
         if letters.is_empty() {
             return;

@@ -1,5 +1,5 @@
-//! Clients and other nodes that know a former version of an actor type: their messages become the present ones, and what they are sent
-//! becomes what they know.
+//! Converts messages for clients and nodes that use a former version of an actor type: incoming messages to the current
+//! version, and outgoing messages to the peer's version.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,18 +12,19 @@ use ringhold_kernels::message::{Header, Kind, Reason, append, split_first};
 use ringhold_kernels::registry::Registry;
 use ringhold_wire::frame::session_and_number;
 
-/// The actor types of which a client or a node knows a former version.
+/// The actor types for which a client or a node uses a former version.
 #[derive(Default)]
 pub struct FormerTypes {
     registry: Arc<Registry>,
-    /// Their layouts there, by the types' own ids.
+    /// The peer's layout hash for each such type, by type id.
     had: HashMap<TypeId, u64>,
-    /// The types that a client has asked, by the numbers of its asks: an actor of another type may answer for them.
+    /// The actor type that each of the client's asks was sent to, by ask number. An actor of another type may send the
+    /// answer.
     asked: Mutex<HashMap<u32, TypeId>>,
 }
 
 impl FormerTypes {
-    /// `theirs`: the names and layouts of the types that the other side has.
+    /// `theirs` lists the names and layout hashes of the peer's types.
     pub fn of<'a>(theirs: impl Iterator<Item = (&'a str, u64)>, registry: &Arc<Registry>) -> FormerTypes {
         let former = theirs.filter_map(|(name, layout_hash)| {
             let now = registry.by_name(name)?;
@@ -32,7 +33,7 @@ impl FormerTypes {
         FormerTypes { had: former.collect(), registry: registry.clone(), asked: Mutex::default() }
     }
 
-    /// Whether the client knows a former version of this type.
+    /// Returns whether the client uses a former version of this type.
     pub fn has(&self, name: &str) -> bool {
         self.had.contains_key(&TypeId::of(name))
     }
@@ -46,7 +47,7 @@ impl FormerTypes {
         now.former(*self.had.get(&now.type_id)?)
     }
 
-    /// Brings messages of the other side up to date.
+    /// Converts the peer's messages to the current versions.
     pub fn update(&self, messages: &mut Vec<u8>) {
         let before = std::mem::take(messages);
         let mut rest = &before[..];
@@ -65,8 +66,8 @@ impl FormerTypes {
         }
     }
 
-    /// Returns the present payload of a message from the other side, or `None` if it is the same. One that cannot be converted is left
-    /// without any, so that the device refuses it.
+    /// Converts the payload of a peer's message to the current version. Returns `None` if it is unchanged. A message
+    /// that cannot be converted gets an empty payload, so that the device refuses it.
     pub fn message(&self, header: &Header, payload: &[u8]) -> Option<Vec<u8>> {
         if header.is_for_gateway() {
             let version = self.version(header.from().type_id)?;
@@ -81,7 +82,7 @@ impl FormerTypes {
         }))
     }
 
-    /// Returns the payload of a message between actors as the other node knows it, or `None` if it is the same.
+    /// Converts the payload of a message between actors to the other node's version. Returns `None` if it is unchanged.
     ///
     /// # Errors
     /// The other node's version has no such message.
@@ -106,7 +107,7 @@ impl FormerTypes {
         }
     }
 
-    /// Returns a reply as the client knows it, or `None` if it is the same.
+    /// Converts a reply to the client's version. Returns `None` if it is unchanged.
     pub fn reply(&self, header: &Header, payload: &[u8]) -> Option<(Header, Vec<u8>)> {
         let asked = self.asked.lock().remove(&session_and_number(header.to()).1);
         if !header.is(Kind::Reply) {
@@ -117,7 +118,7 @@ impl FormerTypes {
         let converted = match (header.version(), client) {
             (None, None) => return None,
             (None, Some(client)) => client.reply(payload),
-            // It was made before the type changed.
+            // The reply was produced before the type changed.
             (Some(then), Some(client)) if client.version == then => Ok(payload.to_vec()),
             (Some(then), client) => {
                 let then = self.registry.get(of).and_then(|now| now.formers.iter().find(|of| of.version == then));
@@ -149,7 +150,7 @@ mod tests {
 
     use super::*;
 
-    /// Says its price in cents; in dollars until version 1, and in dimes in version 2.
+    /// Replies with its price in cents. Version 1 used dollars, and version 2 used dimes.
     #[ringhold::actor(version = 3)]
     pub mod price {
         pub struct State {
@@ -184,7 +185,7 @@ mod tests {
         }
     }
 
-    /// Answers for others.
+    /// Answers asks on behalf of other actors.
     #[ringhold::actor]
     pub mod clerk {
         pub struct State {
@@ -217,7 +218,7 @@ mod tests {
         };
         assert_eq!(told(&client(1), reply(price, &cents), &cents), (Kind::Reply, dollars.clone()));
         assert_eq!(told(&client(2), reply(price, &cents), &cents), (Kind::Reply, dimes.clone()));
-        // Made before the node was upgraded.
+        // A reply produced before the node was upgraded.
         let of_then = reply(price, &dimes).of_version(2);
         assert_eq!(told(&client(2), of_then, &dimes), (Kind::Reply, dimes.clone()));
         assert_eq!(told(&client(1), of_then, &dimes), (Kind::Reply, dollars.clone()));

@@ -11,12 +11,12 @@ use ringhold_kernels::message::Header;
 use super::arrivals::Arrivals;
 use crate::membership::shards::ShardSet;
 
-/// What a node has of shards that are about to move from another node, or between two others.
+/// A node's state for the moves that another node leads.
 #[derive(Default)]
 pub(crate) struct MovingShards {
-    /// Messages for them.
+    /// The held messages for the moving shards.
     pub held: Mutex<HeldMessages>,
-    /// Those that a device of this node is about to receive.
+    /// The shards that a local device is about to receive.
     pub arriving: Arrivals,
 }
 
@@ -33,11 +33,11 @@ type Held = (Envelope, Header, Vec<u8>);
 /// Messages that wait until it is known which device owns their shards.
 #[derive(Default)]
 pub(crate) struct HeldMessages {
-    /// The moves that they wait for, by id.
+    /// The moves that the messages wait for, by id.
     moves: Vec<(u64, ShardSet)>,
-    /// In the order in which they came.
+    /// The held messages, in order of arrival.
     messages: Vec<Held>,
-    /// The pairs of sending and receiving devices for which some of them are numbered.
+    /// The (sender, receiver) device pairs for which a numbered message is held.
     numbered: BTreeSet<(DeviceNumber, DeviceNumber)>,
 }
 
@@ -51,13 +51,13 @@ impl HeldMessages {
         self.moves.is_empty()
     }
 
-    /// Whether a message for this key waits, whatever came before it.
+    /// Returns whether a message for this key must be held, regardless of earlier messages.
     pub fn waits(&self, to: Key) -> bool {
         self.moves.iter().any(|(_, shards)| shards.has(to))
     }
 
-    /// Holds a message if it is for one of the shards, or is numbered after a held one: a device that took the later number first
-    /// would drop the earlier message as a duplicate. Returns whether the message is held.
+    /// Holds a message if it is for a moving shard, or is numbered after a held message. A device that accepted the
+    /// later number first would drop the earlier message as a duplicate. Returns whether the message is held.
     pub fn takes(&mut self, envelope: &Envelope, header: &Header, payload: &[u8]) -> bool {
         if self.moves.is_empty() {
             return false;
@@ -71,14 +71,14 @@ impl HeldMessages {
         holds
     }
 
-    /// Takes out what actors of these shards have sent, because it moves with them.
+    /// Removes and returns the messages that the actors of these shards have sent, because they move with the shards.
     pub fn take_from(&mut self, shards: &ShardSet) -> Vec<(Header, Vec<u8>)> {
         let is_theirs = |(envelope, header, _): &Held| envelope.numbered.is_none() && shards.has(header.from().key);
         let theirs = self.messages.extract_if(.., |held| is_theirs(held));
         theirs.map(|(_, header, payload)| (header, payload)).collect()
     }
 
-    /// Ends the wait for a move. Returns the messages that wait for no other.
+    /// Stops holding messages for a move. Returns the messages that no other move holds back.
     pub fn release(&mut self, id: u64) -> Vec<Held> {
         self.moves.retain(|(other, _)| *other != id);
         self.numbered.clear();

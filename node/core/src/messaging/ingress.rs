@@ -1,4 +1,4 @@
-//! The interface between the server and what is behind it: the devices, and what the node knows.
+//! The interface between the server and the rest of the node.
 
 use std::sync::Arc;
 
@@ -12,40 +12,42 @@ use ringhold_wire::wire::{NodeName, Owners, TypeLayout};
 use super::clients::{Client, Gone};
 use super::session::Session;
 
-/// What is behind the server: the devices and the code that runs them.
+/// The server's interface for passing client messages to the devices.
 pub trait Ingress: Send + Sync + 'static {
-    /// Takes messages from the front of `batch` and returns how many bytes it took: whole messages, in order. The rest had no
-    /// room, or is for an actor that [is elsewhere](Ingress::is_elsewhere). Never blocks.
+    /// Admits whole messages from the front of `batch`, in order, and returns the number of bytes consumed. Stops at a
+    /// message that has no room, or whose actor [is elsewhere](Ingress::is_elsewhere). Never blocks.
     ///
-    /// The messages are checked: tells, asks and inspects with payloads within the limit, whose sender is [`client_id`] of the
-    /// session and the message's number, and whose `hlc` is zero, to be stamped here with [`Session::time`]. A message may have
-    /// come before, on another connection of its client. Each ask or inspect taken is owed exactly one answer, through
-    /// [`Sessions`](crate::messaging::session::Sessions) or [`Session::answer`], addressed to that sender.
+    /// The server has validated the messages. They are tells, asks and inspects with payloads within the limit. Their
+    /// sender is the [`client_id`] of the session and the message's number, and their `hlc` is zero, to be stamped here
+    /// with [`Session::time`]. A message may be a duplicate from an earlier connection of the same client.
+    ///
+    /// Each admitted ask or inspect must get exactly one answer, addressed to its sender, through
+    /// [`Sessions`](crate::messaging::session::Sessions) or [`Session::answer`].
     fn admit(&self, session: &Arc<Session>, batch: &[u8]) -> usize;
 
-    /// Waits until `admit` may take something again; returns at once if there is room now. It may be wrong: the server also
-    /// retries by itself after a moment, so a missed wake-up costs milliseconds.
+    /// Waits until `admit` may have room again, and returns immediately if it has room now. This need not be exact: the
+    /// server also retries after a short delay, so a missed wake-up costs only milliseconds.
     fn room(&self) -> BoxFuture<'_, ()>;
 
-    /// Rejects messages for which no time is left: asks are answered with the reason, tells become dead letters. Returns how many
-    /// messages were rejected.
+    /// Rejects messages that can no longer wait for admission. Asks are answered with the reason, and tells become dead
+    /// letters. Returns the number of rejected messages.
     fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64;
 
-    /// Waits until the node knows which node owns which shard as of this [`Owners::version`]. Otherwise a client that connects
-    /// because a device is here now would be told that its asks are unknown.
+    /// Waits until the node has seen this [`Owners::version`] of the shard table. Otherwise a client that connects
+    /// because a device has moved here would be told that its asks are unknown.
     fn knows(&self, _table: u64) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }
 
-    /// Returns what a hello is compared with.
+    /// Returns the description of the node that a client's hello is checked against.
     fn about(&self) -> About;
 
-    /// Returns which node owns which shard, as far as this one knows.
+    /// Returns this node's view of which node owns each shard.
     fn owners(&self) -> Owners {
         Owners::default()
     }
 
-    /// Returns whether an actor is on another node. `admit` takes no message for such an actor, and none behind it.
+    /// Returns whether an actor is on another node. `admit` stops at the first message for such an actor.
     fn is_elsewhere(&self, _to: ActorId) -> bool {
         false
     }
@@ -56,22 +58,24 @@ pub trait Ingress: Send + Sync + 'static {
     }
 }
 
-/// What the devices record of each client, so that it can resume on another connection. The defaults record nothing.
+/// The per-client records that the devices keep, so that a client can resume on another connection. The default methods
+/// record nothing.
 pub trait ClientLedger: Send + Sync + 'static {
-    /// Records that a client has a new connection. Whatever is still to come on an earlier one is resent on the new one, and so
-    /// are asks that [`ClientLedger::attach`] does not answer.
+    /// Records that a client has a new connection. The client resends on it any message that is still in flight on an
+    /// earlier connection, and any ask that [`ClientLedger::attach`] does not answer.
     fn detach(&self, _client: Client, _connection: u64) {}
 
-    /// Starts to send a session's client its answers. The asks in `waiting` came on an earlier connection and are unanswered:
-    /// each is owed exactly one answer, like those that [`Ingress::admit`] takes. `first` is the first message that will come.
+    /// Starts sending answers to a session's client. `waiting` lists the unanswered asks from earlier connections. Each
+    /// must get exactly one answer, like the asks that [`Ingress::admit`] accepts. `first` is the number of the first
+    /// message that the client will send.
     fn attach(&self, session: &Arc<Session>, _first: u64, waiting: &mut dyn Iterator<Item = u64>) {
         for number in waiting {
             session.answer(lost(session, number), &[]);
         }
     }
 
-    /// Returns how many asks of a client are kept by actors that will be continued from a checkpoint: the client hears of them on a
-    /// later connection.
+    /// Returns how many of a client's asks are kept by actors that will resume from a checkpoint. The client gets those
+    /// answers on a later connection.
     fn kept_asks(&self, _client: u32) -> usize {
         0
     }
@@ -79,8 +83,8 @@ pub trait ClientLedger: Send + Sync + 'static {
     /// Records that a client no longer needs the answers to asks up to this one.
     fn release(&self, _client: u32, _number: u64) {}
 
-    /// Returns the message of a client up to which all effects are durable, or as safe as they will ever be. `taken` is the last
-    /// message that was taken.
+    /// Returns the number of the client's message up to which all effects are durable, or as safe as they will ever be.
+    /// `taken` is the last accepted message.
     fn covered(&self, _client: u32, taken: u64) -> u64 {
         taken
     }
@@ -88,11 +92,11 @@ pub trait ClientLedger: Send + Sync + 'static {
     /// Requests a checkpoint now, because a client waits for more of its messages to become durable.
     fn hurry(&self) {}
 
-    /// Discards what is known of a client.
+    /// Discards all records of a client.
     fn forget(&self, _gone: Gone) {}
 }
 
-/// Answers the asks of a batch with an error. Returns how many messages the batch has, tells included.
+/// Answers the asks in a batch with an error. Returns the number of messages in the batch, including tells.
 pub fn fail_asks(session: &Session, batch: &[u8], reason: Reason) -> u64 {
     let (mut rest, mut messages) = (batch, 0);
     while let Some((header, _, after)) = message::split_first(rest) {
@@ -123,7 +127,7 @@ pub struct Home {
     pub number: u32,
 }
 
-/// What a node tells a client about itself.
+/// The description that a node gives a client of itself.
 #[derive(Clone, Debug)]
 pub struct About {
     pub node: NodeName,

@@ -1,4 +1,5 @@
-//! What the gateways of a node know of each client: its connection, its asks, and how much of what it has sent is durable.
+//! The per-client records in a node's gateways: each client's connection, its asks, and which of its messages are
+//! durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,9 +14,9 @@ use crate::device::Device;
 use crate::device::gateway::{AskState, DeviceGateway};
 use crate::device::table::TableFull;
 
-/// The records of clients at all gateways of a node, as one.
+/// A combined view of the client records in all of a node's gateways.
 ///
-/// Each ask that a client still waits for is answered once: by the device that knows it, or as lost once no device can.
+/// Each pending ask is answered exactly once: by the device that knows it, or as lost once no device can know it.
 pub(crate) struct GatewayLedger {
     routes: Arc<Routes>,
     sessions: Arc<Sessions>,
@@ -23,7 +24,7 @@ pub(crate) struct GatewayLedger {
     unresolved: Mutex<Vec<UnresolvedAsks>>,
 }
 
-/// Unanswered asks of a client, to which its session still owes the answers.
+/// The asks of a client that its session still has to answer.
 struct UnresolvedAsks {
     session: Arc<Session>,
     asks: BTreeSet<u64>,
@@ -34,13 +35,14 @@ impl GatewayLedger {
         GatewayLedger { routes, sessions, unresolved: Mutex::default() }
     }
 
-    /// Sends a client the answers to asks that it sent earlier; those still pending are answered once they are done. `first` is
-    /// the first message that has yet to arrive on the session's connection, or an earlier one.
+    /// Resends the answers to a client's earlier asks. Asks that are still pending are answered when they complete.
+    /// `first` is at most the number of the first message that has yet to arrive on the session's connection.
     pub fn resend_answers(&self, session: &Arc<Session>, first: u64, mut asks: BTreeSet<u64>) {
         // Lock this before the gateways: a device that starts meanwhile then finds the asks that no device here knows.
         let mut unresolved = self.unresolved.lock();
         let begins = self.routes.is_starting_devices();
-        // Lock all of them, in order: an ask that moves is then seen at one of its two devices, and is answered here or later.
+        // Lock all gateways, in order. An ask whose shard is moving is then seen at one of its two devices, and is
+        // answered now or later.
         let mut gateways: Vec<MutexGuard<'_, DeviceGateway>> =
             self.routes.devices().iter().map(|device| device.gateway.lock()).collect();
         for gateway in &mut gateways {
@@ -64,9 +66,9 @@ impl GatewayLedger {
         }
     }
 
-    /// Tells the clients that wait for it how much of what they have sent is durable. Each device is locked once.
+    /// Tells the clients with outstanding messages how many of them are durable. Locks each device only once.
     pub fn cover_sessions(&self) {
-        // Read first: messages taken meanwhile are not checked.
+        // Read this first, because messages accepted from here on are not checked.
         let mut waiting = self.sessions.uncovered();
         if waiting.is_empty() {
             return;
@@ -81,7 +83,8 @@ impl GatewayLedger {
         waiting.into_iter().for_each(|(covered, session)| session.cover(covered));
     }
 
-    /// Returns what the checkpoints know of clients from before the node's start, and forgets those that any device has forgotten.
+    /// Returns the clients that the checkpoints recorded before the node started, and forgets each client that any
+    /// device has forgotten.
     pub fn remembered(&self) -> Remembered {
         let mut remembered = Remembered::default();
         let mut clients: BTreeMap<u32, Client> = BTreeMap::new();
@@ -160,8 +163,8 @@ impl ClientLedger for GatewayLedger {
     }
 }
 
-/// Looks up a client's asks at a device. Sends the answers that the device has, and registers the client for those still pending.
-/// Asks that the device does not know stay in `asks`.
+/// Looks up a client's asks at a device. Sends the answers that the device has, and registers the client for those
+/// still pending. Asks that the device does not know stay in `asks`.
 fn find_asks(gateway: &mut DeviceGateway, session: &Session, asks: &mut BTreeSet<u64>) {
     asks.retain(|number| match gateway.known(session.number(), *number) {
         AskState::Waits => {

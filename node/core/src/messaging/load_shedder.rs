@@ -1,4 +1,4 @@
-//! Refuses load while the node is short of memory or capacity, and counts what it has refused.
+//! Sheds load while the node is short of memory or capacity, and counts the refusals.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
@@ -14,10 +14,10 @@ use super::shed_policy::{Level, Pressure, ShedPolicy, Signals};
 use crate::device::table::DeviceTable;
 use crate::runtime::memory::{self, Limit};
 
-/// How often the node measures its pressure.
+/// The interval at which the node measures its pressure.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// What is refused now, as [`ShedPolicy`] has decided, and counts of what was refused.
+/// The current shedding level, as decided by [`ShedPolicy`], and the counts of refusals.
 #[derive(Default)]
 pub struct LoadShedder {
     level: AtomicU8,
@@ -38,7 +38,8 @@ impl LoadShedder {
         *self.memory_left.lock()
     }
 
-    /// Returns a message from outside as it may be admitted at this level, or why it is refused.
+    /// Returns the header with which a client's message may be admitted at this level, or the reason for refusing the
+    /// message.
     #[inline]
     pub fn pass(level: Level, header: &Header) -> Result<Header, Reason> {
         if level < Level::Creation {
@@ -51,7 +52,7 @@ impl LoadShedder {
         Ok(if header.is(Kind::Inspect) { *header } else { header.creating_nothing() })
     }
 
-    /// Counts a message from outside that was refused.
+    /// Counts a refused client message.
     pub fn count(&self, reason: Reason, header: &Header) {
         if reason == Reason::Overloaded {
             let count = if header.is(Kind::Tell) { &self.tells } else { &self.asks };
@@ -59,7 +60,7 @@ impl LoadShedder {
         }
     }
 
-    /// Returns why a new session is refused, if it is, and counts the refusal.
+    /// If new sessions are being refused, counts the refusal and returns the reason.
     pub fn refuses_session(&self) -> Option<String> {
         (self.level() >= Level::Sessions).then(|| {
             self.sessions.fetch_add(1, Relaxed);
@@ -67,23 +68,24 @@ impl LoadShedder {
         })
     }
 
-    /// Describes for people what is refused and why, if anything is.
+    /// Describes the load that is being shed and the reason, if any load is shed.
     pub fn describe(&self) -> Option<String> {
         let why = self.now.lock().why.clone();
         text(self.level()).map(|what| format!("{what}: {why}"))
     }
 
-    /// Does the same without the reason.
+    /// Like `describe`, but without the reason.
     pub(crate) fn refuses(&self) -> Option<&'static str> {
         text(self.level())
     }
 
-    /// Returns what is refused, for `status`.
+    /// Returns the shedding level and counters, for `status`.
     pub fn status(&self, devices: &DeviceTable) -> Shedding {
         let LoadShedder { now, sessions, tells, asks, .. } = self;
         let (level, now) = (self.level(), now.lock().clone());
         let (tells, asks) = (tells.load(Relaxed), asks.load(Relaxed));
-        // Devices refuse messages that would create an actor. Subtract what the gateways refused to get their count.
+        // The devices themselves refuse messages that would create an actor. Subtract the gateways' refusals to get
+        // that count.
         let refused = devices.iter().filter_map(|d| d.gateway.lock().unhandled().get(&Reason::Overloaded).copied());
         let creations = refused.sum::<u64>().saturating_sub(tells + asks);
         Shedding {
@@ -104,7 +106,7 @@ impl LoadShedder {
     }
 }
 
-/// Updates what is refused, for as long as the node runs. Calls `looked` after each update.
+/// Updates the shedding level for as long as the node runs. Calls `looked` after each update.
 pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>, looked: impl Fn()) {
     let (origin, mut shed, mut before) = (Instant::now(), ShedPolicy::default(), Level::Nothing);
     loop {
@@ -118,7 +120,7 @@ pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>, looked: 
             }
         }
         let state = router.cluster.state();
-        // Removed tenants keep a quota of no actors, which stops their messages that are still under way.
+        // Removed tenants keep a quota of zero actors, which stops their messages that are still in flight.
         router.sessions.tenants().share_quotas([state.tenants(), state.removed_tenants()].concat(), &router.routes);
         let devices = router.routes.present().map(|device| device.signals()).collect();
         let (level, pressure) = shed.step(origin.elapsed(), &Signals { memory, devices });
@@ -136,7 +138,7 @@ pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>, looked: 
     }
 }
 
-/// Describes for people what is refused.
+/// Describes the load that is shed at a level.
 fn text(level: Level) -> Option<&'static str> {
     Some(match level {
         Level::Nothing => return None,

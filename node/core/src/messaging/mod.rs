@@ -1,4 +1,5 @@
-//! Routes messages from clients to the gateways of devices, and answers from devices to the client or task that waits for them.
+//! Routes messages from clients to the gateways of devices, and answers from devices to the client or task that waits
+//! for them.
 
 mod admission;
 pub(crate) mod arrivals;
@@ -52,7 +53,7 @@ use own_asks::OwnAsks;
 use routes::Routes;
 use session::Sessions;
 
-/// Routes messages and answers: it knows which device owns each shard, and which client or task awaits each answer.
+/// Routes messages and answers. It knows which device owns each shard, and which client or task awaits each answer.
 pub struct Router {
     pub name: NodeName,
     pub(crate) registry: Arc<Registry>,
@@ -63,12 +64,12 @@ pub struct Router {
     pub(crate) cluster: Arc<Cluster>,
     /// The lanes to and from other nodes.
     pub(crate) lanes: lanes::Lanes,
-    /// Shards that are about to move from another node, or between two others.
+    /// The state of migrations that another node leads.
     pub(crate) moving: held::MovingShards,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) ledger: Arc<GatewayLedger>,
     pub(crate) letters: DeadLetterSink,
-    /// Devices that this node has taken over from others.
+    /// The number of devices that have failed over to this node.
     pub(crate) takeovers: AtomicU64,
     pub(crate) backups: BackupCounters,
     pub(crate) scrubs: Arc<ScrubReport>,
@@ -85,14 +86,14 @@ pub struct Router {
 /// The metrics of scheduled backups.
 #[derive(Default)]
 pub(crate) struct BackupCounters {
-    /// Zero if the node has no schedule.
+    /// Zero if the node makes no scheduled backups.
     pub interval_us: AtomicU64,
     pub failures: AtomicU64,
 }
 
-/// The session number of the node's own asks. No client has it.
+/// The session number of the node's own asks. It is never assigned to a client.
 pub(crate) const OWN_SESSION: u32 = 0;
-/// How often the node polls while it waits for something to settle.
+/// The polling interval while the node waits for messages to settle.
 pub(crate) const SETTLE_EVERY: Duration = Duration::from_millis(1);
 
 /// The parts of a [`Router`].
@@ -100,7 +101,7 @@ pub struct Parts {
     pub name: NodeName,
     pub registry: Arc<Registry>,
     pub slot_bytes: u32,
-    /// Types of which all tenants have the same actors.
+    /// The types whose actors are shared by all tenants.
     pub shared_types: Arc<[TypeId]>,
     pub devices: Vec<Arc<Device>>,
     pub shards: Arc<Shards>,
@@ -142,7 +143,7 @@ impl Router {
         })
     }
 
-    /// Returns the map of which device owns which shard now.
+    /// Returns the current map from shards to devices.
     pub fn shards(&self) -> &Shards {
         self.routes.shards()
     }
@@ -152,7 +153,7 @@ impl Router {
         self.routes.devices()
     }
 
-    /// Returns what follows the messages that are traced.
+    /// Returns the tracer, which tracks traced messages.
     pub fn tracer(&self) -> &Tracer {
         self.sessions.observed().tracer()
     }
@@ -161,14 +162,14 @@ impl Router {
         Hlc::at_us(self.network.wall_us())
     }
 
-    /// Disposes of messages that a device could not deliver. An ask is answered with an error, an answer goes to its client, and a
-    /// tell becomes a dead letter.
+    /// Disposes of messages that a device could not deliver. An ask is answered with an error, an answer goes to its
+    /// client, and a tell becomes a dead letter.
     pub(crate) fn settle_undelivered(&self, device: &str, mut letters: Vec<Undelivered>) {
         let mut answers = Vec::new();
         for answer in letters.extract_if(.., |l| l.header.to().is_client()) {
             append(&mut answers, &answer.header, &answer.payload);
         }
-        // An answer whose gateway cannot be found: its asker waits until the deadline.
+        // Drop answers whose gateway cannot be found. The asker then waits until its deadline.
         letters.retain(|l| !l.header.is_for_gateway());
         let (asks, letters): (Vec<_>, Vec<_>) =
             letters.into_iter().partition(|l| l.header.is(Kind::Ask) || l.header.is(Kind::Inspect));
@@ -180,7 +181,8 @@ impl Router {
         self.letters.append(device, letters);
     }
 
-    /// Rejects a message that no device took: an ask is answered with an error and this text, a tell becomes a dead letter.
+    /// Rejects a message that no device accepted. An ask is answered with an error and `text`, and a tell becomes a
+    /// dead letter.
     pub(crate) fn turn_away(
         &self,
         header: &Header,
@@ -216,13 +218,13 @@ impl Router {
         self.settle_undelivered("", letters);
     }
 
-    /// Releases the messages that one device retains for another and that a checkpoint of the other covers.
+    /// Releases the messages that `from` retains for `to` and that a checkpoint of `to` covers.
     fn release_covered(&self, from: &Device, to: &Device) {
         let covered = to.gateway.lock().covered_from(from.number);
         from.gateway.lock().lanes.cover(to.number, covered);
     }
 
-    /// Delivers answers to sessions, and the node's own to the tasks that wait for them.
+    /// Delivers answers to client sessions, or to the tasks that made the node's own asks.
     pub(crate) fn deliver(&self, answers: &[u8]) {
         if self.own_asks.is_empty() {
             return self.sessions.deliver(answers);
@@ -241,7 +243,7 @@ impl Router {
     pub(crate) async fn settle(&self, timeout: Duration, gives_up: impl Fn() -> bool) -> Settled {
         let started = Instant::now();
         loop {
-            // Idle twice, with nothing handled in between: nothing was in flight between two gateways.
+            // If the node is idle twice with nothing handled in between, no message was in flight between two gateways.
             let first = self.quiet();
             let settled = first.is_some() && first == self.quiet();
             let waited = started.elapsed();
@@ -253,8 +255,8 @@ impl Router {
         }
     }
 
-    /// Returns how many messages each device has handled so far, or `None` unless all are idle, no shard moves, and nothing is in
-    /// flight to other nodes.
+    /// Returns how many messages each device has handled so far. Returns `None` unless all devices are idle, no shard
+    /// is moving, and nothing is in flight to other nodes.
     fn quiet(&self) -> Option<Vec<u64>> {
         if self.moving.is_under_way() || !self.lanes.are_quiet() {
             return None;
@@ -268,8 +270,8 @@ impl Router {
     }
 }
 
-/// Returns every ordered pair of devices. Each is also paired with itself: messages that it numbered for another device may be
-/// for itself by now.
+/// Returns every ordered pair of devices. Each device is also paired with itself, because it may now own the shards of
+/// messages that it numbered for another device.
 fn pairs(devices: &[Arc<Device>]) -> impl Iterator<Item = (&Device, &Device)> {
     devices.iter().flat_map(move |from| devices.iter().map(move |to| (&**from, &**to)))
 }

@@ -1,4 +1,4 @@
-//! What is measured of clients' messages.
+//! Measurements of client messages.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -9,21 +9,22 @@ use crate::runtime::tracer::Tracer;
 
 #[derive(Default)]
 pub struct Observed {
-    /// From an ask's arrival to its answer. Of each client one at a time is counted.
+    /// The time from an ask's arrival to its answer. One ask per client is timed at a time.
     pub(crate) asks: Histogram,
-    /// From a batch's arrival until its messages are in the devices' queues, or refused.
+    /// The time from a batch's arrival until its messages are queued at the devices or refused.
     pub(crate) enqueue: Histogram,
-    /// To pass on a batch of what a device has sent.
+    /// The time to forward a batch of a device's output.
     pub(crate) dequeue: Histogram,
-    /// Answers to timed asks that were stamped earlier than something that the client had seen: there must not be any.
+    /// The number of answers to timed asks whose timestamp was earlier than one that the client had already seen. Must
+    /// stay zero.
     pub(crate) acausal: AtomicU64,
     pub(crate) slowest: Slowest,
     pub(crate) tracer: Tracer,
-    /// Points of metrics that the collector has rejected.
+    /// The number of metric points that the collector has rejected.
     pub(crate) points_rejected: AtomicU64,
 }
 
-/// What [`Observed`] has counted.
+/// A snapshot of the counters in [`Observed`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TimeCounts {
     pub asks: Counts,

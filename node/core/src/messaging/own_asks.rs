@@ -1,4 +1,4 @@
-//! The node's own asks to actors, and which of its tasks waits for which answer.
+//! Matches the answers to the node's own asks with the tasks that wait for them.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
@@ -19,7 +19,7 @@ pub struct OwnAsks {
 
 impl OwnAsks {
     pub fn new(network: &dyn Network) -> OwnAsks {
-        // Answers to asks from before a restart may still come out of a checkpoint.
+        // Start at a random ticket, because a checkpoint may still produce answers to asks from before a restart.
         let mut first_ticket = [0; 4];
         network.random(&mut first_ticket);
         OwnAsks { waiting: Mutex::default(), next_ticket: AtomicU32::new(u32::from_le_bytes(first_ticket)) }

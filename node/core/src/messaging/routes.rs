@@ -1,4 +1,4 @@
-//! Where actors and devices are, as this node sees it.
+//! This node's view of where actors and devices are.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use crate::device::table::DeviceTable;
 use crate::membership::Cluster;
 use crate::membership::shards::Shards;
 
-/// Finds the device of an actor. The node's devices, its map of shards and the agreed state change at different moments; these
-/// lookups allow for that.
+/// Finds the device of an actor. The lookups tolerate that the device table, the shard map and the agreed state change
+/// at different moments.
 pub(crate) struct Routes {
     devices: DeviceTable,
     shards: Arc<Shards>,
@@ -49,13 +49,13 @@ impl Routes {
         (owner < self.devices.len()).then_some(owner)
     }
 
-    /// Returns whether this node owns an actor's shard, as the cluster has agreed, or `None` if the shard has no owner.
+    /// Returns whether this node owns an actor's shard in the agreed state, or `None` if the shard has no owner.
     pub fn is_owned_here(&self, to: ActorId) -> Option<bool> {
         Some(self.cluster.owner(shard_of(to.key))? == self.cluster.number())
     }
 
-    /// Returns the device that owns an actor's shard, and its gateway, locked; `None` if another node owns the shard. The shard
-    /// does not move while the gateway is locked.
+    /// Returns the device that owns an actor's shard, and its gateway, locked; `None` if another node owns the shard.
+    /// The shard does not move while the gateway is locked.
     pub fn gateway_of(&self, to: ActorId) -> Option<(&Device, MutexGuard<'_, DeviceGateway>)> {
         loop {
             let number = self.device_of(to)?;

@@ -1,4 +1,4 @@
-//! A client's session as the node sees it.
+//! The node's side of a client session.
 
 mod clock;
 mod open_asks;
@@ -40,26 +40,27 @@ use open_asks::{Came, Frame, OpenAsks};
 use timed_ask::TimedAsk;
 use traces::Traces;
 
-/// Why the node no longer serves a client whose certificate was revoked.
+/// The error for a client whose certificate was revoked.
 pub(crate) const REVOKED: &str = "the client's certificate was revoked: have an operator issue another";
 
-/// How much of the name of a client is kept with its slow asks.
+/// The maximum length of the client name that is stored with a slow ask.
 pub(crate) const CLIENT_CHARS_MAX: usize = 64;
 
 /// The first version whose clients know [`Reason::OverQuota`].
 const OVER_QUOTA_SINCE: u16 = 7;
 
-/// One session of a client, from a hello to the next one on its connection, or to the connection's end.
+/// One session of a client. It lasts from a hello until the next hello on the same connection, or until the connection
+/// closes.
 pub struct Session {
     pub(crate) arrival: Arrival,
-    /// The last of the client's messages that an earlier connection may have carried.
+    /// The number of the last message that an earlier connection may have carried.
     again: u64,
     /// The number of messages received.
     messages_in: AtomicU64,
     /// The number before the first message of the current frame.
     near: AtomicU64,
     pub(crate) clock: ClientClock,
-    /// The next message is for an actor of another node.
+    /// Whether the next message is for an actor on another node.
     pub(crate) moved: AtomicBool,
     address: SocketAddr,
     client: String,
@@ -71,37 +72,38 @@ pub struct Session {
     opened: Instant,
     asks_max: i64,
     payload_bytes_max: usize,
-    /// Of what the client and the node say to each other.
+    /// The protocol version that the client and the node use.
     version: u16,
     counters: Arc<Counters>,
-    /// What the client knows of former versions.
+    /// The types for which the client uses a former version.
     former: FormerTypes,
     outgoing: Mutex<Outgoing>,
     /// Wakes the lane's writer: there are answers, a mark or a flag to send.
     pub(crate) writer: Notify,
-    /// Wakes the lane's reader where it waits for asks to be answered or answers to be read.
+    /// Wakes the lane's reader while it waits for asks to be answered or for answers to be read.
     pub(crate) reader: Notify,
-    /// Asks admitted and not yet answered. Below zero for a moment when an answer overtakes the count.
+    /// The number of admitted, unanswered asks. It is briefly negative if an answer arrives before its ask is counted.
     asks_waiting: AtomicI64,
     timed: TimedAsk,
     pub(crate) traces: Traces,
     observed: Arc<Observed>,
-    /// The last message of the client that the node has taken.
+    /// The number of the last message that the node has accepted from the client.
     pub(crate) taken: AtomicU64,
     /// The last message up to which all effects are durable.
     covered: AtomicU64,
-    /// Why its connection is to end.
+    /// The reason why the connection must be closed.
     dismissal: Mutex<Option<Fault>>,
     /// Signals `dismissal`.
     dismissed: Notify,
-    /// Set once its lane must stop.
+    /// Set once the session's lane must stop.
     pub(crate) over: Signal,
     pub(crate) held_back: AtomicBool,
-    /// Since when the current frame waits for room, in nanoseconds since the session's start; zero if it does not.
+    /// When the current frame began to wait for room, in nanoseconds since the session's start. Zero if it is not
+    /// waiting.
     waits_since: AtomicU64,
     answers_out: AtomicU64,
     has_lane: AtomicBool,
-    /// The lane has ended in good order and the client has every answer.
+    /// Whether the lane has closed cleanly and the client has every answer.
     pub(crate) lane_finished: AtomicBool,
     requests_open: AtomicU32,
 }
@@ -163,7 +165,8 @@ impl Session {
         }
     }
 
-    /// Returns the high half of the key by which its messages name their sender. It is the client's, on whichever connection.
+    /// Returns the client's number, which is the high half of the sender key in its messages. It is the same on all of
+    /// the client's connections.
     pub fn number(&self) -> u32 {
         self.arrival.client.number
     }
@@ -173,12 +176,12 @@ impl Session {
         self.arrival.client
     }
 
-    /// Returns the number of this connection, of all that the node has had.
+    /// Returns the connection's serial number on this node.
     pub fn connection(&self) -> u64 {
         self.arrival.connection
     }
 
-    /// Returns the full number of the client's message or ask of which a header holds the low half.
+    /// Expands the low half of a message number, as stored in a header, to the full number.
     pub fn whole_number(&self, low: u32) -> u64 {
         whole_number(self.near.load(Acquire), low)
     }
@@ -189,8 +192,8 @@ impl Session {
         self.messages_in.fetch_add(u64::from(messages), Relaxed);
     }
 
-    /// Returns the time with which to stamp what the client sends, given this node's time `now`. As far as possible it is later
-    /// than every answer that the client has received, from whichever node.
+    /// Returns the timestamp for the client's messages, given this node's time `now`. As far as possible, the timestamp
+    /// is later than every answer that the client has received from any node.
     pub fn time(&self, now: Hlc) -> Hlc {
         self.clock.time(now, |heard| {
             if let Some(left_out) = self.counters.lines.clocks.admit(self.address.ip()) {
@@ -206,29 +209,29 @@ impl Session {
         })
     }
 
-    /// Returns of which types the client knows a former version.
+    /// Returns the types for which the client uses a former version.
     pub(crate) fn former(&self) -> &FormerTypes {
         &self.former
     }
 
-    /// Returns whether a message of the client may be a resend: an earlier connection may have carried it, so it may have been
-    /// answered.
+    /// Returns whether a message of the client may be a resend: an earlier connection may have carried it, so it may
+    /// have been answered.
     pub fn comes_again(&self, number: u64) -> bool {
         number <= self.again
     }
 
-    /// Returns by what to know the messages of the current frame that no earlier connection has carried.
+    /// Returns the criteria that identify the current frame's new messages, which no earlier connection has carried.
     pub(crate) fn sends_now(&self) -> NewMessages {
         let near = self.near.load(Acquire);
         NewMessages { client: self.number(), connection: self.connection(), near, after: self.again }
     }
 
-    /// Returns the number of the last message that the node has taken.
+    /// Returns the number of the last message that the node has accepted.
     pub fn taken(&self) -> u64 {
         self.taken.load(Acquire)
     }
 
-    /// Records that the current frame waits for room, or has all of it.
+    /// Records that the current frame is waiting for room, or has been admitted completely.
     pub(crate) fn wait_for_room(&self, waits: bool) {
         match waits {
             true if self.waits_since.load(Relaxed) != 0 => {}
@@ -254,13 +257,13 @@ impl Session {
         self.dismiss(Fault::new(Close::TooMany, "the client has reconnected on another connection"));
     }
 
-    /// Ends the session's connection, and tells the client why.
+    /// Closes the session's connection, and tells the client why.
     pub(crate) fn dismiss(&self, why: Fault) {
         self.dismissal.lock().get_or_insert(why);
         self.dismissed.notify_one();
     }
 
-    /// Waits until the session's connection is to end, and returns why.
+    /// Waits until the session's connection must be closed, and returns the reason.
     pub(crate) async fn dismissed(&self) -> Fault {
         loop {
             self.dismissed.notified().await;
@@ -279,12 +282,12 @@ impl Session {
         &self.principal
     }
 
-    /// Returns whose actors the client reaches.
+    /// Returns the tenant whose actors the client reaches.
     pub fn tenant(&self) -> Tenant {
         self.tenant
     }
 
-    /// Waits, if the client's tenant sends more than it may. So many of its messages have just been taken.
+    /// Counts newly accepted `messages` against the tenant's rate quota, and waits if the quota is exceeded.
     pub(crate) async fn pace(&self, messages: u64) {
         if self.tenant != Tenant::DEFAULT && messages > 0 {
             self.tenants.pace(self.tenant, messages).await;
@@ -296,12 +299,13 @@ impl Session {
         &self.client
     }
 
-    /// Times the answer to an ask that has just come, unless another one is being timed.
+    /// Starts timing a newly arrived ask, unless another one is being timed.
     pub(crate) fn time_ask(&self, header: &Header) {
         self.timed.begin(header, self.opened, &self.clock);
     }
 
-    /// Records the arrival of a frame with so many asks among its messages, which are numbered after `mark` and up to `last`.
+    /// Records the arrival of a frame that contains `asks` asks. Its messages are numbered after `mark` and up to
+    /// `last`.
     pub(crate) fn asks_came(&self, messages: &[u8], asks: u32, mark: u64, last: u64) {
         if asks > 0 {
             let frame = Frame::new(messages, asks as usize, (mark, last), Instant::now());
@@ -314,7 +318,7 @@ impl Session {
         self.outgoing.lock().open.hold_back(from, Instant::now());
     }
 
-    /// Offers an ask that is answered as one of the slowest.
+    /// Offers an answered ask as a candidate for the slowest asks.
     #[cold]
     fn was_slow(&self, answer: &Header, came: Came, now: Instant, trace: Option<u128>) {
         self.observed.slowest.offer(Answered {
@@ -331,7 +335,7 @@ impl Session {
         });
     }
 
-    /// Follows a traced message that was admitted with this timestamp.
+    /// Starts tracking a traced message that was admitted with this timestamp.
     pub(crate) fn follow(&self, header: &Header, stamp: Hlc, origin: Origin, came_ns: u64) {
         let mut stamped = *header;
         stamped.hlc = stamp.0;
@@ -346,8 +350,8 @@ impl Session {
         }
     }
 
-    /// Sends the answer to one of its asks. Callable from any thread; never blocks. If the client is gone, the answer is counted
-    /// and dropped.
+    /// Sends the answer to one of the client's asks. Callable from any thread, and never blocks. If the client is gone,
+    /// the answer is counted and dropped.
     pub fn answer(&self, header: Header, payload: &[u8]) {
         self.answers([(header, payload)]);
     }
@@ -371,7 +375,7 @@ impl Session {
                 if closed {
                     bump(&self.counters.answers_dropped);
                 } else {
-                    // The lap word is the rings' own.
+                    // The lap word has meaning only inside the rings.
                     header.lap = 0;
                     match header.reason() {
                         Some(Reason::OverQuota) => self.push_over_quota(&mut outgoing.frames, &header),
@@ -385,7 +389,8 @@ impl Session {
                     }
                 }
             }
-            // Under the lock: a task that sees the count without these asks and then takes the buffer has their answers.
+            // Decrement under the lock, so that a task that sees the new count and then takes the buffer finds these
+            // answers in it.
             self.asks_waiting.fetch_sub(sent, SeqCst);
             (sent, first && !closed)
         };
@@ -400,7 +405,8 @@ impl Session {
         }
     }
 
-    /// Tells the client of a device's refusal, which says nothing but the reason.
+    /// Adds an explanation to a device's over-quota refusal, which carries only the reason code, and sends it to the
+    /// client.
     #[cold]
     fn push_over_quota(&self, frames: &mut FrameBuffer, header: &Header) {
         let text = self.tenants.over_quota(self.tenant);
@@ -446,7 +452,7 @@ impl Session {
         self.asks_waiting.load(SeqCst) <= 0
     }
 
-    /// Returns how many of its asks have no answer yet.
+    /// Returns the number of the session's unanswered asks.
     pub(crate) fn asks_waiting(&self) -> usize {
         self.asks_waiting.load(SeqCst).max(0) as usize
     }
@@ -456,7 +462,7 @@ impl Session {
         !self.has_lane.swap(true, SeqCst)
     }
 
-    /// Returns whether a drain has nothing to wait for here.
+    /// Returns whether a drain need not wait for this session.
     fn is_finished(&self) -> bool {
         let lane = self.lane_finished.load(Acquire) || !self.has_lane.load(SeqCst);
         lane && self.requests_open.load(Acquire) == 0
@@ -475,7 +481,8 @@ impl Session {
         Open(self, progress)
     }
 
-    /// Ends its lane, and drops every answer from now on. Returns how many asks were still unanswered.
+    /// Stops the session's lane, and drops every answer from now on. Returns the number of asks that were still
+    /// unanswered.
     pub(crate) fn close(&self) -> u64 {
         self.over.set();
         let dropped = {

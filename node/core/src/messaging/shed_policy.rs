@@ -1,15 +1,16 @@
-//! Decides which load a node sheds when memory or capacity is short. It has no effects of its own.
+//! Decides which load a node sheds when memory or capacity is short. The policy has no side effects.
 //!
-//! An ordinary full queue is no shortage: with `queues.overflow = "block"` its clients just wait. A shortage is what does not get
-//! better by waiting a moment:
+//! A full queue alone is not a shortage: with `queues.overflow = "block"` its clients simply wait. A shortage is a
+//! condition that a short wait does not resolve:
 //!
-//! | what | 100 % is |
+//! | resource | 100 % is |
 //! |---|---|
-//! | the node's memory, device hosts included, beyond what an empty node takes | `limits.memory_bytes`; if unset, the limit of its container or unit, if any |
-//! | messages retained for a checkpoint, if none was made for [`SHORT_AFTER`] after one failed | `checkpoints.retained_bytes` |
+//! | memory of the node and its hosts, beyond an empty node's | `limits.memory_bytes`, or else any cgroup limit |
+//! | retained messages, once checkpoints have failed for [`SHORT_AFTER`] | `checkpoints.retained_bytes` |
 //! | messages that wait for a device that has had no host for [`SHORT_AFTER`] | its ingress rings |
 //!
-//! The highest of them is the *pressure*. It decides what is shed, in this order; each step includes those before it:
+//! The highest of these percentages is the *pressure*, which determines the shedding level. Each level includes the
+//! previous ones:
 //!
 //! | begins at | ends below | refused |
 //! |---|---|---|
@@ -26,7 +27,7 @@ use std::time::Duration;
 use crate::device::DeviceSignals;
 use crate::runtime::memory::Limit;
 
-/// What is refused: this level, and all before it.
+/// The kind of load that is refused. Each level includes all previous levels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Level {
@@ -59,8 +60,8 @@ impl Level {
 
 /// How far the pressure must fall below the start of a level before the level ends.
 const HYSTERESIS_PERCENT: u64 = 10;
-/// A device that has had no host for this long is short of capacity, and one whose checkpoints have failed for this long is short
-/// of memory. Most recover within a moment.
+/// A device that has had no host for this long is short of capacity, and one whose checkpoints have failed for this
+/// long is short of memory. Most recover within a moment.
 pub const SHORT_AFTER: Duration = Duration::from_secs(2);
 
 /// The measurements that the policy decides on.
@@ -71,15 +72,15 @@ pub struct Signals {
     pub devices: Vec<DeviceSignals>,
 }
 
-/// How short the node is, and of what.
+/// The usage of the node's scarcest resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pressure {
     pub percent: u64,
-    /// For people; empty where nothing is in use.
+    /// A description of the resource. Empty if nothing is measured.
     pub why: String,
 }
 
-/// Decides what is shed. See the module's documentation.
+/// Decides which load is shed. See the module's documentation.
 #[derive(Debug, Default)]
 pub struct ShedPolicy {
     level: Level,
@@ -90,7 +91,7 @@ pub struct ShedPolicy {
 }
 
 impl ShedPolicy {
-    /// Decides what is shed from now on, and returns it with the reason. `now` counts from any fixed point.
+    /// Returns the shedding level from now on, and the pressure that causes it. `now` counts from any fixed point.
     pub fn step(&mut self, now: Duration, signals: &Signals) -> (Level, Pressure) {
         let pressure = self.pressure(now, signals);
         let reached = |level: &Level| pressure.percent >= level.begins_at_percent();
@@ -129,7 +130,7 @@ impl ShedPolicy {
                 found.push(Pressure { percent, why });
             }
         }
-        // The first of equals, so that the reported reason does not flip.
+        // Among equal pressures choose the first, so that the reported reason does not flip.
         found.into_iter().rev().max_by_key(|pressure| pressure.percent).unwrap_or_default()
     }
 }

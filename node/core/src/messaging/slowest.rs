@@ -1,4 +1,4 @@
-//! Picks the slowest of the asks that are answered. `telemetry/recent/` takes them several times a second.
+//! Picks the slowest answered asks. `telemetry/recent/` collects them several times a second.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -8,7 +8,8 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, TypeId};
 use tokio::time::Instant;
 
-/// How many are picked from one taking to the next. Few, so that the asks of one stall leave room for others of that hour.
+/// The maximum number of asks picked between two collections. It is small, so that the asks of one stall do not crowd
+/// out the hour's other slow asks.
 const PICKED_MAX: usize = 3;
 
 /// An ask that was answered.
@@ -16,30 +17,30 @@ const PICKED_MAX: usize = 3;
 pub(crate) struct Answered {
     pub came: Instant,
     pub took: Duration,
-    /// For how long it waited for admission, at most.
+    /// An upper bound on how long the ask waited for admission.
     pub held: Duration,
     /// The timestamp of the answer.
     pub stamp: Hlc,
-    /// The actor that was asked, and the type of the one that has answered.
+    /// The actor that was asked, and the type of the actor that answered.
     pub actor: ActorId,
     pub answered_by: TypeId,
     pub client: String,
     pub failed: bool,
-    /// An earlier connection may have carried it.
+    /// Whether an earlier connection may have carried the ask.
     pub is_resent: bool,
     pub trace: Option<u128>,
 }
 
-/// See the module's documentation.
+/// The slowest asks since the last collection.
 #[derive(Default)]
 pub(crate) struct Slowest {
     floor_ns: AtomicU64,
-    /// The slowest first.
+    /// The picked asks, slowest first.
     picked: Mutex<Vec<Answered>>,
 }
 
 impl Slowest {
-    /// Returns the time that an ask must exceed to be worth an offer.
+    /// Returns the latency that an ask must exceed to be worth offering.
     pub fn floor(&self) -> Duration {
         Duration::from_nanos(self.floor_ns.load(Relaxed))
     }
@@ -58,7 +59,7 @@ impl Slowest {
         }
     }
 
-    /// Takes those that were picked since the last call. The caller sets the floor for the next ones.
+    /// Removes and returns the asks picked since the last call. The caller then sets the floor for the next ones.
     pub fn take(&self) -> Vec<Answered> {
         std::mem::take(&mut self.picked.lock())
     }

@@ -1,8 +1,9 @@
-//! Tenants as a node serves them: whose actors a client reaches, and how much its tenant may use.
+//! Enforces the quotas of tenants on a node.
 //!
-//! A quota is for the whole cluster. Each node enforces the part of it that belongs to the shards it owns: its devices refuse actors
-//! beyond theirs as they would make them, and after each frame of messages above the rate the node reads nothing from that tenant's
-//! clients for a while. Such messages wait in the network, behind those of all other tenants.
+//! A quota applies to the whole cluster, and each node enforces a part that is proportional to the shards it owns. A
+//! device refuses to create actors beyond its part. After each frame that exceeds the rate quota, the node stops
+//! reading from that tenant's clients for a while. Their messages wait in the network, behind the messages of all other
+//! tenants.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +18,14 @@ use tokio::time::{Instant, sleep};
 
 use super::routes::Routes;
 
-/// How far ahead of its rate a tenant may be before it is slowed: the shortest waits are a millisecond, which many small frames would
-/// each take.
+/// How far a tenant may run ahead of its rate before it is slowed down. Without this slack, each of many small frames
+/// would incur the minimum sleep of a millisecond.
 const AHEAD_MAX: Duration = Duration::from_millis(10);
-/// How long a client waits at most until the node looks at the quota again.
+/// The maximum time that a client waits before the node checks the quota again.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// What the tenants other than the default one may use of a node, and what they use.
+/// The quotas and usage on this node of all tenants except the default one.
 #[derive(Default)]
 pub struct Tenants(Mutex<Vec<TenantState>>);
 
@@ -33,12 +34,12 @@ struct TenantState {
     name: String,
     quota: Quota,
     rate: Rate,
-    /// Of the node's devices.
+    /// The segments of the node's devices.
     segments: Vec<Arc<Segment>>,
 }
 
 impl Tenants {
-    /// Shares out what tenants may use, by the shards that each device owns now.
+    /// Divides the tenants' quotas among the devices, in proportion to the shards that each device currently owns.
     pub(crate) fn share_quotas(&self, agreed: Vec<state::Tenant>, routes: &Routes) {
         let mut known = self.0.lock();
         if agreed.is_empty() && known.is_empty() {
@@ -68,7 +69,7 @@ impl Tenants {
             .collect();
     }
 
-    /// Waits until a client of this tenant may send more. It has just sent so many messages.
+    /// Counts the `messages` that a client of this tenant has just sent, and waits until the client may send more.
     pub(crate) async fn pace(&self, tenant: Tenant, messages: u64) {
         let ahead = |messages| {
             let mut known = self.0.lock();
@@ -82,7 +83,7 @@ impl Tenants {
         }
     }
 
-    /// Returns what each tenant uses.
+    /// Returns each tenant's usage.
     pub(crate) fn uses(&self) -> Vec<(u8, TenantUse)> {
         let mut known = self.0.lock();
         let uses = known.iter_mut().map(|of| {
@@ -92,13 +93,14 @@ impl Tenants {
         uses.collect()
     }
 
-    /// Returns what to tell a client whose message would have made an actor beyond its tenant's quota.
+    /// Returns the error text for a client whose message would have created an actor beyond its tenant's quota.
     pub(crate) fn over_quota(&self, tenant: Tenant) -> String {
         let known = self.0.lock();
         let Some(of) = known.iter().find(|known| known.number == tenant.0) else { return String::new() };
         let ([actors, bytes], [actors_max, bytes_max]) = (of.has(), of.may_have());
         let is_part = |all: Option<u64>, here| if all == Some(here) { "" } else { " on this node" };
-        // Whichever is used up, or nearly: a larger actor than others may not fit into what is left.
+        // Report the quota that is closer to exhaustion. It may not be fully used, because a large actor may not fit in
+        // the remainder.
         match u128::from(actors) * u128::from(bytes_max) >= u128::from(bytes) * u128::from(actors_max) {
             true => format!(
                 "tenant `{}` has {actors} of {actors_max} actors{}",
@@ -120,7 +122,7 @@ impl TenantState {
         of.fold([0, 0], |[a, b], [more_a, more_b]| [a.saturating_add(more_a), b.saturating_add(more_b)])
     }
 
-    /// Returns how many actors it has here, and the memory that they take.
+    /// Returns the number of the tenant's actors on this node, and their memory usage.
     fn has(&self) -> [u64; 2] {
         self.sums(|of| of.has())
     }
@@ -130,14 +132,15 @@ impl TenantState {
     }
 }
 
-/// The messages of a tenant's clients.
+/// Limits and measures the message rate of a tenant's clients.
 struct Rate {
-    /// How many may come in a second; `None` is any number.
+    /// The allowed messages per second. `None` means unlimited.
     per_s: Option<f64>,
-    /// Messages that came before their time, as of `at`.
+    /// The number of messages in excess of the rate, as of `at`.
     ahead: f64,
     at: Instant,
-    /// Since when they are counted, for about a second; and how many came in the second before.
+    /// The start of the current window of about a second, the messages counted in it, and the rate in the previous
+    /// window.
     since: Instant,
     counted: u64,
     before: u64,
@@ -168,7 +171,7 @@ impl Rate {
     fn per_second(&mut self, now: Instant) -> u64 {
         let passed = now.saturating_duration_since(self.since);
         if passed >= SECOND {
-            // Over a longer time, if it was not read for long.
+            // The window is longer than a second if the rate was not read for a while.
             self.before = (self.counted as f64 / passed.as_secs_f64()).round() as u64;
             (self.since, self.counted) = (now, 0);
         }
@@ -176,7 +179,7 @@ impl Rate {
     }
 }
 
-/// Returns the part of a quota that belongs to so many shards.
+/// Returns the part of a quota that corresponds to this number of shards.
 pub(crate) fn part(quota: Option<u64>, shards: usize) -> u64 {
     quota.map_or(u64::MAX, |all| (u128::from(all) * shards as u128).div_ceil(SHARDS as u128) as u64)
 }

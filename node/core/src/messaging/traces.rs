@@ -1,4 +1,4 @@
-//! Follows traced messages through devices and on to other nodes.
+//! Tracks traced messages through devices and on to other nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use tokio::time::sleep;
 
 use super::Router;
 
-/// How often the devices' records of traced messages are read. A busy device keeps them for about as long.
+/// The interval at which the devices' trace events are read. A busy device keeps them for about this long.
 const TRACES_EVERY: Duration = Duration::from_millis(50);
 
-/// Reads what the devices say of traced messages, and what handlers log, for as long as the node runs.
+/// Reads the devices' trace events and the handlers' log lines, for as long as the node runs.
 pub(crate) async fn follow(router: Arc<Router>) {
     loop {
         router.read_traces();
@@ -21,7 +21,7 @@ pub(crate) async fn follow(router: Arc<Router>) {
 }
 
 impl Router {
-    /// Reads what the devices have said of traced messages since the last call.
+    /// Reads the trace events that the devices have reported since the last call.
     pub(crate) fn read_traces(&self) {
         for device in self.devices() {
             device.follow_traces();
@@ -43,7 +43,7 @@ fn with_cause(router: &Router, envelope: Envelope, header: &Header) -> Envelope 
         return envelope;
     }
     let cause = || tracer.cause_of(header.span());
-    // The device has said it before it sent the message, and it may not have been read yet.
+    // The device reported the cause before it sent the message, but that event may not have been read yet.
     let trace = cause().or_else(|| {
         router.devices().iter().for_each(|device| device.read_traces(tracer));
         cause()

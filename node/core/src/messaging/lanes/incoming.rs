@@ -1,4 +1,4 @@
-//! What comes from other nodes.
+//! Receives messages from other nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,20 +21,20 @@ use crate::device::stamps;
 /// The outcome of a batch.
 enum Batch {
     Taken,
-    /// A device that it is for has not started here yet.
+    /// The batch is for a device that has not started here yet.
     Waits,
     /// A newer stream has replaced this one, or the node is about to stop.
     Over,
 }
 
-/// Takes what actors of another node send on a stream, until it ends.
+/// Accepts the messages that another node's actors send on a stream, until the stream closes.
 pub(crate) async fn receive(router: &Router, node: NodeNumber, stream: LaneStream) -> Result<(), Fault> {
     let since = Instant::now();
     let former = loop {
         match router.former_types_of(node, stream.node.incarnation) {
             Some(former) => break former,
             None if since.elapsed() < BEGIN_LIMIT => sleep(LOOK_EVERY).await,
-            // It opens another one.
+            // The other node will open a new stream.
             None => return Ok(()),
         }
     };
@@ -57,15 +57,16 @@ struct LaneReceiver<'a> {
     lane: Arc<IncomingLane>,
     /// The stream's number in its lane. Only the newest stream delivers.
     number: u64,
-    /// The types of which the other node has a former version.
+    /// The types for which the other node uses a former version.
     former: FormerTypes,
     /// Signals that there is more to acknowledge.
     tell: Arc<Notify>,
 }
 
 impl LaneReceiver<'_> {
-    /// Takes a batch of messages from another node's actors. The batch waits if some of them are numbered for a device that is
-    /// not here and may be about to start; without `patience`, only if that device is assigned to this node.
+    /// Accepts a batch of messages from another node's actors. The batch waits if any message is numbered for a device
+    /// that is not here but may be about to start. Without `patience`, it waits only if that device is assigned to this
+    /// node.
     fn take_batch(
         &self,
         header: &FrameHeader,
@@ -86,7 +87,8 @@ impl LaneReceiver<'_> {
         {
             return Ok(Batch::Waits);
         }
-        // Locked until the messages are at their gateways: what is taken is acknowledged.
+        // Hold the lock until the messages are at their gateways, because a batch is acknowledged as soon as it is
+        // marked as accepted.
         let mut inbound = self.lane.inbound.lock();
         // The cluster may be closed before this stream's task is woken to end.
         if self.router.cluster.is_closed() {
@@ -112,7 +114,8 @@ impl LaneReceiver<'_> {
         Ok(Batch::Taken)
     }
 
-    /// Takes messages of which some have envelopes. Those between them are gathered in `plain`, and taken together.
+    /// Accepts a batch in which some messages have envelopes. The messages between those are collected in `plain`, and
+    /// accepted together.
     fn take_each(&self, messages: Messages<'_>, plain: &mut Vec<u8>, letters: &mut Vec<Undelivered>) {
         plain.clear();
         let now_us = self.router.now().us();
@@ -138,7 +141,7 @@ impl LaneReceiver<'_> {
         self.router.take_plain(plain, letters);
     }
 
-    /// Takes the batches that arrive on the stream, until it ends.
+    /// Accepts the batches that arrive on the stream, until it closes.
     async fn read_batches(&self, mut reader: LaneReader) -> Result<(), Fault> {
         let mut plain = Vec::new();
         loop {
@@ -158,14 +161,14 @@ impl LaneReceiver<'_> {
                 Err(LaneError::Frame(e)) => return Err(Fault::new(Close::Frame, e.to_string())),
                 Ok(None) | Err(_) => return Ok(()),
             }
-            // If a device does not keep up, stop reading: the other node retains what it has.
+            // If a device cannot keep up, stop reading. The other node retains its unacknowledged messages.
             while self.router.devices().iter().any(|device| device.gateway.lock().queues.undroppable() > WAITING_MAX) {
                 sleep(LOOK_EVERY).await;
             }
         }
     }
 
-    /// Tells the other node which of its messages were taken, and which it need not retain any longer.
+    /// Tells the other node which of its messages were accepted, and which it no longer needs to retain.
     async fn write_acks(&self, mut writer: LaneWriter) -> Result<(), Fault> {
         let (mut told, mut told_taken) = (BTreeMap::new(), None);
         loop {
@@ -184,7 +187,7 @@ impl LaneReceiver<'_> {
         }
     }
 
-    /// Returns how far this node's devices have taken and covered the messages of the other node's devices.
+    /// Returns how far this node's devices have accepted and covered the messages of the other node's devices.
     fn marks(&self) -> Vec<DeviceMark> {
         let mut marks = Vec::new();
         for (from, _) in self.router.cluster.state().devices_of(self.node) {

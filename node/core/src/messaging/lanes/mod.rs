@@ -1,21 +1,22 @@
 //! Carries messages between this node's actors and those of other nodes.
 //!
-//! Each node that something was sent to has a lane, served by a task for as long as this node runs. The task opens a stream to
-//! the other node, reopens it whenever it ends, and writes the queued messages. [`ringhold_cluster::peers::lane`] decides what is
-//! retained, resent and dropped; this module connects it to the router's gateways.
+//! There is one lane for each destination node, served by a task for as long as this node runs. The task opens a stream
+//! to the other node, reopens it whenever it closes, and writes the queued messages. [`ringhold_cluster::peers::lane`]
+//! decides which messages are retained, resent and dropped. This module connects that logic to the router's gateways.
 //!
-//! A message goes to the node whose device owns its actor's shard, as far as this node knows. If the shard has moved, that node
-//! forwards the message ([`HOPS_MAX`] times at most), so routing tables need not change everywhere at the same moment.
+//! A message goes to the node whose device owns its actor's shard, as far as this node knows. If the shard has moved,
+//! that node forwards the message ([`HOPS_MAX`] times at most), so routing tables need not change everywhere at the
+//! same moment.
 //!
-//! Messages that committed actors send are numbered from device to device. The sending device retains them until a checkpoint of
-//! the receiving device covers them, which the receiving node reports with its acknowledgements. If that node has restarted,
-//! everything that is retained and not covered is queued again, before anything that is numbered later. This happens under the
-//! lane's lock, which no task may wait for while it holds a gateway's.
+//! Messages from committed actors are numbered for each pair of devices. The sending device retains them until a
+//! checkpoint of the receiving device covers them, which the receiving node reports in its acknowledgements. If that
+//! node has restarted, all retained messages that are not covered are queued again, ahead of any with later numbers.
+//! This happens under the lane's lock, which a task must never wait for while it holds a gateway's lock.
 //!
-//! A lane is bounded: while one holds more than [`LANE_BYTES_MAX`], nothing more is accepted from clients. Actors themselves
-//! cannot be held back, just as they cannot be for each other's inboxes; if their messages alone push a lane over its bound, the
-//! log says so. A message that has waited for an unreachable node for [`UNREACHABLE_LIMIT`], or whose node was removed, becomes a
-//! dead letter, except for numbered ones, which stay with the sending device.
+//! Lanes are bounded: while any lane holds more than [`LANE_BYTES_MAX`], the node accepts nothing from clients. Actors
+//! cannot be held back, just as a full inbox does not hold them back. If their messages alone push a lane over its
+//! bound, the node logs a warning. A message becomes a dead letter if its node was removed, or if it has waited for an
+//! unreachable node for [`UNREACHABLE_LIMIT`]. Numbered messages are the exception: the sending device keeps them.
 
 mod incoming;
 mod outgoing;
@@ -45,13 +46,14 @@ use crate::device::gateway::{DeviceGateway, Undelivered};
 use crate::device::lanes::Away;
 use crate::device::table::TableFull;
 
-/// How long a message waits for a node that is unreachable before it is given up.
+/// How long a message waits for an unreachable node before it becomes a dead letter.
 pub const UNREACHABLE_LIMIT: Duration = Duration::from_secs(30);
 /// How many messages may wait at one gateway before this node stops reading from other nodes.
 const WAITING_MAX: usize = 65_536;
-/// How often a reader that waits checks again.
+/// The polling interval of a waiting reader.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
-/// How long a batch waits for a device that its messages are numbered for: nodes do not all learn at once where a device starts.
+/// How long a batch waits for the device that its messages are numbered for. Nodes do not all learn at the same time
+/// where a device starts.
 const BEGIN_LIMIT: Duration = Duration::from_secs(5);
 
 /// The lanes between this node and others.
@@ -59,19 +61,19 @@ const BEGIN_LIMIT: Duration = Duration::from_secs(5);
 pub(crate) struct Lanes {
     to: Mutex<BTreeMap<NodeNumber, Arc<OutgoingLane>>>,
     from: Mutex<BTreeMap<NodeNumber, Arc<IncomingLane>>>,
-    /// Which node runs the device of each number: as agreed, once what was in flight to the device's previous node has been
-    /// queued for its new one. Locked while something is sent.
+    /// The node that runs each device, by device number. An entry follows the agreed state once the messages in flight
+    /// to the device's previous node have been requeued for its new one. Locked while a message is sent.
     nodes: RwLock<BTreeMap<u16, NodeNumber>>,
-    /// Held while `nodes`, and the map of shards elsewhere, are brought up to date with the agreed state.
+    /// Held while `nodes` and the owners of remote shards are updated from the agreed state.
     following: Mutex<()>,
-    /// How far other nodes have covered the messages of devices that are still starting here, by sending and receiving device. A
-    /// node reports each mark only once. Locked before any gateway.
+    /// How far other nodes have covered the messages of devices that are still starting here, by sending and receiving
+    /// device. A node reports each mark only once. Locked before any gateway.
     covered_early: Mutex<BTreeMap<(u16, u16), u64>>,
     /// Signals a new outgoing lane.
     begun: Notify,
-    /// How many lanes are over their bound.
+    /// The number of lanes that are over their bound.
     crowded: AtomicUsize,
-    /// By how many bytes a message may be larger in a former version of its type.
+    /// The maximum number of bytes by which a message can grow when it is converted to a former version of its type.
     grows: usize,
 }
 
@@ -82,7 +84,7 @@ struct OutgoingLane {
     /// Signals that there is more to write.
     more: Notify,
     crowded: AtomicBool,
-    /// Whether it has a stream now.
+    /// Whether the lane currently has a stream.
     flows: AtomicBool,
 }
 
@@ -144,7 +146,7 @@ impl Lanes {
         self.all().iter().all(|lane| !lane.flows.load(SeqCst) || lane.out.lock().is_empty())
     }
 
-    /// Returns whether nothing is left to be delivered, also to nodes that cannot be reached now.
+    /// Returns whether nothing is left to deliver, even to nodes that are currently unreachable.
     pub(crate) fn are_empty(&self) -> bool {
         self.all().iter().all(|lane| lane.out.lock().is_empty())
     }
@@ -155,21 +157,23 @@ impl Lanes {
         flowing.map(|lane| (lane.node, lane.out.lock().bytes())).filter(|(_, bytes)| *bytes > 0).collect()
     }
 
-    /// Waits until every batch that was being taken has reached its gateways. After [`Cluster::close`] no other batch is taken.
+    /// Waits until every batch that is being accepted has reached its gateways. After [`Cluster::close`] no further
+    /// batch is accepted.
     pub(crate) fn finish_taking(&self) {
         let lanes: Vec<Arc<IncomingLane>> = self.from.lock().values().cloned().collect();
         lanes.iter().for_each(|lane| drop(lane.inbound.lock()));
     }
 
-    /// Returns the position up to which messages have been sent to a node, for [`Lanes::has_arrived`], or `None` until its present
-    /// run is being sent what the one before had accepted.
+    /// Returns the position up to which messages have been sent to a node, for [`Lanes::has_arrived`]. Returns `None`
+    /// until the lane has connected to the incarnation `run`, and has requeued the messages that the previous
+    /// incarnation had accepted.
     pub(crate) fn sent_until_now(&self, node: NodeNumber, run: u64) -> Option<u64> {
         let Some(lane) = self.to.lock().get(&node).cloned() else { return Some(0) };
         let out = lane.out.lock();
         out.is_with(run).then(|| out.pushed_until_now())
     }
 
-    /// Returns whether this run of a node has received everything that was sent to it up to `until`.
+    /// Returns whether this incarnation of a node has received every message up to the position `until`.
     pub(crate) fn has_arrived(&self, node: NodeNumber, run: u64, until: u64) -> bool {
         let lane = self.to.lock().get(&node).cloned();
         lane.is_none_or(|lane| {
@@ -178,7 +182,8 @@ impl Lanes {
         })
     }
 
-    /// Sends messages to a node, ahead of anything that is sent once they are queued.
+    /// Queues messages for a node. `messages` runs under the lane's lock, so its result precedes any message sent
+    /// afterwards.
     pub(crate) fn push_first(&self, node: NodeNumber, messages: impl FnOnce() -> Vec<(Header, Vec<u8>)>) {
         let lane = self.to(node);
         {
@@ -226,7 +231,8 @@ impl Lanes {
 }
 
 impl Router {
-    /// Returns of which actor types this run of a node has a former version; `None` as long as this node has not learned of that run.
+    /// Returns the actor types for which this incarnation of a node uses a former version. Returns `None` until this
+    /// node has learned of that incarnation.
     fn former_types_of(&self, node: NodeNumber, run: u64) -> Option<FormerTypes> {
         if self.registry.types().iter().all(|of| of.formers.is_empty()) {
             return Some(FormerTypes::default());
@@ -244,20 +250,21 @@ impl Router {
         payload: &[u8],
         letters: &mut Vec<Undelivered>,
     ) {
-        // Hold the lock until the message is in its lane: a task that begins to hold messages back waits for those already there.
+        // Hold the lock until the message is in its lane, because a task that starts holding messages back waits only
+        // for the messages already queued.
         let mut held = self.moving.held.lock();
         if !held.takes(&envelope, header, payload) {
             self.send_now(envelope, header, payload, letters);
         }
     }
 
-    /// Sends the first of these messages, together with those directly behind it that are for the same node. None of them may
-    /// have been forwarded before. Returns the rest.
+    /// Sends the first message of a batch, and any directly following messages for the same node. Returns the rest of
+    /// the batch. The messages must not have been forwarded before.
     pub(crate) fn send_first<'a>(&self, batch: &'a [u8], letters: &mut Vec<Undelivered>) -> &'a [u8] {
         let held = self.moving.held.lock();
         let nodes = self.lanes.nodes.read();
         let this = self.cluster.number();
-        // The node of the last message's device: the next message is often for the same device.
+        // Cache the node of the last message's device, because the next message is often for the same device.
         let mut last = (None, None);
         let mut node_of = |header: &Header| {
             let device = Some(self.shards().number_of(header.to().key));
@@ -278,14 +285,14 @@ impl Router {
             });
             return rest;
         }
-        // It is held, is for a device that has just started here, or has no destination.
+        // The message must be held, is for a device that has just started here, or has no destination.
         drop((nodes, held));
         let Some((header, payload, after)) = split_first(batch) else { return batch };
         self.send_elsewhere(Envelope::default(), &header, payload, letters);
         after
     }
 
-    /// As [`Router::send_elsewhere`], even if the shard is about to move.
+    /// Like [`Router::send_elsewhere`], but sends the message even if its shard is about to move.
     pub(crate) fn send_now(&self, envelope: Envelope, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) {
         let device = self.routes.bound_for(&envelope, header);
         let nodes = self.lanes.nodes.read();
@@ -302,7 +309,7 @@ impl Router {
         }
     }
 
-    /// As [`Router::take_one`], for a message that must not be held any longer.
+    /// Like [`Router::take_one`], for a message that must not be held any longer.
     fn take_now(&self, envelope: Envelope, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) {
         if let Some((place, numbered)) = envelope.numbered.and_then(|n| Some((self.routes.place_of(n.to)?, n))) {
             let device = &self.devices()[place];
@@ -315,8 +322,8 @@ impl Router {
         }
     }
 
-    /// Marks a message as taken by the device that it was numbered for, and delivers it there. Returns false if its shard belongs
-    /// to another device by now, which must get the message instead.
+    /// Marks a message as accepted by the device that it was numbered for, and delivers it there. Returns false if
+    /// another device now owns the shard and must get the message instead.
     pub(crate) fn let_in_numbered(
         &self,
         device: &Device,
@@ -332,15 +339,15 @@ impl Router {
         }
         match self.routes.device_of(header.to()) {
             Some(now) if now == usize::from(device.index) => gateway.pass_on(header, payload, letters),
-            // Its shard has moved since it was numbered.
+            // The shard has moved since the message was numbered.
             None if gateway.forwards(header, payload) => device.checkpointing.hurry_if_wanted(gateway),
             _ => return false,
         }
         true
     }
 
-    /// Delivers the messages at the front of a batch that are for the device with this index, if it owns their shards. Returns the
-    /// rest.
+    /// Delivers the messages at the front of a batch that are for the device with this index, if it owns their shards.
+    /// Returns the rest.
     pub(crate) fn take_run<'a>(&self, place: usize, batch: &'a [u8], letters: &mut Vec<Undelivered>) -> &'a [u8] {
         let is_here = |header: &Header| self.routes.device_of(header.to()) == Some(place);
         let mut gateway = self.devices()[place].gateway.lock();
@@ -358,7 +365,7 @@ impl Router {
         rest
     }
 
-    /// Delivers a message to the device of this node that owns its actor's shard. Returns false if there is none.
+    /// Delivers a message to the local device that owns its actor's shard. Returns false if there is no such device.
     fn let_in(&self, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) -> bool {
         match self.routes.gateway_of(header.to()) {
             Some((_, mut gateway)) => gateway.pass_on(header, payload, letters),
@@ -378,7 +385,8 @@ impl Router {
         let mut letters = Vec::new();
         for away in batch {
             let numbered = Numbered { from: from.number, to: away.device, number: away.number };
-            // Look up the node first: a device that starts here meanwhile is in the table before it stops being another node's.
+            // Look up the node first. A device that starts here in the meantime enters the device table before it stops
+            // being listed for the other node.
             let node = self.node_of(away.device);
             match (self.routes.place_of(away.device), node) {
                 (Some(place), _) => {
@@ -388,7 +396,7 @@ impl Router {
                     let envelope = Envelope { numbered: Some(numbered), ..Envelope::default() };
                     self.send_elsewhere(envelope, &away.header, &away.payload, &mut letters);
                 }
-                // The device gets whatever is retained for it when it starts here.
+                // The device will receive the retained messages when it starts here.
                 (None, None) if self.routes.is_to_run(away.device) => {}
                 // The device no longer exists, so no node will ever acknowledge the message.
                 (None, None) => {
@@ -400,7 +408,7 @@ impl Router {
         self.settle_undelivered("", letters);
     }
 
-    /// Takes messages without envelopes that have arrived at this node.
+    /// Accepts incoming messages that have no envelopes.
     fn take_plain(&self, batch: &[u8], letters: &mut Vec<Undelivered>) {
         let mut rest = batch;
         while let Some((header, payload, after)) = split_first(rest) {
@@ -414,12 +422,12 @@ impl Router {
         }
     }
 
-    /// Takes a message that has arrived at this node.
+    /// Accepts one incoming message.
     fn take_one(&self, envelope: Envelope, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) {
         match envelope.numbered.and_then(|numbered| Some((self.routes.place_of(numbered.to)?, numbered))) {
             Some((place, numbered)) => self.take_numbered(place, numbered, envelope.hops, header, payload, letters),
-            // Another node runs the device by now. The device that numbered the message retains it, and sends it to that node
-            // too: the number ensures that it is taken only once.
+            // Another node now runs the device. The sending device retains the message and sends it to that node too,
+            // but the number ensures that it is accepted only once.
             None if envelope.numbered.is_some_and(|numbered| self.node_of(numbered.to).is_some()) => {
                 self.send_elsewhere(Envelope { hops: envelope.hops + 1, ..envelope }, header, payload, letters);
             }
@@ -461,9 +469,9 @@ impl Router {
         }
     }
 
-    /// Updates which devices of other nodes own which shards, and where devices run, from the newest state that this node knows.
+    /// Updates the owners of remote shards and the locations of devices from the latest agreed state.
     pub fn follow(&self) {
-        // One at a time, or an older state may overwrite a newer one.
+        // Allow one update at a time, or an older state could overwrite a newer one.
         let _one = self.lanes.following.lock();
         let state = &*self.cluster.state();
         self.follow_devices(state);
@@ -472,13 +480,14 @@ impl Router {
         }
     }
 
-    /// Updates which node runs which device. Messages in flight to a device's previous node are queued for its new one, ahead of
-    /// whatever is sent from now on. A device that is to run here is handled when it starts: see [`Router::add_device`].
+    /// Updates which node runs which device. Messages in flight to a device's previous node are queued for its new one,
+    /// ahead of whatever is sent from now on. A device that is to run here is handled when it starts: see
+    /// [`Router::add_device`].
     fn follow_devices(&self, state: &State) {
         let is_new = |nodes: &BTreeMap<u16, NodeNumber>| {
             let here = |number| self.routes.place_of(number).is_some();
             let moved = state.devices.iter().filter(|(number, device)| {
-                // For a device that runs here, the table is newer than a state in which it does not.
+                // If a device already runs here, the device table is newer than any state that places it elsewhere.
                 nodes.get(number) != Some(&device.node) && self.routes.is_this(device.node) == here(**number)
             });
             moved.map(|(number, device)| (*number, device.node)).collect::<Vec<_>>()
@@ -506,8 +515,8 @@ impl Router {
         }
     }
 
-    /// Takes back the messages queued for a device at the node that it has left. Returns them without the numbered ones, which
-    /// their sender retains.
+    /// Removes the messages for a device from the lane to its previous node. Returns only the unnumbered ones, because
+    /// the sender retains the numbered ones.
     fn taken_back(&self, node: NodeNumber, device: u16) -> Vec<(Envelope, Header, Vec<u8>)> {
         let mut plain = Vec::new();
         if !self.routes.is_this(node) {
@@ -522,8 +531,8 @@ impl Router {
         plain
     }
 
-    /// Adds a device that starts here to the table, after delivering what this node's devices retain for it and what was in
-    /// flight to its previous node.
+    /// Adds a device that starts here to the table. First delivers the messages that local devices retain for it, and
+    /// the messages that were in flight to its previous node.
     pub(crate) fn add_device(&self, device: &Arc<Device>, letters: &mut Vec<Undelivered>) -> Result<(), TableFull> {
         let mut elsewhere = Vec::new();
         let mut nodes = self.lanes.nodes.write();
@@ -536,7 +545,7 @@ impl Router {
                 }
                 match self.shards().of(header.to().key) == device.index {
                     true => gateway.pass_on(&header, &payload, letters),
-                    // Its shard belongs to another device by now.
+                    // Another device now owns the message's shard.
                     false if gateway.forwards(&header, &payload) => {}
                     false => elsewhere.push((Envelope::default(), header, payload)),
                 }
@@ -559,8 +568,8 @@ impl Router {
         Ok(())
     }
 
-    /// Releases the messages from and to a newly added device that were covered before it started. On an idle cluster no later
-    /// checkpoint would release them.
+    /// Releases the messages from and to a newly added device that were covered before it started. On an idle cluster
+    /// no later checkpoint would release them.
     fn release_covered_before_start(&self, device: &Device) {
         let mut early = self.lanes.covered_early.lock();
         for ((_, to), covered) in early.extract_if(.., |(from, _), _| *from == device.number) {

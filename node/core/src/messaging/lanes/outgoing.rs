@@ -1,4 +1,4 @@
-//! What goes to other nodes: a stream to each, kept open for as long as the node runs.
+//! Sends messages to other nodes, over one stream per node that is kept open for as long as this node runs.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -20,22 +20,23 @@ use super::{OutgoingLane, UNREACHABLE_LIMIT};
 use crate::device::Outlet;
 use crate::device::gateway::Undelivered;
 
-/// The time limit from requesting a stream to learning what the other node has received.
+/// The timeout from requesting a stream until the other node reports which messages it has received.
 const OPEN_LIMIT: Duration = Duration::from_secs(5);
-/// The pause before a stream is requested again. Connections have a longer back-off of their own.
+/// The delay before a stream is reopened. Connections have their own, longer backoff.
 const REOPEN_PAUSE: Duration = Duration::from_millis(20);
-/// How exactly a lane knows since when its messages wait.
+/// The granularity with which a lane tracks how long its messages have waited.
 const WAITING_STEP: Duration = Duration::from_secs(1);
 
-/// Since when the messages of a lane wait that has no stream.
+/// Tracks how long the messages of a lane without a stream have waited.
 #[derive(Default)]
 struct Waiting(VecDeque<(Instant, u64)>);
 
 impl Waiting {
-    /// Returns the last batch that has waited for [`UNREACHABLE_LIMIT`], if there is one. `queued`: closes the batch that is being
-    /// built, and returns its number.
+    /// Returns the last batch that has waited for [`UNREACHABLE_LIMIT`], if any. `queued` closes the batch that is
+    /// being built, and returns its number.
     ///
-    /// What counts is how long a message has waited, not for how long the node was unreachable before: that one may just be back.
+    /// The timeout applies to each message's wait, not to the node's total downtime, because the node may just have
+    /// returned.
     fn expired(&mut self, now: Instant, queued: impl FnOnce() -> u64) -> Option<u64> {
         if self.0.back().is_none_or(|(since, _)| now >= *since + WAITING_STEP) {
             self.0.push_back((now, queued()));
@@ -48,7 +49,7 @@ impl Waiting {
     }
 }
 
-/// Writes the messages queued in a lane, until its stream ends.
+/// Writes the messages queued in a lane, until its stream closes.
 async fn write(
     lane: &OutgoingLane,
     mut writer: LaneWriter,
@@ -60,8 +61,8 @@ async fn write(
         let next = lane.out.lock().next_to_write();
         match next {
             Some((header, body)) => {
-                // Checked after the batch was taken: what was produced while no other node could run these devices may go out
-                // however late.
+                // Check the lease after taking the batch. Messages produced while no other node could run these devices
+                // may be sent however late.
                 if let Some(lease) = &lease {
                     lease.held().await;
                 }
@@ -87,7 +88,7 @@ async fn write(
     }
 }
 
-/// Carries messages to other nodes and follows where shards are, for as long as the node runs.
+/// Carries messages to other nodes and tracks the owners of shards, for as long as the node runs.
 pub(crate) async fn run(router: Arc<Router>) {
     let (mut carrying, mut carried) = (JoinSet::new(), BTreeSet::new());
     let mut seen = router.cluster.changes();
@@ -103,7 +104,7 @@ pub(crate) async fn run(router: Arc<Router>) {
             () = router.lanes.begun.notified() => {}
             now = router.cluster.changed(seen) => {
                 seen = now;
-                // A client may be waiting here with messages that are for another node by now.
+                // A client may be waiting here with messages whose shard is now on another node.
                 Outlet::room(&*router);
             }
             Some(Err(ended)) = carrying.join_next() => std::panic::resume_unwind(ended.into_panic()),
@@ -119,7 +120,8 @@ struct LaneSender {
 }
 
 impl LaneSender {
-    /// Keeps a stream to a node open, even an idle one: the stream is how this node notices that the other has restarted.
+    /// Keeps a stream to a node open, even an idle one: the stream is how this node notices that the other has
+    /// restarted.
     async fn run(mut self) {
         loop {
             let Err(why) = self.use_stream().await;
@@ -137,7 +139,7 @@ impl LaneSender {
         }
     }
 
-    /// Opens a stream and uses it until it ends. Returns why it ended.
+    /// Opens a stream and uses it until it closes. Returns the reason why it closed.
     async fn use_stream(&mut self) -> Result<std::convert::Infallible, String> {
         let lane = &*self.lane;
         let state = self.router.cluster.state();
@@ -165,11 +167,12 @@ impl LaneSender {
         }
     }
 
-    /// Processes what another node reports at the start of a stream, and queues again what that node may lack.
+    /// Processes the other node's report at the start of a stream, and requeues the messages that it may lack.
     fn resume(&self, run: u64, header: &FrameHeader, body: &[u8]) -> Result<(), Wrong> {
         let lane = &*self.lane;
         let marks = DeviceMark::read(body)?;
-        // Only for devices that run on that node now, which may be fewer than when the stream was requested.
+        // Requeue only for the devices that run on that node now, which may be fewer than when the stream was
+        // requested.
         let nodes = self.router.lanes.nodes.read();
         let mut out = lane.out.lock();
         let again = out.welcomed(run, header.mark)?;
@@ -189,7 +192,7 @@ impl LaneSender {
         Ok(())
     }
 
-    /// Releases the messages that this node's devices retain and that those of another node have covered.
+    /// Releases the messages that local devices retain and that the other node's checkpoints now cover.
     fn cover(&self, marks: &[DeviceMark]) {
         for mark in marks {
             // Locked first: a device that is added meanwhile is either found here, or finds the mark.
@@ -204,7 +207,7 @@ impl LaneSender {
         }
     }
 
-    /// Processes the acknowledgements of another node until its stream ends.
+    /// Processes another node's acknowledgements until its stream closes.
     async fn read_acks(&self, mut reader: LaneReader) -> Result<std::convert::Infallible, String> {
         let lane = &*self.lane;
         while let Some((header, body)) = reader.next().await.map_err(|e| e.to_string())? {
@@ -225,8 +228,8 @@ impl Router {
         }
     }
 
-    /// Gives up the messages queued for a node, up to this batch. They become dead letters, except for those that have another route
-    /// by now.
+    /// Abandons the messages queued for a node, up to the batch `until`. They become dead letters, unless they now have
+    /// another route.
     fn give_up(&self, lane: &OutgoingLane, until: u64, reason: Reason, why: &str) {
         let mut given_up = Vec::new();
         let letter = |envelope: &Envelope, header: &Header, payload: &[u8]| {
@@ -253,7 +256,7 @@ impl Router {
         self.settle_undelivered("", letters);
     }
 
-    /// Gives up whatever no other node has received when this node stops.
+    /// At shutdown, abandons all messages that other nodes have not received.
     pub fn give_up_lanes(&self) {
         for lane in self.lanes.all() {
             let all = lane.out.lock().close_batch();

@@ -1,11 +1,11 @@
-//! The time that a client carries from one node to the next.
+//! The logical clock that a client carries from one node to the next.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use ringhold_kernels::hlc::Hlc;
 
-/// The latest timestamp that a client reports to have seen. It is followed only while it is plausible.
+/// The latest timestamp that a client reports having seen. The node follows it only while it is plausible.
 #[derive(Default)]
 pub(crate) struct ClientClock {
     heard: AtomicU64,
@@ -14,13 +14,13 @@ pub(crate) struct ClientClock {
 }
 
 impl ClientClock {
-    /// Records a timestamp that the client reports to have seen.
+    /// Records a timestamp that the client reports having seen.
     pub fn observe(&self, heard: Hlc) {
         self.heard.fetch_max(heard.0, Relaxed);
     }
 
-    /// Returns `now`, or a later time than the client has seen if that is plausible. Calls `warn` with the first timestamp that is
-    /// not.
+    /// Returns `now`, or a time later than the client's timestamp if that timestamp is plausible. Calls `warn` for the
+    /// first implausible one.
     pub(super) fn time(&self, now: Hlc, warn: impl FnOnce(Hlc)) -> Hlc {
         let heard = Hlc(self.heard.load(Relaxed));
         later_than(heard, now).unwrap_or_else(|| {
@@ -37,14 +37,13 @@ impl ClientClock {
     }
 }
 
-/// How far ahead of its own clock a node accepts a timestamp that a client reports to have seen. Clocks that any time service
-/// sets are far closer. A client that lies, or that a node with a wrong clock has answered, can move others' timestamps no
-/// further.
+/// How far a client's timestamp may be ahead of the node's own clock. Clocks set by any time service are far closer. A
+/// client that lies, or was answered by a node with a wrong clock, cannot move other timestamps further than this.
 const AHEAD_MAX: Duration = Duration::from_secs(10);
 
 /// Returns `now`, or the time just after `heard` if that is ahead; `None` if it is implausibly far ahead.
 fn later_than(heard: Hlc, now: Hlc) -> Option<Hlc> {
-    // Compare with the node's own time, not with a clock that has followed others: that one could be moved ahead step by step.
+    // Compare with the node's own time. A clock that has followed other clocks could be pushed ahead step by step.
     (heard.us() <= now.us() + AHEAD_MAX.as_micros() as u64).then(|| Hlc(heard.0 + 1).max(now))
 }
 

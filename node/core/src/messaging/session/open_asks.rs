@@ -1,7 +1,8 @@
-//! When the asks of a client came that have no answer yet, and for which actors.
+//! Tracks the arrival time and the actor of each of a client's unanswered asks.
 //!
-//! The asks of a frame come together and their numbers rise, so one entry serves a whole frame, and an answer finds it by its
-//! number. The entry goes with the frame's last answer: however many quick asks follow a slow one, they do not push it out.
+//! The asks of a frame arrive together with increasing numbers, so one entry serves a whole frame, and an answer finds
+//! the entry by its number. The entry is removed with the frame's last answer, so no number of fast asks can evict an
+//! earlier slow one.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,31 +12,32 @@ use ringhold_kernels::message::{Kind, split_first};
 use ringhold_wire::frame::{session_and_number, whole_number};
 use tokio::time::Instant;
 
-/// How many frames may wait for answers, and how many asks they may have had. Beyond that the oldest and the newest are timed, and
-/// those between them are not.
+/// The maximum number of frames that wait for answers, and of asks in those frames. Beyond that, only the oldest and
+/// the newest frames are timed.
 const FRAMES_MAX: usize = 256;
 const ASKS_MAX: usize = 1 << 15;
 const _: () = assert!(FRAMES_MAX * size_of::<Frame>() + ASKS_MAX * size_of::<Ask>() <= 532 << 10);
 
 /// A frame with asks.
 pub(super) struct Frame {
-    /// The number before its first message, and that of its last.
+    /// The number before the frame's first message, and the number of its last message.
     after: u64,
     last: u64,
     came: Instant,
     asks: Box<[Ask]>,
-    /// How many of them have no answer.
+    /// The number of unanswered asks.
     open: usize,
-    /// The first message that had to wait for admission, and for how long after the frame's arrival any has waited.
+    /// The first message that had to wait for admission, and the longest such wait since the frame's arrival.
     held_from: u64,
     held_us: u64,
 }
 
-/// The low half of an ask's number, and its actor. The answer does not name that if the ask was kept, passed on or lost.
+/// The low half of an ask's number, and its actor. The answer does not name that actor if the ask was kept, forwarded
+/// or lost.
 struct Ask(u32, TypeId, Key);
 
 impl Frame {
-    /// Notes the `count` asks among the messages of a frame, which are numbered after `after` and up to `last`.
+    /// Records the `count` asks among a frame's messages, which are numbered after `after` and up to `last`.
     pub fn new(mut messages: &[u8], count: usize, (after, last): (u64, u64), came: Instant) -> Frame {
         let mut asks = Vec::with_capacity(count);
         while asks.len() < count
@@ -61,19 +63,19 @@ impl Frame {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Came {
     pub at: Instant,
-    /// For how long it was held back, at most.
+    /// An upper bound on how long the ask waited for admission.
     pub held: Duration,
     pub to: ActorId,
 }
 
-/// See the module's documentation.
+/// The unanswered asks of one session: see the module's documentation.
 #[derive(Default)]
 pub(super) struct OpenAsks {
-    /// By their numbers.
+    /// The frames, ordered by message number.
     frames: VecDeque<Frame>,
-    /// How many asks they have had.
+    /// The total number of asks in `frames`, answered or not.
     asks: usize,
-    /// Where the last answer has found its frame. The next one mostly belongs there too.
+    /// The index of the last answer's frame. The next answer usually belongs to the same frame.
     found: usize,
 }
 
@@ -98,7 +100,8 @@ impl OpenAsks {
         }
     }
 
-    /// Records the answer to the ask with this low half of a number. Returns its arrival if that was before `slow_before`.
+    /// Records the answer to the ask whose number has this low half. Returns the ask's arrival if it was before
+    /// `slow_before`.
     #[inline]
     pub fn answer(&mut self, low: u32, slow_before: Option<Instant>) -> Option<Came> {
         let number = whole_number(self.frames.back()?.last, low);
@@ -171,7 +174,7 @@ mod tests {
         let (mut open, start) = (OpenAsks::default(), Instant::now());
         open.arrive(frame(1..4, start));
         open.hold_back(2, start + MS * 5);
-        // This is of a later frame, which has no asks.
+        // This number belongs to a later frame, which has no asks.
         open.hold_back(4, start + MS * 9);
         let held = [1, 2, 3].map(|number| open.answer(number, Some(start + MS)).unwrap().held);
         assert_eq!(held, [Duration::ZERO, MS * 5, MS * 5]);

@@ -17,7 +17,7 @@ use crate::messaging::clients::{Client, Clients, Gone};
 use crate::messaging::observed::Observed;
 use crate::messaging::tenants::Tenants;
 
-/// The least time between two searches for clients that have been away for too long.
+/// The minimum interval between scans for clients that have been disconnected for too long.
 const EXPIRY_INTERVAL_US: u64 = 1_000_000;
 
 /// All sessions of a node by number, through which answers find their clients.
@@ -35,12 +35,12 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// Returns what is measured of clients' messages.
+    /// Returns the measurements of client messages.
     pub fn observed(&self) -> &Arc<Observed> {
         &self.observed
     }
 
-    /// Returns what tenants may use.
+    /// Returns the tenants' quotas and usage.
     pub fn tenants(&self) -> &Arc<Tenants> {
         &self.tenants
     }
@@ -57,7 +57,7 @@ impl Sessions {
         self.by_number.read().len()
     }
 
-    /// Returns the number of sessions of operators.
+    /// Returns the number of operator sessions.
     pub fn admins(&self) -> usize {
         self.by_number.read().values().filter(|session| session.admin).count()
     }
@@ -74,8 +74,8 @@ impl Sessions {
         }
     }
 
-    /// Sends a batch of answers, each to the session that its receiver names. Each run of answers to the same session costs one
-    /// look-up and one lock.
+    /// Sends a batch of answers, each to the session that its receiver names. Each run of answers to the same session
+    /// costs one look-up and one lock.
     pub fn deliver(&self, batch: &[u8]) {
         let mut rest = batch;
         while let Some((header, _, _)) = message::split_first(rest) {
@@ -105,14 +105,15 @@ impl Sessions {
         self.by_number.read().values().cloned().collect()
     }
 
-    /// Records that a session may have messages that are not durable yet. Call it after raising [`Session::taken`], and before
-    /// asking the gateways how much is durable: a concurrent commit then either finds the session, or is seen by the caller.
+    /// Records that a session may have messages that are not durable yet. Call it after raising [`Session::taken`], and
+    /// before asking the gateways how much is durable: a concurrent commit then either finds the session, or is seen by
+    /// the caller.
     pub(crate) fn mark_uncovered(&self, number: u32) {
         self.uncovered.lock().insert(number);
     }
 
-    /// Returns the sessions that have messages that are not known to be durable, each with the last message taken from it. Idle
-    /// sessions are not visited.
+    /// Returns the sessions with messages that are not known to be durable, each with the number of its last accepted
+    /// message. Idle sessions are not visited.
     pub(crate) fn uncovered(&self) -> Vec<(u64, Arc<Session>)> {
         let mut found = Vec::new();
         self.uncovered.lock().retain(|number| {
@@ -131,7 +132,7 @@ impl Sessions {
     pub(crate) fn insert(&self, session: Arc<Session>) -> Option<Arc<Session>> {
         let number = session.number();
         let previous = self.by_number.write().insert(number, session);
-        // A client that reconnects starts with the messages that were taken from its earlier connections.
+        // A client that reconnects starts with the messages that were accepted on its earlier connections.
         self.mark_uncovered(number);
         previous
     }
@@ -151,7 +152,8 @@ impl Sessions {
         self.clients.lock().remember(clients, forgotten, now_us);
     }
 
-    /// Forgets clients that have been away for too long. This visits every known client, so it does so at most once a second.
+    /// Forgets clients that have been disconnected for too long. This visits every known client, so it runs at most
+    /// once a second.
     pub fn forget_old(&self, now_us: u64) -> Vec<Gone> {
         if now_us < self.next_expiry_us.load(Relaxed) {
             return Vec::new();
@@ -160,8 +162,8 @@ impl Sessions {
         self.clients.lock().forget_old(now_us)
     }
 
-    /// Ends the sessions of clients whose certificates were revoked, or mean another tenant than before. A client may have a new
-    /// certificate by now, which its next hello will show.
+    /// Closes the sessions of clients whose certificate was revoked, or now maps to a different tenant. A client may
+    /// already have a new certificate, which it presents with its next hello.
     pub fn end_changed(&self, is_revoked: impl Fn(&[u8]) -> bool, tenant_number: impl Fn(&str) -> Result<u8, String>) {
         for session in &self.all() {
             if is_revoked(&session.principal.serial) {

@@ -1,4 +1,4 @@
-//! Which messages of a client are traced, and which of its traced asks have no answer yet.
+//! Decides which of a client's messages are traced, and tracks its unanswered traced asks.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Acquire, Ordering::Relaxed, Ordering::Release};
@@ -12,18 +12,18 @@ use ringhold_wire::trace::TraceContext;
 
 use crate::runtime::tracer::{Caller, Origin, Tracer};
 
-/// How many traced asks of a client may wait for their answers. The traces of older ones lack the span of the ask.
+/// The maximum number of a client's unanswered traced asks. The traces of older asks lack the ask's span.
 const TRACED_ASKS_MAX: usize = 64;
 
-/// What is traced of the client's messages.
+/// The tracing state of one session.
 #[derive(Default)]
 pub(crate) struct Traces {
     decides: AtomicBool,
-    /// It has sent such a span before.
+    /// Whether the client has ever sent a span.
     any_noted: AtomicBool,
     /// The low half of a message's number, and the span that the client sends it in.
     noted: Mutex<Option<(u32, TraceContext)>>,
-    /// Traced asks without an answer: the low half of the number, the span, and the actor. The newest first.
+    /// The unanswered traced asks, newest first: the low half of the number, the span, and the actor.
     waiting: Mutex<VecDeque<(u32, u64, ActorId)>>,
     any_waits: AtomicBool,
 }
@@ -46,7 +46,7 @@ impl Traces {
         tracer.begins_traces() || tracer.is_on() && self.decides.load(Relaxed)
     }
 
-    /// Returns to which trace a message belongs, if it is to be traced.
+    /// Returns the trace that a message belongs to, if it is to be traced.
     pub fn origin(&self, header: &Header, tracer: &Tracer) -> Option<Origin> {
         let (_, number) = session_and_number(header.from());
         if self.any_noted.load(Relaxed)

@@ -3,7 +3,7 @@
 //! | topic | file |
 //! |---|---|
 //! | the last hour of metrics | `history.rs` |
-//! | the slowest asks of each hour | `slow.rs`; `messaging/session/open_asks.rs` times them, `messaging/slowest.rs` picks them |
+//! | the slowest asks of each hour | `slow.rs`, fed by `messaging/session/open_asks.rs` and `messaging/slowest.rs` |
 //! | the incidents that delayed those asks | `incidents.rs` |
 //! | traces | `traces.rs`; `runtime/tracer.rs` has their spans |
 
