@@ -1,8 +1,8 @@
 //! Writes the random programs that `tests/differential` and the GPU suite compile: one file per program, and one list for each of
 //! the two.
 //!
-//! `RINGHOLD_PROGRAMS` says how many the tests have, `RINGHOLD_SUITE_PROGRAMS` how many the suite has, and
-//! `RINGHOLD_PROGRAM_SEED` the first one's seed; the following programs have consecutive seeds.
+//! `RINGHOLD_PROGRAMS` sets the number of programs for the tests, and `RINGHOLD_SUITE_PROGRAMS` the number for the
+//! suite. `RINGHOLD_PROGRAM_SEED` is the seed of the first program; the following programs have consecutive seeds.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -43,7 +43,7 @@ fn main() {
     list(out, "suite_programs.rs", &all[..of_suite as usize], first..first + of_suite, "Specimen::of");
 }
 
-/// Writes a file that includes the programs' modules and builds a `what` from each.
+/// Writes a file that includes the programs' modules and calls the generic function named `what` for each actor.
 fn list(out: &Path, file: &str, programs: &[Program], seeds: Range<u64>, what: &str) {
     let mut list = String::from("include!(concat!(env!(\"OUT_DIR\"), \"/sink.rs\"));\n");
     let mut subjects = String::new();

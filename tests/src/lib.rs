@@ -1,4 +1,4 @@
-//! What the tests and benches share.
+//! Code shared by the tests and benchmarks.
 
 pub mod differential;
 pub mod interpreted;

@@ -1,8 +1,8 @@
-//! What instructions compute.
+//! The arithmetic and logic of instructions.
 
 use std::cmp::Ordering;
 
-/// How the bits of an operand are read.
+/// How the bits of an operand are interpreted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Unsigned,
@@ -14,7 +14,7 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Type {
     pub kind: Kind,
-    /// 1 for a predicate.
+    /// The width in bits, which is 1 for a predicate.
     pub bits: u32,
 }
 
@@ -112,7 +112,7 @@ pub enum Binary {
     Subtract,
     Multiply,
     MultiplyHigh,
-    /// The whole product, twice as wide.
+    /// The full product, which is twice as wide as the operands.
     MultiplyWide,
     Divide,
     Remainder,
@@ -213,7 +213,8 @@ impl Binary {
     }
 }
 
-/// A comparison: for which orderings of its two operands it holds, and whether it holds if one is NaN.
+/// A comparison, defined by the orderings of its two operands for which it holds, and whether it holds if an operand is
+/// NaN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compare {
     less: bool,
@@ -301,7 +302,7 @@ impl Round {
     }
 }
 
-/// Returns `into` with `len` of its bits, from `at` on, replaced by those of `with`.
+/// Returns `into` with `len` bits, starting at bit `at`, replaced by the low bits of `with`.
 pub fn insert(ty: Type, [with, into, at, len]: [u64; 4]) -> u64 {
     let (at, len) = ((at & 0xff).min(64) as u32, (len & 0xff).min(64) as u32);
     let ones = if len == 64 { u64::MAX } else { (1 << len) - 1 };

@@ -9,17 +9,17 @@ const ROW: u64 = 128;
 /// The levels of memory, by access time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// A block's own memory. `Local` is private to each thread.
+    /// A block's shared memory. `Local` is private to each thread.
     Shared,
     Local,
     Device,
     Host,
 }
 
-/// What the warps of a block have done.
+/// The operation counts of a block's warps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Warp instructions: each counts once for all threads that ran it together.
+    /// Warp instructions. An instruction counts once, however many threads ran it together.
     pub instructions: u64,
     /// Instructions counted per thread. 32 per warp instruction means that no threads diverged.
     pub of_threads: u64,
@@ -28,7 +28,7 @@ pub struct Counts {
     pub local: u64,
     pub device: u64,
     pub host: u64,
-    /// Atomics in device or host memory. `atomics_shared` counts those in shared memory.
+    /// Atomics in device or host memory. `atomics_shared` counts the atomics in shared memory.
     pub atomics: u64,
     pub atomics_shared: u64,
     /// Block barriers, counted per warp. `warp_barriers` counts the barriers within a warp.

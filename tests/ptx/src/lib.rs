@@ -8,10 +8,10 @@
 //! memory, on a misaligned access, and at a barrier that some threads never reach. An unknown instruction is an error when the
 //! program is parsed.
 //!
-//! [`Pace`] decides which warp runs when. With [`Options::late_stores`], other blocks and the host see a store late, and after
-//! later stores, unless a fence, a release or a barrier forbids it. A load may return an older value, or take place after
-//! later accesses of its thread, unless an acquire, a fence or a barrier forbids it. Accesses to device memory that need an order
-//! and have none are a fault.
+//! [`Pace`] selects how warps are scheduled. With [`Options::late_stores`], other blocks and the host may see a store
+//! late, even after later stores, unless a fence, a release or a barrier forbids that. A load may return an older
+//! value, or take effect after later accesses of its thread, unless an acquire, a fence or a barrier forbids that.
+//! Accesses to device memory that lack a required ordering cause a fault.
 
 mod alu;
 mod counts;

@@ -1,6 +1,6 @@
-//! Runs a kernel: all blocks are resident, and threads wait for each other where the code says so.
+//! Runs a kernel. All blocks are resident, and threads synchronize only where the code requires it.
 //!
-//! One host thread runs all of them in turns.
+//! A single host thread runs all warps in turn.
 
 use std::cell::OnceCell;
 use std::cmp::Reverse;
@@ -17,7 +17,7 @@ use crate::parse::Module;
 use crate::races::Races;
 use crate::warp::{Core, State, WARP_THREADS, Warp};
 
-/// The most instructions that a warp runs in one turn.
+/// The maximum number of instructions that a warp runs in one turn.
 const TURN: u64 = 400;
 /// How long the host idles while all threads sleep.
 const IDLE: Duration = Duration::from_micros(10);
@@ -26,13 +26,13 @@ const IDLE: Duration = Duration::from_micros(10);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     pub why: String,
-    /// The function in which it failed. `line` is the line in the program's text.
+    /// The function in which the kernel failed. `line` is the line in the program's text.
     pub function: String,
     pub line: u32,
     pub block: u32,
     pub thread: u32,
-    /// The C++ lines of the instruction, and for a race those of the earlier one: each with the line that called its function.
-    /// 0 if the compiler does not say.
+    /// The C++ line of the instruction and, for a race, that of the earlier instruction. Each is paired with the line
+    /// that called its function. A line is 0 if the compiler did not report it.
     pub sources: Vec<(u32, u32)>,
 }
 
@@ -46,12 +46,12 @@ impl fmt::Display for Fault {
 /// How warps are scheduled, and which clock is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
-    /// Round robin, by the host's clock. This is for a host that runs concurrently.
+    /// Round robin, on the host's clock. Use this with a host that runs concurrently.
     Host,
     /// Random: any warp may run at any moment, stall for a long time, and diverge. The machine has its own clock, so the same
     /// seed repeats the same run.
     Chance,
-    /// The warp that is furthest behind runs next, by the clock that `model` gives each warp.
+    /// The warp that is furthest behind runs next, according to the per-warp clocks of `model`.
     Model,
 }
 
@@ -59,8 +59,8 @@ pub enum Pace {
 pub struct Options {
     pub pace: Pace,
     pub seed: u64,
-    /// Memory is weakly ordered: stores may become visible late and loads may be reordered, unless something forbids it. Races
-    /// in device memory are faults.
+    /// Whether memory is weakly ordered: stores may become visible late and loads may be reordered, unless an ordering
+    /// forbids it. Races in device memory are then faults.
     pub late_stores: bool,
     /// The time on the machine's own clock at the launch.
     pub start_ns: u64,
@@ -73,7 +73,7 @@ impl Options {
     }
 }
 
-/// A kernel that was launched.
+/// A launched kernel.
 pub struct Machine {
     module: Arc<Module>,
     memory: Shared,
@@ -85,7 +85,7 @@ pub struct Machine {
     cycles: u64,
     races: Option<Races>,
     l2: L2,
-    /// If time is modelled: the blocks that can go on, each with the time at which it does.
+    /// If time is modelled: the runnable blocks, each with the time at which it runs next.
     due: BinaryHeap<Reverse<(u64, usize)>>,
 }
 
@@ -95,7 +95,7 @@ struct Block {
     warps: Vec<Warp>,
     counts: Counts,
     multiprocessor: Multiprocessor,
-    /// What it has spent on each instruction, and the sums by line once they are asked for.
+    /// The block's cost for each instruction. The sums by line are computed on demand.
     spent: Vec<(u64, u64)>,
     spent_by_line: OnceCell<Spent>,
     calls: Calls,
@@ -126,7 +126,7 @@ impl Random {
     }
 }
 
-/// The state in which warps were found.
+/// The scheduling state of one or more warps.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Found {
     Ready,
@@ -143,8 +143,8 @@ impl Machine {
     /// If the program has no such kernel.
     ///
     /// # Safety
-    /// The ranges must be valid memory for as long as the machine exists, and nothing else there may rely on what the kernel
-    /// writes.
+    /// The ranges must be valid memory for as long as the machine exists, and no other user of that memory may rely on
+    /// the values that the kernel writes.
     pub unsafe fn launch(
         module: Arc<Module>,
         kernel: &str,
@@ -182,7 +182,7 @@ impl Machine {
         Ok(Machine { module, memory, blocks, threads, options, random, cycles: 0, races, l2: L2::default(), due })
     }
 
-    /// Runs until all threads have ended.
+    /// Runs until all threads have exited.
     ///
     /// # Errors
     /// If a thread does something that a GPU does not allow, or if the threads deadlock.
@@ -191,7 +191,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Runs for `ns` by the machine's own clock. Returns whether all threads have ended.
+    /// Runs for `ns` on the machine's own clock. Returns whether all threads have exited.
     ///
     /// # Errors
     /// As [`Machine::run`].
@@ -220,12 +220,12 @@ impl Machine {
         self.options.start_ns + model::nanoseconds(self.cycles)
     }
 
-    /// Returns what the warps of a block have done so far.
+    /// Returns the operation counts of a block so far.
     pub fn counts(&self, block: u32) -> Counts {
         self.blocks[block as usize].counts
     }
 
-    /// Returns what the warps of a block have spent their time on, if time is modelled.
+    /// Returns a block's cost by C++ line, if time is modelled.
     pub fn spent(&self, block: u32) -> &Spent {
         let block = &self.blocks[block as usize];
         block.spent_by_line.get_or_init(|| {
@@ -239,8 +239,8 @@ impl Machine {
         })
     }
 
-    /// Records from now on when the functions that have `part` in their name are called, and forgets earlier calls. Returns how
-    /// many such functions there are. A function that the compiler has inlined is not among them.
+    /// Starts recording the calls of all functions whose name contains `part`, and discards earlier records. Returns
+    /// the number of such functions, which excludes functions that the compiler has inlined.
     pub fn record_calls(&mut self, part: &str) -> usize {
         let all = self.module.functions.iter().enumerate();
         let functions: Vec<usize> = all.filter(|(_, of)| of.name.contains(part)).map(|(index, _)| index).collect();
@@ -261,7 +261,7 @@ impl Machine {
         let now = match self.options.pace {
             Pace::Host => now_ns(),
             Pace::Chance => self.cycles,
-            // It sleeps on its own clock, below.
+            // The warp sleeps on its own clock: see below.
             Pace::Model => 0,
         };
         let mut found = Found::Ended;
@@ -362,7 +362,7 @@ impl Machine {
         Ok(Found::Ready)
     }
 
-    /// Returns when a block goes on, with which warp, and when the next of its warps does.
+    /// Returns the time at which a block runs next, the warp that runs then, and the time at which its next warp runs.
     fn furthest_behind(&mut self, block: usize) -> Option<(u64, usize, u64)> {
         let (mut first, mut second) = ((u64::MAX, 0), u64::MAX);
         for warp in 0..self.blocks[block].warps.len() {
@@ -456,7 +456,7 @@ impl Machine {
         self.waits(block, format!("no thread can go on; {} of the block have ended", self.threads - live))
     }
 
-    /// Returns a fault that says why a block is stuck, and where its first thread is.
+    /// Returns a fault that describes why a block is stuck, and where its first thread is.
     fn waits(&self, block: usize, why: String) -> Fault {
         let warp = self.blocks[block].warps.iter().find(|warp| warp.live != 0).expect("one waits");
         let strand = &warp.strands[0];

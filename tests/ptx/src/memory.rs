@@ -1,8 +1,8 @@
-//! The memory that a kernel accesses: its own, and that of the device and the host, where a store may become visible late
-//! and a load may miss it.
+//! The memory that a kernel accesses: private memory, device memory and host memory. In device and host memory, a store
+//! may become visible late and a load may miss it.
 //!
-//! Addresses are those of the process, and are the same in all address spaces. A running kernel shares its memory with the host,
-//! whose threads run concurrently, so every access is atomic.
+//! Addresses are process addresses, and are the same in all address spaces. A running kernel shares its memory with the
+//! host, whose threads run concurrently, so every access is atomic.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -14,7 +14,7 @@ use crate::machine::Random;
 use crate::parse::Scope;
 use crate::stale::History;
 
-/// Memory that a kernel was given.
+/// A range of memory that a kernel may access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
     pub from: u64,
@@ -70,7 +70,8 @@ impl PrivateMemory {
         self.written[word] |= bits;
     }
 
-    /// Returns whether any of these bytes was ever stored. One is enough, because structs are copied with their padding.
+    /// Returns whether any of these bytes was ever written. One byte is enough, because structs are copied with their
+    /// padding.
     pub fn was_stored(&self, at: u64, bytes: u64) -> bool {
         let (word, bits) = self.bits(at, bytes);
         self.written[word] & bits != 0
@@ -85,7 +86,7 @@ struct Store {
     value: u128,
     is_host: bool,
     block: u32,
-    /// The threads of its block that see it: `threads` of this warp, or all.
+    /// The threads of the block that see the store: `threads` of this warp, or all threads.
     warp: u32,
     threads: u32,
     all: bool,
@@ -106,7 +107,7 @@ impl Store {
     }
 }
 
-/// Returns a value after a store that may overlap it. Each has its address, its size and its bytes.
+/// Returns a value after applying a store that may overlap it. Both are given as address, size and bytes.
 pub fn overlay((at, bytes, value): (u64, u64, u128), (store_at, store_bytes, stored): (u64, u64, u128)) -> u128 {
     let (from, to) = (at.max(store_at), (at + bytes).min(store_at + store_bytes));
     if from >= to {
@@ -143,7 +144,7 @@ pub struct PendingStores {
     stores: Vec<Store>,
 }
 
-/// The most late stores at a time.
+/// The maximum number of pending stores.
 const LATE_MAX: usize = 48;
 
 impl PendingStores {
@@ -162,7 +163,8 @@ impl PendingStores {
         seen.for_each(|store| store.threads |= members);
     }
 
-    /// Removes and returns the stores that are due, after any earlier stores to the same place: all threads agree on their order.
+    /// Removes and returns the stores that are due, preceded by any earlier stores to the same location, so that all
+    /// threads agree on their order.
     fn take(&mut self, is_due: impl Fn(&Store) -> bool) -> Vec<Store> {
         let mut due = vec![false; self.stores.len()];
         for at in (0..self.stores.len()).rev() {
@@ -229,7 +231,8 @@ impl Shared {
         self.ranges.iter().find(|range| range.has(at, bytes)).map(|range| range.is_host)
     }
 
-    /// Returns the place of an address in the device's memory, as if its ranges lay at fixed addresses. `None` for other memory.
+    /// Returns the offset of an address in device memory, as if the ranges were at fixed addresses. Returns `None` for
+    /// other memory.
     pub fn offset_in_device(&self, at: u64) -> Option<u64> {
         let (index, range) = self.ranges.iter().enumerate().find(|(_, range)| range.has(at, 1))?;
         (!range.is_host).then(|| ((index as u64) << 40) + at - range.from)
@@ -289,7 +292,8 @@ impl Shared {
         }
     }
 
-    /// Updates a value atomically for all threads. The stores to this place that this thread has seen take effect first.
+    /// Updates a value atomically for all threads. The stores to this location that this thread has seen take effect
+    /// first.
     ///
     /// # Safety
     /// `find` must have found the memory, and the address must be aligned.
@@ -342,7 +346,7 @@ impl Shared {
         }
     }
 
-    /// Makes all stores visible everywhere, once the kernel has ended.
+    /// Makes all stores visible everywhere, once the kernel has exited.
     pub fn show_all(&mut self, late: &mut PendingStores) {
         let all = late.take(|_| true);
         self.show(all, Scope::System);
@@ -361,7 +365,8 @@ impl Shared {
                 // SAFETY: as below.
                 self.history.replace(store.block, store.at, store.bytes, unsafe { read(store.at, store.bytes) });
             }
-            // SAFETY: `find` found it at the time of the store, and the ranges are valid for as long as the machine exists.
+            // SAFETY: `find` found the address at the time of the store, and the ranges are valid for as long as the
+            // machine exists.
             unsafe { write(store.at, store.bytes, store.value) };
         }
     }
@@ -437,7 +442,7 @@ mod flit {
     /// # Safety
     /// The address must be aligned and valid for 16 bytes.
     pub unsafe fn load(at: u64) -> u128 {
-        // SAFETY: the caller guarantees it. Processors with AVX do it in one access.
+        // SAFETY: the caller guarantees it. Processors with AVX perform the load as one access.
         unsafe { transmute::<Flit, u128>(pointer::<Flit>(at as usize).read_volatile()) }
     }
 

@@ -1,17 +1,17 @@
 //! The cost of each instruction on an H200, which is used to predict how long a kernel takes.
 //!
-//! A warp issues its instructions in order, at most one per cycle. An instruction that accesses memory, branches or synchronizes
-//! waits for the results that it needs. Arithmetic is assumed to be scheduled so well that it never holds up another instruction.
-//! Each block has a multiprocessor of its own.
+//! A warp issues its instructions in order, at most one per cycle. An instruction that accesses memory, branches or
+//! synchronizes waits for the results that it needs. Arithmetic is assumed to be scheduled so well that it never delays
+//! another instruction. Each block has a dedicated multiprocessor.
 //!
-//! Each figure names its source, or says that it is assumed. The sources measured GPUs of the same architecture at lower clock
-//! rates. Their cycles are assumed to hold at this one.
+//! Each constant names its source, or is marked as assumed. The sources measured GPUs of the same architecture at lower
+//! clock rates. Their cycle counts are assumed to hold at the H200's clock rate.
 //!
 //! - *Luo*: Luo et al., arXiv 2402.13499, table IV. An H800 at 1,755 MHz.
 //! - *H100*: <https://github.com/lomolisso/h100-microbench>, by the number of the experiment. An H100 NVL at 1,635 MHz.
 //!
-//! Not modelled: misses of the L2 cache and of address translation, bandwidth, queues of several blocks at one address, and
-//! sleeps that last longer than they were asked to.
+//! Not modelled: L2 cache misses, address translation misses, bandwidth, contention of several blocks for one address,
+//! and sleeps that last longer than requested.
 
 pub mod caches;
 
@@ -29,14 +29,15 @@ pub const fn nanoseconds(cycles: u64) -> u64 {
     (cycles as u128 * 1_000 / MHZ as u128) as u64
 }
 
-/// How many warps a multiprocessor can issue for at once.
+/// The number of warps for which a multiprocessor can issue instructions at once.
 pub const SCHEDULERS: usize = 4;
 /// Cycles until the result of arithmetic can be used (H100, 1).
 pub const ARITHMETIC: u64 = 4;
 /// Cycles from a taken branch to the instruction at its target: a loop of 16 dependent operations takes 71 (H100, 1). Calls and
 /// returns are assumed to take the same.
 pub const TAKEN: u64 = 10;
-/// Further cycles until the result of a comparison can guard an instruction. It is fitted: the shortest loop takes 29 (H100, 1).
+/// Additional cycles until the result of a comparison can guard an instruction. The value is fitted so that the
+/// shortest loop takes 29 cycles (H100, 1).
 pub const GUARD: u64 = 10;
 /// `ptxas` is assumed to replace a branch over at most this many instructions by guards.
 pub const GUARDED_MAX: u64 = 7;
@@ -45,21 +46,22 @@ pub const BARRIER: u64 = 20;
 
 /// Cycles until a load from shared memory can be used (Luo). Shuffles are assumed to take the same.
 pub const SHARED: u64 = 29;
-/// Assumed cycles for each further pass that an access to shared memory needs, because its threads meet in a bank.
+/// The assumed cycles for each additional pass that a bank conflict adds to an access to shared memory.
 pub const BANK_PASS: u64 = 2;
-/// Cycles until a load from the L1 cache can be used (Luo). Local memory is assumed to be there always.
+/// Cycles until a load from the L1 cache can be used (Luo). Local memory is assumed to always hit in this cache.
 pub const L1: u64 = 41;
-/// The same for the half of the L2 cache that is near a multiprocessor, and for the other half (H100, 4).
+/// The load latency of the half of the L2 cache that is near a multiprocessor, and of the far half (H100, 4).
 pub const L2_NEAR: u64 = 270;
 pub const L2_FAR: u64 = 427;
-/// A round trip over PCIe is assumed to take 1.1 µs. A load from the host pays for all of it and a store for none, so the time
-/// from a store of the host to the kernel's answer includes both ways.
+/// A round trip over PCIe is assumed to take 1.1 µs. A load from the host is charged the whole trip and a store
+/// nothing, so the time from a host store to the kernel's answer includes both directions.
 pub const HOST: u64 = cycles(1_100);
 
-/// Cycles of a fence or a release in a block. Measured: 13 to 46 (H100, 7).
+/// Cycles of a fence or a release at block scope. Measured: 13 to 46 (H100, 7).
 pub const FENCE_IN_BLOCK: u64 = 30;
-/// The same for the device: 264 to 284, and 520 after a store, however old (H100, 7). Any store of the block is assumed to count.
-/// At the scope of the system, it is assumed to wait as well until the host has confirmed the block's stores.
+/// Cycles of a fence or a release at device scope. Measured: 264 to 284, and 520 after a store of any age (H100, 7).
+/// Any store of the block is assumed to count. At system scope, the fence is assumed to also wait until the host has
+/// confirmed the block's stores.
 pub const FENCE: u64 = 274;
 pub const FENCE_AFTER_STORE: u64 = 520;
 
@@ -70,7 +72,8 @@ pub const SWAP_ROUND: (u64, u64) = (6, 2 * (SHARED + ARITHMETIC) + GUARD);
 /// result is used, two shuffles distribute it.
 pub const COMBINING: u64 = 15;
 
-/// Returns how many instructions a GPU is assumed to issue for `op`, apart from what depends on the memory that it accesses.
+/// Returns the number of instructions that a GPU is assumed to issue for `op`, excluding any that depend on the
+/// accessed memory.
 pub fn issues(op: &Op) -> u64 {
     let is_wide = |ty: &Type| ty.bits == 64 && ty.kind != Kind::Float;
     match op {

@@ -69,7 +69,7 @@ struct Parser {
     tokens: Vec<(Token, u32)>,
     at: usize,
     module: Module,
-    /// The registers that the current instruction reads, and those that it writes.
+    /// The registers that the current instruction reads and writes.
     reads: Vec<u32>,
     writes: Vec<u32>,
     source: (u32, u32),
@@ -114,7 +114,7 @@ impl Module {
     /// Reads a program.
     ///
     /// # Errors
-    /// If the program contains something unsupported. The error says what, and on which line.
+    /// If the program contains something unsupported. The error names the construct and its line.
     pub fn read(text: &str) -> Result<Module, Refused> {
         // Both name the block's own shared memory.
         let text = text.replace(".shared::cta", ".shared");
@@ -309,7 +309,7 @@ impl Parser {
             }
         };
         scope.function.name = name;
-        // Skip a kernel's launch directives, and attributes that say what a function never does.
+        // Skip a kernel's launch directives, and attributes that declare that a function never does something.
         while !matches!(self.peek(), Token::Mark('{' | ';')) {
             self.at += 1;
         }

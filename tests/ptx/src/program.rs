@@ -9,32 +9,33 @@ pub struct Function {
     pub code: Vec<Instruction>,
     pub registers: usize,
     pub local_bytes: usize,
-    /// The bytes of its own parameters, and of those that it passes to other functions.
+    /// The size of the function's own parameters, plus the parameters that it passes to other functions.
     pub param_bytes: usize,
     pub params: Vec<Span>,
     pub result: Option<Span>,
 }
 
-/// A place in a function's parameters: its offset and its size.
+/// A location in a function's parameters: its offset and its size.
 pub type Span = (u32, u32);
 
 pub struct Instruction {
     /// A predicate register, and the value that it must have for the instruction to run.
     pub guard: Option<(u32, bool)>,
     pub op: Op,
-    /// Its line in the text.
+    /// The instruction's line in the PTX text.
     pub line: u32,
-    /// The C++ line that it was compiled from and, if its function was inlined, the line of the call. 0 if the compiler does not
-    /// say.
+    /// The C++ line that the instruction was compiled from and, if its function was inlined, the line of the call. A
+    /// line is 0 if the compiler did not report it.
     pub source: (u32, u32),
-    /// The registers that it reads, and those that it writes.
+    /// The registers that the instruction reads and writes.
     pub reads: Box<[u32]>,
     pub writes: Box<[u32]>,
-    /// Whether its function reads a register that it writes.
+    /// Whether the function reads any register that this instruction writes.
     pub is_used: bool,
-    /// Its number among all instructions of the program.
+    /// The instruction's index among all instructions of the program.
     pub number: u32,
-    /// How many instructions a GPU issues for it, and how many of those come before it in the program.
+    /// The number of machine instructions that a GPU issues for this one. `position` is the number of machine
+    /// instructions before it in the program.
     pub issues: u32,
     pub position: u32,
 }
@@ -50,7 +51,8 @@ pub enum Scope {
 /// The ordering that a memory access imposes on other accesses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Order {
-    /// Other threads may access the same place concurrently. Without this, a block may keep what it loads in its own cache.
+    /// Whether other threads may access the same location concurrently. If not, a block may keep the loaded value in
+    /// its own cache.
     pub is_strong: bool,
     pub acquires: bool,
     pub releases: bool,
@@ -192,7 +194,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// Returns the address that it accesses.
+    /// Returns the address that the instruction accesses.
     pub fn address(&self) -> Option<Address> {
         match self {
             Op::Load { address, .. } | Op::Store { address, .. } | Op::Atomic { address, .. } => Some(*address),
@@ -211,5 +213,5 @@ impl Op {
     }
 }
 
-/// The base of function addresses. No other addresses lie there.
+/// The base of function addresses. No other addresses are in this range.
 pub const FUNCTIONS: u64 = 1 << 62;

@@ -1,15 +1,17 @@
-//! Finds accesses to device memory that nothing orders, whether or not they went wrong in this run.
+//! Detects unordered accesses to device memory, whether or not they caused a wrong result in this run.
 //!
-//! Each thread has a vector clock: how far it knows of every other thread's accesses. Barriers pass that knowledge on, and so do
-//! releases and fences to the acquires and fences that pair with them, as in the PTX memory model. Shuffles, votes and branches do
-//! not. Two accesses of different threads are a fault if neither is known to the other, and
+//! Each thread has a vector clock, which records how many of every other thread's accesses it knows about. Barriers
+//! propagate that knowledge. Releases and fences propagate it to the acquires and fences that pair with them, as in the
+//! PTX memory model. Shuffles, votes and branches do not propagate it. Two accesses of different threads are a fault if
+//! neither is known to the other, and
 //!
 //! - one of them stores, and one is weak or has a scope that does not include the other thread: a data race; or
-//! - one overwrites a flit, and the other was the first load to return that flit. A flit is a strong store of 16 bytes. Later
-//!   loads of it are taken for polls, which may run beside the next store.
+//! - one overwrites a flit, and the other was the first load to return that flit. A flit is a strong store of 16 bytes.
+//!   Later loads of a flit are treated as polls, which may run concurrently with the next store.
 //!
-//! Where the check is not exact, it errs towards silence. An acquire learns of all releases so far at its place. An acquire from
-//! host memory learns of all releases to the host, which may have passed them on. Each word remembers only its last accesses.
+//! Where the check is inexact, it misses races rather than reporting false ones. An acquire learns of all releases so
+//! far at its location. An acquire from host memory learns of all releases to the host, which may have passed them on.
+//! Each word remembers only its last accesses.
 
 use std::sync::Arc;
 
@@ -33,26 +35,26 @@ pub struct Access {
     pub order: Order,
     pub loads: bool,
     pub stores: bool,
-    /// What a load returned, or a store wrote.
+    /// The value that a load returned or a store wrote.
     pub value: u128,
 }
 
-/// An earlier access that is not ordered before the present one.
+/// An earlier access that is not ordered before the current one.
 pub struct Race {
     pub what: &'static str,
     pub thread: u32,
     pub instruction: u32,
 }
 
-/// What is remembered of an access.
+/// The record of an earlier access.
 #[derive(Clone, Copy, Default)]
 struct Past {
     thread: u32,
     time: u32,
     instruction: u32,
-    /// The bytes of the word that it accessed, a bit for each. 0 if there was no access.
+    /// The accessed bytes of the word, one bit each, or 0 if there was no access.
     bytes: u8,
-    /// Its scope, if it was strong.
+    /// The scope of the access, if it was strong.
     scope: Option<Scope>,
 }
 
@@ -67,36 +69,37 @@ struct Word {
 #[derive(Default)]
 struct Granule {
     words: [Word; 4],
-    /// Its value if that is a flit, and the first load that returned it.
+    /// The stored value if it is a flit, and the first load that returned it.
     flit: Option<(u128, Option<Past>)>,
 }
 
 #[derive(Clone)]
 struct Thread {
     knows: Clock,
-    /// What it knew at its last fence of any scope, and at the last one beyond its block. Its strong stores release that.
+    /// The thread's clock at its last fence of any scope, and at its last fence beyond block scope. Its strong stores
+    /// release these clocks.
     fenced: [Option<Clock>; 2],
-    /// Where its strong loads have found releases since its last fence beyond its block.
+    /// The locations at which the thread's strong loads have found releases since its last fence beyond block scope.
     observed: Vec<u64>,
 }
 
-/// What was released at a place, for each block that did, and for the whole device.
+/// The clocks released at a location: one for each releasing block, and one for the whole device.
 #[derive(Default)]
 struct Released {
     in_block: Vec<(u32, Clock)>,
     in_device: Option<Clock>,
 }
 
-/// The place that stands for all of the host's memory.
+/// The location that stands for all host memory.
 const HOST: u64 = 0;
 
 pub struct Races {
     block_threads: u32,
-    /// It advances with each instruction that accesses memory.
+    /// Logical time, which advances with each instruction that accesses memory.
     time: u32,
     threads: Vec<Thread>,
     granules: ByNumber<Granule>,
-    /// By the address of the store, in any memory.
+    /// Keyed by the address of the store, in any memory.
     released: ByNumber<Released>,
 }
 
@@ -180,7 +183,7 @@ impl Races {
         if access.level == Level::Device { self.check(access) } else { Ok(()) }
     }
 
-    /// Returns what a thread knows, with its own accesses.
+    /// Returns a thread's vector clock, including its own accesses.
     fn known_to(&self, thread: u32) -> Clock {
         let mut known = self.threads[thread as usize].knows.clone();
         Arc::make_mut(&mut known)[thread as usize] = self.time;
@@ -205,7 +208,7 @@ impl Races {
         clocks.for_each(|clock| join(&mut self.threads[thread as usize].knows, clock));
     }
 
-    /// Compares an access to device memory with the earlier ones to its place.
+    /// Compares an access to device memory with the earlier accesses to its location.
     fn check(&mut self, access: &Access) -> Result<(), Race> {
         let Access { thread, instruction, at, bytes, order, stores, value, .. } = *access;
         let (knows, block_threads) = (&self.threads[thread as usize].knows, self.block_threads);

@@ -1,8 +1,9 @@
 //! Former values of device memory, which a load may still return.
 //!
-//! All stores become visible in one order, and are numbered in it. A load may miss the latest stores to its place, except those
-//! that its block has made or seen, and those up to its thread's *floor*. An acquire raises the floor to the store that it reads,
-//! a fence raises it to the present, and a barrier raises it to the highest of its threads. Shuffles and votes do not.
+//! All stores become visible in one order, and are numbered in that order. A load may miss the latest stores to its
+//! location, except for stores that its block has made or seen, and stores up to its thread's *floor*. An acquire
+//! raises the floor to the store that it reads, a fence raises it to the latest store, and a barrier raises it to the
+//! highest floor of the participating threads. Shuffles and votes do not raise it.
 
 use std::collections::VecDeque;
 
@@ -14,7 +15,7 @@ const REMEMBERED: usize = 2048;
 pub const GRANULE: u64 = 16;
 
 struct Replaced {
-    /// The number of the store that replaced it.
+    /// The number of the store that replaced this value.
     number: u64,
     at: u64,
     bytes: u64,
@@ -60,8 +61,8 @@ impl History {
         }
     }
 
-    /// Returns what a load finds instead of the latest `value`, and the number of the store that it reads. That is 0 for a
-    /// forgotten store. `misses` decides whether it misses one more store.
+    /// Returns the value that a load sees instead of the latest `value`, and the number of the store that it reads, or
+    /// 0 for a forgotten store. `misses` decides whether the load misses one more store.
     pub fn load(
         &mut self,
         block: u32,
@@ -79,7 +80,7 @@ impl History {
             }
             read = read.max(replaced.number);
             replaced.seen_by |= own;
-            // Earlier stores to parts of the place are seen too, unless this one covers it.
+            // Earlier stores to parts of the location are seen too, unless this store covers the whole location.
             if replaced.at <= at && at + bytes <= replaced.at + replaced.bytes {
                 break;
             }

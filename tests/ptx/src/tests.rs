@@ -1,4 +1,4 @@
-//! Kernels of a few lines.
+//! Tests of the interpreter, with kernels of a few lines.
 
 mod ordering;
 mod timing;
@@ -17,7 +17,7 @@ fn run(blocks: u32, body: &str, numbers: &mut [u32], options: Options) -> Result
     let module = Arc::new(Module::read(&text).unwrap());
     let from = numbers.as_mut_ptr().expose_provenance() as u64;
     let range = Range { from, to: from + size_of_val(numbers) as u64, is_host: false };
-    // SAFETY: these are the numbers, which outlive the machine.
+    // SAFETY: the range covers `numbers`, which outlives the machine.
     unsafe { Machine::launch(module, "test", (blocks, 64), &[from], &[range], options) }.unwrap().run()
 }
 
@@ -124,7 +124,7 @@ fn threads_meet_in_a_function_that_they_have_called_from_different_places() {
         let mut numbers = [0u32; 32];
         let from = numbers.as_mut_ptr().expose_provenance() as u64;
         let range = Range { from, to: from + 128, is_host: false };
-        // SAFETY: these are the numbers, which outlive the machine.
+        // SAFETY: the range covers `numbers`, which outlives the machine.
         let machine =
             unsafe { Machine::launch(module.clone(), "test", (1, 32), &[from], &[range], options(pace, seed)) };
         machine.unwrap().run().unwrap();

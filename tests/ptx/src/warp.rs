@@ -20,7 +20,7 @@ use crate::races::Races;
 use mask::{MaskThreads, threads_where};
 use ordering::Postponed;
 
-/// Threads of a warp.
+/// The number of threads in a warp.
 pub const WARP_THREADS: usize = 32;
 /// Bytes that each thread has for its local variables.
 const LOCAL_BYTES: u64 = 32 << 10;
@@ -32,9 +32,9 @@ const UNKNOWN: &str = "it goes by a value from memory where nothing was stored";
 type PerThread = [u64; WARP_THREADS];
 
 pub struct Warp {
-    /// Its first thread's number in the block.
+    /// The number of the warp's first thread in the block.
     first: u32,
-    /// Threads that have not ended.
+    /// The threads that have not exited.
     pub live: u32,
     registers: Vec<PerThread>,
     /// For each register, the threads whose value comes from uninitialized memory, directly or indirectly. That is not a fault as
@@ -48,17 +48,18 @@ pub struct Warp {
     params: Vec<PerThread>,
     local: PrivateMemory,
     pub strands: Vec<Strand>,
-    /// It stalls for this many of its turns.
+    /// The number of turns for which the warp stalls.
     pub held: u32,
-    /// Whether it gives up the rest of this turn.
+    /// Whether the warp yields the rest of this turn.
     yields: bool,
-    /// If time is modelled, in cycles: its own clock, when each register is ready, and when its loads are complete.
+    /// If time is modelled: the warp's clock, the time at which each register is ready, and the time at which its loads
+    /// are complete, all in cycles.
     pub clock: u64,
     ready: Vec<u64>,
     loaded: u64,
-    /// The instruction whose fence it has waited for, and which it has not run yet.
+    /// The instruction whose fence the warp has waited for, but which it has not run yet.
     fenced: Option<u32>,
-    /// For each thread of its last access: the address, and the level and the value.
+    /// For each thread of the warp's last access: the address, and the memory level with the value.
     places: Vec<u64>,
     accessed: Vec<(Level, u128)>,
 }
@@ -75,11 +76,11 @@ pub struct Strand {
 struct Frame {
     function: usize,
     next: usize,
-    /// Where its registers, parameters and local variables begin.
+    /// The offsets at which the frame's registers, parameters and local variables begin.
     registers: usize,
     params: usize,
     local: u64,
-    /// Where its caller wants the result.
+    /// The location in which the caller expects the result.
     result: Option<Span>,
     postponed: Option<Postponed>,
 }
@@ -108,14 +109,15 @@ pub struct Core<'a> {
     pub pace: Pace,
     pub start_ns: u64,
     pub cycles: u64,
-    /// The time until which it may run, if time is modelled.
+    /// The time until which the warp may run, if time is modelled.
     pub until: u64,
-    /// The time of the other block that is furthest behind. A later access to memory that they share must wait for it.
+    /// The time of the other block that is furthest behind. A later access to memory that the blocks share must wait
+    /// for that block.
     pub others: u64,
     pub random: &'a mut Random,
     pub multiprocessor: &'a mut Multiprocessor,
     pub l2: &'a mut L2,
-    /// For each instruction of the program, what was issued for it and its cycles.
+    /// For each instruction of the program, the number of issued machine instructions and their cycles.
     pub spent: &'a mut [(u64, u64)],
     pub calls: &'a mut Calls,
     pub races: Option<&'a mut Races>,
@@ -123,10 +125,10 @@ pub struct Core<'a> {
     pub other_instruction: Option<u32>,
 }
 
-/// A thread, and the illegal thing that it did.
+/// A thread, and a description of its illegal operation.
 type ThreadFault = (u32, String);
 
-/// What comes after a stretch of code.
+/// The next action after a stretch of code.
 enum After {
     Rest,
     Call { to: usize, result: Option<Span> },
@@ -187,7 +189,7 @@ impl Warp {
         Fault { why, function, line, block, thread: self.first + warp_lane, sources: vec![source] }
     }
 
-    /// Runs `turn` instructions, or fewer if all its threads wait. Returns how many it ran.
+    /// Runs `turn` instructions, or fewer if all threads wait. Returns the number of instructions run.
     pub fn turn(&mut self, core: &mut Core<'_>, turn: u64) -> Result<u64, Fault> {
         let mut ran = 0;
         self.yields = false;
@@ -375,7 +377,7 @@ impl Warp {
                 }
             }
             if core.memory.is_late && !self.reorder(frame, strand.mask, code, core) {
-                // A stall counts as a step, or the machine would take the warp for one that has ended.
+                // A stall counts as a step. Otherwise the machine would assume that the warp has exited.
                 *ran += 1;
                 break;
             }

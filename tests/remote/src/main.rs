@@ -1,5 +1,5 @@
-//! Remote actors of other frameworks, for the bench program `cluster`, which runs this one. One process tells or asks an actor in
-//! another process on this machine.
+//! Benchmarks the remote actors of other frameworks. The benchmark program `cluster` runs this program. One process
+//! tells or asks an actor in another process on this machine.
 //!
 //! ```text
 //! ringhold-remote-peers ractor|kameo tell --messages N --bytes B
@@ -54,7 +54,7 @@ pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 /// The timeout for each step before the measurement.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What one process does with the actor of another.
+/// The operations that one process performs on another process's actor.
 pub trait Remote {
     /// Sends the actor `messages` tells and waits until it has handled them. Returns the count that the actor reports.
     async fn tell(&self, messages: u64, payload: &[u8]) -> Result<u64, Failure>;
@@ -138,7 +138,7 @@ async fn measure(remote: &impl Remote, arguments: &Arguments) -> Result<(), Fail
     Ok(())
 }
 
-/// Waits until the parent process is gone.
+/// Waits until the parent process has exited.
 pub async fn until_orphaned() {
     let _ = tokio::io::stdin().read_to_end(&mut Vec::new()).await;
 }

@@ -49,7 +49,7 @@ async fn node(name: &str, port: u16) -> Result<ActorRef<NodeServerMessage>, Fail
 }
 
 pub async fn serve() -> Result<(), Failure> {
-    // The server does not say which port it was given.
+    // The server does not report which port it bound, so find a free port first.
     let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
     let _server = node("serves", port).await?;
     Actor::spawn(Some("counter".into()), Counter, ()).await?;

@@ -1,4 +1,4 @@
-//! Compares both sides of one subject over many messages.
+//! Compares the native and the C++ handler of one subject over many messages.
 
 use std::fmt;
 
@@ -12,16 +12,16 @@ use serde_json::Value;
 use super::random::Random;
 use super::{Library, Subject, values};
 
-/// How much is compared.
+/// The size of a comparison.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     pub sequences: u32,
-    /// Messages in a sequence, at most.
+    /// The maximum number of messages in a sequence.
     pub messages_max: usize,
     pub seed: u64,
 }
 
-/// What was compared, and how much of it was worth comparing.
+/// Counts of the compared messages, and of the effects that made them worth comparing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tally {
     pub messages: u64,
@@ -48,10 +48,10 @@ pub struct Mismatch {
     pub seed: u64,
     pub sequence: u32,
     pub step: usize,
-    /// As JSON.
+    /// The state before the message, as JSON.
     pub state_before: String,
     pub message: String,
-    /// What differs, with what each side has there.
+    /// The differences, each with the values of both sides.
     pub differences: Vec<String>,
 }
 
@@ -139,7 +139,7 @@ fn agree_on_what_is_a_message(
     assert_eq!(native, schema.message.accepts(&message), "`{name}`: {} by the schema", hex(&message));
 }
 
-/// Lists the differences in what the two sides did and in their resulting states.
+/// Lists the differences between the two sides' effects and resulting states.
 pub(super) fn differences(
     schema: &Schema,
     (native, native_state): (&Outcome, &[u8]),

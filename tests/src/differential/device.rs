@@ -1,8 +1,8 @@
-//! Compares the C++ of actors inside a ring kernel with the native handlers. That is what a GPU would run, with its rings,
-//! batches and threads. The kernel is an emulated device's, or a GPU's PTX in an interpreter.
+//! Compares the actors' C++ inside a ring kernel with the native handlers. This is the code that a GPU would run, with
+//! its rings, batches and threads. The kernel runs either as an emulated device, or as a GPU's PTX in an interpreter.
 //!
-//! All shards belong to another device. So whatever an actor sends leaves the device and can be observed, and an actor receives
-//! only what the test sends.
+//! All shards belong to another device. So every message that an actor sends leaves the device and can be observed, and
+//! an actor receives only the test's messages.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -36,10 +36,9 @@ const THREADS: u32 = 32;
 const SLOT_BYTES: u32 = 1024;
 const RING_SLOTS: u32 = 1024;
 const MEMORY_BYTES: u64 = 512 << 20;
-/// How long the device has for what is expected of it: many times what it takes on a busy machine.
+/// The timeout for the device: many times longer than it needs on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
-/// The stamps of messages are far apart and in the future (the year 2077), so a message that is alone runs with its own stamp
-/// plus one.
+/// Message stamps are far apart and in the future (the year 2077), so a lone message runs with its own stamp plus one.
 const STAMP_FIRST: u64 = 3 << 62;
 const STAMP_STEP: u64 = 1 << 20;
 
@@ -51,7 +50,7 @@ pub struct Kernel {
 }
 
 enum Code {
-    /// With the folder in which it was compiled.
+    /// Includes the directory in which the kernel was compiled.
     Emulated {
         program: Arc<Program>,
         _folder: tempfile::TempDir,
@@ -60,10 +59,10 @@ enum Code {
 }
 
 impl Kernel {
-    /// Compiles the ring kernel with these actors. `foreign` are those that they send to.
+    /// Compiles the ring kernel with these actors. `foreign` lists the actor types that they send to.
     ///
     /// # Errors
-    /// The compiler's output if it rejects the code, or what to install if there is no compiler.
+    /// The compiler's output if it rejects the code, or installation instructions if there is no compiler.
     pub fn compile(subjects: &[&Subject], foreign: &[&Subject]) -> Result<Kernel, String> {
         let folder = tempfile::tempdir().map_err(|e| format!("no temporary folder: {e}"))?;
         Kernel::of(subjects, foreign, |source| {
@@ -72,7 +71,7 @@ impl Kernel {
         })
     }
 
-    /// Does the same with NVIDIA's compiler, for a GPU. An interpreter runs the code.
+    /// Like `compile`, but uses NVIDIA's compiler to generate GPU code, which an interpreter runs.
     ///
     /// # Errors
     /// The compiler's output if it rejects the code, or an instruction that the interpreter does not know.
@@ -111,10 +110,10 @@ impl Kernel {
     /// Starts a device, sends each random sequence of messages to a separate actor, and stops the device. All output must match
     /// the native handler's.
     ///
-    /// An actor starts from the zero state. Replies after its first are not visible here.
+    /// An actor starts from the zero state. Only the first reply to a message is visible here.
     pub fn compare(&self, subject: &Subject, plan: Plan) -> Result<Tally, Box<Mismatch>> {
         let schema = (subject.schema)();
-        // The stamp that a handler sees is predictable only for a message that is alone.
+        // The stamp that a handler sees is predictable only for a lone message.
         let stamped = ["->now()", "->timer()"].iter().any(|call| subject.source.functions.contains(call));
         let mut sequences: Vec<Sequence> = Vec::new();
         let mut keys = HashSet::new();
@@ -147,7 +146,7 @@ impl Kernel {
     }
 }
 
-/// One actor's messages, and what is expected of them.
+/// One actor's messages, and their expected results.
 struct Sequence {
     number: u32,
     id: ActorId,
@@ -157,15 +156,15 @@ struct Sequence {
     steps: Vec<(Vec<u8>, Vec<u8>, Option<Outcome>)>,
     /// The final state; `None` if the last message stopped the actor.
     state: Option<Vec<u8>>,
-    /// The expected numbers of answers, including those to inspects, and of immediate sends.
+    /// The expected numbers of answers (including answers to inspects) and of immediate sends.
     answers_due: usize,
     sends_due: usize,
-    /// What came, in order.
+    /// The answers that arrived, in order.
     answers: Vec<Answer>,
     sends: Vec<(ExitPath, Sent)>,
 }
 
-/// What an ask or an inspect got.
+/// The answer to an ask or an inspect.
 struct Answer {
     kind: Option<Kind>,
     reason: Option<Reason>,
@@ -175,9 +174,9 @@ struct Answer {
 /// How a message left the device.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ExitPath {
-    /// This long after its sequence's device started.
+    /// The message left this long after the device started.
     After(Duration),
-    /// At the end, when the device gave up its timers.
+    /// The message left at the end, when the device abandoned its timers.
     GivenUp,
 }
 
@@ -260,7 +259,7 @@ impl Sequence {
         self.answers.len() < self.answers_due || self.sends.len() < self.sends_due
     }
 
-    /// Checks that the device did what the native handler did.
+    /// Checks that the device behaved like the native handler.
     fn check(&mut self, schema: &Schema, plan: Plan) -> Result<(), Box<Mismatch>> {
         let names = TypeNames::of(std::slice::from_ref(schema));
         let mut sends: VecDeque<_> = std::mem::take(&mut self.sends).into();
@@ -277,7 +276,7 @@ impl Sequence {
                 differences,
             })
         };
-        // Delayed sends leave between the others when they are due, or at the end.
+        // Delayed sends leave among the other sends when they are due, or at the end.
         let mut delayed: Vec<(usize, &Sent)> = Vec::new();
         for (step, (before, message, did)) in self.steps.iter().enumerate() {
             let Some(answer) = answers.pop_front() else { return Err(mismatch(step, vec!["no answer came".into()])) };
@@ -298,7 +297,7 @@ impl Sequence {
                     device.sends.push(sent.clone());
                     continue;
                 }
-                // Delayed sends may have arrived before it.
+                // Delayed sends may have arrived before this send.
                 while let Some((came, next)) = sends.pop_front() {
                     if next == *sent {
                         device.sends.push(next);
@@ -309,7 +308,7 @@ impl Sequence {
                     }
                 }
             }
-            // Not seen from outside.
+            // These effects are not observable from outside the device.
             (device.stopped, device.replies_extra) = (native.stopped, native.replies_extra);
             device.logged = native.logged.clone();
             if device != *native {
@@ -363,7 +362,7 @@ fn take(delayed: &mut Vec<(usize, &Sent)>, came: ExitPath, sent: &Sent) -> Resul
 }
 
 impl Answer {
-    /// Returns what the handler did, as far as its answer shows.
+    /// Returns the handler's outcome, as far as the answer reveals it.
     fn outcome(&self) -> Result<Outcome, String> {
         use ringhold_kernels::actor::{Fault, FaultKind};
         let kind = match (self.kind, self.reason) {
@@ -413,7 +412,7 @@ impl Host {
     }
 }
 
-/// A device that runs.
+/// A running device.
 struct Device {
     link: Link,
     /// This bypasses the link, which would hold back messages for another device's shards.
@@ -441,7 +440,7 @@ impl Device {
         Device { link, ingress, host: Some(host), began: Instant::now() }
     }
 
-    /// Takes what has come out, or waits a moment.
+    /// Collects the device's output, or waits a moment if there is none.
     fn collect(&mut self, by_key: &HashMap<Key, usize>, sequences: &mut [Sequence]) {
         let after = self.began.elapsed();
         let taken = self.link.drain(RING_SLOTS as usize, |header, payload| {
@@ -452,7 +451,7 @@ impl Device {
                 return sequence.answers.push(Answer { kind, reason, payload: payload.to_vec() });
             }
             let came = if reason == Some(Reason::Stopping) { ExitPath::GivenUp } else { ExitPath::After(after) };
-            // Apart from a message that was given up, a dead letter is one that was sent to an id of the wrong type.
+            // Except for abandoned timers, a dead letter is a message that was sent to an id of the wrong type.
             let message_type = (reason != Some(Reason::WrongType)).then_some(header.to().type_id);
             sequence.sends.push((came, Sent { delay_us: 0, to: header.to(), message_type, payload: payload.to_vec() }));
         });

@@ -1,4 +1,4 @@
-//! The C++ of actors, compiled by the host's compiler and called from here.
+//! Compiles the actors' C++ with the host compiler, and calls it.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -32,7 +32,7 @@ struct Recorder {
     length: u64,
     replies: u32,
     stopped: u32,
-    /// Set by the C++: the threads of the actor.
+    /// Set by the C++: the actor's number of threads.
     width: u32,
     timers: u32,
     /// Set by the C++.
@@ -56,17 +56,17 @@ type Accept = unsafe extern "C" fn(message: *const u8, result: *mut u32);
 pub struct Library {
     entries: Vec<(&'static str, Run, Accept)>,
     effects: Vec<u8>,
-    // Last, so that it is unloaded after what points into it is gone.
+    // Declared last, so that the library is unloaded after the pointers into it are dropped.
     _loaded: libloading::Library,
     _folder: tempfile::TempDir,
 }
 
 impl Library {
-    /// Compiles and loads the C++ of these actors, which must cause no warning. `optimise` is the compiler's `-O` level.
-    /// `foreign` are the actors that they send to.
+    /// Compiles and loads the C++ of these actors, which must compile without warnings. `optimise` is the compiler's
+    /// `-O` level. `foreign` lists the actor types that they send to.
     ///
     /// # Errors
-    /// The compiler's output if it rejects the code, or what to install if there is no compiler.
+    /// The compiler's output if it rejects the code, or installation instructions if there is no compiler.
     pub fn compile(subjects: &[&Subject], foreign: &[&Subject], optimise: &str) -> Result<Library, String> {
         let folder = tempfile::tempdir().map_err(|e| format!("no temporary folder: {e}"))?;
         let text = translation_unit(subjects, foreign);
@@ -74,7 +74,7 @@ impl Library {
         std::fs::write(&source, text).map_err(|e| format!("{}: {e}", source.display()))?;
         run_compiler(&source, &library, optimise)?;
 
-        // SAFETY: the library is what was just compiled; nothing runs when it is loaded.
+        // SAFETY: the library was just compiled, and runs no code when it is loaded.
         let loaded =
             unsafe { libloading::Library::new(&library) }.map_err(|e| format!("{}: {e}", library.display()))?;
         let mut entries = Vec::new();

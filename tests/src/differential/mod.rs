@@ -1,8 +1,10 @@
-//! The proof that an actor is the same on every device: its native handler against its generated C++.
+//! Differential testing: compares an actor's native handler with its generated C++, to show that the actor behaves the
+//! same on every device.
 //!
-//! A [`Subject`] is an actor type with its native side behind plain functions; a [`Library`] is the C++ of many, compiled by the
-//! host's compiler and loaded. [`mod@compare`] runs both on the same random messages, from the same states, and expects the same
-//! bytes: state, replies, sends, faults. `docs/internals/compiler.md` says what that proves.
+//! A [`Subject`] is an actor type whose native side is exposed as plain functions. A [`Library`] is the C++ of many
+//! subjects, compiled by the host compiler and loaded. [`mod@compare`] runs both on the same random messages, from the
+//! same states, and expects identical bytes for state, replies, sends and faults. `docs/internals/compiler.md` explains
+//! the guarantees that follow.
 
 pub mod compare;
 pub mod device;
@@ -30,7 +32,7 @@ pub struct Subject {
     pub run: fn(&mut [u8], &[u8], Delivery) -> Outcome,
     /// Returns whether the native reader accepts the bytes as a message.
     pub accepts: fn(&[u8]) -> bool,
-    /// Returns the same state with zeros between its values, and after a variant that is shorter than another.
+    /// Returns the same state with its padding zeroed, including the unused bytes after a short enum variant.
     pub tidy: fn(&[u8]) -> Vec<u8>,
     pub register: fn(&mut Registry) -> Result<(), registry::Error>,
 }

@@ -1,4 +1,4 @@
-//! NVIDIA's run-time compiler, loaded where there is one: it needs no GPU.
+//! NVIDIA's run-time compiler, loaded if it is installed. It needs no GPU.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use libloading::{Library, Symbol};
 use ringhold_kernels::cuda;
 
-/// How to get it, for the message of a check that is skipped.
+/// Installation instructions, for the message of a skipped check.
 pub const HOW_TO_GET_IT: &str = "pip install --target DIR 'nvidia-cuda-nvrtc-cu12==12.9.*', then set RINGHOLD_NVRTC \
     to the folder in it that holds libnvrtc.so.12";
 
@@ -30,10 +30,10 @@ type Destroy = unsafe extern "C" fn(*mut Program) -> c_int;
 type Count = unsafe extern "C" fn(*mut c_int) -> c_int;
 
 impl Nvrtc {
-    /// Loads NVRTC from the folder in `RINGHOLD_NVRTC`, or by the loader's own rules (`LD_LIBRARY_PATH`).
+    /// Loads NVRTC from the directory in `RINGHOLD_NVRTC`, or from the loader's search path (`LD_LIBRARY_PATH`).
     ///
     /// # Panics
-    /// If `RINGHOLD_NVRTC` is set but NVRTC does not load from there. Setting it requests the checks.
+    /// If `RINGHOLD_NVRTC` is set but NVRTC does not load from there, because setting the variable requests the checks.
     pub fn find() -> Option<Nvrtc> {
         let found = Nvrtc::look();
         let folder = std::env::var_os("RINGHOLD_NVRTC");
@@ -41,20 +41,20 @@ impl Nvrtc {
         found
     }
 
-    /// Does the same for callers that can do without it.
+    /// Like `find`, but never panics. For callers that can work without NVRTC.
     pub fn look() -> Option<Nvrtc> {
         let folder = std::env::var_os("RINGHOLD_NVRTC").unwrap_or_default();
         // SAFETY: loading NVRTC runs nothing but its own initialisers.
         NAMES.iter().find_map(|name| unsafe { Library::new(Path::new(&folder).join(name)) }.ok()).map(Nvrtc)
     }
 
-    /// Returns the architectures that it compiles for, such as 70 for `sm_70`.
+    /// Returns the supported architectures, such as 70 for `sm_70`.
     pub fn architectures(&self) -> Vec<u32> {
         let (count, list) =
             (self.function::<Count>("nvrtcGetNumSupportedArchs"), self.function("nvrtcGetSupportedArchs"));
         let list: Symbol<Count> = list;
         let mut number = 0;
-        // SAFETY: the second call writes as many numbers as the first one says.
+        // SAFETY: the second call writes as many numbers as the first call reports.
         let numbers = unsafe {
             assert_eq!(count(&mut number), 0);
             let mut numbers = vec![0; number as usize];
@@ -95,7 +95,8 @@ impl Nvrtc {
         let options: Vec<*const c_char> = options.iter().map(|option| option.as_ptr()).collect();
         let none = std::ptr::null();
         let mut program = std::ptr::null_mut();
-        // SAFETY: all texts end in zero and outlive the calls; log and PTX have the sizes that were asked for.
+        // SAFETY: all strings are NUL-terminated and outlive the calls. The log and PTX buffers have the sizes that
+        // NVRTC reported.
         let (status, said, made) = unsafe {
             assert_eq!(create(&mut program, source.as_ptr(), c"actors.cu".as_ptr(), 0, none, none), 0);
             let status = compile(program, options.len() as c_int, options.as_ptr());
@@ -125,7 +126,7 @@ impl Nvrtc {
     }
 
     fn function<T>(&self, name: &str) -> Symbol<'_, T> {
-        // SAFETY: the types above are those of nvrtc.h, which has not changed them since CUDA 11.2.
+        // SAFETY: the types above match nvrtc.h, which has not changed them since CUDA 11.2.
         unsafe { self.0.get(name.as_bytes()) }.unwrap_or_else(|e| panic!("NVRTC lacks {name}: {e}"))
     }
 }

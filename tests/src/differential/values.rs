@@ -1,4 +1,4 @@
-//! Random values of any type, as bytes; more often than not at the edges, where things go wrong.
+//! Random values of any type, as bytes. Most are edge cases, where bugs are likely.
 
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::schema::{Field, Type};

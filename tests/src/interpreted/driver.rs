@@ -1,5 +1,5 @@
-//! A fake CUDA driver and compiler, with this process's interpreter as the GPU. It tests a node's own path, from the compiler to
-//! the end of a device host. The other side is in `kernels/tests/fake/ptx.c`.
+//! A fake CUDA driver and compiler, with this process's interpreter as the GPU. It tests a node's production code path,
+//! from compilation to the exit of a device host. The C side is in `kernels/tests/fake/ptx.c`.
 
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::io::{Read, Write};
@@ -12,10 +12,10 @@ use ringhold_ptx::{Machine, Module, Options, Range};
 use super::ARCHITECTURE;
 use crate::differential::nvrtc::Nvrtc;
 
-/// Where the driver finds [`FUNCTIONS`], and where they find NVIDIA's compiler.
+/// The environment variables through which the driver finds [`FUNCTIONS`], and those functions find NVIDIA's compiler.
 const FUNCTIONS_VARIABLE: &str = "FAKE_PTX";
 const NVRTC_VARIABLE: &str = "FAKE_PTX_NVRTC";
-/// Few enough for an interpreter to cope with.
+/// Few enough for the interpreter to handle.
 const MULTIPROCESSORS: u32 = 12;
 
 /// `Range` of `ptx.c`. Some entries of the list are empty.
@@ -38,11 +38,11 @@ struct Functions {
 
 static FUNCTIONS: Functions = Functions { compile, load, unload, variable, run };
 
-/// The driver's error for a kernel that did something illegal, and the compiler's for a program that it refuses.
+/// The driver's error code for an illegal operation in a kernel, and the compiler's error code for a rejected program.
 const ILLEGAL_ADDRESS: c_int = 700;
 const REFUSED: c_int = 6;
 
-/// Lets a fake driver that this process loads find what it needs.
+/// Publishes the interpreter's functions to a fake driver that this process loads.
 ///
 /// # Safety
 /// No other thread may be running yet.
@@ -51,8 +51,8 @@ pub unsafe fn serve() {
     unsafe { std::env::set_var(FUNCTIONS_VARIABLE, (&raw const FUNCTIONS as usize).to_string()) };
 }
 
-/// Writes the driver and the compiler into a folder, and makes a command load them from there. The command calls [`serve`].
-/// `nvrtc` is the folder with NVIDIA's compiler.
+/// Writes the driver and the compiler to a directory, and makes a command load them from there. The command must call
+/// [`serve`]. `nvrtc` is the directory with NVIDIA's compiler.
 ///
 /// # Panics
 /// If there is no C compiler.
@@ -107,7 +107,7 @@ fn compile_apart(source: &[u8]) -> std::io::Result<Output> {
 }
 
 unsafe extern "C" fn compile(source: *const c_char, ptx: *mut *mut c_char, log: *mut *mut c_char) -> c_int {
-    // SAFETY: the driver passes a C string, and places for two more.
+    // SAFETY: the driver passes a C string, and valid output pointers for two more strings.
     let (source, ptx, log) = unsafe { (CStr::from_ptr(source), &mut *ptx, &mut *log) };
     match compile_apart(source.to_bytes()) {
         Ok(output) if output.status.success() => (*ptx, *log) = (text(output.stdout), text("")),
@@ -129,12 +129,12 @@ unsafe extern "C" fn load(ptx: *const c_char) -> *const Module {
 }
 
 unsafe extern "C" fn unload(module: *const Module) {
-    // SAFETY: it was loaded, and is unloaded once.
+    // SAFETY: the module was loaded, and is unloaded only once.
     drop(unsafe { Arc::from_raw(module) });
 }
 
 unsafe extern "C" fn variable(module: *const Module, name: *const c_char, bytes: *mut usize) -> u64 {
-    // SAFETY: the driver passes a loaded module, a C string, and a place for a number.
+    // SAFETY: the driver passes a loaded module, a C string, and a valid output pointer for a number.
     let (module, name, bytes) = unsafe { (&*module, CStr::from_ptr(name).to_string_lossy(), &mut *bytes) };
     let (at, size) = module.variable(&name).unwrap_or_default();
     *bytes = size;

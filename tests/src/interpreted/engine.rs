@@ -1,4 +1,4 @@
-//! A ring kernel that runs only when it is told to, on its own clock. The same seed repeats the same run.
+//! A ring kernel that runs only on request, on its own clock. The same seed reproduces the same run.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -12,9 +12,9 @@ use ringhold_ptx::{Fault, Module, Options, Pace};
 use super::{ARCHITECTURE, Launched};
 use crate::differential::nvrtc::Nvrtc;
 
-/// How long a kernel runs while its host does one thing.
+/// How long a kernel runs during one action of its host.
 const MOMENT_NS: u64 = 2_000;
-/// How long a kernel may take to end once it is asked to.
+/// How long a kernel may take to exit after a stop request.
 const END_NS: u64 = 2_000_000_000;
 
 /// The settings for this thread's next kernels.
@@ -82,7 +82,7 @@ impl Kernel {
         Kernel { launched: Launched::new(module, threads, segment, options), source, over: false }
     }
 
-    /// Lets it run for a moment.
+    /// Lets the kernel run for a moment.
     pub fn advance(&mut self) {
         self.run(MOMENT_NS);
     }
@@ -106,7 +106,7 @@ impl Kernel {
         self.over
     }
 
-    /// Waits until the kernel has ended, after it was asked to.
+    /// Waits until the kernel has exited after a stop request.
     pub fn join(mut self) {
         for _ in 0..END_NS / 1_000_000 {
             if self.over {

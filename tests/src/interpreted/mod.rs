@@ -5,7 +5,7 @@ pub mod engine;
 pub mod paths;
 pub mod seeds;
 
-// What the checkpoint tests of `ringhold-kernels` do to a device.
+// The device scenarios of the checkpoint tests of `ringhold-kernels`.
 #[allow(dead_code)]
 #[path = "../../../kernels/tests/checkpoint/actors.rs"]
 mod actors;
@@ -40,13 +40,13 @@ pub struct Launched {
 }
 
 impl Launched {
-    /// Runs the kernel for `ns` by its own clock. Returns whether it has ended.
+    /// Runs the kernel for `ns` on its own clock. Returns whether it has exited.
     ///
     /// # Errors
-    /// If it does something that a GPU does not allow.
+    /// If the kernel does something that a GPU does not allow.
     pub fn run_for(&mut self, ns: u64) -> Result<bool, Fault> {
         let over = self.machine.run_for(ns)?;
-        // Do what a host does that waits for the kernel.
+        // Imitate a host that waits for the kernel to come up.
         if self.segment.kernel().up.load(Acquire) != 0 {
             self.segment.device().running_term.store(self.segment.node().term.load(Acquire) as u32, Release);
         }
@@ -63,14 +63,14 @@ impl Launched {
         ];
         // The clock counts from the Unix epoch, so it needs no offset.
         let (grid, arguments) = ((blocks(segment.shape()), threads), [arena, mapped, 0]);
-        // SAFETY: arena and segment outlive the machine. In the segment, both sides keep to the protocol of its rings.
+        // SAFETY: the arena and the segment outlive the machine. In the segment, both sides follow the ring protocol.
         let launched = unsafe { Machine::launch(module, KERNEL, grid, &arguments, &ranges, options) };
         let machine = launched.expect("a ring kernel has its name");
         Launched { machine, _arena: memory, segment: segment.clone() }
     }
 }
 
-/// A device that runs concurrently with the test. The segment's stop word ends it.
+/// A device that runs concurrently with the test. The segment's stop word stops it.
 pub struct Host(JoinHandle<Result<(), Fault>>);
 
 impl Host {
@@ -94,10 +94,10 @@ impl Host {
         self.0.is_finished()
     }
 
-    /// Waits until the kernel has ended.
+    /// Waits until the kernel has exited.
     ///
     /// # Errors
-    /// If it did something that a GPU does not allow.
+    /// If the kernel did something that a GPU does not allow.
     pub fn join(self) -> Result<(), Fault> {
         self.0.join().expect("the pump does not panic")
     }

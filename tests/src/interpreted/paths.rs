@@ -1,7 +1,7 @@
-//! What a message costs in the machine code of a ring kernel, and how long it would take an H200: predicted, not measured.
+//! The cost of a message in a ring kernel's machine code, and its predicted (not measured) time on an H200.
 //!
-//! The kernel runs on a clock that counts each instruction and each memory access (`tests/ptx/src/model.rs`). Each figure is the
-//! difference between a long run and a short one, which cancels their fixed costs.
+//! The kernel runs on a clock that counts each instruction and each memory access (`tests/ptx/src/model.rs`). Each
+//! result is the difference between a long run and a short one, which cancels their fixed costs.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ pub mod player {
     }
 }
 
-/// What one message costs on its way, or one actor in a checkpoint.
+/// The cost of one message on a path, or of one actor in a checkpoint.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Cost {
     /// Warp instructions, and how many threads ran each of them together.
@@ -91,9 +91,9 @@ pub struct Cost {
     /// Block barriers, counted per warp. `warp_barriers` counts the barriers within a warp.
     pub barriers: f64,
     pub warp_barriers: f64,
-    /// How long it would take an H200.
+    /// The predicted time on an H200.
     pub predicted_ns: f64,
-    /// The median and the 99th percentile of that, on paths where messages go one at a time.
+    /// The median and the 99th percentile of the predicted time, on paths that carry one message at a time.
     pub p50_ns: Option<u64>,
     pub p99_ns: Option<u64>,
     /// The most expensive C++ lines, for each block that is counted.
@@ -115,7 +115,7 @@ pub struct Line {
     /// The cycles that a block's warps wait for this line, and its instructions.
     pub cycles: f64,
     pub instructions: f64,
-    /// The number of the line, and that of the line that calls its function.
+    /// The number of the line, and the number of the line that calls its function.
     pub at: (u32, u32),
 }
 
@@ -162,7 +162,7 @@ impl Paths {
     }
 }
 
-/// What happened between two moments.
+/// The counts and the time between two moments.
 #[derive(Default)]
 struct Span {
     counts: Counts,
@@ -219,7 +219,7 @@ const ASKS: u64 = 200;
 const CROWD: u32 = 512;
 const TOKENS: u32 = 256;
 
-/// A kernel as a node makes it, and the host's end of it.
+/// A kernel as a node configures it, and the host's side of its segment.
 struct Bench {
     launched: Launched,
     source: String,
@@ -232,7 +232,7 @@ fn owner(shard: usize, workers: u32) -> u16 {
     if shard == shard_of(Key(player::HOST)) { AWAY } else { (shard % workers as usize) as u16 }
 }
 
-/// Returns the keys of the actors whose owner is one that `holds` is true of.
+/// Returns the keys of the actors whose owner satisfies `holds`.
 fn keys(workers: u32, holds: impl Fn(u32) -> bool) -> impl Iterator<Item = u64> {
     (1..).filter(move |key| {
         let owner = owner(shard_of(Key(*key)), workers);
@@ -272,7 +272,7 @@ impl Bench {
         Ok(bench)
     }
 
-    /// Runs the kernel until something holds.
+    /// Runs the kernel until a condition holds.
     fn run_until(&mut self, mut holds: impl FnMut(&mut Bench) -> bool) -> Result<(), String> {
         for _ in 0..50_000_000 / LOOK_NS {
             if holds(self) {
@@ -285,14 +285,15 @@ impl Bench {
         Err(format!("it takes too long: {:?}", self.link.read()))
     }
 
-    /// Returns what these blocks have done. Blocks are numbered in this order: workers, control, ingress, egress.
+    /// Returns the operation counts of these blocks. Blocks are numbered in this order: workers, control, ingress,
+    /// egress.
     fn counts(&self, blocks: &[u32]) -> Counts {
         let mut all = Counts::default();
         blocks.iter().for_each(|block| all += self.launched.machine.counts(*block));
         all
     }
 
-    /// Returns what these blocks have spent their time on.
+    /// Returns the cost of these blocks by C++ line.
     fn spent(&self, blocks: &[u32]) -> Spent {
         let mut all = Spent::new();
         for (line, (instructions, cycles)) in blocks.iter().flat_map(|block| self.launched.machine.spent(*block)) {
@@ -302,7 +303,7 @@ impl Bench {
         all
     }
 
-    /// Returns what has happened since `before`.
+    /// Returns the span from `before` until now.
     fn since(&self, blocks: &[u32], before: &Span) -> Span {
         let mut spent = self.spent(blocks);
         for (line, then) in &before.spent {
@@ -367,7 +368,8 @@ impl Bench {
         Ok(cost.with_percentiles(calls.windows(2).map(|pair| pair[1] - pair[0]).collect()))
     }
 
-    /// Asks an actor, one ask at a time. Pauses of different lengths let each find the device at another moment.
+    /// Asks an actor, one ask at a time. Pauses of varying length make each ask arrive in a different phase of the
+    /// device.
     fn ask(&mut self, blocks: &[u32], key: u64) -> Result<Cost, String> {
         let (before, mut times_ns) = (self.now(blocks), Vec::new());
         for ask in 0..ASKS {
@@ -378,8 +380,8 @@ impl Bench {
         Ok(Cost { predicted_ns: times_ns.iter().sum::<u64>() as f64 / ASKS as f64, ..cost }.with_percentiles(times_ns))
     }
 
-    /// Lets tokens roam among the crowd, each for `left` hops. Returns also how many messages that were, because a token that comes
-    /// to the host's shard ends early.
+    /// Lets tokens roam among the crowd for `left` hops each. Also returns the number of messages, because a token that
+    /// reaches the host's shard stops early.
     fn roam(&mut self, left: u32) -> Result<(Span, u64), String> {
         let (workers, tokens) = (self.workers, (self.workers * TOKENS) as usize);
         let finished = |bench: &mut Bench| {
@@ -414,8 +416,8 @@ const SECOND: u32 = 1;
 /// A part of the mangled name of the function that runs a handler.
 const HANDLER: &str = "6handleI";
 
-/// Measures all paths on a device with this many workers, two at least. A cost includes what a block does while it waits for the
-/// next message.
+/// Measures all paths on a device with this many workers, which must be at least two. A cost includes a block's work
+/// while it waits for the next message.
 ///
 /// # Errors
 /// If there is no NVRTC, or the kernel misbehaves.
@@ -449,7 +451,7 @@ pub fn all(workers: u32) -> Result<Paths, String> {
     bench.roam(20)?;
     let ((few, less), (many, more)) = (bench.roam(10)?, bench.roam(30)?);
     let mut busy = many.more_than(&few, more - less);
-    // All workers share them.
+    // The messages are spread over all workers, so scale the time to one worker.
     busy.predicted_ns *= f64::from(workers);
     costs.push(("message among many, in a worker", busy));
 

@@ -6,12 +6,12 @@ use super::engine::{Trial, with_trial};
 use super::walks::{Life, live};
 use super::world::{Choose, Engine};
 
-/// A short life is enough: there are many seeds.
+/// A short run is enough, because there are many seeds.
 const LIFE: Life = Life { rounds: 600, walks: 25, crash_one_in: 150, cuts: 12 };
 
 /// The result of a seed.
 pub struct Ran {
-    /// Why it failed.
+    /// The reason for the failure, if the seed failed.
     pub failed: Option<String>,
     /// Zero if no kernel has run at all.
     pub instructions: u64,
@@ -26,7 +26,8 @@ const KERNELS: [Engine; 5] = [
     Engine::kernel(2, 1, 256).with_full_inboxes(),
 ];
 
-/// Returns how a seed picks its kernels. Each of the first five keeps to one, so that they cover all. The others mix them.
+/// Returns how a seed picks its kernels. Each of the first five seeds uses a single kernel, so that together they cover
+/// all kernels. The other seeds mix kernels.
 fn kernels_of(seed: u64) -> Choose {
     match seed {
         0 => |_| KERNELS[0],
@@ -38,8 +39,9 @@ fn kernels_of(seed: u64) -> Choose {
     }
 }
 
-/// Runs the actors' walks through full inboxes, cuts, and devices that die and recover from the last cut. Checks their order,
-/// their number and their results, and ends with an orderly stop. `planted` is a text in the kernel's C++, and its replacement.
+/// Runs the actors' walks through full inboxes, cuts, and devices that die and recover from the last cut. Checks the
+/// order, number and results of the messages, and finishes with a graceful stop. `planted` is a text in the kernel's
+/// C++, and its replacement.
 pub fn run(seed: u64, planted: Option<(String, String)>) -> Ran {
     let mut failed = None;
     let trial = with_trial(Trial { seed, planted, ..Trial::default() }, || {

@@ -138,7 +138,7 @@ pub mod corners {
                 ctx.reply(Reply::Number { value: (ctx.random() - roll(ctx, 6)) as i64 });
             }
             Message::Late { index } => {
-                // All this is undone by the fault.
+                // The fault rolls back all of this.
                 state.trace = 1;
                 ctx.send(ctx.id(), Message::Guards { x: 1, y: 2 });
                 ctx.reply(Reply::Number { value: 1 });
@@ -182,7 +182,7 @@ pub mod corners {
         ctx.send(ctx.sender(), Message::Order { a: b, b: a });
     }
 
-    /// A guard is tried on each alternative that matches, and its effects stay.
+    /// A guard is evaluated for each alternative that matches, and its side effects persist.
     fn guards(state: &mut State, x: i32, y: i32) {
         match x + 0 {
             1 | 0..=9
@@ -302,7 +302,7 @@ pub mod corners {
         ctx.reply(Reply::Number { value: (whole as f64) as i64 });
     }
 
-    /// What is on the right of `&&` and `||` may fault, and then must not be reached.
+    /// The right operand of `&&` and `||` may fault, and must not be evaluated in those cases.
     fn lazy(state: &mut State, index: i32, divisor: i32, ctx: &mut Context) {
         let inside = index >= 0 && index < 4 && state.pairs[index].left > 0;
         let quotient;

@@ -1,4 +1,5 @@
-//! What random programs do not have: structs in a `Ring` and a `Map`, one inside the other, and references in an `Option` or a tuple.
+//! Constructs that the random programs lack: structs in a `Ring` and a `Map`, nested collections, and references in an
+//! `Option` or a tuple.
 
 #[ringhold::actor]
 pub mod items {
@@ -17,7 +18,7 @@ pub mod items {
         pub grid: [[u8; 3]; 3],
         pub by_sender: Map<ActorId, Ring<u8, 2>, 2>,
         pub by_name: Map<Text<2>, (u8, f32), 3>,
-        /// Too large to be kept as a whole while a handler runs.
+        /// Too large to be copied as a whole before a handler runs.
         pub history: Ring<u64, 200>,
         pub n: u32,
     }

@@ -1,7 +1,8 @@
-//! An actor does the same natively and as C++: state, replies, sends and faults, to the byte.
+//! An actor behaves the same natively and as C++: state, replies, sends and faults are identical to the byte.
 //!
-//! To run more programs, or to repeat one: `RINGHOLD_PROGRAMS=1000 RINGHOLD_PROGRAM_SEED=7 cargo test -p ringhold-tests --test
-//! differential random_programs`. `docs/internals/compiler.md` shows what a mismatch looks like.
+//! To run more programs, or to repeat one:
+//! `RINGHOLD_PROGRAMS=1000 RINGHOLD_PROGRAM_SEED=7 cargo test -p ringhold-tests --test differential random_programs`.
+//! `docs/internals/compiler.md` shows an example of a mismatch.
 
 #[allow(clippy::all, unused)]
 mod corners;
@@ -145,7 +146,7 @@ fn a_sum_of_floats_differs_by_its_order_and_no_more() {
     assert!(differ > 1_000, "the orders are not as different as they should be: {differ} of 2000");
 }
 
-/// How many programs have their GPU code run.
+/// The number of programs whose GPU code is run.
 const PTX_PROGRAMS: usize = 20;
 
 #[test]
@@ -229,7 +230,7 @@ fn random_programs_are_the_same_in_a_ring_kernel() {
     assert!(reports.is_empty(), "{} of {} programs differ; the first:\n{}", reports.len(), subjects.len(), reports[0]);
 }
 
-/// Formats what is needed to reproduce a mismatch.
+/// Formats the information needed to reproduce a mismatch.
 fn report(mismatch: &Mismatch, (seed, source): (u64, &str)) -> String {
     let source: String = source.lines().enumerate().map(|(at, line)| format!("{:4} {line}\n", at + 1)).collect();
     format!(

@@ -25,7 +25,7 @@ pub mod windows {
     }
 }
 
-/// Its journal may overflow, and lies behind its state in a ring kernel.
+/// An actor whose journal may overflow. In a ring kernel, the journal is stored after the state.
 #[ringhold::actor]
 pub mod ledger {
     use super::windows::*;
@@ -154,7 +154,7 @@ pub mod ledger {
                 }
             }
             3 => {
-                // Borrowed beside what the loop writes.
+                // This borrow is next to the fields that the loop writes.
                 let mark = &mut state.own.lines[0].mark;
                 for i in 0..150 {
                     state.own.lines[i].amount = value;
@@ -223,7 +223,7 @@ pub mod ledger {
     }
 }
 
-/// Wide; its journal cannot overflow, and is filled to its last byte.
+/// A wide actor whose journal cannot overflow, and is filled to the last byte.
 #[ringhold::actor(threads_per_actor = 32)]
 pub mod field {
     pub struct State {

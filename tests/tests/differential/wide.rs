@@ -1,4 +1,4 @@
-//! Actors of many threads: what is easy to get wrong in data-parallel loops, and sums of floats.
+//! Wide actors: pitfalls of data-parallel loops, and sums of floats.
 
 #[ringhold::actor(threads_per_actor = 32)]
 pub mod wide {
@@ -71,7 +71,7 @@ pub mod wide {
     }
 
     impl Board {
-        /// The board lies in the state, and the threads reach it through `self`.
+        /// The board is part of the state, and the threads reach it through `self`.
         fn settle(&mut self, weights: [i16; 4], floor: i16, ctx: &mut Context) -> u32 {
             let mut best = i16::MIN;
             let mut changed = 0u32;
@@ -101,7 +101,7 @@ pub mod wide {
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         match message {
             Message::Fill { from, to, value } => {
-                // This is often out of bounds, and then all of it is undone.
+                // This is often out of bounds, in which case all writes are rolled back.
                 for i in ctx.threads(from..to) {
                     state.cells[i] = value + i as i32;
                 }
@@ -318,7 +318,7 @@ pub mod wide {
         x.count_ones()
     }
 
-    /// The sums are of eighths that are small enough to be exact, in any order.
+    /// The terms are multiples of one eighth, and small enough for the sums to be exact in any order.
     fn reals(state: &mut State, x: f64, y: f32, ctx: &mut Context) {
         for i in ctx.threads(0..40) {
             state.reals[i] = if i % 7 == 3 { x } else { state.reals[i] * 0.5 - y as f64 };
@@ -342,7 +342,7 @@ pub mod wide {
     }
 }
 
-/// Sums whose terms are any floats: they depend on the order, within a bound.
+/// Sums of arbitrary floats. The results depend on the order, within a bound.
 #[ringhold::actor(threads_per_actor = 128)]
 pub mod sums {
     pub struct State {

@@ -22,7 +22,7 @@ fn actors_keep_their_order_and_their_number_on_any_schedule() {
     if !has_compiler() {
         return;
     }
-    // One for each kernel, and one that mixes them.
+    // One seed for each kernel, and one that mixes them.
     for seed in 0..6 {
         let ran = seeds::run(seed, None);
         assert_eq!(ran.failed, None, "seed {seed}");
@@ -31,7 +31,7 @@ fn actors_keep_their_order_and_their_number_on_any_schedule() {
     assert_eq!(seeds::run(2, None).instructions, seeds::run(2, None).instructions, "a seed does the same again");
 }
 
-/// A worker's copy of its part of a cut is handed on without a fence.
+/// A worker publishes the copy of its part of a cut without a fence.
 #[test]
 fn a_fence_that_is_missing_is_found() {
     if !has_compiler() {

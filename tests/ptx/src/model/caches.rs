@@ -1,24 +1,26 @@
 //! The caches of the time model. They decide how long an access takes, and when other blocks can see a store.
 //!
-//! Places in device memory are given as offsets, so that a prediction does not depend on where the process has its memory.
+//! Locations in device memory are given as offsets, so that a prediction does not depend on the process's memory
+//! layout.
 
 use super::{L1, L2_FAR, L2_NEAR, SCHEDULERS};
 use crate::memory::{ByNumber, overlay};
 
-/// The bytes that the L1 cache loads at once, those of a line of the L2 cache, and those that are assumed to share a home.
+/// Sizes in bytes: the unit that the L1 cache loads, a line of the L2 cache, and a page whose lines are assumed to
+/// share a home.
 const SECTOR: u64 = 32;
 const LINE: u64 = 128;
 const PAGE: u64 = 4096;
-/// The L1 cache has what shared memory leaves of 256 KiB: 192 KiB are assumed.
+/// The L1 cache gets the part of 256 KiB that shared memory does not use, which is assumed to be 192 KiB.
 const SECTORS: usize = (192 << 10) / SECTOR as usize;
 
 /// Instructions take 16 bytes, so a line has eight.
 const LINE_INSTRUCTIONS: u32 = 8;
-/// The lines in the instruction cache of a scheduler and in that of a multiprocessor. The sizes are assumed to be those of an
-/// A100, 32 KiB and 128 KiB, and the latencies those of data.
+/// The number of lines in the instruction caches of a scheduler and of a multiprocessor. The sizes are assumed to match
+/// an A100's, 32 KiB and 128 KiB, and the latencies to match those for data.
 const NEAR_CODE_LINES: u64 = 256;
 const CODE_LINES: u64 = 1024;
-/// The lines that are fetched ahead after a miss: the estimate of Huerta et al., arXiv 2503.20481, section 5.2.
+/// The number of lines that are prefetched after a miss, as estimated by Huerta et al., arXiv 2503.20481, section 5.2.
 const AHEAD: u32 = 16;
 
 /// The L2 cache. It has two halves, and each line has its home in one. The other half keeps a copy for its own multiprocessors
@@ -28,12 +30,12 @@ pub struct L2(ByNumber<Line>);
 
 #[derive(Default)]
 struct Line {
-    /// Whether the half that is not its home has a copy.
+    /// Whether the half that is not the line's home has a copy.
     is_copied: bool,
-    /// When its last store arrives.
+    /// The time at which the line's last store arrives.
     arrives: u64,
-    /// The block that stored last. Its stores are still on their way to the far half: the offset, size and former value of each,
-    /// and the time from which loads see it.
+    /// The block that stored last. Its stores that are still in flight to the far half are listed with their offset,
+    /// size and former value, and the time from which loads see them.
     writer: u32,
     hidden: Vec<(u64, u64, u128, u64)>,
 }
@@ -47,14 +49,14 @@ fn trip(is_near: bool) -> u64 {
 }
 
 impl L2 {
-    /// Returns when a load that is issued `now` has its result.
+    /// Returns the time at which a load that is issued at `now` completes.
     pub fn load(&mut self, block: u32, offset: u64, now: u64) -> u64 {
         let line = self.0.entry(offset / LINE).or_default();
         let trip = trip(is_near(block, offset) || std::mem::replace(&mut line.is_copied, true));
         (now + trip / 2).max(line.arrives) + trip.div_ceil(2)
     }
 
-    /// Returns when an atomic update has its result. It takes place at the line's home.
+    /// Returns the time at which an atomic update completes. The update takes place at the line's home.
     pub fn update(&mut self, block: u32, offset: u64, now: u64) -> u64 {
         let (line, trip) = (self.0.entry(offset / LINE).or_default(), trip(is_near(block, offset)));
         line.hidden.clear();
@@ -64,8 +66,9 @@ impl L2 {
 
     /// Records a store that replaces `former`.
     ///
-    /// A store and a load each take half a trip to the cache. So a load sees a store to the near half if it is issued after it,
-    /// and one to the far half only if it is issued later by the difference.
+    /// A store and a load each take half a round trip to the cache. So a load sees a store to the near half if the load
+    /// is issued after the store. It sees a store to the far half only if it is issued later by at least the difference
+    /// in latency.
     pub fn store(&mut self, block: u32, offset: u64, bytes: u64, former: u128, now: u64) {
         let (line, is_near) = (self.0.entry(offset / LINE).or_default(), is_near(block, offset));
         let is_same_writer = std::mem::replace(&mut line.writer, block) == block;
@@ -76,7 +79,7 @@ impl L2 {
         }
     }
 
-    /// Returns the loaded value without the stores that it would not find yet.
+    /// Returns the loaded value without the stores that are not yet visible to the load.
     pub fn visible(&self, block: u32, offset: u64, bytes: u64, value: u128, now: u64) -> u128 {
         let Some(line) = self.0.get(&(offset / LINE)).filter(|line| line.writer != block) else { return value };
         let hidden = line.hidden.iter().rev().filter(|(.., seen_from)| *seen_from > now);
@@ -84,16 +87,17 @@ impl L2 {
     }
 }
 
-/// What the warps of a block share, if time is modelled.
+/// The state that the warps of a block share, if time is modelled.
 #[derive(Default)]
 pub struct Multiprocessor {
     /// When each scheduler can issue again.
     pub issued: [u64; SCHEDULERS],
     /// Whether the block has stored to the device or the host since its last fence.
     pub has_stored: bool,
-    /// When the host has confirmed the block's stores.
+    /// The time by which the host has confirmed the block's stores.
     pub confirmed: u64,
-    /// The L1 cache: each place has a sector, the number of invalidations before its load, and the time at which it arrives.
+    /// The L1 cache. Each entry holds a sector, the number of invalidations before it was loaded, and the time at which
+    /// it arrives.
     sectors: Vec<(u64, u64, u64)>,
     invalidations: u64,
     near_code: [CodeCache; SCHEDULERS],
@@ -103,7 +107,7 @@ pub struct Multiprocessor {
 }
 
 impl Multiprocessor {
-    /// Returns when a load through the L1 cache has its result.
+    /// Returns the time at which a load through the L1 cache completes.
     pub fn load(&mut self, l2: &mut L2, block: u32, offset: u64, now: u64) -> u64 {
         self.sectors.resize(SECTORS, (u64::MAX, 0, 0));
         let sector = offset / SECTOR;
@@ -131,16 +135,16 @@ impl Multiprocessor {
     }
 }
 
-/// An instruction cache. A line stays until as many others have been loaded after its last use as the cache holds.
+/// An instruction cache. A line is evicted once a full cache's worth of other lines has been loaded since its last use.
 #[derive(Default)]
 struct CodeCache {
     loads: u64,
-    /// For each line, the number of loads at its last use. 0 if there was none.
+    /// For each line, the number of loads at its last use, or 0 if it was never used.
     used: Vec<u64>,
 }
 
 impl CodeCache {
-    /// Returns whether the cache has this line, and loads it if not.
+    /// Returns whether the cache contains this line, and loads the line if not.
     fn has(&mut self, line: u32, capacity: u64) -> bool {
         self.used.resize(self.used.len().max(line as usize + 1), 0);
         let used = &mut self.used[line as usize];

@@ -1,4 +1,4 @@
-//! Litmus tests: what weakly ordered memory may do, what it may not, and which missing orders are found.
+//! Litmus tests: the reorderings that weak memory allows and forbids, and the missing orderings that are detected.
 
 use super::*;
 
@@ -41,7 +41,7 @@ fn count(threads: u32, bodies: &[&str], results: &[u32]) -> usize {
     outcomes(threads, bodies).into_iter().filter(|outcome| outcome.as_ref().unwrap() == results).count()
 }
 
-/// Returns how many seeds end with a fault. Each must say `what`.
+/// Returns how many seeds end with a fault. Each fault's message must contain `what`.
 fn faults(threads: u32, bodies: &[&str], what: &str) -> u64 {
     let faults = outcomes(threads, bodies).into_iter().filter_map(Result::err);
     faults.inspect(|fault| assert!(fault.why.contains(what), "{fault}")).count() as u64
@@ -99,7 +99,8 @@ fn what_another_block_has_seen_before_its_release_is_seen_after_the_acquire() {
     assert_eq!(count(1, &bodies, &[0, 0, 1]), SEEDS as usize);
 }
 
-/// The second block stores only after it has seen the first block's store. The first block's earlier load finds that.
+/// The second block stores only after it has seen the first block's store. The first block's earlier load still
+/// observes the second block's store.
 #[test]
 fn a_load_may_take_place_after_a_later_relaxed_store() {
     let answer = wait("acquire.gpu", 64) + "atom.relaxed.gpu.global.exch.b32 %r3, [%rd0], 1;";
@@ -166,8 +167,9 @@ fn a_slot_that_is_returned_without_a_release_or_taken_without_an_acquire_is_foun
     assert_eq!(overwritten("release.gpu", "relaxed.gpu", "bar.sync 0;"), SEEDS);
 }
 
-/// A worker counts a message as begun, and then the one before it as finished. So something is always under way. The control
-/// block passes twice over the counters, each time after an acquire of another word, and takes equal sums for rest.
+/// A worker counts a message as begun, and then the previous one as finished, so some message is always in progress.
+/// The control block reads the counters twice, each time after an acquire of another word, and concludes from equal
+/// sums that the device is idle.
 #[test]
 fn two_passes_over_counters_agree_too_early_without_a_fence_between_them() {
     let worker = "st.relaxed.gpu.global.u32 [%rd0], 1; st.release.gpu.global.u32 [%rd0+64], 1;";

@@ -1,12 +1,13 @@
-//! Holds the time model to the measurements that it is made from.
+//! Checks the time model against the measurements that it is based on.
 
 use super::*;
 
 /// Room for pages in both halves of the L2 cache.
 const PAGES: u64 = 16;
 
-/// Runs `functions` and a kernel with this body in blocks of one warp. `%rd0` is the address of the first page, `%rd1` that of
-/// the page `page`, and `%r1` the block's number. The body leaves its result in `%rd7`, and that of block 0 is returned.
+/// Runs `functions` and a kernel with this body in blocks of one warp. `%rd0` is the address of the first page, `%rd1`
+/// the address of page `page`, and `%r1` the block's number. The body leaves its result in `%rd7`. Returns the result
+/// of block 0.
 fn timed_with(
     functions: &str,
     blocks: u32,
@@ -24,12 +25,12 @@ fn timed_with(
     let module = Arc::new(Module::read(&text).unwrap());
     let (_memory, from) = aligned(PAGES as usize * 4096);
     let range = Range { from, to: from + PAGES * 4096, is_host: false };
-    // SAFETY: the machine does not run after the memory is gone.
+    // SAFETY: the machine does not run after the memory is freed.
     let launched = unsafe { Machine::launch(module, "test", (blocks, 32), &[from], &[range], options(Pace::Model, 1)) };
     let mut machine = launched.unwrap();
     prepare(&mut machine);
     machine.run().unwrap();
-    // SAFETY: it lies in the first page.
+    // SAFETY: the address is in the first page.
     (unsafe { crate::memory::read(from + 4088, 8) } as u64, machine)
 }
 
@@ -87,15 +88,15 @@ fn an_acquire_empties_the_l1_cache() {
     assert_within(cost(0, &format!("fence.acq_rel.gpu; {load}")) - cost(0, "fence.acq_rel.gpu;") - 8, 270..=270);
 }
 
-/// Returns the cycles from a store to the answer of the block that polls for it, as a mean over pages and over the phases of
-/// the polls. The partner is near the same half of the L2 cache if it is even.
+/// Returns the cycles from a store to the answer of the block that polls for it, averaged over pages and polling
+/// phases. An even `partner` is near the same half of the L2 cache.
 fn flag_one_way(partner: u32, store: &str, load: &str) -> u64 {
     let before = format!(
         "setp.ne.u32 %p1, %r1, 0; setp.ne.u32 %p2, %r1, {partner}; and.pred %p2, %p1, %p2; @%p2 ret;\n\
          selp.u64 %rd4, 128, 0, %p1; add.s64 %rd5, %rd1, %rd4; xor.b64 %rd6, %rd5, 128;"
     );
     let of = |page: u64| {
-        // A pause that changes from round to round keeps the blocks from falling into step.
+        // A pause that varies from round to round keeps the blocks from running in lockstep.
         let pause = "mul.lo.u32 %r5, %r2, 37; add.u32 %r5, %r5, %r1; mul.lo.u32 %r5, %r5, %r5; and.b32 %r5, %r5, 255;";
         let body = format!(
             "add.u32 %r4, %r2, 1; @%p1 bra $POLL; {pause} nanosleep.u32 %r5; {store} [%rd5], %r4;\n\
@@ -131,7 +132,7 @@ fn a_store_is_not_seen_before_its_value_exists() {
             link.repeat(links)
         )
     };
-    // The first instructions take a trip too.
+    // Fetching the first instructions takes a round trip too.
     (1..=3).for_each(|links| assert!(timed_with("", 2, 0, &body(links), |_| {}).0 >= (links as u64 + 2) * 270));
 }
 

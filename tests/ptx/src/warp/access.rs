@@ -8,7 +8,7 @@ use crate::machine::Pace;
 use crate::memory::{self, Load};
 use crate::parse::{Address, Atomic, NOWHERE, Op, Order, Source};
 
-/// Where an access goes.
+/// The target of an access.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Shared,

@@ -16,7 +16,7 @@ impl Iterator for MaskThreads {
     }
 }
 
-/// Returns the threads for which something holds.
+/// Returns the threads for which a predicate holds.
 pub(super) fn threads_where(mask: u32, holds: impl Fn(usize) -> bool) -> u32 {
     MaskThreads(mask).fold(0, |all, warp_lane| all | u32::from(holds(warp_lane)) << warp_lane)
 }

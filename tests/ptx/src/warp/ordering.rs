@@ -1,4 +1,4 @@
-//! What a warp does where memory is weakly ordered: it postpones loads, and tells the check for races of its accesses.
+//! A warp's behaviour under weak memory ordering: it postpones loads, and reports its accesses to the race detector.
 
 use super::mask::MaskThreads;
 use super::{Core, Frame, ThreadFault, Warp};
@@ -7,18 +7,18 @@ use crate::parse::{Address, Instruction, Op, Scope};
 use crate::races::Access;
 use crate::stale::GRANULE;
 
-/// A relaxed load that later instructions of its thread pass.
+/// A relaxed load that later instructions of its thread overtake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Postponed {
-    /// The load at this place has not run yet. The flag says whether an access has passed it.
+    /// The load at this index has not run yet. The flag records whether an access has overtaken it.
     Passed(usize, bool),
     /// The load runs now, and the thread continues at `resume`.
     Due { load: usize, resume: usize },
 }
 
 impl Warp {
-    /// Chooses the next instruction: it may skip a relaxed load, or return to one that was skipped. Returns false if the warp
-    /// stalls first, so that other threads can react to the accesses that passed the load.
+    /// Chooses the next instruction, which may skip a relaxed load or return to a skipped one. Returns false if the
+    /// warp stalls first, so that other threads can react to the accesses that overtook the load.
     pub(super) fn reorder(&mut self, frame: &mut Frame, mask: u32, code: &[Instruction], core: &mut Core<'_>) -> bool {
         match frame.postponed {
             Some(Postponed::Due { load, .. }) if frame.next == load => return true,
@@ -62,7 +62,7 @@ impl Warp {
             .all(|at| a[at].wrapping_add_signed(to_a) / GRANULE != b[at].wrapping_add_signed(to_b) / GRANULE)
     }
 
-    /// Passes the access or the fence that these threads have just run to the check for races.
+    /// Reports the access or the fence that these threads have just run to the race detector.
     pub(super) fn check_order(
         &self,
         mask: u32,
@@ -91,7 +91,7 @@ impl Warp {
         let (loads, stores) = (!matches!(op, Op::Store { .. }), !matches!(op, Op::Load { .. }));
         for ((thread, at), (level, value)) in threads.zip(&self.places).zip(&self.accessed) {
             let (at, level, value) = (*at, *level, *value);
-            // Only a load from the device knows which store it has read.
+            // Only a load from device memory knows which store it has read.
             if order.acquires && (stores || level != Level::Device || order.scope == Scope::Block) {
                 core.memory.catch_up(thread);
             }

@@ -16,7 +16,7 @@ impl Warp {
         ready.min_by(|a, b| self.strands[*a].order(&self.strands[*b]))
     }
 
-    /// Merges strands that are at the same place.
+    /// Merges strands that are at the same instruction.
     pub(super) fn join(&mut self, is_chance: bool) {
         let joins = |of: &Strand| of.state == State::Waits || of.state == State::Ready && !is_chance;
         let mut at = 0;
@@ -125,7 +125,8 @@ impl Strand {
             && matches!(self.state, State::Ready | State::Waits)
     }
 
-    /// Compares two strands by their position in the program. One inside a call comes before one after that call.
+    /// Compares two strands by their position in the program. A strand inside a call comes before a strand after that
+    /// call.
     pub(super) fn order(&self, other: &Strand) -> std::cmp::Ordering {
         let pairs = self.frames.iter().zip(&other.frames);
         let first = pairs.map(|(a, b)| a.next.cmp(&b.next)).find(|order| order.is_ne());

@@ -1,7 +1,7 @@
-//! Advances a warp's clock by the time model.
+//! Advances a warp's clock according to the time model.
 //!
-//! An instruction first waits until it can be issued, and takes effect at that time. So no warp sees a store before the warp
-//! that makes it has the value.
+//! An instruction first waits until it can be issued, and takes effect at that time. So no warp sees a store before the
+//! storing warp has computed the value.
 
 use super::{Core, Frame, Warp};
 use crate::counts::Level;
@@ -9,8 +9,8 @@ use crate::model;
 use crate::parse::{Address, Atomic, Instruction, Op, Scope};
 
 impl Warp {
-    /// Waits until the threads in `mask` can issue an instruction. Returns false if other warps must catch up first: then it is
-    /// called again.
+    /// Waits until the threads in `mask` can issue an instruction. Returns false if other warps must catch up first, in
+    /// which case the function is called again later.
     pub(super) fn wait_to_issue(
         &mut self,
         frame: &Frame,
@@ -24,7 +24,8 @@ impl Warp {
         let (before, op, scheduler) = (self.clock, &instruction.op, self.scheduler());
         self.clock += core.multiprocessor.fetch(scheduler, instruction.position);
         self.clock = self.clock.max(core.multiprocessor.issued[scheduler]);
-        // Arithmetic that waits does not block other instructions: assemblers see to that.
+        // Arithmetic that waits for operands does not block other instructions, because the assembler schedules around
+        // it.
         if op.order().is_some() || op.moves() {
             self.clock = self.clock.max(self.needed(frame, instruction));
         }
@@ -40,7 +41,7 @@ impl Warp {
         self.clock < core.until
     }
 
-    /// Accounts for an instruction that the threads in `mask` have run. `level` is that of the memory that it accessed.
+    /// Accounts for an instruction that the threads in `mask` have run. `level` is the level of the accessed memory.
     pub(super) fn charge(
         &mut self,
         frame: &Frame,
@@ -118,7 +119,8 @@ impl Warp {
         }
     }
 
-    /// Returns when the access that was just made has its result. It may take more `issues`, and keep the warp `busy` for longer.
+    /// Returns the time at which the access that was just made completes. The access may add to `issues`, and keep the
+    /// warp `busy` for longer.
     fn access(
         &mut self,
         level: Level,

@@ -5,7 +5,8 @@ use super::{
     signed, unsigned,
 };
 
-/// Drills per program. Programs with neighbouring seeds have different ones; 200 programs cover all.
+/// The number of drills per program. Programs with neighbouring seeds have different drills, and 200 programs cover all
+/// of them.
 const DRILLS: usize = 3;
 
 impl Generator {
@@ -75,7 +76,7 @@ impl Generator {
     }
 }
 
-/// Returns whether it is an operator or a method of one number type.
+/// Returns whether the feature is an operator or a method of a single number type.
 fn drillable(op: &str, ty: &str) -> bool {
     let of_numbers = super::INTS.contains(&ty) || ty == "f32" || ty == "f64";
     let named = ["!", "clamp", "mul_add", "from_bits", "to_bits", "is_nan", "is_power_of_two", "min", "max"];

@@ -124,7 +124,7 @@ impl Generator {
             return self.random.pick(&consts).clone();
         }
         if *ty == Type::Bool && self.random.chance(80) {
-            // A comparison rather than a literal, which would make all behind it plain.
+            // Prefer a comparison to a literal, which would make all dependent code trivial.
             let int = Type::Int(self.int());
             if let Some(place) = self.place(&int, false, 0) {
                 let op = *self.random.pick(&COMPARE);
@@ -156,7 +156,7 @@ impl Generator {
                     2 => format!("{}{int}", (1u64 << self.random.below(width as usize - 1)) - 1),
                     3 => format!("{}{int}", 1u64 << self.random.below(width as usize - 1)),
                     4 => {
-                        // Half of the type's values, so that it fits with a sign.
+                        // Use half of the type's range, so that the value still fits when negated.
                         let value = self.random.bits() >> (64 - width + 1);
                         if signed(int) && self.random.chance(50) {
                             format!("(-{value}{int})")
@@ -206,7 +206,7 @@ impl Generator {
             Type::Struct(id) => {
                 let (name, fields) = (self.structs[*id].name.clone(), self.structs[*id].fields.clone());
                 let fields = self.field_values(&fields, depth);
-                // In parentheses, or a brace would be taken for a block's.
+                // Parenthesized, because the brace could otherwise be parsed as the start of a block.
                 format!("({name} {{ {fields} }})")
             }
             Type::Enum(id) => {
@@ -275,7 +275,7 @@ impl Generator {
                 let ty = if self.random.chance(50) { Type::Id } else { Type::Enum(0) };
                 let op = *self.random.pick(&["==", "!="]);
                 let left = self.expr(&ty, depth);
-                // Rust compares these by reference: the left one is borrowed.
+                // Rust compares these types by reference, so the left operand is borrowed.
                 let before = std::mem::replace(&mut self.pure, true);
                 let right = self.expr(&ty, depth);
                 self.pure = before;

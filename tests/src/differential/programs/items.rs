@@ -25,7 +25,7 @@ const OF_ARRAYS: [&str; 7] = ["sort", "sort_by_key", "reverse", "rotate_left", "
 const OF_RINGS: [&str; 7] = ["push", "pop", "get", "last_mut", "iter_mut", "clear", "is_full"];
 const OF_MAPS: [&str; 7] = ["insert", "get", "get_mut", "remove", "retain", "values_mut", "clear"];
 
-/// What programs have of these, as features name them.
+/// Returns the feature names of these constructs.
 pub(super) fn features() -> Vec<String> {
     let all = [
         ("iterator", &ADAPTERS[..]),
@@ -39,10 +39,10 @@ pub(super) fn features() -> Vec<String> {
     all.iter().flat_map(|(of, names)| names.iter().map(move |name| format!("{of} {name}"))).collect()
 }
 
-/// The types in the state's fields that only this file knows.
+/// The types of the state fields that only this file uses.
 #[derive(Clone)]
 pub(super) struct Held {
-    /// Of the array `list` and the ring `queue`, and of the values of the map `table`.
+    /// The item type of the array `list` and the ring `queue`, and the value type of the map `table`.
     item: Type,
     key: &'static str,
 }
@@ -63,7 +63,7 @@ struct Chain {
 }
 
 impl Generator {
-    /// The fields of the state that only this file knows. `digest` takes in every result.
+    /// Generates the state fields that only this file uses. `digest` accumulates every result.
     pub(super) fn held_fields(&mut self) -> Vec<String> {
         self.held = Held { item: self.scalar(), key: self.int() };
         let (item, key) = (self.name(&self.held.item), self.held.key);
@@ -76,7 +76,7 @@ impl Generator {
         ]
     }
 
-    /// A statement of `handle` with some of all this.
+    /// Generates a statement for `handle` that uses some of these constructs.
     pub(super) fn items_statement(&mut self) -> String {
         let outside = self.scope.clone();
         let text = match self.random.below(9) {
@@ -104,7 +104,7 @@ impl Generator {
         text
     }
 
-    /// A scalar that comes out of an iterator or an `Option`.
+    /// Generates a scalar that is computed from an iterator or an `Option`.
     pub(super) fn through_closures(&mut self, ty: &Type, depth: usize) -> String {
         let outside = self.scope.clone();
         let text = self.inside_closure(|this| match this.random.chance(70) {
@@ -115,7 +115,7 @@ impl Generator {
         text
     }
 
-    /// Writes what changes nothing, and has no way out of its function.
+    /// Generates code that has no side effects and no early return.
     fn inside_closure<T>(&mut self, inner: impl FnOnce(&mut Self) -> T) -> T {
         let (result, pure) = (self.result.take(), std::mem::replace(&mut self.pure, true));
         let text = inner(self);
@@ -123,7 +123,8 @@ impl Generator {
         text
     }
 
-    /// Brings a closure's parameter into scope, and returns its pattern and its value. `inspects`: Rust passes a reference to the item.
+    /// Brings a closure's parameter into scope, and returns its pattern and its value. If `inspects` is set, Rust
+    /// passes a reference to the item.
     fn parameter(&mut self, chain: &Chain, inspects: bool) -> (String, String) {
         let (name, references) = (self.fresh(), usize::from(chain.by_reference) + usize::from(inspects));
         let in_pattern = if references > 0 { references - self.random.below(2) } else { 0 };
@@ -132,7 +133,7 @@ impl Generator {
         (format!("{}{name}", "&".repeat(in_pattern)), if reference { format!("(*{name})") } else { name })
     }
 
-    /// A closure from the chain's items to this type, whose result depends on the item.
+    /// Generates a closure from the chain's items to this type, whose result depends on the item.
     fn closure(&mut self, chain: &Chain, inspects: bool, ty: &Type, depth: usize) -> String {
         let outside = self.scope.clone();
         let (pattern, item) = self.parameter(chain, inspects);
@@ -160,7 +161,7 @@ impl Generator {
         }
     }
 
-    /// A small count; now and then 0, or one that is computed.
+    /// Generates a small count, which is occasionally 0 or computed.
     fn amount(&mut self, least: usize) -> String {
         match self.random.chance(30) {
             true => format!("({} & 3u8)", self.inside_closure(|this| this.expr(&Type::Int("u8"), 0))),
@@ -189,7 +190,7 @@ impl Generator {
 
     fn chain(&mut self, depth: usize) -> Chain {
         let mut chain = self.inside_closure(Self::source);
-        // `rev` and `zip` stand before the first closure.
+        // `rev` and `zip` must come before the first closure.
         let mut has_closure = false;
         for _ in 0..self.random.below(4) {
             let name = *self.random.pick(&ADAPTERS);
@@ -219,7 +220,7 @@ impl Generator {
         chain
     }
 
-    /// Adds an adapter that gives pairs, and one that makes a number of each.
+    /// Adds an adapter that yields pairs, and another that maps each pair to a number.
     fn pairs(&mut self, chain: &mut Chain, name: &str) {
         self.note(format!("iterator {name}"));
         let outside = self.scope.clone();
@@ -301,7 +302,7 @@ impl Generator {
 
     /// Changes the item behind the reference `item`.
     fn change(&mut self) -> String {
-        // The state is borrowed, but for its other fields.
+        // The state is borrowed, except for its other fields.
         let (ty, outside) = (self.held.item.clone(), std::mem::take(&mut self.scope));
         let value = self.inside_closure(|this| this.with_item("(*item)", &ty, &ty, 0));
         self.scope = outside;
@@ -326,7 +327,7 @@ impl Generator {
             "rotate_left" | "rotate_right" => format!("({} & 3i16)", self.expr(&Type::Int("i16"), 1)),
             _ => String::new(),
         };
-        // A list of zeros would show nothing.
+        // A list of zeros would not reveal any error.
         format!("state.list[0] = {}; state.list.{name}({argument});", self.expr(&self.held.item.clone(), 1))
     }
 
@@ -369,12 +370,12 @@ impl Generator {
     }
 }
 
-/// A scalar as a `u64`.
+/// Generates the conversion of a scalar to a `u64`.
 fn bits(value: &str, ty: &Type) -> String {
     if matches!(ty, Type::Float(_)) { format!("({value}.to_bits() as u64)") } else { format!("({value} as u64)") }
 }
 
-/// The statement that takes a scalar into the state's digest.
+/// Generates the statement that adds a scalar to the state's digest.
 fn digest(value: &str, ty: &Type) -> String {
     format!("state.digest = {} + state.digest * 31;", bits(value, ty))
 }

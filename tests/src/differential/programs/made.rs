@@ -61,7 +61,7 @@ impl Generator {
         self.line("fn g1<T: Integer>(a: T, items: &[T; 3]) -> Option<T> { for x in items { if g0(*x, a) > a { return Some(*x); } } None }");
     }
 
-    /// Generates a call of one of them.
+    /// Generates a call of one of the generic functions.
     fn generic_call(&mut self, ty: &Type, depth: usize) -> String {
         if self.random.chance(60) {
             self.note("generic");
@@ -90,7 +90,7 @@ impl Generator {
             _ => unreachable!("only these are made so"),
         };
         self.names += 1;
-        // No declaration takes a name like this one.
+        // No other declaration uses a name of this form.
         let name = format!("m{}", self.names);
         format!("({{ let {name}: {} = {value}; {name} }})", self.name(ty))
     }
@@ -198,7 +198,7 @@ impl Generator {
         Some((self.place(&array, mutable, 0)?, item))
     }
 
-    /// `if` in the arms of a match over one of these types.
+    /// Generates the arms, including guards, of a match over one of these types.
     pub(super) fn made_arms(
         &mut self,
         ty: &Type,

@@ -25,11 +25,11 @@ impl Generator {
         (subject, ty)
     }
 
-    /// `{ arms }`, each with what `body` writes.
+    /// Generates `{ arms }`, using `body` for the body of each arm.
     pub(super) fn arms(&mut self, subject: &str, ty: &Type, mut body: impl FnMut(&mut Self) -> String) -> String {
         let mut arms = Vec::new();
         let outside = self.scope.clone();
-        // A guard must not change what is matched, so where that is a place, it changes nothing.
+        // A guard must not change the matched value. So if the subject is a place, the guard has no side effects.
         let is_place = subject.chars().all(|c| c.is_alphanumeric() || "._*()[]".contains(c));
         match ty {
             Type::Bool => {
@@ -106,7 +106,7 @@ impl Generator {
         self.note("guard");
         let before = (self.pure, self.scope.clone());
         self.pure |= of_place;
-        // Rust lets no guard change what its own pattern binds.
+        // Rust does not let a guard change the variables that its own pattern binds.
         self.scope.iter_mut().filter(|variable| variable.name.starts_with('v')).for_each(|v| v.mutable = false);
         let guard = format!(" if {}", self.expr(&Type::Bool, 2));
         (self.pure, self.scope) = before;
@@ -162,7 +162,7 @@ impl Generator {
             match (ty, self.random.below(10)) {
                 (Type::Int(int), 0..=4) if narrow => {
                     let pattern = self.int_pattern(int);
-                    // Several alternatives of one field stand in parentheses.
+                    // Several alternatives for one field need parentheses.
                     let pattern = if pattern.contains('@') { pattern } else { format!("({pattern})") };
                     patterns.push(format!("{field}: {pattern}"));
                 }

@@ -1,10 +1,10 @@
-//! Random actors in the subset, as Rust source: the same seed gives the same text.
+//! Generates random actors in the supported subset of Rust, as source text. The same seed gives the same text.
 //!
-//! Each has a state, messages and replies of random shape, helper functions and methods, and a handler. What
-//! the generator writes is always a legal program that ends: loops count to small numbers, functions call only
-//! functions written before them. Faults are legal and happen, but rarely enough that most runs get far.
+//! Each actor has a state, messages and replies of random shape, helper functions and methods, and a handler. The
+//! output is always a legal program that terminates: loops count to small numbers, and functions call only earlier
+//! functions. Faults are legal and do occur, but rarely enough that most runs get far.
 //!
-//! The build script writes the programs that the tests compile, with this file.
+//! The build script uses this file to write the programs that the tests compile.
 
 mod drills;
 mod expressions;
@@ -21,7 +21,7 @@ pub struct Program {
     /// The module's name: `p_` followed by the seed.
     pub module: String,
     pub source: String,
-    /// Which operators it has at which types, as in `add i8`.
+    /// The operators that the program uses, with their types, as in `add i8`.
     pub features: Vec<String>,
 }
 
@@ -46,10 +46,10 @@ pub mod sink {
 }
 ";
 
-/// One in this many programs is an actor of many threads.
+/// One in this many programs is a wide actor, which has several threads.
 const WIDE: u64 = 4;
 
-/// Programs of this seed and above are small, and quick to compile: they have only what `items.rs` writes.
+/// Programs with this seed or above are small and quick to compile: they contain only the constructs of `items.rs`.
 pub const SMALL_FROM: u64 = 1_000_000;
 
 pub fn program(seed: u64) -> Program {
@@ -246,7 +246,7 @@ struct Variable {
     name: String,
     ty: Type,
     mutable: bool,
-    /// The name stands for a reference.
+    /// Whether the name denotes a reference.
     reference: bool,
 }
 
@@ -268,11 +268,11 @@ struct Generator {
     pure: bool,
     /// Whether `ctx` is in scope.
     context: bool,
-    /// Whether the actor has many threads, and the arrays in its state that their loops write.
+    /// Whether the actor has several threads, and the arrays in its state that the parallel loops write.
     wide: bool,
     rows: Vec<(String, Type)>,
     held: items::Held,
-    /// In the body of a loop over threads: its label.
+    /// The label of the enclosing loop over threads, if there is one.
     parallel: Option<String>,
     /// How many more expressions this function may have.
     budget: usize,
@@ -519,7 +519,7 @@ impl Generator {
                 self.line(line);
             }
         }
-        // They have a budget of their own.
+        // These statements have a separate budget.
         let budget = std::mem::replace(&mut self.budget, 25);
         for _ in 0..2 {
             let statement = self.items_statement();
@@ -538,7 +538,7 @@ impl Generator {
         self.indent -= 1;
         self.block_lines(2, 3);
         self.indent += 1;
-        // So that a few programs send, too.
+        // Ensures that even a small set of programs sends messages.
         if !seed.is_multiple_of(2) {
             let statement = self.send(2);
             self.line(&statement);

@@ -24,7 +24,8 @@ impl Generator {
         Some(place)
     }
 
-    /// `path` is how a projection starts, `bare` the place alone. Indexes are `#` and the length.
+    /// Collects the places of type `wanted`. `path` is the prefix for projections, and `bare` is the place on its own.
+    /// An index is written as `#` followed by the length.
     pub(super) fn collect(&self, bare: &str, path: &str, ty: &Type, wanted: &Type, found: &mut Vec<String>) {
         if ty == wanted {
             found.push(bare.into());
@@ -56,7 +57,7 @@ impl Generator {
             return format!("{}{suffix}", self.random.below(length));
         }
         let int = self.int();
-        // Now and then use a place that may be out of bounds. Such a literal would be rejected.
+        // Occasionally use a place whose value may be out of bounds. An out-of-bounds literal would be rejected.
         let may_be_outside = if self.random.chance(15) { self.place(&Type::Int(int), false, 0) } else { None };
         match may_be_outside {
             Some(place) if self.random.chance(50) => place,
@@ -99,7 +100,7 @@ impl Generator {
             let sign = if *pass == Pass::RefMut { "&mut " } else { "&" };
             let bare = place.strip_prefix("(*").and_then(|rest| rest.strip_suffix(')'));
             arguments.push(match bare {
-                // What is a reference already is passed on as it is, if it is of the same kind.
+                // An existing reference of the same kind is passed on unchanged.
                 Some(bare) if self.scope.iter().any(|v| v.name == bare && v.mutable == (*pass == Pass::RefMut)) => {
                     bare.into()
                 }

@@ -283,7 +283,7 @@ impl Generator {
             ),
             _ => return "sink::Message::Nothing".into(),
         };
-        // Fields are evaluated as written, whatever order they are declared in.
+        // Fields are evaluated in the order in which they are written, regardless of their declaration order.
         fields.reverse();
         format!("sink::Message::{variant} {{ {} }}", fields.join(", "))
     }

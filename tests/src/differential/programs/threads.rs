@@ -1,11 +1,11 @@
-//! Random loops over an actor's threads, as text. A body uses only what the macro allows.
+//! Random loops over an actor's threads, as text. A body uses only the constructs that the macro allows.
 
 use super::{Generator, Type, Variable};
 
-/// The length of the arrays that such loops write. It is more than a warp's threads, and not a multiple of them.
+/// The length of the arrays that such loops write. It exceeds the warp size, and is not a multiple of it.
 const ITEMS: usize = 70;
 
-/// Ways to combine, as features name them.
+/// The feature names of the reduction operators.
 pub(super) const COMBINE: [&str; 6] = ["+=", "|=", "&=", "^=", "min", "max"];
 
 impl Generator {
@@ -30,7 +30,7 @@ impl Generator {
         let mut text = String::new();
         let sums: Vec<(String, Type, &str)> = (0..self.random.below(4)).map(|_| self.sum(&mut text)).collect();
         let int = self.int();
-        // Now and then past the end: then the message faults.
+        // Occasionally run past the end, so that the message faults.
         let items = if self.random.chance(5) { ITEMS + 1 } else { 1 + self.random.below(ITEMS) };
         let from = self.random.below(3);
         let dots = *self.random.pick(&["..", "..="]);
@@ -41,7 +41,7 @@ impl Generator {
         let outside = self.scope.clone();
         let loops = std::mem::take(&mut self.loops);
         self.parallel = Some(label.clone());
-        // Each thread gets a copy of what it reads: small values, and not too many of them.
+        // Each thread gets a copy of the variables that it reads, so keep only a few small values.
         self.scope
             .retain(|v| v.name == state || (!v.reference && matches!(v.ty, Type::Int(_) | Type::Bool | Type::Id)));
         self.scope.iter_mut().for_each(|v| v.mutable = false);
@@ -88,7 +88,8 @@ impl Generator {
         text
     }
 
-    /// Declares a local that the iterations combine into. Floats are combined only in ways that do not depend on the order.
+    /// Declares a local that the iterations reduce into. Floats are reduced only with operations that do not depend on
+    /// the order.
     fn sum(&mut self, text: &mut String) -> (String, Type, &'static str) {
         let ty = self.scalar();
         let by = match ty {
