@@ -23,7 +23,7 @@ use ringhold_kernels::segment::{Framing, Segment, Shape};
 
 extern crate ringhold_kernels as ringhold;
 
-/// Adds, and tells the time.
+/// Sums numbers, and replies with the sum and the time.
 #[ringhold::actor]
 pub mod adder {
     pub struct State {
@@ -54,7 +54,7 @@ impl Bell for NoBell {
 
 const WORKERS: u32 = 2;
 
-/// A GPU, the node's end of a device on it, and what the device's kernel is made of.
+/// A GPU, the node's end of a device on it, and the inputs for the device's kernel.
 struct Bench {
     library: PathBuf,
     gpu: Gpu,
@@ -105,7 +105,7 @@ impl Bench {
 
     fn start(&self, code: &[u8]) -> Result<Device, Error> {
         let driver = Driver::load([self.library.clone()]).unwrap();
-        // SAFETY: the fake GPU checks what it is given.
+        // SAFETY: the fake GPU validates its arguments.
         unsafe { Device::start(driver, &self.gpu, code, &self.plan, &self.segment, Arc::new(NoBell)) }
     }
 

@@ -31,7 +31,7 @@ const CAPACITY: u64 = 2;
 /// A slot: its lap, and its message.
 type Slot = (AtomicU32, UnsafeCell<[u64; 8]>);
 
-/// Slots that loom watches: two threads in one slot at once fail the test.
+/// Slots that loom watches. The test fails if two threads access one slot at once.
 struct Watched(std::sync::Arc<(Vec<Slot>, AtomicU64)>);
 
 // SAFETY: the protocol under test guarantees this, and loom's cell checks it.
@@ -196,7 +196,8 @@ fn a_writer_without_credits_waits_for_the_reader_and_keeps_its_order() {
     });
 }
 
-/// Rings by setting a flag that the sleeper spins on: a lost wake-up leaves it spinning for ever, which loom reports.
+/// A bell that sets a flag on which the sleeper spins. A lost wake-up leaves the sleeper spinning forever, which loom
+/// reports.
 struct Flag(AtomicBool);
 
 impl Bell for Flag {

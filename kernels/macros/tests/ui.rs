@@ -1,6 +1,6 @@
-//! What `#[ringhold::actor]` accepts, and what it says about the rest.
+//! The code that `#[ringhold::actor]` accepts, and its errors for everything else.
 //!
-//! `TRYBUILD=overwrite cargo test -p ringhold-macros --test ui` writes the expected errors anew.
+//! `TRYBUILD=overwrite cargo test -p ringhold-macros --test ui` regenerates the expected errors.
 
 #[test]
 fn what_is_outside_the_subset_is_refused_at_its_token() {

@@ -24,11 +24,12 @@ pub mod walker {
             left: u32,
             token: u64,
         },
-        /// Passes on `left` times. The last walker begins a step, sends to itself and to a listener, and faults.
+        /// Passes the token on `left` times. The last walker begins a step, sends to itself and to a listener, and
+        /// faults.
         Trip {
             left: u32,
         },
-        /// Rests in an hour.
+        /// Sends itself `Rest` after an hour.
         Later,
         Rest,
     }
@@ -83,7 +84,7 @@ pub mod walker {
     }
 }
 
-/// Counts what it hears, and what it hears out of order.
+/// Counts the notes that it receives, and the notes that arrive out of order.
 #[ringhold::actor]
 pub mod listener {
     pub struct State {
@@ -168,7 +169,7 @@ pub mod wide {
     }
 }
 
-/// Sends itself messages for ever, at once or after a delay, and counts the messages from others.
+/// Sends itself messages forever, immediately or after a delay, and counts the messages from other actors.
 #[ringhold::actor]
 pub mod spinner {
     pub struct State {
@@ -196,7 +197,7 @@ pub mod spinner {
     }
 }
 
-/// Takes much memory, until it is emptied.
+/// Occupies a lot of memory until it is emptied.
 #[ringhold::actor]
 pub mod barrel {
     pub struct State {
@@ -216,7 +217,7 @@ pub mod barrel {
     }
 }
 
-/// Like a barrel, with a state of another size.
+/// Like a barrel, with a state of a different size.
 #[ringhold::actor]
 pub mod crate_of_wine {
     pub struct State {
@@ -263,7 +264,7 @@ impl Model {
     }
 }
 
-/// Keeps a digest of the random numbers that it has drawn. Each bet leads to one more, from the actor to itself.
+/// Keeps a digest of the random numbers that it has drawn. After each bet, the actor sends itself one more.
 #[ringhold::actor]
 pub mod gambler {
     pub struct State {

@@ -23,14 +23,14 @@ pub fn sanitizer() -> Vec<&'static str> {
 pub struct Kernel(Host);
 
 impl Kernel {
-    /// Starts the kernel with this source text, which has `_threads` threads in a block.
+    /// Starts the kernel with this source text, which has `_threads` threads per block.
     pub fn start(source: &str, _threads: u32, segment: &Arc<Segment>, node: Arc<dyn Bell>) -> Kernel {
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
         let program = Program::compile(source, &sanitizer(), folder).unwrap_or_else(|e| panic!("{e}"));
         Kernel(Arc::new(program).start(segment, node).unwrap())
     }
 
-    /// Lets it run for a moment.
+    /// Lets the kernel run for a moment.
     pub fn advance(&mut self) {
         std::thread::sleep(Duration::from_micros(20));
     }
@@ -39,7 +39,7 @@ impl Kernel {
         self.0.is_over()
     }
 
-    /// Waits until it has ended, after a request to stop.
+    /// Waits until the kernel has exited after a stop request.
     pub fn join(self) {
         self.0.join().unwrap();
     }

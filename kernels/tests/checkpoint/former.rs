@@ -1,11 +1,11 @@
-//! What former versions of an actor type left behind, as the present version reads it.
+//! The current version of an actor type reads the data that earlier versions left behind.
 
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::former::NotConverted;
 use ringhold_kernels::plain::Plain;
 use ringhold_kernels::registry::{ActorType, Error, Registry};
 
-/// The type as release 1 of a program has it.
+/// The type as defined in release 1 of a program.
 mod first {
     #[ringhold::actor(name = "account")]
     pub mod account1 {
@@ -62,7 +62,7 @@ pub mod account {
         }
     }
 
-    /// In whole euros.
+    /// The version that counted in whole euros.
     pub mod v1 {
         pub struct State {
             pub balance: i32,
@@ -146,7 +146,7 @@ fn what_was_made_by_a_former_version_becomes_the_present_one() {
     assert_eq!(v1.message(&[9; 8]), Err(NotConverted::NoValue("Message".into())));
 }
 
-/// Only the meaning has changed in this type.
+/// The layout of this type is unchanged. Only the meaning of its field has changed.
 #[ringhold::actor(version = 2)]
 pub mod secretly {
     pub struct State {
@@ -178,7 +178,7 @@ fn a_version_whose_fields_would_be_lost_is_not_registered() {
     assert_eq!(<account::Actor as Actor>::VERSION, 3);
 }
 
-/// Its first version has a `Default` of its own.
+/// The first version of this type has a custom `Default`.
 #[ringhold::actor(version = 2)]
 pub mod particular {
     pub struct State {

@@ -1,5 +1,6 @@
-//! A cut captures one moment of a device. A host that starts from a checkpoint, and replays what came after it, ends in the state
-//! that the first host would have reached. This holds for any moment, any number of workers before and after, and any engine.
+//! A cut captures one moment of a device. A host that starts from a checkpoint and replays the later messages reaches
+//! the same state as the original host would have. This holds for any moment, any number of workers before and after,
+//! and any engine.
 
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -62,7 +63,7 @@ fn devices_of_any_kind_go_on_from_each_others_checkpoints() {
     for (before, after) in &all.crashes {
         kinds[2 * usize::from(is_kernel(before)) + usize::from(is_kernel(after))] += 1;
     }
-    // A sanitizer runs fewer seeds, so one of the transitions may not occur, and fewer cuts complete.
+    // With a sanitizer, the test runs fewer seeds, so one of the transitions may not occur, and fewer cuts complete.
     let (of_all_kinds, cuts) = match sanitizer().is_empty() {
         true => (kinds.iter().all(|count| *count >= 3), 100),
         false => (kinds[1] + kinds[2] > 0 && kinds[3] > 0, 20),
@@ -157,7 +158,8 @@ fn messages_that_are_run_again_on_any_device_draw_the_same_random_numbers() {
     }
 }
 
-/// The actor's one message is always in its worker's queue. Each cut must have it, and a kernel must heed a stop at once.
+/// The actor's single message is always in its worker's queue. Each cut must contain it, and a kernel must obey a stop
+/// immediately.
 #[test]
 fn an_actor_that_sends_to_itself_for_ever_holds_up_no_cut_and_is_in_each() {
     let engines: [world::Choose; 2] = [|_| CUT[0], |_| CUT[1]];
@@ -209,8 +211,8 @@ fn a_question_that_a_checkpoint_has_is_answered_and_not_run_as_a_message() {
     assert_eq!(device.link.read()[0].actors, 0, "none was made for them");
 }
 
-/// A message that the node blames for ending two hosts is set aside, matched by its stamp or by its contents. No other message
-/// is.
+/// A message that the node blames for crashing two hosts is set aside, matched by its stamp or by its contents. No
+/// other message is set aside.
 #[test]
 fn a_condemned_message_is_put_aside_and_others_of_its_actor_are_run() {
     let engines = [Engine::Cpu { workers: 1 }, Engine::kernel(1, 1, 32)];
@@ -259,7 +261,7 @@ fn a_condemned_message_is_put_aside_and_others_of_its_actor_are_run() {
     }
 }
 
-/// An empty ring kernel that is up. The test does its node's part by hand.
+/// A running, empty ring kernel. The test plays the node's role manually.
 struct Cutting {
     device: Device,
     engine: Engine,
@@ -324,7 +326,7 @@ impl Cutting {
         self.device.link.collect_cut(0, 1, &mut self.part, 100)
     }
 
-    /// Takes the whole cut.
+    /// Receives the whole cut.
     fn take_cut(&mut self, about: &str) {
         self.wait("is cut", |cutting| {
             let over = cutting.device.is_over();
@@ -365,8 +367,8 @@ fn a_ring_kernel_that_is_cut_can_be_stopped_and_keeps_its_timers() {
     }
 }
 
-/// If a device's clock is found to be wrong during a cut, the device completes the cut, and resumes once the clock is right. If
-/// the clock was wrong before, the device is cut as soon as it resumes.
+/// If a device's clock is found to be wrong during a cut, the device completes the cut, and resumes once the clock is
+/// correct. If the clock was already wrong before the cut, the device is cut as soon as it resumes.
 #[test]
 fn a_ring_kernel_whose_clock_is_paused_is_cut() {
     for engine in CUT {
@@ -375,7 +377,7 @@ fn a_ring_kernel_whose_clock_is_paused_is_cut() {
             let mut cutting = Cutting::new(engine);
             cutting.fill(7);
             let pause = |cutting: &mut Cutting| {
-                // As its host does when it finds that the clock is off.
+                // Pause the clock, as the host does when it finds that the clock is wrong.
                 cutting.device.segment.clock().paused.store(1, Release);
                 cutting.advance();
             };

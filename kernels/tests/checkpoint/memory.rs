@@ -80,7 +80,8 @@ fn one_type_takes_the_place_of_another_on_a_ring_kernel() {
     one_type_takes_the_place_of_another(|_| Engine::kernel(2, 1, 32), "ring kernel");
 }
 
-/// A worker remembers where the actors of lone messages are. It must forget that when it moves them.
+/// A worker caches the locations of the actors of lone messages. It must invalidate that cache when it moves the
+/// actors.
 #[test]
 fn a_lone_message_finds_an_actor_that_was_moved() {
     let mut world = World::with_memory(MEMORY_BYTES, 1, true, |_| Engine::kernel(2, 1, 32));

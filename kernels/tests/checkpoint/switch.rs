@@ -19,10 +19,10 @@ type Message = (Header, Vec<u8>);
 /// One of the two devices, with the node's state for it.
 struct Side {
     device: Device,
-    /// Messages for its actors that have found no room yet, or whose shard is closed.
+    /// Messages for the device's actors that are waiting for room, or whose shard is closed.
     transit: VecDeque<Message>,
     epoch: u64,
-    /// The result of applying its increments.
+    /// The result of applying the device's increments.
     actors: HashMap<ActorId, Vec<u8>>,
 }
 
@@ -33,7 +33,7 @@ struct Pair {
     /// Which side owns each shard, and which shards are closed.
     owner: Vec<usize>,
     closed: Vec<bool>,
-    /// What actors of these shards send to the other device is held.
+    /// The shards whose messages to the other device are held back.
     holds: Vec<bool>,
     held: Vec<Message>,
     now_us: u64,
@@ -41,7 +41,8 @@ struct Pair {
     told: u64,
     most: u64,
     model: Model,
-    /// What arrived with migrating actors: messages to them, timers, and messages that they had sent.
+    /// The numbers of items that arrived with migrating actors: messages to them, timers, and messages that they had
+    /// sent.
     arrived: [u64; 3],
 }
 
@@ -116,7 +117,7 @@ impl Pair {
         }
     }
 
-    /// Delivers what a device has sent to the destination device.
+    /// Delivers a device's outgoing messages to the destination device.
     fn carry(&mut self, index: usize) {
         let mut sent: Vec<Message> = Vec::new();
         self.sides[index].device.link.drain(1000, |header, payload| {
@@ -161,7 +162,7 @@ impl Pair {
         }
     }
 
-    /// Waits until a device has taken all that it was given and all that waits for it.
+    /// Waits until a device has consumed all pushed messages and all messages that are waiting for it.
     fn drained(&mut self, index: usize) {
         let closed = self.closed.clone();
         self.until("it takes what there is", |pair| {
@@ -253,7 +254,8 @@ impl Pair {
         self.switch(from, Some(&left), &[]);
     }
 
-    /// Returns what a cut and the node hold of these shards, in the order in which the new owner must restore it.
+    /// Returns the records of these shards from a cut and from the node, in the order in which the new owner must
+    /// restore them.
     fn split_off(&mut self, shards: &[usize], from: usize, parts: &[Vec<u8>]) -> Vec<Vec<u8>> {
         let moves = |key: Key| shards.binary_search(&shard_of(key)).is_ok();
         let (mut first, mut then) = (Vec::new(), Vec::new());
@@ -360,15 +362,16 @@ fn shards_move_between_devices_at_work_as_if_they_had_always_been_there() {
     assert!(moves > 1_000 && enough, "{moves} {arrived:?}");
 }
 
-/// A migrating actor has sent many messages to one that stays, and they are still in flight between two workers. What it sends
-/// from its new device comes after them.
+/// A migrating actor has sent many messages to an actor that stays, and they are still in flight between two workers.
+/// The messages that it sends from its new device must arrive after them.
 #[test]
 fn what_is_on_its_way_between_two_workers_is_run_before_what_comes_from_outside_after_the_switch() {
-    // Enough to fill the other worker's inbox, but too few spill to stop a worker from taking messages.
+    // Enough to fill the other worker's inbox, but so few spill over that no worker stops taking messages.
     const NOTES: u64 = 15;
     let registry = registry();
     let owners = Owners::all_here(2);
-    // The walker shares a worker with the other actors that it tells of its step, so only its notes go to the other worker.
+    // The walker shares a worker with the other actors that it notifies of its step, so only its notes go to the other
+    // worker.
     let own = owners.of(Key(0));
     let stays = (1..7).find(|key| owners.of(Key(*key)) != own).unwrap();
     let leaves = (7..18).map(|n| n * 7 + stays).find(|key| owners.of(Key(*key)) == own).unwrap();
@@ -411,7 +414,8 @@ fn what_is_on_its_way_between_two_workers_is_run_before_what_comes_from_outside_
     let note = listener::Message::Note { from: leaves as u32, number: NOTES };
     let header = Header::new(Kind::Tell, listener::id(stays), walker::id(leaves), listener::Message::SIZE, Hlc(99));
     device.link.push(&header, &note.to_bytes()).unwrap();
-    // It comes as early as possible: both workers stop at their next step, and it may be the first message after the switch.
+    // The note arrives as early as possible: both workers stop at their next step, and the note may be the first
+    // message after the switch.
     (0..3).for_each(|_| [own, other].into_iter().for_each(|worker| step(&mut device, worker)));
     (0..20).for_each(|_| step(&mut device, other));
     while !whole(&mut device) {

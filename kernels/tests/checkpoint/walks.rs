@@ -24,7 +24,7 @@ pub struct Life {
     pub cuts: u64,
 }
 
-/// What happened in a run.
+/// The statistics of a run.
 #[derive(Debug, Default)]
 pub struct Lived {
     /// The engine of each device that died, and that of its successor.
@@ -44,8 +44,8 @@ impl AddAssign for Lived {
     }
 }
 
-/// Lets actors walk in a world whose device dies repeatedly, until all is done. Then compares the result with the model.
-/// If the last device is a ring kernel, it is stopped in order.
+/// Lets actors walk in a world whose device dies repeatedly, until all walks are finished. Then compares the result
+/// with the model. If the last device is a ring kernel, it is stopped gracefully.
 pub fn live(seed: u64, real_time: bool, choose: Choose, life: Life) -> Lived {
     let mut world = World::new(seed, real_time, choose);
     let (mut model, mut made, about, mut lived) = (Model::default(), 0, format!("seed {seed}"), Lived::default());
@@ -90,7 +90,8 @@ fn walk(world: &mut World, model: &mut Model, made: &mut u64, most: u64) {
     }
 }
 
-/// Gives a quiet kernel some trips, and stops it in order right away. Each trip must run to its end, and its dead letter must leave.
+/// Gives an idle kernel some trips, and immediately stops it gracefully. Each trip must run to its end, and its dead
+/// letter must leave the device.
 fn stop_while_busy(world: &mut World, about: &str) {
     let total = |world: &World, count: fn(&Reading) -> u64| world.device.link.read().iter().map(count).sum::<u64>();
     let (before, trips) = (total(world, |r| r.finished), 1 + world.random.below(3));
@@ -109,7 +110,7 @@ fn stop_while_busy(world: &mut World, about: &str) {
     assert_eq!(total(world, |r| r.queued + r.spilled_now + r.ingress_waiting), 0, "{about}: messages left behind");
 }
 
-/// Actors that are gone at a cut do not come back.
+/// Actors that no longer exist at a cut are not restored.
 fn walk_and_rest(world: &mut World) {
     (100..105).for_each(|key| world.tell(walker::Message::Walk { left: 0, token: 0 }, key));
     (100..105).for_each(|key| world.tell(walker::Message::Rest, key));

@@ -39,10 +39,10 @@ impl Random {
     }
 }
 
-/// What runs a device.
+/// The engine that runs a device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Engine {
-    /// Workers that are stepped by hand, in an order that a seed decides.
+    /// Workers that the test steps manually, in an order chosen by a seed.
     Cpu { workers: u32 },
     /// The ring kernel, with its numbers of workers, ring pairs, and threads per block. Its inboxes are tiny, or have the default
     /// size.
@@ -113,7 +113,8 @@ pub fn bells(count: usize) -> Bells {
 }
 
 impl Device {
-    /// Creates a device whose rings, queues and staging are so small that they are always full, unless the engine says otherwise.
+    /// Creates a device whose rings, queues and staging are so small that they are always full, unless the engine
+    /// specifies otherwise.
     pub fn new(registry: &Arc<Registry>, engine: Engine) -> Device {
         Device::with_owners(registry, engine, &Owners::all_here(engine.workers() as usize))
     }
@@ -166,7 +167,7 @@ impl Device {
         while self.link.drain(1000, |_, _| {}) > 0 {}
     }
 
-    /// Stops a kernel in order. Returns the headers of what has left it meanwhile.
+    /// Stops a kernel gracefully. Returns the headers of the messages that left it in the meantime.
     pub fn stop(&mut self) -> Vec<Header> {
         let Running::Kernel(mut host) = std::mem::replace(&mut self.running, Running::Nothing) else {
             panic!("no kernel runs the device")
@@ -183,7 +184,7 @@ impl Device {
         left
     }
 
-    /// Returns whether a kernel has ended.
+    /// Returns whether a kernel has exited.
     pub fn is_over(&self) -> bool {
         matches!(&self.running, Running::Kernel(host) if host.is_over())
     }
@@ -216,7 +217,7 @@ impl Device {
 
 impl Drop for Device {
     fn drop(&mut self) {
-        // A failing test leaves the kernel running until the process ends.
+        // A failing test leaves the kernel running until the process exits.
         if !std::thread::panicking() {
             self.die();
         }
@@ -231,9 +232,9 @@ pub struct World {
     real_time: bool,
     now_us: u64,
     pub device: Device,
-    /// Everything ever pushed.
+    /// Every message ever pushed.
     log: Vec<(Header, Vec<u8>)>,
-    /// For each ring pair, the log's numbers of the messages that the present device was given, in order.
+    /// For each ring pair, the log numbers of the messages that the current device was given, in order.
     given: Vec<Vec<u64>>,
     /// The log numbers, from any ring pair, that the committed checkpoint lacks, and how many of them the current device was
     /// given.
@@ -306,7 +307,7 @@ impl World {
         self.ring_base = (0..ring_pairs).map(|ring_pair| link.pushed(ring_pair)).collect();
         self.given = vec![Vec::new(); ring_pairs];
         self.device.start(&self.registry);
-        // What the checkpoint lacks is pushed again, in order.
+        // Messages that the checkpoint does not cover are pushed again, in order.
         self.cutting = None;
         self.next = 0;
     }
@@ -428,7 +429,7 @@ impl World {
         let gone = |number: &u64| covered.binary_search(number).is_ok();
         self.next = (before - self.missing[..before].iter().filter(|n| gone(n)).count()) as u64;
         self.missing.retain(|number| !gone(number));
-        // Removes from the front of `given` what the device has taken since.
+        // Remove the messages that the device has since consumed from the front of `given`.
         for (ring_pair, given) in self.given.iter_mut().enumerate() {
             let taken = given.iter().filter(|n| gone(n)).count();
             given.drain(..taken);

@@ -1,11 +1,12 @@
-//! On every engine, the actor that holds the right to answer an ask answers it. If none will, the asker is told.
+//! On every engine, an ask is answered by the actor that holds the right to answer it. If no actor will answer, the
+//! asker gets an error.
 
 use ringhold_kernels::asker::read_answer;
 use ringhold_kernels::trial;
 
 use super::*;
 
-/// Keeps askers, forwards asks, and lets a vault answer some.
+/// Stores askers, forwards asks, and lets a vault answer some asks.
 #[ringhold::actor]
 pub mod clerk {
     use super::vault;
@@ -113,7 +114,7 @@ pub mod vault {
     }
 }
 
-/// Runs until all is quiet. Returns what the askers are told, in their order.
+/// Runs until the device is idle. Returns the askers' answers, in the order of the askers.
 fn told(bench: &mut Bench) -> Vec<(u64, Result<clerk::Reply, Reason>)> {
     bench.now_us += 1_000;
     bench.run_until_quiet();
@@ -193,13 +194,13 @@ fn an_asker_whom_nobody_will_answer_is_told_so() {
         bench.push(Kind::Ask, clerk, 1, clerk::Message::Lose);
         bench.push(Kind::Ask, clerk, 2, clerk::Message::Fetch { amount: 0 });
         assert_eq!(told(&mut bench), [(1, no_reply), (2, no_reply)], "{engine:?}");
-        // Another asker takes its place.
+        // A second asker replaces the first.
         bench.push(Kind::Ask, clerk, 3, clerk::Message::Keep { desk: 0 });
         bench.push(Kind::Ask, clerk, 4, clerk::Message::Keep { desk: 0 });
         assert_eq!(told(&mut bench), [(3, no_reply)], "{engine:?}");
         bench.push(Kind::Tell, clerk, 0, clerk::Message::End);
         assert_eq!(told(&mut bench), [(4, no_reply)], "{engine:?}");
-        // The actor that holds the ask by then faults.
+        // The actor that holds the ask at that point faults.
         bench.push(Kind::Ask, clerk, 5, clerk::Message::Divide { by: 0, passes: true });
         assert_eq!(told(&mut bench), [(5, Err(Reason::FaultDivisionByZero))], "{engine:?}");
         // Only an actor can provide an asker.

@@ -1,4 +1,4 @@
-//! What outlives the host of a device, and what happens to the rest.
+//! The data that survives the host of a device, and the handling of everything else.
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn timers_that_wait_when_a_kernel_ends_become_dead_letters() {
             bench.ask(odd::id(key), odd::Message::TickAt { us: 60_000_000, key: key + 1_000 }).unwrap();
         }
         bench.answers.clear();
-        // More than the rings hold, so the kernel must wait for the node before it ends.
+        // More messages than the rings hold, so the kernel must wait for the node before it exits.
         bench.relaunch();
         let mut given_up: Vec<_> = bench.answers.iter().map(|(h, _)| (h.kind(), h.reason(), h.to().key.0)).collect();
         given_up.sort_by_key(|(.., key)| *key);
@@ -124,7 +124,8 @@ fn a_kernel_that_is_to_end_at_once_leaves_what_it_has_in_hand() {
         let host = host.take().unwrap();
         wait_until(&mut bench, "it does not end", |_| host.is_over());
         host.join().unwrap();
-        // The node sees the same as if the host had been killed: which actor was running, and which messages are unaccounted for.
+        // The node gets the same information as if the host had been killed: which actor was running, and which
+        // messages are unaccounted for.
         let readings = bench.link.read();
         assert!(readings.iter().all(|r| r.pulse != Pulse::Stopped), "{readings:?}");
         assert!(

@@ -5,7 +5,7 @@ use ringhold_kernels::outbox::AWAY;
 
 use super::*;
 
-/// No device has it registered, so nothing has checked the size of its messages.
+/// No device registers this type, so nothing has checked the size of its messages.
 #[ringhold::actor]
 pub mod absent {
     pub struct State {
@@ -56,7 +56,7 @@ pub mod sender {
     }
 }
 
-/// Produces more than fits into a slot.
+/// Produces messages that are too large for a slot.
 #[ringhold::actor]
 pub mod loud {
     pub struct State {

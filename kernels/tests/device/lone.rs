@@ -1,13 +1,13 @@
-//! Messages that come one at a time, for actors that exist. A ring kernel runs them from a worker's own queue, without a step:
-//! see `lone.cuh` and `queue.cuh`. Every promise holds there too.
+//! Messages that arrive one at a time, for existing actors. A ring kernel runs them from a worker's own queue, without
+//! a step: see `lone.cuh` and `queue.cuh`. All guarantees hold on that path too.
 
 use ringhold_kernels::asker::read_answer;
 use ringhold_kernels::link::Reading;
 
 use super::*;
 
-/// Sends numbered notes to one other peer, or counts those of one. An order that is to be repeated is sent first, so it is ahead of
-/// the notes in the queue.
+/// Sends numbered notes to one other peer, or counts the notes from one peer. An order that is to be repeated is sent
+/// first, so it is ahead of the notes in the queue.
 #[ringhold::actor]
 pub mod peer {
     use super::{bulky, listener, row};
@@ -19,7 +19,7 @@ pub mod peer {
         pub ticks: u64,
     }
 
-    /// What is sent between two notes.
+    /// The kind of message that is sent between two notes.
     pub enum Between {
         OtherType,
         Long,
@@ -187,7 +187,7 @@ pub mod row {
 
 use peer::Between;
 
-/// Two peers that exist, on an idle device. Each other type has an actor with the key `to`.
+/// Two existing peers on an idle device. Each other type has an actor with the key `to`.
 struct Pair {
     bench: Bench,
     from: ActorId,
@@ -195,7 +195,7 @@ struct Pair {
     about: String,
 }
 
-/// Runs a test on every engine, with peers of one worker and with peers of two.
+/// Runs a test on every engine, with the peers on the same worker and on different workers.
 fn each_pair(test: impl Fn(&mut Pair)) {
     for (engine, worker) in ENGINES.into_iter().flat_map(|engine| [(engine, 0), (engine, 1)]) {
         let mut registry = Registry::new();
@@ -218,7 +218,7 @@ fn each_pair(test: impl Fn(&mut Pair)) {
 }
 
 impl Pair {
-    /// Tells the sender, and runs until all is quiet.
+    /// Tells the sender, and runs until the device is idle.
     fn tell(&mut self, message: peer::Message) {
         self.bench.push(Kind::Tell, self.from, 0, message);
         self.bench.run_until_quiet();
@@ -236,7 +236,7 @@ impl Pair {
         Plain::from_bytes(&self.bench.last_answer().1).unwrap()
     }
 
-    /// Checks that the receiver has heard this many notes, all in order.
+    /// Checks that the receiver has received this many notes, all in order.
     #[track_caller]
     fn has_heard(&mut self, heard: u64) {
         let reply = self.bench.ask(peer::id(self.to), peer::Message::Read);
@@ -252,7 +252,7 @@ impl Pair {
 fn a_fault_takes_back_what_its_handler_has_queued_and_nothing_else() {
     each_pair(|pair| {
         let (to, mut notes) = (pair.to, 0);
-        // With 20 notes, some are beyond the queue.
+        // With 20 notes, some do not fit in the queue.
         for (count, after) in [(1, 0), (1, 2), (20, 0), (20, 2)] {
             pair.tell(peer::Message::Fail { to, count, after });
             notes += u64::from(after);
@@ -268,7 +268,7 @@ fn a_fault_takes_back_what_its_handler_has_queued_and_nothing_else() {
 fn more_messages_than_the_queue_holds_keep_their_order() {
     each_pair(|pair| {
         let (to, mut notes) = (pair.to, 0);
-        // Around the most that run from the queue, around its size, and more than a ring holds too.
+        // The counts are near the maximum that run from the queue, near the queue's size, and above a ring's capacity.
         for count in [1, 5, 6, 7, 14, 15, 16, 17, 40] {
             for again in [0, 3] {
                 pair.tell(peer::Message::Burst { to, count, again });
@@ -287,7 +287,7 @@ fn messages_that_arrive_meanwhile_do_not_disturb_the_queue() {
         let (from, to) = (pair.from, pair.to);
         pair.bench.push(Kind::Tell, from, 0, peer::Message::Burst { to, count: 2, again: AGAIN });
         for number in 0..30 {
-            // Every third is traced, and so cannot run from the queue.
+            // Every third message is traced, and so cannot run from the queue.
             let header = Header::new(Kind::Tell, from, ActorId::default(), peer::Message::SIZE, Hlc(1));
             pair.bench.push_as(if number % 3 == 1 { header.traced(0) } else { header }, peer::Message::Note { number });
             pair.bench.step_one();
@@ -376,14 +376,14 @@ fn a_queued_message_for_a_wide_actor_is_run_by_the_block() {
 fn an_actor_that_stops_is_forgotten_while_messages_for_it_keep_coming() {
     each_pair(|pair| {
         let (to, actors) = (pair.to, pair.total(|r| r.actors));
-        // With 10 notes it stops in a batch, and otherwise in the queue.
+        // With 10 notes the peer stops in a batch. Otherwise it stops in the queue.
         for (life, count) in (1..).zip([1, 3, 0, 10, 2]) {
             pair.tell(peer::Message::Replace { to, count });
             pair.has_heard(count.into());
             let counts = (pair.total(|r| r.actors), pair.total(|r| r.stopped), pair.total(|r| r.created));
             assert_eq!(counts, (actors, life, actors + life), "{}", pair.about);
         }
-        // It stops in a batch, and no successor takes its slot in that batch.
+        // The peer stops in a batch, and no successor takes its slot in that batch.
         let header = Header::new(Kind::Tell, peer::id(to), ActorId::default(), peer::Message::SIZE, Hlc(1));
         pair.bench.push_as(header.traced(0), peer::Message::Stop);
         pair.bench.run_until_quiet();
@@ -421,7 +421,7 @@ fn counters_are_exact_after_lone_messages() {
                 (pair.total(|r| r.sent), pair.total(|r| r.finished), pair.total(|r| r.replies));
             [sent, finished, replies, types[0].handled, types[1].handled, types[2].handled, types[3].handled]
         };
-        // With 50, more run in a row than between two polls.
+        // With 50, more messages run in a row than fit between two polls.
         for (between, of, again) in
             [(Between::OtherType, 1, 0), (Between::OtherType, 1, 50), (Between::Long, 2, 2), (Between::Wide, 3, 2)]
         {

@@ -1,5 +1,6 @@
-//! Devices keep their promises: order, no loss, no silent failures, no deadlock with full queues. The tests run on the CPU
-//! device, stepped by hand, and on the ring kernel as the emulated device, with blocks of one thread, one warp and two warps.
+//! Tests the guarantees of devices: ordering, no loss, no silent failures, and no deadlock with full queues. The tests
+//! run on the CPU device, stepped manually, and on the ring kernel as the emulated device, with blocks of one thread,
+//! one warp and two warps.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -40,7 +41,7 @@ mod wide;
 
 use actors::{circle, listener, talker};
 
-/// Does every wrong thing there is, and some right ones.
+/// An actor that misbehaves in every possible way, and also handles some ordinary messages.
 #[ringhold::actor]
 pub mod odd {
     use super::listener;
@@ -121,7 +122,7 @@ pub mod mixer {
         Mix {
             rounds: u32,
         },
-        /// Faults in the iterations that `at` is in the way of, after some of the cells were written.
+        /// Faults in the iterations from `at` on, after some of the cells have been written.
         Spoil {
             at: u32,
         },
@@ -243,10 +244,10 @@ impl Bell for NoBell {
     fn ring(&self) {}
 }
 
-/// What runs the device under test.
+/// The engine that runs the device under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Engine {
-    /// Workers that are stepped by hand, in an order that a seed decides.
+    /// Workers that the test steps manually, in an order chosen by a seed.
     Cpu,
     /// The ring kernel with this many threads per block.
     Emulated(u32),
@@ -450,7 +451,7 @@ impl Drop for Bench {
             && let Some(host) = host.take()
         {
             self.link.stop();
-            // A failing test leaves the kernel running until the process ends.
+            // A failing test leaves the kernel running until the process exits.
             if !std::thread::panicking() {
                 host.join().unwrap();
             }
@@ -522,7 +523,7 @@ fn a_fault_undoes_everything_the_handler_did() {
         assert_eq!(readings.iter().map(|r| r.sent).sum::<u64>(), 0, "the send is undone");
         assert_eq!(readings.iter().map(|r| r.timers).sum::<u64>(), 0, "the timer is undone");
         assert_eq!(readings.iter().map(|r| r.faults).sum::<u64>(), 1);
-        // The same message without the fault: its reply counts, and so does what it sent.
+        // The same message without the fault: both its reply and its sends take effect.
         assert_eq!(bench.ask(id, odd::Message::Divide { by: 2 }).unwrap(), odd::Reply::Value { value: 0, ticks: 0 });
         assert_eq!(bench.link.read().iter().map(|r| r.sent).sum::<u64>(), 2);
     }
@@ -557,7 +558,7 @@ fn what_is_not_handled_is_answered_or_becomes_a_dead_letter() {
         }
         let expected = [Reason::Malformed, Reason::UnknownType, Reason::FaultDivisionByZero, Reason::WrongType];
         assert_eq!(reasons, expected.map(|r| (Some(r), 1)).into());
-        // The node learns more about the fault than its dead letter says: the line where it happened.
+        // The node learns more about the fault than the dead letter contains: the line where it happened.
         let line =
             include_str!("main.rs").lines().position(|line| line.trim() == "state.value /= by;").unwrap() as u32 + 1;
         let [(header, payload)] = &reports[..] else { panic!("{engine:?}: {reports:?}") };

@@ -1,4 +1,4 @@
-//! What a device reports about its own work and about traced messages. It is the same on a CPU and in a ring kernel.
+//! A device's reports about its own work and about traced messages. They are the same on a CPU and in a ring kernel.
 
 use std::collections::{HashMap, HashSet};
 
@@ -6,7 +6,7 @@ use ringhold_kernels::trace::{Event, Handled, Reader};
 
 use super::*;
 
-/// Runs a traced message. Returns what the device reports about it and about the messages that it causes.
+/// Runs a traced message. Returns the device's events for that message and for the messages that it causes.
 fn traced(bench: &mut Bench, header: Header, message: impl Plain) -> Vec<Event> {
     let header = header.traced(0);
     assert_eq!(header.hops(), Some(0));
@@ -31,7 +31,7 @@ fn a_traced_message_is_followed_through_the_device() {
         let header = |to, len| Header::new(Kind::Tell, to, ActorId::new(Default::default(), Key(5)), len, stamp);
         let first = header(circle::id(3u64), circle::Message::SIZE);
         let events = traced(&mut bench, first, circle::Message::Token { left: 4, double: 2, members: 7 });
-        // It doubles twice, and its four copies make two more hops.
+        // The token doubles twice, and its four copies make two more hops.
         let runs = handled(&events);
         assert_eq!(runs.len(), 1 + 2 + 4 + 4 + 4, "{engine:?}: {events:?}");
         let by_span: HashMap<u64, Handled> = runs.iter().map(|run| (run.span, *run)).collect();

@@ -29,7 +29,7 @@ fn a_state_above_the_limit_is_not_registered() {
     );
 }
 
-/// Has more seats than a thread of a ring kernel has room to remember.
+/// Has more seats than a ring kernel's thread can keep track of.
 #[ringhold::actor]
 pub mod lobby {
     pub struct State {

@@ -36,7 +36,7 @@ fn an_actor_that_messages_itself_is_stopped_with_its_state_or_without_it() {
     for engine in ENGINES {
         let mut bench = Bench::new(engine, small(2));
         let (busy, other) = (circle::id(0u64), odd::id(0u64));
-        // The actor sends only to itself, for ever: four messages at a time, or more than any queue should hold.
+        // The actor sends only to itself, forever: four messages at a time, or more than any queue should hold.
         for (double, frees) in [(2, false), (7, true)] {
             let finished = |bench: &Bench| bench.link.read().iter().map(|r| r.finished).sum::<u64>();
             let before = finished(&bench);

@@ -35,7 +35,7 @@ fn actors_reach_those_of_their_own_tenant() {
         for tenant in 0..3 {
             let rounds = 10 + u32::from(tenant);
             bench.push(Kind::Tell, of(tenant, talker::id(1u64)), 0, talker::Message::Talk { rounds, listeners: 3 });
-            // To itself, by its own id and with a delay.
+            // The actor sends to itself, both by its own id and with a delay.
             bench.push(
                 Kind::Tell,
                 of(tenant, odd::id(5u64)),
@@ -55,7 +55,7 @@ fn actors_reach_those_of_their_own_tenant() {
             "{engine:?}: the default one is not counted"
         );
 
-        // Unless all tenants share the type.
+        // A shared type is the exception: all tenants use the same actors.
         bench.segment.share_types(&[listener::id(0).type_id]);
         bench.relaunch();
         bench.push(Kind::Tell, of(2, talker::id(2u64)), 0, talker::Message::Talk { rounds: 7, listeners: 3 });

@@ -94,7 +94,8 @@ fn a_kernel_tells_its_hosts_time() {
 #[test]
 fn a_device_whose_clock_is_paused_stands_still_and_is_not_stalled() {
     for threads in [1, 64] {
-        // On a busy machine the host itself finds that the clock is off, and resumes the device after recalibrating it.
+        // On a busy machine the host itself finds that the clock is wrong, and resumes the device after recalibrating
+        // it.
         let tried = (0..20).find(|_| stands_still_while_its_clock_is_paused(threads));
         assert!(tried.is_some(), "{threads}: the host has paused the device itself each time");
     }
@@ -109,7 +110,7 @@ fn stands_still_while_its_clock_is_paused(threads: u32) -> bool {
     let pauses = |bench: &Bench| bench.clock().map_or(0, |clock| clock.pauses);
     let own = pauses(&bench);
     let pause = |bench: &mut Bench| {
-        // As its host does when it finds that the clock is off.
+        // Pause the clock, as the host does when it finds that the clock is wrong.
         bench.segment.clock().paused.store(1, Release);
         let pass = bench.segment.kernel().passes.load(Acquire);
         wait_until(bench, "no pass", |bench| bench.segment.kernel().passes.load(Acquire) > pass + 10);
@@ -133,7 +134,7 @@ fn stands_still_while_its_clock_is_paused(threads: u32) -> bool {
         assert!(now.finished == 1 && collected == 0, "{threads}: something was handled: {now:?}");
         last = now;
     }
-    // But not for ever: a host that no longer synchronizes the clock is hung.
+    // But not forever: a host that no longer synchronizes the clock is hung.
     let mut still = Instant::now();
     wait_until(&mut bench, "still well", |bench| {
         let now = bench.link.read()[0].beat_us;
@@ -169,7 +170,7 @@ fn stands_still_while_its_clock_is_paused(threads: u32) -> bool {
 
 #[test]
 fn a_clock_that_is_set_pauses_the_device_until_it_is_known_anew() {
-    // A shape of its own, so that no other test's device has this clock.
+    // A unique shape, so that no other test's device shares this clock.
     let mut bench = Bench::new(Engine::Emulated(32), Shape { inbox_slots: 32, ..small(1) });
     let Running::Kernel { program, .. } = &bench.running else { unreachable!("it is an emulated device") };
     let program = program.clone();

@@ -45,7 +45,8 @@ fn wide_actors_with_messages_at_the_same_time_do_not_meet() {
 #[test]
 fn a_block_of_1024_threads_runs_what_fewer_run() {
     let mut expected = None;
-    // A sanitizer treats each as a thread of its own, with megabytes of shadow memory. Fewer threads test the same.
+    // A sanitizer treats each GPU thread as a real thread, with megabytes of shadow memory. Fewer threads cover the
+    // same cases.
     let widest = if sanitizer().is_empty() { 1024 } else { 256 };
     for engine in [Engine::Cpu, Engine::Emulated(32), Engine::Emulated(widest)] {
         let slots = 2048;

@@ -1,4 +1,4 @@
-//! Arguments that read what the receiver will change: two-phase borrows, as in plain Rust.
+//! Arguments that read a value that the method then changes: two-phase borrows, as in plain Rust.
 
 #[ringhold::actor]
 pub mod borrows {

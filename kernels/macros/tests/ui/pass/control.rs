@@ -1,8 +1,8 @@
-//! Statements: loops, branches, patterns, ways out.
+//! Statements: loops, branches, patterns and early exits.
 
 #[ringhold::actor]
 mod control {
-    /// What it holds.
+    /// The actor's state.
     pub struct State {
         pub grid: [[u16; 4]; 3],
         pub shape: Shape,

@@ -1,4 +1,4 @@
-//! Sends to this actor and to others, timers, ids, the clock, the end.
+//! Sends to this actor and to others, timers, ids, the clock, and stopping.
 
 #[ringhold::actor]
 pub mod counter {
@@ -52,7 +52,7 @@ pub mod driver {
     }
 }
 
-/// Keeps nothing.
+/// A stateless actor.
 #[ringhold::actor]
 pub mod echo {
     pub struct State {}
@@ -65,7 +65,7 @@ pub mod echo {
         Said { value: u64, padding: Nothing },
     }
 
-    /// No field, no byte.
+    /// A struct without fields occupies no bytes.
     pub struct Nothing {}
 
     #[allow(unused_variables)]

@@ -1,4 +1,4 @@
-//! What people write without thinking: references, `Option`, `?`, tuples, text, loops over items.
+//! Everyday Rust: references, `Option`, `?`, tuples, text, and loops over items.
 
 #[ringhold::actor]
 pub mod book {

@@ -1,4 +1,5 @@
-//! What actors share with each other and with the program: types, constants, functions. And functions for any integer.
+//! Types, constants and functions that actors share with each other and with the program, and functions that are
+//! generic over integers.
 
 #[ringhold::shared]
 pub mod prices {
@@ -24,7 +25,7 @@ pub mod prices {
         cents / of
     }
 
-    /// Never the same twice.
+    /// Returns a different number on each call.
     pub fn random(seed: &mut u64) -> u64 {
         *seed = *seed * 6364136223846793005 + 1442695040888963407;
         *seed >> 33

@@ -45,7 +45,7 @@ pub mod till {
         pub coins: [u64; 2],
     }
 
-    // A method of the module's own may be called as an iterator's is.
+    // The module's own methods may have the same names as iterator methods.
     impl Drawer {
         fn values(&self) -> [u64; 2] {
             self.coins

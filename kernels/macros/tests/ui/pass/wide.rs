@@ -1,4 +1,4 @@
-//! Loops dealt out to the threads of an actor.
+//! Loops that are distributed over the threads of an actor.
 
 #[ringhold::actor(threads_per_actor = 1024)]
 mod wide {
@@ -34,11 +34,11 @@ mod wide {
         fn step(&mut self, by: f32, ctx: &mut Context) {
             for i in ctx.threads(0..100) {
                 self.cells[i].cool(by);
-                // One's own item may be read and written as often as one likes, also through a copy of it.
+                // An iteration may read and write its own item any number of times, including through a copy.
                 let mut cell = self.cells[i];
                 cell.marks[i & 3] |= 1;
                 self.cells[i] = cell;
-                // Another array may be read anywhere.
+                // Another array may be read at any index.
                 self.cells[i].heat += self.other[99 - i].heat;
             }
         }
@@ -59,11 +59,12 @@ mod wide {
                 state.step(by, ctx);
                 let row = 3u8;
                 for i in ctx.threads(0..=9u16) {
-                    // Two items of one row, in the same iteration, at its own number.
+                    // Two accesses to one row in the same iteration, both at the iteration's own index.
                     state.grid[row][i] = state.grid[row][i] + ctx.now() as u32;
                 }
                 for _ in ctx.threads(0..10) {}
-                // What is only the context's in the loop, and what the loop's alone.
+                // A loop may read a value that was taken from the context beforehand, and may use its own label and
+                // variables.
                 let mut sum = state.sum;
                 let key = ctx.id().key();
                 'cells: for i in ctx.threads(0u64..100) {
