@@ -1,5 +1,5 @@
-//! Writes the random programs that `tests/differential` and the GPU suite compile: one file per program, and one list for each of
-//! the two.
+//! Writes the random programs that `tests/differential` and the GPU suite compile: one file per program, and one list
+//! for each of the two.
 //!
 //! `RINGHOLD_PROGRAMS` sets the number of programs for the tests, and `RINGHOLD_SUITE_PROGRAMS` the number for the
 //! suite. `RINGHOLD_PROGRAM_SEED` is the seed of the first program; the following programs have consecutive seeds.

@@ -1,5 +1,5 @@
-//! A device on a fake GPU. The host runs only production code, from the driver's functions to the node's end of the segment. Only
-//! the GPU is fake (`fake/run.c`), and its machine code comes from the host compiler.
+//! A device on a fake GPU. The host runs only production code, from the driver's functions to the node's end of the
+//! segment. Only the GPU is fake (`fake/run.c`), and its machine code comes from the host compiler.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! Tests the rings and the bell under every interleaving that loom can find. It compiles the production files with loom's
-//! atomics.
+//! Tests the rings and the bell under every interleaving that loom can find. It compiles the production files with
+//! loom's atomics.
 
 use std::ptr::NonNull;
 
@@ -68,8 +68,8 @@ impl Memory for Watched {
     }
 }
 
-/// Explores every interleaving with at most two preemptions. That finds nearly every bug of this kind (Musuvathi and Qadeer,
-/// "Iterative Context Bounding", 2007), in seconds instead of days.
+/// Explores every interleaving with at most two preemptions. That finds nearly every bug of this kind (Musuvathi and
+/// Qadeer, "Iterative Context Bounding", 2007), in seconds instead of days.
 fn model(f: impl Fn() + Sync + Send + 'static) {
     let mut builder = loom::model::Builder::new();
     builder.preemption_bound = Some(2);

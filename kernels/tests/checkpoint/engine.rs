@@ -8,8 +8,8 @@ use ringhold_kernels::bell::Bell;
 use ringhold_kernels::emulated::{Host, Program};
 use ringhold_kernels::segment::Segment;
 
-/// Returns the compiler options for the sanitizer that `RINGHOLD_SANITIZER` names, if any: `thread` or `address`. Its library
-/// must be preloaded.
+/// Returns the compiler options for the sanitizer that `RINGHOLD_SANITIZER` names, if any: `thread` or `address`. Its
+/// library must be preloaded.
 pub fn sanitizer() -> Vec<&'static str> {
     match std::env::var("RINGHOLD_SANITIZER").as_deref() {
         Ok("thread") => vec!["-fsanitize=thread", "-O1", "-g1"],

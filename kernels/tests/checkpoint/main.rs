@@ -40,7 +40,8 @@ fn a_device_that_dies_goes_on_from_its_last_checkpoint_as_if_it_had_not() {
     assert!(all.crashes.len() > 300 && all.commits > 2_000 && all.queued > 1_000, "{all:?}");
 }
 
-/// Picks a CPU device, or a ring kernel with blocks of one thread, one warp or two warps. One kernel has inboxes of full size.
+/// Picks a CPU device, or a ring kernel with blocks of one thread, one warp or two warps. One kernel has inboxes of
+/// full size.
 fn any_engine(random: &mut Random) -> Engine {
     match random.below(6) {
         0 | 1 => Engine::Cpu { workers: 1 + random.below(4) as u32 },
@@ -72,8 +73,8 @@ fn devices_of_any_kind_go_on_from_each_others_checkpoints() {
     assert!(all.commits > cuts && all.queued > 100 && all.pauses > 0, "{all:?}");
 }
 
-/// The messages that an actor sent itself before it was stopped do not run afterwards, but messages from others do. This holds
-/// whenever the device dies, and whichever engine takes over.
+/// The messages that an actor sent itself before it was stopped do not run afterwards, but messages from others do.
+/// This holds whenever the device dies, and whichever engine takes over.
 #[test]
 fn an_actor_that_was_stopped_does_not_go_on_with_a_checkpoint() {
     const SPINNERS: u64 = 6;
@@ -187,7 +188,8 @@ fn an_actor_that_sends_to_itself_for_ever_holds_up_no_cut_and_is_in_each() {
     }
 }
 
-/// A ring kernel may be cut after it has accepted a query from the node. The device that resumes answers that the query is lost.
+/// A ring kernel may be cut after it has accepted a query from the node. The device that resumes answers that the query
+/// is lost.
 #[test]
 fn a_question_that_a_checkpoint_has_is_answered_and_not_run_as_a_message() {
     let registry = world::registry();
@@ -349,8 +351,8 @@ const CUT: [Engine; 2] = [Engine::kernel(1, 1, 32), Engine::kernel(2, 1, 64)];
 #[test]
 fn a_ring_kernel_that_is_cut_can_be_stopped_and_keeps_its_timers() {
     for engine in CUT {
-        // The sizes range from a cut that fits its staging ring to one for which workers must wait. In between are cuts that all
-        // workers have finished, but whose end is still to be sent.
+        // The sizes range from a cut that fits its staging ring to one for which workers must wait. In between are cuts
+        // that all workers have finished, but whose end is still to be sent.
         for listeners in 0..8 {
             let mut cutting = Cutting::new(engine);
             cutting.fill(listeners);

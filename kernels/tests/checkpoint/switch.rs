@@ -1,4 +1,5 @@
-//! Shards migrate from one device to another and back while their actors are busy. No message is lost, duplicated or reordered.
+//! Shards migrate from one device to another and back while their actors are busy. No message is lost, duplicated or
+//! reordered.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -173,7 +174,8 @@ impl Pair {
         });
     }
 
-    /// Cuts a device, which continues with another shard table and the arriving records. Returns the records of each ring pair.
+    /// Cuts a device, which continues with another shard table and the arriving records. Returns the records of each
+    /// ring pair.
     fn switch(&mut self, index: usize, owners: Option<&Owners>, arriving: &[Vec<u8>]) -> Vec<Vec<u8>> {
         let ring_pairs = self.sides[index].device.link.ring_pairs();
         let whole = self.random.below(5) == 0;

@@ -1,4 +1,5 @@
-//! Walks of actors on devices that die, and their expected results. `tests/src/interpreted` runs them too, on a kernel's PTX.
+//! Walks of actors on devices that die, and their expected results. `tests/src/interpreted` runs them too, on a
+//! kernel's PTX.
 
 use std::collections::HashMap;
 use std::ops::AddAssign;

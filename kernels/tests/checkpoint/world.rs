@@ -44,8 +44,8 @@ impl Random {
 pub enum Engine {
     /// Workers that the test steps manually, in an order chosen by a seed.
     Cpu { workers: u32 },
-    /// The ring kernel, with its numbers of workers, ring pairs, and threads per block. Its inboxes are tiny, or have the default
-    /// size.
+    /// The ring kernel, with its numbers of workers, ring pairs, and threads per block. Its inboxes are tiny, or have
+    /// the default size.
     Kernel { workers: u32, ring_pairs: u32, threads: u32, full_inboxes: bool },
 }
 
@@ -236,8 +236,8 @@ pub struct World {
     log: Vec<(Header, Vec<u8>)>,
     /// For each ring pair, the log numbers of the messages that the current device was given, in order.
     given: Vec<Vec<u64>>,
-    /// The log numbers, from any ring pair, that the committed checkpoint lacks, and how many of them the current device was
-    /// given.
+    /// The log numbers, from any ring pair, that the committed checkpoint lacks, and how many of them the current
+    /// device was given.
     pub missing: Vec<u64>,
     next: u64,
     pub committed: Committed,

@@ -1,5 +1,5 @@
-//! A message that is too large for a slot becomes a dead letter or an error, whatever its destination. It blocks no other
-//! message.
+//! A message that is too large for a slot becomes a dead letter or an error, whatever its destination. It blocks no
+//! other message.
 
 use ringhold_kernels::outbox::AWAY;
 

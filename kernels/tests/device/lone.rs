@@ -133,7 +133,7 @@ pub mod peer {
     }
 }
 
-/// Its messages are too long for the queue. Its digest depends on each word, and on their order.
+/// An actor whose messages are too long for the queue. Its digest depends on each word, and on their order.
 #[ringhold::actor]
 pub mod bulky {
     pub struct State {

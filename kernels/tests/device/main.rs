@@ -104,8 +104,8 @@ pub mod odd {
     }
 }
 
-/// A row of cells that a block mixes. It asks for more threads than some blocks have, and its loop's length is not a multiple of
-/// them.
+/// A row of cells that a block mixes. It asks for more threads than some blocks have, and its loop's length is not a
+/// multiple of them.
 #[ringhold::actor(threads_per_actor = 64)]
 pub mod mixer {
     const CELLS: u32 = 200;
@@ -180,8 +180,8 @@ pub mod mixer {
     }
 }
 
-/// The widest possible actor. It has more bricks than a block can have threads, and their number is not a multiple of the
-/// threads.
+/// The widest possible actor. It has more bricks than a block can have threads, and their number is not a multiple of
+/// the threads.
 #[ringhold::actor(threads_per_actor = 1024)]
 pub mod wall {
     const BRICKS: u32 = 2500;
@@ -255,8 +255,8 @@ enum Engine {
 
 const ENGINES: [Engine; 4] = [Engine::Cpu, Engine::Emulated(1), Engine::Emulated(32), Engine::Emulated(64)];
 
-/// Returns compiler options for the sanitizer that `RINGHOLD_SANITIZER` names: `thread` or `address`. Its library must be
-/// preloaded.
+/// Returns compiler options for the sanitizer that `RINGHOLD_SANITIZER` names: `thread` or `address`. Its library must
+/// be preloaded.
 fn sanitizer() -> Vec<&'static str> {
     match std::env::var("RINGHOLD_SANITIZER").as_deref() {
         Ok("thread") => vec!["-fsanitize=thread", "-O1", "-g1"],

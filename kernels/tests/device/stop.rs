@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Stops an actor, and returns how many of its messages to itself do not run. The node's `asks` flag stays set meanwhile.
+/// Stops an actor, and returns how many of its messages to itself do not run. The node's `asks` flag stays set
+/// meanwhile.
 pub fn stop(bench: &mut Bench, id: ActorId, frees: bool) -> Result<u64, Reason> {
     bench.segment.node().asks.store(1, Release);
     let from = ActorId::new(Default::default(), Key(78));

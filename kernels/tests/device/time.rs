@@ -197,7 +197,8 @@ fn a_clock_that_is_set_pauses_the_device_until_it_is_known_anew() {
             ask(&mut bench);
             assert!(began.elapsed() < Duration::from_secs(60), "set by {ahead_ns} ns: {:?}", bench.clock());
         }
-        // Before it was paused, the device may have reported a time in the future. Its clock then stands still until that time.
+        // Before it was paused, the device may have reported a time in the future. Its clock then stands still until
+        // that time.
         while ask(&mut bench) > 20_000 {
             assert!(began.elapsed() < Duration::from_secs(60), "set by {ahead_ns} ns: {:?}", bench.clock());
         }

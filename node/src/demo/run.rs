@@ -62,7 +62,8 @@ pub struct Options {
 impl Options {
     /// Returns the number of nodes to start.
     fn count(&self) -> Result<usize, Error> {
-        // With several nodes, each has one CPU device, so that any of them can be killed; chaos needs a node in this process.
+        // With several nodes, each has one CPU device, so that any of them can be killed; chaos needs a node in this
+        // process.
         let alone = match self.device {
             _ if self.chaos => Some("--chaos"),
             _ if self.observe => None,

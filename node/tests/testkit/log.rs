@@ -11,8 +11,8 @@ use tracing::subscriber::{DefaultGuard, NoSubscriber};
 pub struct Log {
     bytes: Bytes,
     _default: DefaultGuard,
-    /// While a process has only one subscriber, `tracing` lets the first thread that reaches a line decide for all threads
-    /// whether that line is logged. That may be the thread of another test, which logs nothing.
+    /// While a process has only one subscriber, `tracing` lets the first thread that reaches a line decide for all
+    /// threads whether that line is logged. That may be the thread of another test, which logs nothing.
     _second: Dispatch,
 }
 

@@ -48,8 +48,8 @@ impl fmt::Display for Fault {
 pub enum Pace {
     /// Round robin, on the host's clock. Use this with a host that runs concurrently.
     Host,
-    /// Random: any warp may run at any moment, stall for a long time, and diverge. The machine has its own clock, so the same
-    /// seed repeats the same run.
+    /// Random: any warp may run at any moment, stall for a long time, and diverge. The machine has its own clock, so
+    /// the same seed repeats the same run.
     Chance,
     /// The warp that is furthest behind runs next, according to the per-warp clocks of `model`.
     Model,
@@ -250,8 +250,8 @@ impl Machine {
         functions.len()
     }
 
-    /// Returns the times of a block's recorded calls, in nanoseconds as [`Machine::now_ns`] counts them. Threads of a warp that
-    /// call together count once.
+    /// Returns the times of a block's recorded calls, in nanoseconds as [`Machine::now_ns`] counts them. Threads of a
+    /// warp that call together count once.
     pub fn calls(&self, block: u32) -> &[u64] {
         &self.blocks[block as usize].calls.times_ns
     }

@@ -33,8 +33,8 @@ pub const fn nanoseconds(cycles: u64) -> u64 {
 pub const SCHEDULERS: usize = 4;
 /// Cycles until the result of arithmetic can be used (H100, 1).
 pub const ARITHMETIC: u64 = 4;
-/// Cycles from a taken branch to the instruction at its target: a loop of 16 dependent operations takes 71 (H100, 1). Calls and
-/// returns are assumed to take the same.
+/// Cycles from a taken branch to the instruction at its target: a loop of 16 dependent operations takes 71 (H100, 1).
+/// Calls and returns are assumed to take the same.
 pub const TAKEN: u64 = 10;
 /// Additional cycles until the result of a comparison can guard an instruction. The value is fitted so that the
 /// shortest loop takes 29 cycles (H100, 1).
@@ -65,11 +65,11 @@ pub const FENCE_IN_BLOCK: u64 = 30;
 pub const FENCE: u64 = 274;
 pub const FENCE_AFTER_STORE: u64 = 520;
 
-/// `ptxas` 12.9 turns 64-bit arithmetic on shared memory into a loop of a load and a compare-and-swap. These are the instructions
-/// and the cycles of one round, in which one thread succeeds for each address.
+/// `ptxas` 12.9 turns 64-bit arithmetic on shared memory into a loop of a load and a compare-and-swap. These are the
+/// instructions and the cycles of one round, in which one thread succeeds for each address.
 pub const SWAP_ROUND: (u64, u64) = (6, 2 * (SHARED + ARITHMETIC) + GUARD);
-/// `ptxas` 12.9 adds 10 to 20 instructions to atomic arithmetic on device memory, which combine the threads of a warp. If the
-/// result is used, two shuffles distribute it.
+/// `ptxas` 12.9 adds 10 to 20 instructions to atomic arithmetic on device memory, which combine the threads of a warp.
+/// If the result is used, two shuffles distribute it.
 pub const COMBINING: u64 = 15;
 
 /// Returns the number of instructions that a GPU is assumed to issue for `op`, excluding any that depend on the
@@ -93,8 +93,8 @@ pub fn issues(op: &Op) -> u64 {
     }
 }
 
-/// Returns how many passes shared memory needs for these accesses of `bytes` bytes. It has 32 banks of four bytes, and each bank
-/// serves one word in a pass.
+/// Returns how many passes shared memory needs for these accesses of `bytes` bytes. It has 32 banks of four bytes, and
+/// each bank serves one word in a pass.
 pub fn bank_passes(places: &[u64], bytes: u64) -> u64 {
     let mut words = [0; 32];
     for (index, at) in places.iter().enumerate() {

@@ -1,7 +1,7 @@
 //! A warp: threads that run together while they are at the same instruction.
 //!
-//! When they diverge, each group is a [`Strand`] until it reconverges with another. Registers and parameters have a column for
-//! each thread, so that strands run independently.
+//! When they diverge, each group is a [`Strand`] until it reconverges with another. Registers and parameters have a
+//! column for each thread, so that strands run independently.
 
 mod access;
 mod compute;
@@ -37,8 +37,8 @@ pub struct Warp {
     /// The threads that have not exited.
     pub live: u32,
     registers: Vec<PerThread>,
-    /// For each register, the threads whose value comes from uninitialized memory, directly or indirectly. That is not a fault as
-    /// long as nothing depends on the value, because compilers load speculatively.
+    /// For each register, the threads whose value comes from uninitialized memory, directly or indirectly. That is not
+    /// a fault as long as nothing depends on the value, because compilers load speculatively.
     unknown: Vec<u32>,
     /// Whether there has ever been such a value.
     has_unknown: bool,
@@ -459,7 +459,8 @@ impl Warp {
         Ok(())
     }
 
-    /// Runs an instruction that makes threads jump or wait for each other. Returns `None` if they continue with the next one.
+    /// Runs an instruction that makes threads jump or wait for each other. Returns `None` if they continue with the
+    /// next one.
     fn control_flow(
         &mut self,
         strand: &mut Strand,

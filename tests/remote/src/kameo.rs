@@ -1,6 +1,6 @@
-//! kameo's remote actors: two libp2p swarms over QUIC, which is encrypted. The actor is looked up by name. Each tell and each ask
-//! is a libp2p request on its own stream. A peer accepts 100 of those at a time and drops the rest. So tells wait for their
-//! acknowledgement, with [`WINDOW`] of them in flight.
+//! kameo's remote actors: two libp2p swarms over QUIC, which is encrypted. The actor is looked up by name. Each tell
+//! and each ask is a libp2p request on its own stream. A peer accepts 100 of those at a time and drops the rest. So
+//! tells wait for their acknowledgement, with [`WINDOW`] of them in flight.
 
 use std::time::{Duration, Instant};
 

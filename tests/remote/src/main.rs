@@ -6,8 +6,9 @@
 //! ringhold-remote-peers ractor|kameo ask  --messages N --bytes B
 //! ```
 //!
-//! Each command starts a copy of itself to host the actor, warms up, measures, and prints one JSON object. `{"elapsed_s": …}` is
-//! the time from the first tell until all are known to be handled. `{"asks_us": […]}` has the time of each ask, in order.
+//! Each command starts a copy of itself to host the actor, warms up, measures, and prints one JSON object.
+//! `{"elapsed_s": …}` is the time from the first tell until all are known to be handled. `{"asks_us": […]}` has the
+//! time of each ask, in order.
 
 mod kameo;
 mod ractor;

@@ -1,5 +1,5 @@
-//! ractor_cluster: two node servers over TCP, unencrypted, which is its default. The actor is found through its process group.
-//! Tells use `cast`, which is unbounded, and asks use `call`.
+//! ractor_cluster: two node servers over TCP, unencrypted, which is its default. The actor is found through its process
+//! group. Tells use `cast`, which is unbounded, and asks use `call`.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::{Duration, Instant};

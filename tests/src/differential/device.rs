@@ -107,8 +107,8 @@ impl Kernel {
         Ok(Kernel { code: compile(&source)?, shape, layout_hash: registry.layout_hash() })
     }
 
-    /// Starts a device, sends each random sequence of messages to a separate actor, and stops the device. All output must match
-    /// the native handler's.
+    /// Starts a device, sends each random sequence of messages to a separate actor, and stops the device. All output
+    /// must match the native handler's.
     ///
     /// An actor starts from the zero state. Only the first reply to a message is visible here.
     pub fn compare(&self, subject: &Subject, plan: Plan) -> Result<Tally, Box<Mismatch>> {
@@ -151,8 +151,8 @@ struct Sequence {
     number: u32,
     id: ActorId,
     messages: Vec<(Header, Vec<u8>)>,
-    /// For each message of the subject: the state before it, its bytes, and its outcome, which is `None` if the bytes are
-    /// invalid.
+    /// For each message of the subject: the state before it, its bytes, and its outcome, which is `None` if the bytes
+    /// are invalid.
     steps: Vec<(Vec<u8>, Vec<u8>, Option<Outcome>)>,
     /// The final state; `None` if the last message stopped the actor.
     state: Option<Vec<u8>>,

@@ -179,8 +179,8 @@ fn run_compiler(source: &Path, library: &Path, optimise: &str) -> Result<(), Str
     let output = Command::new(&compiler)
         .args(cuda::HOST_OPTIONS)
         .args([optimise, "-Wall", "-Wextra", "-Werror"])
-        // Warnings about unused code are left to rustc. A variant's fields are written only under its tag, which a C++ compiler
-        // cannot know.
+        // Warnings about unused code are left to rustc. A variant's fields are written only under its tag, which a C++
+        // compiler cannot know.
         .args(["-Wno-unused", "-Wno-unused-parameter", "-Wno-maybe-uninitialized"])
         .args(["-shared", "-fPIC", "-fvisibility=hidden", "-o"])
         .args([library, source])

@@ -64,8 +64,8 @@ impl Nvrtc {
         numbers.into_iter().map(|number| number as u32).collect()
     }
 
-    /// Compiles to machine code, with the options that Ringhold uses. Fails with the compiler's output on errors, and also on
-    /// warnings.
+    /// Compiles to machine code, with the options that Ringhold uses. Fails with the compiler's output on errors, and
+    /// also on warnings.
     pub fn compile(&self, source: &str, architecture: u32) -> Result<(), String> {
         self.run(source, &format!("sm_{architecture}")).map(drop)
     }

@@ -64,8 +64,8 @@ fn integer(bits: u32, random: &mut Random) -> u64 {
     }
 }
 
-/// Returns the bits of an f32. A NaN has the canonical pattern, because any other NaN in a message is normalized before a handler
-/// sees it.
+/// Returns the bits of an f32. A NaN has the canonical pattern, because any other NaN in a message is normalized before
+/// a handler sees it.
 fn single(random: &mut Random) -> u32 {
     const EDGES: [f32; 14] = [
         0.0,

@@ -80,8 +80,8 @@ fn text(of: impl Into<Vec<u8>>) -> *mut c_char {
 /// The role in which [`serve`]'s program is started to compile its input.
 pub const COMPILER: &str = "compile-ptx";
 
-/// Compiles standard input to PTX on standard output. NVRTC uses any driver that it finds, and crashes on a fake one. So this
-/// runs in a separate process, which finds none.
+/// Compiles standard input to PTX on standard output. NVRTC uses any driver that it finds, and crashes on a fake one.
+/// So this runs in a separate process, which finds none.
 pub fn compile_here() -> ExitCode {
     let mut source = String::new();
     let read = std::io::stdin().read_to_string(&mut source).map_err(|e| e.to_string());
@@ -149,8 +149,8 @@ unsafe extern "C" fn run(
     arguments: *const u64,
     given: *const Given,
 ) -> c_int {
-    // SAFETY: the driver passes a module that stays loaded until the kernel ends, a C string, three arguments, and its list of
-    // memory.
+    // SAFETY: the driver passes a module that stays loaded until the kernel ends, a C string, three arguments, and its
+    // list of memory.
     let (module, kernel, arguments, given) = unsafe {
         Arc::increment_strong_count(module);
         let (arguments, given) = (std::slice::from_raw_parts(arguments, 3), std::slice::from_raw_parts(given, GIVEN));

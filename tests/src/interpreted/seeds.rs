@@ -17,7 +17,8 @@ pub struct Ran {
     pub instructions: u64,
 }
 
-/// Blocks of one, two and eight warps, with tiny inboxes and with those of full size. Each takes about ten seconds to compile.
+/// Blocks of one, two and eight warps, with tiny inboxes and with those of full size. Each takes about ten seconds to
+/// compile.
 const KERNELS: [Engine; 5] = [
     Engine::kernel(3, 2, 32),
     Engine::kernel(2, 1, 64),

@@ -1,4 +1,5 @@
-//! Actors whose states are too large to be copied for each message. They cover every way to write a state, followed by a fault.
+//! Actors whose states are too large to be copied for each message. They cover every way to write a state, followed by
+//! a fault.
 
 #[ringhold::shared]
 pub mod windows {

@@ -57,7 +57,8 @@ fn an_acquire_that_is_missing_is_found() {
     assert!(failed.as_ref().is_some_and(|why| why.contains("a flit is overwritten")), "{failed:?}");
 }
 
-/// Runs a node with a CUDA device on a fake GPU: the compiler, the driver, the device host and the ring kernel's own code.
+/// Runs a node with a CUDA device on a fake GPU: the compiler, the driver, the device host and the ring kernel's own
+/// code.
 #[test]
 fn the_demos_flights_come_to_what_they_are_to() {
     let Some(nvrtc) = std::env::var_os("RINGHOLD_NVRTC") else {

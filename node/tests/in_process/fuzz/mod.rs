@@ -1,4 +1,5 @@
-//! Fuzzes the readers of the wire protocol, of the node's checkpoint records, and of the directories of backups and actor exports.
+//! Fuzzes the readers of the wire protocol, of the node's checkpoint records, and of the directories of backups and
+//! actor exports.
 
 mod directories;
 #[path = "../../../../storage/tests/fuzzer/mod.rs"]

@@ -18,8 +18,9 @@ use serde::de::DeserializeOwned;
 use super::fuzzer::{self, Mutator};
 use super::message;
 
-/// Mutates a valid encoding several times, and keeps each result that still decodes. Zeros are a valid encoding of most values, so the
-/// walk reaches every variant of a type without a list of examples. Returns whether the last result decodes.
+/// Mutates a valid encoding several times, and keeps each result that still decodes. Zeros are a valid encoding of most
+/// values, so the walk reaches every variant of a type without a list of examples. Returns whether the last result
+/// decodes.
 fn walk<T: Serialize + DeserializeOwned>(mutator: &mut Mutator, start: &[u8]) -> bool {
     let (mut valid, mut decodes) = (start.to_vec(), false);
     for _ in 0..30 {

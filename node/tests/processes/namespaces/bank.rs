@@ -76,7 +76,8 @@ impl Bank {
         }
     }
 
-    /// Completes the transfers in progress. A new client then reads every account, as the last operation of its history.
+    /// Completes the transfers in progress. A new client then reads every account, as the last operation of its
+    /// history.
     pub fn close(&mut self, machine: &Namespace) -> &History {
         self.shared.stop.store(true, SeqCst);
         self.threads.drain(..).for_each(|thread| thread.join().unwrap());

@@ -1,7 +1,7 @@
 //! Accounts stay linearizable, and transfers conserve money, through partitions, kills, pauses and damaged disks.
 //!
-//! `RINGHOLD_CHAOS_SEED` chooses the order of the faults, their victims and the transfers. `RINGHOLD_CHAOS_FAULTS` replaces the list of
-//! faults, for example with `FlipBit,Kill,FlipBit`.
+//! `RINGHOLD_CHAOS_SEED` chooses the order of the faults, their victims and the transfers. `RINGHOLD_CHAOS_FAULTS`
+//! replaces the list of faults, for example with `FlipBit,Kill,FlipBit`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -189,7 +189,8 @@ fn assert_money_is_conserved(history: &History) {
 
 /// Both falsified balances are even, so no order of the transfers explains them.
 fn assert_falsified_histories_are_rejected(operations: &[Operation]) {
-    // A lost deposit, and a stale read. The stale read is valid before the first deposit, so only the order in time excludes it.
+    // A lost deposit, and a stale read. The stale read is valid before the first deposit, so only the order in time
+    // excludes it.
     for cents in [last_balance(operations) - OPENING_CENTS, 0] {
         let mut falsified = operations.to_vec();
         falsified.last_mut().unwrap().reply = Some(Reply::Balance { cents });

@@ -167,8 +167,8 @@ impl Cluster {
         self.wait_for_replicas(2);
     }
 
-    /// Waits until all nodes are up, every device has at least this many in-sync replicas, and each node has its share of the shards.
-    /// Restarts the nodes that have exited, as a service manager does.
+    /// Waits until all nodes are up, every device has at least this many in-sync replicas, and each node has its share
+    /// of the shards. Restarts the nodes that have exited, as a service manager does.
     #[track_caller]
     fn wait_for_replicas(&mut self, replicas: usize) {
         let (since, mut said) = (Instant::now(), String::new());

@@ -23,8 +23,8 @@ const CODE_LINES: u64 = 1024;
 /// The number of lines that are prefetched after a miss, as estimated by Huerta et al., arXiv 2503.20481, section 5.2.
 const AHEAD: u32 = 16;
 
-/// The L2 cache. It has two halves, and each line has its home in one. The other half keeps a copy for its own multiprocessors
-/// (H100, 4). Even blocks are assumed to be near one half, and odd blocks near the other.
+/// The L2 cache. It has two halves, and each line has its home in one. The other half keeps a copy for its own
+/// multiprocessors (H100, 4). Even blocks are assumed to be near one half, and odd blocks near the other.
 #[derive(Default)]
 pub struct L2(ByNumber<Line>);
 

@@ -4,8 +4,8 @@ use super::*;
 
 const SEEDS: u64 = 400;
 
-/// Runs a body in each block, with `threads` threads, and returns the outcome of each seed. A block leaves its result in `%r9`
-/// of its first thread. `%r1` is 1, and `%rd0` is the address of zeroed memory.
+/// Runs a body in each block, with `threads` threads, and returns the outcome of each seed. A block leaves its result
+/// in `%r9` of its first thread. `%r1` is 1, and `%rd0` is the address of zeroed memory.
 fn outcomes(threads: u32, bodies: &[&str]) -> Vec<Result<Vec<u32>, Fault>> {
     let mut text = String::from(
         ".visible .entry test(.param .u64 out) { .reg .pred %p<4>; .reg .b32 %r<20>; .reg .b64 %rd<8>; .reg .b128 flit;\n\
@@ -136,8 +136,8 @@ fn threads_may_store_to_different_bytes_of_a_word() {
     assert_eq!(faults(4, &[&store("%rd0")], "a data race"), SEEDS);
 }
 
-/// A ring of one slot. The reader polls for a flit, returns the slot with `give`, and polls for the next. The writer's first
-/// thread waits for the slot with `take`, and after `between` its second thread stores the next flit.
+/// A ring of one slot. The reader polls for a flit, returns the slot with `give`, and polls for the next. The writer's
+/// first thread waits for the slot with `take`, and after `between` its second thread stores the next flit.
 fn overwritten(give: &str, take: &str, between: &str) -> u64 {
     let store = |lap: u32| {
         format!("mov.u64 %rd3, {lap}; mov.b128 flit, {{%rd3, %rd3}}; @!%p0 st.relaxed.gpu.global.b128 [%rd0], flit;")

@@ -36,7 +36,8 @@ impl Warp {
         }
     }
 
-    /// Runs a collective instruction that all its threads have reached through different calls. Returns whether there was one.
+    /// Runs a collective instruction that all its threads have reached through different calls. Returns whether there
+    /// was one.
     pub(super) fn exchange_across_calls(&mut self, core: &mut Core<'_>) -> bool {
         let place = |strand: &Strand| strand.frames.last().map(|frame| (frame.function, frame.next));
         for strand in self.strands.iter().filter(|strand| strand.state == State::Waits) {

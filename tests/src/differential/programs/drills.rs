@@ -1,4 +1,5 @@
-//! Drills apply one operator or method directly to the state, so that a set of programs covers them all, at every width.
+//! Drills apply one operator or method directly to the state, so that a set of programs covers them all, at every
+//! width.
 
 use super::{
     BINARY, COMPARE, FLOAT_METHODS, Generator, METHODS_1, METHODS_2, METHODS_SIGNED, METHODS_U32, Type, all_features,

@@ -1,4 +1,5 @@
-//! Random uses of iterators, closures, `Ring` and `Map`, and of the methods that give or take a reference in an `Option`.
+//! Random uses of iterators, closures, `Ring` and `Map`, and of the methods that give or take a reference in an
+//! `Option`.
 
 use super::{Generator, Type, Variable};
 

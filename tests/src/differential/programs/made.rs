@@ -258,7 +258,8 @@ impl Generator {
         }
     }
 
-    /// Borrows the variables that contain these places. A mutable borrow hides them, and a shared one makes them read-only.
+    /// Borrows the variables that contain these places. A mutable borrow hides them, and a shared one makes them
+    /// read-only.
     fn borrow(&mut self, places: &[&str], mutable: bool) {
         let is_in = |name: &str, place: &str| {
             let place = place.trim_start_matches("(*");
@@ -275,7 +276,8 @@ impl Generator {
         }
     }
 
-    /// Generates statements with a reference into something: kept in a `let`, bound by a pattern, or an item of an array.
+    /// Generates statements with a reference into something: kept in a `let`, bound by a pattern, or an item of an
+    /// array.
     pub(super) fn with_reference(&mut self, depth: usize) -> String {
         if self.pure {
             return self.declaration(depth);

@@ -333,7 +333,8 @@ impl Generator {
         let variants = self.variants(2, 2);
         self.enums.push(Enum { name: "Shape".into(), variants });
         let mut fields = self.fields("f", 2, 4);
-        // The state has a field of every scalar type to read and change, because expressions of only literals prove little.
+        // The state has a field of every scalar type to read and change, because expressions of only literals prove
+        // little.
         let scalars = INTS.map(Type::Int).into_iter().chain([Type::Bool, Type::Float("f32"), Type::Float("f64")]);
         for ty in scalars {
             let at = self.random.below(fields.len() + 1);
@@ -384,7 +385,7 @@ impl Generator {
         variants
     }
 
-    /// Picks a type made of those declared so far.
+    /// Picks a type that is built from the types declared so far.
     fn field_type(&mut self) -> Type {
         match self.random.below(12) {
             0 => Type::Id,

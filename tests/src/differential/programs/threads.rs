@@ -18,8 +18,8 @@ impl Generator {
         self.rows.iter().map(|(name, ty)| format!("pub {name}: [{}; {ITEMS}]", self.name(ty))).collect()
     }
 
-    /// Generates some sums, and a loop that adds to them and changes items of the state. If no such loop is possible, it
-    /// generates something else.
+    /// Generates some sums, and a loop that adds to them and changes items of the state. If no such loop is possible,
+    /// it generates something else.
     pub(super) fn threads_loop(&mut self, depth: usize) -> String {
         let is_state = |v: &&Variable| v.ty == Type::Struct(1) && v.reference && v.mutable;
         let state = self.scope.iter().find(is_state).map(|v| v.name.clone());
@@ -53,7 +53,8 @@ impl Generator {
         });
         self.scope.push(Variable { name: counter.clone(), ty: Type::Int(int), mutable: false, reference: false });
         for (index, (row, ty)) in self.rows.clone().into_iter().enumerate() {
-            // An iteration may read any item of the last row, but only its own item of the other rows, which are written.
+            // An iteration may read any item of the last row, but only its own item of the other rows, which are
+            // written.
             let item = match index {
                 2 => format!("{state}.{row}[({counter} as u32 * 7 + 5) % {ITEMS}]"),
                 _ => format!("{state}.{row}[{counter}]"),
