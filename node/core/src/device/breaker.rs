@@ -1,12 +1,14 @@
-//! Chooses the backend that runs a device: decisions only.
+//! Chooses the backend that runs a device. This module only decides, and has no side effects.
 //!
-//! A *backend* is what can run a device: its GPU, another one, the CPU. They are in order of preference, and each has a *circuit
-//! breaker* (M. Nygard, *Release It!*, 2007). A backend may be used while its breaker is closed. The breaker opens after too many
-//! failures within a time window, or after one that shows that the backend cannot be trusted; then the device moves to the first
-//! backend whose breaker is closed. A backend with an open breaker is retried after a back-off, which doubles with each failed
-//! retry, while the device runs on another one. The breaker closes when the device has moved back.
+//! A *backend* is hardware that can run a device: its GPU, another GPU, or the CPU. Backends are ordered by preference,
+//! and each has a *circuit breaker* (M. Nygard, *Release It!*, 2007). A backend may be used while its breaker is
+//! closed. The breaker opens after too many failures within a time window, or after one failure that shows that the
+//! backend cannot be trusted. The device then moves to the first backend whose breaker is closed.
 //!
-//! The last backend is never given up: its host is restarted again and again, like that of a device with only one backend.
+//! While the device runs elsewhere, a backend with an open breaker is retried after a backoff, which doubles with each
+//! failed retry. The breaker closes when the device has moved back.
+//!
+//! The last backend is never abandoned: its host is restarted indefinitely, as for a device with only one backend.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,7 +24,7 @@ pub struct Limits {
     pub failures: u32,
     /// … within this time open a breaker.
     pub window: Duration,
-    /// How long a breaker stays open, the first time and at most.
+    /// The initial and the maximum time for which a breaker stays open.
     pub retry_min: Duration,
     pub retry_max: Duration,
 }
@@ -31,12 +33,12 @@ pub struct Limits {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
     Closed,
-    /// `until`: when it is retried; `None` if an operator must fix it first.
+    /// `until` is the time of the next retry, or `None` if an operator must fix the backend first.
     Open {
         why: String,
         until: Option<Duration>,
     },
-    /// A host of it is being started while another backend runs the device.
+    /// A trial host is starting on this backend while another backend runs the device.
     Trying {
         why: String,
     },
@@ -48,27 +50,27 @@ pub struct Breakers {
     limits: Limits,
     breakers: Vec<Breaker>,
     current: usize,
-    /// Why an operator wants the device to leave the backend in use, until it has.
+    /// The reason for an operator's pending request to leave the current backend.
     leaving: Option<String>,
 }
 
 #[derive(Debug)]
 struct Breaker {
     state: State,
-    /// When its hosts failed, as far as that still counts.
+    /// The times of the backend's host failures within the window.
     failed: VecDeque<Duration>,
-    /// How often in a row it opened.
+    /// How many times in a row the breaker has opened.
     opened: u32,
-    /// Why the device left it, the first time since it was last in use.
+    /// The first reason why the breaker opened since the backend was last in use.
     first: Option<String>,
-    /// The device left it because it cannot be trusted.
+    /// Whether the device left the backend because it cannot be trusted.
     untrusted: bool,
 }
 
-/// What to do about a host that has failed.
+/// How to proceed after a host has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Start another host of the same backend, or give up, as the remedy says.
+    /// Stay on the same backend, and restart the host or give up according to the remedy.
     Stay,
     /// Continue on this backend.
     Move(usize),
@@ -91,8 +93,8 @@ impl Breakers {
         &self.breakers[backend].state
     }
 
-    /// Records that a host of the backend in use has failed. `jitter`, from 0 to 1, shortens a pause by up to half of it: devices
-    /// that failed together must not all be retried together.
+    /// Records that a host of the current backend has failed. `jitter`, from 0 to 1, shortens the backoff by up to
+    /// half, so that devices that failed together are not all retried together.
     pub fn failed(&mut self, now: Duration, remedy: Remedy, why: &str, jitter: f64) -> Verdict {
         let window = self.limits.window;
         let breaker = &mut self.breakers[self.current];
@@ -111,7 +113,8 @@ impl Breakers {
         Verdict::Move(to)
     }
 
-    /// Opens the breaker of the backend in use, which is not available from the start, and returns what to start with.
+    /// Opens the breaker of the current backend, which is unavailable at startup, and returns which backend to start
+    /// on.
     pub fn begin_without(&mut self, now: Duration, why: &str, jitter: f64) -> Verdict {
         if self.breakers.len() == 1 {
             return Verdict::Stay;
@@ -135,7 +138,7 @@ impl Breakers {
         let pause = backoff.after(breaker.opened, jitter);
         breaker.opened += 1;
         breaker.failed.clear();
-        // Until it is in use again: if a retry fails, an operator must look at it once more.
+        // The flag stays set until the backend is in use again, so a failed retry needs an operator once more.
         breaker.untrusted |= untrusted;
         let why = match &breaker.first {
             Some(first) if first != why => format!("{first}; tried since: {why}"),
@@ -150,22 +153,22 @@ impl Breakers {
         (breaker.state, breaker.first, breaker.untrusted) = (State::Closed, None, false);
     }
 
-    /// Plans to leave the backend in use, at an operator's request; it is not retried until asked for. Returns the backend on
-    /// which the device will continue, if one can be used.
+    /// Records an operator's request to leave the current backend, which is then retried only on request. Returns the
+    /// backend that the device will move to, if one is usable.
     pub fn leave(&mut self, now: Duration, why: &str) -> Option<usize> {
         let to = self.others().find(|other| self.may_be_used(*other, now))?;
         self.leaving = Some(why.into());
         Some(to)
     }
 
-    /// Returns all but the one in use, in order of preference.
+    /// Returns all backends except the current one, in order of preference.
     fn others(&self) -> impl Iterator<Item = usize> + use<> {
         let current = self.current;
         (0..self.breakers.len()).filter(move |other| *other != current)
     }
 
-    /// Starts a trial, and returns its backend: one that is preferred to the one in use and due for a retry, or any that can be
-    /// used if the device is to leave the one in use.
+    /// Starts a trial, and returns its backend. That is a backend which is preferred to the current one and due for a
+    /// retry, or any usable backend if the device is to leave the current one.
     pub fn trial(&mut self, now: Duration) -> Option<usize> {
         let trying = |breaker: &Breaker| matches!(breaker.state, State::Trying { .. });
         if self.breakers.iter().any(trying) {
@@ -203,13 +206,13 @@ impl Breakers {
         self.take(backend);
     }
 
-    /// Records that the host of the backend in use has proven itself: earlier failures of its backend do not count any more.
+    /// Records that the current host has run long enough to be considered healthy, which resets its backend's backoff.
     pub fn proven(&mut self) {
         self.breakers[self.current].opened = 0;
     }
 
-    /// Makes every open breaker due for a retry, at an operator's request, and cancels a request to leave a backend. Returns how
-    /// many breakers were open.
+    /// Makes every open breaker due for a retry, at an operator's request, and cancels a request to leave a backend.
+    /// Returns how many breakers were open.
     pub fn retry(&mut self, now: Duration) -> usize {
         self.leaving = None;
         let mut due = 0;
@@ -270,7 +273,7 @@ mod tests {
         breakers.failed(at(1), Remedy::GiveUp, "Xid 79", 0.0);
         breakers.retry(at(2));
         assert_eq!(breakers.trial(at(2)), Some(0));
-        // What the device did meanwhile is not the backend's fault.
+        // An abandoned trial is not the backend's fault.
         breakers.trial_abandoned(0, at(3));
         assert_eq!(breakers.state(0), &State::Open { why: "Xid 79".into(), until: Some(at(13)) });
         assert_eq!((breakers.trial(at(12)), breakers.trial(at(13))), (None, Some(0)));
@@ -322,7 +325,7 @@ mod tests {
         assert_eq!(breakers.trial(at(0)), None);
         assert_eq!(breakers.leave(at(0), "by hand"), Some(1));
         assert_eq!((breakers.trial(at(0)), breakers.current()), (Some(1), 0));
-        // It was unavailable just then through no fault of its own: the request to leave still stands.
+        // The trial was abandoned through no fault of the backend, so the request to leave still stands.
         breakers.trial_abandoned(1, at(1));
         assert_eq!(breakers.trial(at(1)), Some(2));
         breakers.trial_failed(2, at(2), Remedy::Restart, "crash", 0.0);

@@ -1,4 +1,4 @@
-//! What delays the messages of a device.
+//! Samples the conditions that can delay a device's messages.
 
 use std::time::Duration;
 
@@ -8,22 +8,22 @@ use ringhold_wire::wire::DeviceState;
 
 use super::Device;
 
-/// A device at one moment, as far as that explains a slow ask.
+/// The parts of a device's current state that can explain a slow ask.
 pub(crate) struct Condition {
     pub state: DeviceState,
     pub restarts: u32,
-    /// Its shards are being moved, or its actors edited.
+    /// Whether the device's shards are being moved, or its actors edited.
     pub is_moving: bool,
-    /// Of the worker that has been in its batch the longest: for how long, and the actor that it runs.
+    /// The longest-running batch of any worker: its duration so far, and the actor being run.
     pub busiest: Option<(Duration, ActorId)>,
-    /// The longest checkpoint since the last call, and how much of that it has waited for replicas.
+    /// The duration of the longest checkpoint since the last call, and how much of it was spent waiting for replicas.
     pub checkpoint: (Duration, Duration),
-    /// Why there is no checkpoint, if one has failed or waits.
+    /// The reason why the last checkpoint failed or is waiting, if any.
     pub checkpoint_failed: Option<String>,
 }
 
 impl Device {
-    /// Returns whether what the actors of a type send waits for a checkpoint.
+    /// Returns whether the output of an actor type waits for a checkpoint.
     pub(crate) fn commits(&self, type_id: TypeId) -> bool {
         self.gateway.lock().journal.commits(type_id)
     }
@@ -49,7 +49,7 @@ impl Device {
             state: report.state,
             restarts: report.restarts,
             is_moving,
-            // The words of a host that has ended stay as they were.
+            // The readings of a host that has exited are stale.
             busiest: busiest.filter(|_| matches!(report.state, DeviceState::Running | DeviceState::Stalled)),
             checkpoint,
             checkpoint_failed,

@@ -1,7 +1,7 @@
 //! CUDA devices: which GPUs a node uses, and the process that serves one.
 //!
-//! The node itself loads no driver: a driver that crashes or hangs takes its process with it, which is the device host, or that
-//! of [`PROBE`].
+//! The node itself never loads a driver, because a driver that crashes or hangs takes its process with it. Only device
+//! hosts and the [`PROBE`] process load one.
 
 use std::mem::ManuallyDrop;
 use std::path::Path;
@@ -35,10 +35,10 @@ use crate::config::{self, Cores, DeviceKind, Fallback, Host};
 use crate::runtime::logs;
 use crate::runtime::program::own_program;
 
-/// The name of the hidden role that prints which GPUs there are: a [`super::machine::Machine`] as JSON.
+/// The name of the hidden role that lists the machine's GPUs, by printing a [`super::machine::Machine`] as JSON.
 pub const PROBE: &str = "gpu-probe";
 
-/// How long the driver has to answer: this, and more for each GPU. Unless something keeps the driver started
+/// The timeout for the driver to answer: a base, plus an amount for each GPU. Unless the driver is kept loaded
 /// (`nvidia-persistenced`), it initializes each GPU again, which takes 1 to 3 s.
 const PROBE_LIMIT: Duration = Duration::from_secs(20);
 const PROBE_LIMIT_OF_GPU: Duration = Duration::from_secs(4);
@@ -46,21 +46,21 @@ const PROBE_LIMIT_OF_GPU: Duration = Duration::from_secs(4);
 /// Blocks of a ring kernel that are not workers: one for control, and two for each of four ring pairs.
 const BLOCKS_BESIDE: u32 = 9;
 
-/// How long a GPU has to report the cause of a driver error.
+/// How long to wait for a GPU to report the cause of a driver error.
 const REPORT_LIMIT: Duration = Duration::from_millis(500);
 
-/// How long a kernel whose node is gone has to finish its work, and then to exit without finishing it.
+/// How long a kernel whose node has exited has to finish its work, and then to exit without finishing it.
 const LAST_WORK_LIMIT: Duration = Duration::from_secs(5);
 const LEAVE_LIMIT: Duration = Duration::from_secs(1);
 
-/// How long a GPU has to answer before its kernel runs: to a query, and to the first small launches.
+/// The timeout for a GPU to answer a query, and the first small launches, before its kernel runs.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 
-/// What a node needs to know of this machine's GPUs.
+/// The probe's findings about this machine's GPUs.
 #[derive(Debug, Default, Deserialize)]
 struct Probed {
     gpus: Vec<ProbedGpu>,
-    /// Why there are none.
+    /// The reason why there are no GPUs.
     no_gpus: Option<String>,
 }
 
@@ -72,11 +72,11 @@ struct ProbedGpu {
     multiprocessors: u32,
     usable: bool,
     unmet: Vec<Reason>,
-    /// Why it does not answer.
+    /// The reason why the GPU does not answer.
     error: Option<String>,
     health: Option<Health>,
     place: placement::Place,
-    /// Whether kernels of several processes run on it side by side.
+    /// Whether kernels of several processes can run on the GPU concurrently.
     mps: Option<bool>,
 }
 
@@ -92,8 +92,8 @@ impl ProbedGpu {
     }
 }
 
-/// Returns the devices that a node is to have, with everything decided that was left to it: kinds, GPUs, the workers of GPUs, and
-/// what each device falls back to if its own GPU fails.
+/// Plans a node's devices by resolving everything that the configuration leaves open: kinds, GPUs, the workers on each
+/// GPU, and each device's fallbacks.
 pub fn plan(devices: &config::Devices) -> Vec<Planned> {
     let on_a_gpu = |device: &config::Device| match device.kind {
         DeviceKind::Auto => device.host == Host::Process,
@@ -106,10 +106,10 @@ pub fn plan(devices: &config::Devices) -> Vec<Planned> {
     planned
 }
 
-/// Threads of the host of a GPU's device that have something to do.
+/// The number of busy threads in the host of a GPU device.
 const HOST_THREADS: usize = 2;
 
-/// Decides on which cores each device runs, where that is left to the node, and so where it is.
+/// Chooses the cores of each device whose configuration leaves them open, which also determines the device's NUMA node.
 fn settle_cores(planned: &mut [Planned], system: &Path, allowed: &str) {
     for Planned { device, .. } in planned.iter_mut().filter(|planned| planned.device.kind != DeviceKind::Cuda) {
         if let Cores::These(cores) = &device.cores {
@@ -135,8 +135,8 @@ fn settle_cores(planned: &mut [Planned], system: &Path, allowed: &str) {
     }
 }
 
-/// Returns a warning for each GPU that several devices share and that runs one kernel at a time. A device's kernel does not end,
-/// so the driver interrupts it for another's.
+/// Returns a warning for each GPU that several devices share but that runs only one kernel at a time. A device's kernel
+/// never exits, so the driver has to preempt it to run another.
 fn take_turns(planned: &[Planned], probed: &Probed) -> Vec<String> {
     let devices = config::Devices(planned.iter().map(|planned| planned.device.clone()).collect());
     let shared = (0..).zip(&probed.gpus).filter(|(gpu, about)| about.mps != Some(true) && sharers(&devices, *gpu) > 1);
@@ -155,10 +155,10 @@ fn take_turns(planned: &[Planned], probed: &Probed) -> Vec<String> {
     shared.map(why).collect()
 }
 
-/// Workers on a GPU that cannot be probed: few enough for any that Ringhold runs on.
+/// The number of workers on a GPU that cannot be probed. It is low enough for every supported GPU.
 const WORKERS_UNSEEN: u32 = 32;
 
-/// `cpus` is the place of devices without a GPU.
+/// `cpus` is the location of devices without a GPU.
 fn decide(devices: &config::Devices, probed: &Probed, cpus: &placement::Place) -> Vec<Planned> {
     let usable = || (0..).zip(&probed.gpus).filter(|(_, gpu)| gpu.usable).map(|(number, _)| number);
     let mut planned = Vec::new();
@@ -223,18 +223,20 @@ fn one(
     planned
 }
 
-/// Returns how much of its GPU's memory a device takes by default: a part of the total, and not of what is free now, so that the
-/// text of its program, and with it the cache key, is the same at every start. A quarter is left to the driver and to others.
+/// Returns how much of its GPU's memory a device takes by default. This is a fraction of the total rather than of the
+/// free memory, so that the program's source, and with it the cache key, is the same at every start. A quarter is left
+/// for the driver and other programs.
 fn share_bytes(memory_bytes: u64, sharers: u32) -> u64 {
     memory_bytes / 4 * 3 / u64::from(sharers.max(1))
 }
 
-/// Returns how many of the devices are on this GPU; each takes its part of it.
+/// Returns how many of the devices share this GPU.
 pub fn sharers(devices: &config::Devices, gpu: u32) -> u32 {
     devices.0.iter().filter(|device| device.kind == DeviceKind::Cuda && device.gpu == gpu).count() as u32
 }
 
-/// Looks for GPUs in a process of this binary. If that fails, the reason is given as why there are none.
+/// Probes for GPUs in a child process of this binary. If the probe fails, its error becomes the reason why there are no
+/// GPUs.
 fn probe() -> Probed {
     let none = |why: String| Probed { no_gpus: Some(why), ..Probed::default() };
     let probed = match ask().map(|text| serde_json::from_str::<Probed>(&text)) {
@@ -255,7 +257,7 @@ fn probe() -> Probed {
     probed
 }
 
-/// Counts NVIDIA's GPUs as the system sees them, whether their driver runs or not.
+/// Counts the NVIDIA GPUs on the PCI bus, whether or not their driver is running.
 fn gpus_in(system: &Path) -> u32 {
     let says = |device: &Path, file: &str, begins: &str| {
         std::fs::read_to_string(device.join(file)).is_ok_and(|text| text.starts_with(begins))
@@ -295,7 +297,7 @@ fn ask() -> Result<String, String> {
     read.join().expect("reading does not panic").map_err(failed)
 }
 
-/// Why a device host exits.
+/// The reason why a device host exits.
 pub struct Failed {
     pub ending: ExitReason,
     pub message: String,
@@ -311,10 +313,10 @@ impl From<driver::Absent> for Failed {
     fn from(absent: driver::Absent) -> Failed {
         use driver::Absent;
         let class = match &absent {
-            // This may pass: a driver may be being installed.
+            // This may be temporary, for example while a driver is being installed.
             Absent::NoLibrary(_) | Absent::Broken { .. } | Absent::Old(_) => Class::Resource,
             Absent::NotStarted(error) => Class::of(error.code),
-            // There was one when the node started.
+            // There was a GPU when the node started.
             Absent::NoGpu(_) => Class::Fatal,
         };
         Failed::new(ExitReason::Driver(class), absent)
@@ -338,17 +340,17 @@ impl From<launch::Error> for Failed {
     }
 }
 
-/// What a device host serves a segment on.
+/// The GPU, and the share of it, on which a device host serves a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     pub gpu: u32,
-    /// Devices that share the GPU, this one counted.
+    /// The number of devices that share the GPU, including this one.
     pub sharers: u32,
-    /// How much memory to take; `None` for the default share.
+    /// How much memory to allocate. `None` means the default share.
     pub memory_bytes: Option<u64>,
 }
 
-/// Serves the segment on a GPU until the node asks it to end, or `node_gone` says that the node has ended.
+/// Serves the segment on a GPU until the node asks the host to stop, or `node_gone` is set.
 pub fn serve(
     place: Place,
     segment: &Arc<Segment>,
@@ -360,8 +362,9 @@ pub fn serve(
     let driver = Driver::open()?;
     let compiler = Compiler::find().map_err(|e| Failed::new(ExitReason::NoKernel, e))?;
     let gpu = gpu(&driver, &compiler, place.gpu)?;
-    // A process that died under its kernel may have left the GPU in disorder. Check that it still answers before relying on it:
-    // first by a context and a query, and after compilation by small launches that come before the kernel's.
+    // A process that died while its kernel ran may have left the GPU in a bad state. Check that the GPU still responds
+    // before relying on it: first with a context and a query, and after compilation with small launches that precede
+    // the kernel's.
     let asked = answering(&gpu, "how much of its memory is free", || driver.memory_free_bytes(&gpu));
     asked.map_err(|e| no_answer(gpu.number, e))?;
     let bytes = place.memory_bytes.unwrap_or_else(|| share_bytes(gpu.memory_bytes, place.sharers));
@@ -371,13 +374,13 @@ pub fn serve(
     let code = code(&compiler, &gpu, registry, segment, &plan, kernels)?;
 
     let watch = GpuMonitor::start(&gpu, segment);
-    // What the driver reports about a lost GPU differs from call to call.
+    // The driver's error for a lost GPU differs from call to call, so prefer the GPU's own report.
     let explain = |error: launch::Error| watch.fatal(REPORT_LIMIT).map_or_else(|| error.into(), untrusted);
-    // SAFETY: the compiler has made the code of this segment's shape and this plan, now or earlier: its hash says so.
+    // SAFETY: the code was compiled, now or earlier, for this segment's shape and this plan, as its hash confirms.
     let start = || unsafe { launch::Device::start(driver, &gpu, &code, &plan, segment, node) };
     let device =
         answering(&gpu, "what time it is, in the launches before that of the ring kernel", start).map_err(explain)?;
-    // Never dropped while the kernel runs, not even by a panic: see its documentation.
+    // The device must never be dropped while the kernel runs, not even by a panic: see its documentation.
     let mut device = ManuallyDrop::new(device);
     let mut alone: Option<Instant> = None;
     loop {
@@ -399,7 +402,7 @@ pub fn serve(
             }
         }
     }
-    // SAFETY: it is not used again, and its kernel has ended.
+    // SAFETY: the device is not used again, and its kernel has exited.
     unsafe { ManuallyDrop::drop(&mut device) };
     Ok(())
 }
@@ -411,8 +414,8 @@ fn untrusted(xid: Xid) -> Failed {
     )
 }
 
-/// Makes a call that never returns if the GPU is in disorder. In that case the process exits: nothing else gets it out of the
-/// call.
+/// Makes a call that never returns if the GPU is in a bad state. In that case the process exits, because nothing else
+/// can interrupt the call.
 fn answering<T>(gpu: &Gpu, question: &'static str, call: impl FnOnce() -> T) -> T {
     let name = format!("cuda:{} ({}, PCI {})", gpu.number, gpu.name, gpu.pci_bus_id);
     within(ANSWER_LIMIT, call, move || {
@@ -421,7 +424,7 @@ fn answering<T>(gpu: &Gpu, question: &'static str, call: impl FnOnce() -> T) -> 
              there either, reset it (`nvidia-smi --gpu-reset`), or restart the machine",
             ANSWER_LIMIT.as_secs()
         );
-        // What a driver does at process exit may wait for that call too.
+        // The driver's exit handlers may also wait for that call, so abort if the exit hangs.
         std::thread::spawn(|| {
             std::thread::sleep(LEAVE_LIMIT);
             std::process::abort()
@@ -431,7 +434,7 @@ fn answering<T>(gpu: &Gpu, question: &'static str, call: impl FnOnce() -> T) -> 
     })
 }
 
-/// Makes a call, and runs `late` in another thread if the call has not returned by then.
+/// Makes a call, and runs `late` in another thread if the call has not returned within `limit`.
 fn within<T>(limit: Duration, call: impl FnOnce() -> T, late: impl FnOnce() + Send + 'static) -> T {
     let (back, waited) = mpsc::channel::<()>();
     std::thread::spawn(move || {

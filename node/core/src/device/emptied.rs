@@ -1,7 +1,8 @@
-//! What a device leaves behind that its node's configuration no longer has.
+//! Checks whether a device that was removed from the configuration still has undelivered messages.
 //!
-//! Whether it may go at all, the cluster knows: it must own no shards. What its checkpoint has of actors is at other devices then. Only
-//! messages between devices may still be under way: their sender keeps each until the receiver has it in a checkpoint.
+//! The cluster decides whether the device may be removed at all: it must own no shards. The actors in its checkpoint
+//! then live on other devices. Only messages between devices may still be in flight, because the sender retains each
+//! one until the receiver has it in a checkpoint.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +11,11 @@ use ringhold_storage::checkpoints::{Checkpoints, Error};
 
 use super::lanes::record::AWAY;
 
-/// Returns the numbers of the devices to which this one has sent messages that they may not have, by its newest checkpoint.
+/// Returns the numbers of the devices that may not have received all of this device's messages, according to its newest
+/// checkpoint.
 ///
 /// # Errors
-/// If that cannot be read.
+/// If the checkpoint cannot be read.
 pub fn sends_to(store: &Checkpoints, device: &str) -> Result<BTreeSet<u16>, Error> {
     let mut to = BTreeSet::new();
     if let Some(newest) = store.latest(device)?.checkpoint {

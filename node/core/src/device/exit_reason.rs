@@ -1,4 +1,4 @@
-//! How the process of a device host ends, in its exit code: the one thing that its node reliably learns.
+//! Encodes the reason why a device host exits in its exit code, which is the only thing that its node reliably learns.
 
 use std::fmt;
 
@@ -7,39 +7,41 @@ use ringhold_kernels::gpu::xid::Xid;
 
 use super::supervisor::{Over, Remedy};
 
-/// How a device host ended. The numbers are fixed, so that a node and a host of different builds understand each other.
+/// The reason why a device host exited. The exit codes are fixed, so that a node and a host of different builds
+/// understand each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExitReason {
-    /// It was told to stop, or its node was gone.
+    /// The host was told to stop, or its node had exited.
     InOrder,
-    /// For a reason that only its log has.
+    /// The host failed for a reason that only its log contains.
     Failed,
-    /// It was not started by a node.
+    /// The host was not started by a node.
     Usage,
-    /// The driver is missing, does not start, or failed in a call that affects only this start: the class of the error.
+    /// The driver is missing, does not start, or failed in a call that affects only this start. Contains the class of
+    /// the error.
     Driver(Class),
-    /// The GPU does not have what a device needs, or cannot run all of the kernel's blocks at once.
+    /// The GPU does not meet a device's requirements, or cannot run all of the kernel's blocks at once.
     LaunchRefused,
-    /// The memory of the GPU, or the machine's memory that can be pinned, is not enough.
+    /// There is not enough GPU memory, or not enough host memory that can be pinned.
     OutOfMemory,
     /// There is no compiler, or it does not compile the device's program.
     NoKernel,
-    /// The compiler refuses the device's program, and would again.
+    /// The compiler rejects the device's program, and a retry would not help.
     NoKernelEver,
     /// The driver has not returned from a call.
     NoAnswer,
-    /// The kernel ended in an error after which nothing works in its process any more: the driver's code (`CUresult`), or 0 if
-    /// that fits no exit code.
+    /// The kernel failed with a sticky error, after which no CUDA call works in its process. Contains the driver's code
+    /// (`CUresult`), or 0 if that has no exit code.
     Sticky(i32),
     /// The GPU reported an error after which it cannot be trusted. 0 if this build does not know the error.
     Xid(u64),
-    /// Rust's own code for a panic.
+    /// Rust's exit code for a panic.
     Panicked,
     /// Any other code.
     Other(i32),
 }
 
-/// Exit codes. Below 64 are those of the command line; 101 is that of a panic.
+/// Exit codes. Codes below 64 belong to the command line, and 101 means a panic.
 const DRIVER: i32 = 70;
 const LAUNCH_REFUSED: i32 = 71;
 const OUT_OF_MEMORY: i32 = 72;
@@ -51,7 +53,7 @@ const NO_ANSWER: i32 = 77;
 const NO_KERNEL_EVER: i32 = 78;
 const STICKY: i32 = 80;
 const XID: i32 = 110;
-/// Each fatal Xid has a code of its own.
+/// Each fatal Xid has a dedicated exit code.
 const XIDS: [(i32, u64); 17] = [
     (111, 48),
     (112, 64),
@@ -68,20 +70,20 @@ const XIDS: [(i32, u64); 17] = [
     (123, 143),
     (124, 154),
     (125, 155),
-    // Not 126 and 127: programs that the system cannot run end with these.
+    // Skip 126 and 127, which mean that the system could not run a program.
     (102, 156),
     (103, 158),
 ];
 const PANICKED: i32 = 101;
 
-/// `CUresult`s of 700 to 749, which kernels cause, are 150 to 199.
+/// The `CUresult` values 700 to 749, which kernels cause, map to the exit codes 150 to 199.
 const OF_KERNELS: std::ops::Range<i32> = 700..750;
 const OF_KERNELS_FROM: i32 = 150;
-/// `CUresult`s of 200 to 255, which hardware causes, are themselves.
+/// The `CUresult` values 200 to 255, which hardware causes, are used as exit codes unchanged.
 const OF_HARDWARE: std::ops::RangeInclusive<i32> = 200..=255;
 
 impl ExitReason {
-    /// Returns the exit code of a process that ends like this.
+    /// Returns the exit code for this reason.
     pub fn code(self) -> u8 {
         let code = match self {
             ExitReason::InOrder => 0,
@@ -124,7 +126,7 @@ impl ExitReason {
     }
 }
 
-/// Returns what to do about each class.
+/// Returns the remedy for a class of error.
 fn remedy(class: Class) -> Remedy {
     match class {
         Class::Transient => Remedy::Restart,
@@ -174,7 +176,7 @@ impl From<i32> for ExitReason {
     }
 }
 
-/// Returns what a driver's code means, for those that a kernel can end in (`cuda.h`).
+/// Describes the driver error codes with which a kernel can fail (`cuda.h`).
 fn meaning(code: i32) -> &'static str {
     match code {
         214 => "an uncorrectable memory error",

@@ -1,4 +1,4 @@
-//! Logs the faults of tells: an asker gets an error, but a tell would only leave a dead letter.
+//! Logs the faults of tells. An asker gets an error, but a failed tell would otherwise leave only a dead letter.
 
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::message::{Header, Reason};
@@ -16,11 +16,11 @@ pub struct FaultReport {
     pub line: u32,
 }
 
-/// Each place in an actor's source has its own limit in the log.
+/// Each line of an actor's source has its own log rate limit.
 pub(super) type FaultLog = LogLimit<(TypeId, u32)>;
 
 impl FaultReport {
-    /// Reads a device's report; `None` if the message is no report.
+    /// Parses a device's fault report. Returns `None` if the message is not a report.
     pub fn read(header: &Header, payload: &[u8]) -> Option<FaultReport> {
         let line = u32::from_le_bytes(payload.try_into().ok()?);
         Some(FaultReport { actor: header.from(), reason: header.reason()?, line })
@@ -28,7 +28,7 @@ impl FaultReport {
 }
 
 impl Device {
-    /// Logs which messages have faulted, and where, with their places in traces.
+    /// Logs each faulted message with its source line and its trace context.
     pub fn log_faults(&self, faults: &[FaultReport], trace_of: impl Fn(&FaultReport) -> Option<TraceContext>) {
         for report in faults {
             let FaultReport { actor, reason, line } = report;

@@ -1,8 +1,8 @@
-//! What a checkpoint holds of former versions of actor types, as the present versions have it, with [timestamps](super::stamps)
-//! that can be followed.
+//! Converts checkpoint records from former versions of actor types to the current versions, and corrects their
+//! [timestamps](super::stamps).
 //!
-//! It is converted as it is read, whenever a device starts from it. The first checkpoint of the device is a full one, so the older ones
-//! stay as they are, for the release that made them.
+//! Records are converted as they are read, whenever a device starts from such a checkpoint. The device's next
+//! checkpoint is a full one, so the older checkpoints stay unchanged for the release that wrote them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::gateway::node_record;
 use super::lanes::record;
 use super::stamps::corrected_record;
 
-/// Returns where in the body of a record of the node's own a message begins, if it has one.
+/// Returns the offset of the message in the body of a node record, if this kind of record contains one.
 pub(super) fn message_at(kind: u8) -> Option<usize> {
     match kind {
         node_record::ADMITTED | node_record::HELD => Some(0),
@@ -30,12 +30,12 @@ pub(super) fn message_at(kind: u8) -> Option<usize> {
     }
 }
 
-/// The layouts in which actor types are in a checkpoint, where those are not the present ones.
+/// Converts the records of the actor types whose layout in a checkpoint is not the current one.
 pub(crate) struct Conversion {
     registry: Arc<Registry>,
-    /// By the types' own ids.
+    /// The checkpoint's layout hash for each such type, by type id.
     had: HashMap<TypeId, u64>,
-    /// The present time.
+    /// The current time.
     now_us: u64,
 }
 
@@ -65,7 +65,8 @@ impl Conversion {
         Ok(Conversion { registry: registry.clone(), had, now_us })
     }
 
-    /// For what a node with these actor types has written, whose timestamps have been corrected.
+    /// Creates a conversion for records written by a node with these actor types. Their timestamps must already be
+    /// corrected.
     pub fn from_node(types: &BTreeMap<String, u64>, registry: &Arc<Registry>) -> Conversion {
         let former = types.iter().filter_map(|(name, hash)| {
             let now = registry.by_name(name)?;
@@ -79,7 +80,7 @@ impl Conversion {
         !self.had.is_empty()
     }
 
-    /// Calls `then` with a record as the present versions have it.
+    /// Calls `then` with the record converted to the current versions.
     pub fn each<E: From<Error>>(
         &self,
         record: &Record<'_>,
@@ -149,13 +150,13 @@ impl Conversion {
         Ok(Some(out))
     }
 
-    /// The former version in which the checkpoint has this type, if it is one.
+    /// Returns the former version of this type that the checkpoint uses, if any.
     fn version(&self, id: TypeId) -> Option<&Version> {
         let now = self.registry.get(id)?;
         now.former(*self.had.get(&now.type_id)?)
     }
 
-    /// A message as the present version has it; `None` if it is the same.
+    /// Converts a message to the current version. Returns `None` if it is unchanged.
     fn message(&self, header: &Header, payload: &[u8]) -> Result<Option<(Header, Vec<u8>)>, Error> {
         if header.is(Kind::Reply) || header.is_for_gateway() {
             return Ok(self.reply(header, payload));
@@ -164,7 +165,7 @@ impl Conversion {
         let Some(of) = self.version(header.to().type_id).filter(|_| is_message) else { return Ok(None) };
         let payload = match of.message(payload) {
             Ok(payload) => payload,
-            // It never was one: the device refuses it, as it would have before.
+            // The payload was never a valid message. The device refuses it, as it would have before.
             Err(NotConverted::NoValue(_)) => Vec::new(),
             Err(why) => return Err(self.failed(of, &format!("a message to actor {}", header.to().key), why)),
         };
@@ -173,7 +174,8 @@ impl Conversion {
         Ok(Some((header, payload)))
     }
 
-    /// A reply stays as it is, and is marked with the version that made it: the client that asked may know only that one.
+    /// A reply is not converted, only marked with the version that produced it, because the client that asked may know
+    /// only that version.
     fn reply(&self, header: &Header, payload: &[u8]) -> Option<(Header, Vec<u8>)> {
         let version = self.version(header.from().type_id)?;
         if version.schema.reply == self.registry.get(header.from().type_id)?.schema.reply {

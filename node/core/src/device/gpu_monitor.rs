@@ -1,5 +1,5 @@
-//! Reads what a GPU reports about itself while a device runs on it: from NVML, in a thread of its own. Reports are logged, and
-//! fatal ones end the process if it does not exit by itself: use this only in the process of a device host.
+//! Monitors a GPU through NVML on a dedicated thread while a device runs on it. Errors are logged, and a fatal error
+//! terminates the process unless it exits first. Use this only in the process of a device host.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -19,10 +19,10 @@ use crate::runtime::logs;
 /// How long the thread waits for the next report before it checks whether to stop.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How often it reads what the GPU does, for the node's metrics.
+/// The interval at which the GPU's usage is read for the node's metrics.
 const USAGE_EVERY: Duration = Duration::from_secs(1);
 
-/// How long the process has to exit by itself after a fatal report.
+/// How long the process has to exit after a fatal report, before this thread terminates it.
 const END_LIMIT: Duration = Duration::from_secs(2);
 
 /// Watches a GPU until it is dropped.
@@ -32,7 +32,7 @@ pub struct GpuMonitor {
 }
 
 impl GpuMonitor {
-    /// Starts to watch a GPU. If there is no NVML, the log says why, and nothing is ever reported.
+    /// Starts monitoring a GPU. If NVML is unavailable, logs the reason and never reports anything.
     pub fn start(gpu: &Gpu, segment: &Arc<Segment>) -> GpuMonitor {
         let (tell, fatal) = mpsc::channel();
         let stop = Arc::new(AtomicBool::new(false));
@@ -77,7 +77,7 @@ impl GpuMonitor {
                         error!("cuda:{number} reports {xid} (fatal error)");
                         let _ = tell.send(xid);
                         drop(tell);
-                        // A thread that is in a call of the driver may never return from it.
+                        // A thread that is inside a driver call may never return from it.
                         std::thread::sleep(END_LIMIT);
                         logs::finish();
                         std::process::exit(ExitReason::Xid(xid.0).code().into());
@@ -91,14 +91,14 @@ impl GpuMonitor {
         GpuMonitor { fatal, stop }
     }
 
-    /// Returns the error that the GPU reports within this time, if it is one after which the GPU cannot be trusted.
+    /// Waits up to `within` for an error after which the GPU cannot be trusted.
     pub fn fatal(&self, within: Duration) -> Option<Xid> {
         self.fatal.recv_timeout(within).ok()
     }
 }
 
-/// Returns the class of a report that the driver asks for another recovery than before. If the driver does not say for which one,
-/// its earlier reports are enough.
+/// Classifies a report that the driver's recommended recovery action has changed. If the driver does not name the
+/// action, its earlier reports suffice.
 fn class_of_recovery(number: u32, asked: Result<Recovery, nvml::Error>) -> Class {
     match asked {
         Ok(Recovery::Reset) => {
@@ -114,8 +114,8 @@ fn class_of_recovery(number: u32, asked: Result<Recovery, nvml::Error>) -> Class
 }
 
 impl Drop for GpuMonitor {
-    /// Waits for the thread, which must not be in NVML when the process exits; but not for ever, because a lost GPU may never
-    /// answer.
+    /// Waits for the thread, which must not be inside NVML when the process exits. The wait is bounded, because a lost
+    /// GPU may never answer.
     fn drop(&mut self) {
         self.stop.store(true, Relaxed);
         let began = Instant::now();

@@ -1,10 +1,12 @@
-//! How a device that makes checkpoints stops with its node: with a last checkpoint, from which it resumes wherever it starts
-//! next.
+//! Stops a device with a last checkpoint when its node shuts down. The device resumes from that checkpoint wherever it
+//! starts next.
 //!
-//! It need not become idle for that. From [`Device::hold_to_end`] on, its output is held. Once the checkpoint is durable, its
-//! host ends, and what it has done since the cut is dropped: none of that was visible outside. All devices of a node hold their
-//! output before the first one is cut. So what one had sent to another before is in the other's checkpoint, and what it sends
-//! later has a sequence number in its own checkpoint, so that it arrives once.
+//! The device need not become idle first. From [`Device::hold_to_end`] on, its output is held. Once the checkpoint is
+//! durable, the host exits, and its work since the cut is discarded: none of that work was visible outside.
+//!
+//! All devices of a node hold their output before the first one is cut. So a message sent between them before that is
+//! in the receiver's checkpoint, and a later message has a sequence number in the sender's checkpoint, which ensures
+//! that it arrives exactly once.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -16,14 +18,14 @@ use super::checkpointer::{Checkpointer, Error};
 use super::{Device, Outlet};
 use crate::membership::NotReplicated;
 
-/// The pause before a last checkpoint that failed is retried.
+/// The delay before a failed last checkpoint is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How often a device without a host is polled.
+/// The polling interval while the device has no host.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 impl Device {
-    /// Prepares for the end of the node: workers take what clients have asked even if their queues are long, because these may
-    /// never get shorter; and copies are not waited for any more if the node has no lease.
+    /// Prepares for the node's shutdown. Workers now accept client asks even if their queues are long, because the
+    /// queues may never get shorter. Commits stop waiting for replicas if the node has no lease.
     pub fn will_end(&self) {
         self.gateway.lock().link().segment().node().asks.fetch_add(1, SeqCst);
         if let Some(copies) = self.checkpointing.replicator() {
@@ -37,19 +39,20 @@ impl Device {
         self.gateway.lock().journal.hold_to_end();
     }
 
-    /// Makes the last checkpoint, after [`Device::hold_to_end`]. If the host has just ended, the checkpoint is made with the next
-    /// one. Returns false, and logs why, if that was not possible within `limit`.
+    /// Makes the last checkpoint, after [`Device::hold_to_end`]. If the host has just exited, the checkpoint is made
+    /// with the next host. Returns false, and logs the reason, if that did not succeed within `limit`.
     pub async fn hand_over(self: Arc<Device>, outlet: Arc<dyn Outlet>, limit: Duration) -> bool {
         let Some(checkpointer) = self.checkpointing.get() else { return false };
         let mut why = String::from("its host was not up");
         let made = timeout(limit, async {
-            // A device that was given up has nothing newer than its last checkpoint.
+            // A permanently failed device has nothing newer than its last checkpoint.
             while self.given_up().is_none() {
                 if !self.is_running() {
                     sleep(LOOK_EVERY).await;
                     continue;
                 }
-                // In a task of its own: once begun, it must run to its end, even if the time is up.
+                // Use a separate task, because a checkpoint that has begun must run to completion even after the
+                // timeout.
                 let last = tokio::spawn(self.clone().make_last(checkpointer.clone(), outlet.clone()));
                 match last.await.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic())) {
                     Ok(()) => return,
@@ -77,7 +80,7 @@ impl Device {
         self.gateway.lock().journal.set_last(true);
         match checkpointer.checkpoint(&self, &*outlet, None).await {
             Ok(()) => {}
-            // The next start resumes from it all the same.
+            // The checkpoint is not replicated, but the next start still resumes from it.
             Err(alone @ Error::Replicator(NotReplicated::Alone(_))) => {
                 tracing::warn!(device = self.name, "the last checkpoint: {alone}");
             }
@@ -86,7 +89,7 @@ impl Device {
                 return Err(failed);
             }
         }
-        // Before another checkpoint can start.
+        // Set this under the lock, before another checkpoint can start.
         self.lifecycle.mark_handed_over();
         Ok(())
     }

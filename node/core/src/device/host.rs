@@ -1,7 +1,8 @@
-//! What runs a device: a process of its own, threads of this one, or (in the simulator) a task.
+//! Device hosts. A host runs a device in a dedicated process, in threads of this process, or (in the simulator) in a
+//! task.
 //!
-//! The node sees a device only through its segment. This module starts and ends the hosts that serve the segment, and has the
-//! bells by which node and host wake each other.
+//! The node sees a device only through its segment. This module starts and stops the hosts that serve the segment, and
+//! provides the bells with which node and host wake each other.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
@@ -54,43 +55,45 @@ pub struct DeviceBells {
 pub trait DeviceHost: Send {
     fn bells(&self) -> DeviceBells;
 
-    /// Starts a host for the segment's term. The last one must have ended. Returns the process id, if the host is a process.
+    /// Starts a host for the segment's term. The previous host must have exited. Returns the process id, if the host is
+    /// a process.
     fn start(&mut self, segment: &Arc<Segment>) -> io::Result<Option<u32>>;
 
-    /// Resolves once the host has ended. The future may be dropped at any time and requested again.
+    /// Resolves once the host has exited. The future may be dropped at any time and requested again.
     fn over(&mut self) -> BoxFuture<'_, Over>;
 
-    /// Ends the host at once, if that is possible. `over` resolves when it has ended.
+    /// Kills the host, if that is possible. `over` resolves when the host has exited.
     fn kill(&mut self);
 
-    /// Whether [`kill`](DeviceHost::kill) ends a host whose handler does not return. Nothing ends a thread of the node's own
-    /// process.
+    /// Whether [`kill`](DeviceHost::kill) can stop a host with a stuck handler. A thread of the node's own process
+    /// cannot be killed.
     fn can_be_killed(&self) -> bool {
         true
     }
 
-    /// Whether its workers switch to another shard table when they are asked to. Those of a ring kernel read theirs once, as they
-    /// start.
+    /// Whether the host's workers can switch to another shard table while running. The workers of a ring kernel read
+    /// their table only once, at startup.
     fn switches(&self) -> bool {
         true
     }
 }
 
-/// A device, with everything decided that the configuration leaves to the node.
+/// A device's configuration, with every automatic choice resolved.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Planned {
     pub device: config::Device,
-    /// Why it is not available, if it is not.
+    /// The reason why the device is unavailable, if it is.
     pub unusable: Option<String>,
-    /// What it falls back to if it fails, in this order.
+    /// The device's fallbacks, in order of preference.
     pub fallbacks: Vec<config::Device>,
-    /// Where it is, as far as that is known: the place of its own GPU, even if it runs on a fallback.
+    /// The device's location, as far as it is known. This is the location of its own GPU, even if it runs on a
+    /// fallback.
     pub place: placement::Place,
 }
 
-/// Makes device hosts: chosen once, in `main` or by the simulator.
+/// Creates device hosts. The implementation is chosen once, in `main` or by the simulator.
 pub trait Devices: Send + Sync {
-    /// Returns the devices that the node is to have. By default, only CPU devices are available.
+    /// Plans the node's devices. By default, only CPU devices are available.
     fn plan(&self, devices: &config::Devices) -> Result<Vec<Planned>, super::Error> {
         let decided = |device: &config::Device| Planned {
             device: match device.kind {
@@ -109,7 +112,7 @@ pub trait Devices: Send + Sync {
         None
     }
 
-    /// Creates a host for one of the planned devices or their fallbacks. `sharers` of them are on its GPU, if it has one.
+    /// Creates a host for a planned device or a fallback. `sharers` is the number of devices on its GPU, if it has one.
     fn host(
         &self,
         config: &config::Device,
@@ -138,7 +141,8 @@ impl Devices for RealDevices {
     }
 
     fn plan(&self, devices: &config::Devices) -> Result<Vec<Planned>, super::Error> {
-        // This waits until the driver has started. The node's other tasks continue meanwhile, if the runtime has several threads.
+        // This waits until the driver has started. The node's other tasks continue meanwhile, if the runtime has
+        // several threads.
         let many_threads = Handle::try_current().is_ok_and(|now| now.runtime_flavor() == RuntimeFlavor::MultiThread);
         Ok(if many_threads { block_in_place(|| cuda::plan(devices)) } else { cuda::plan(devices) })
     }
@@ -186,7 +190,7 @@ struct FdBell {
 impl FdBell {
     fn new() -> io::Result<FdBell> {
         let bell = EventBell::new()?;
-        // SAFETY: the descriptor is open, and owned by the `AsyncFd` alone until it is dropped.
+        // SAFETY: the descriptor is open, and is owned only by the `AsyncFd` until that is dropped.
         let readable =
             unsafe { AsyncFd::register_with_interest(bell.fd().try_clone()?, tokio::io::Interest::READABLE)? };
         Ok(FdBell { bell, readable })
@@ -215,19 +219,19 @@ impl NodeBell for FdBell {
 struct ProcessHost {
     kind: DeviceKind,
     place: Place,
-    /// The cores that it runs on; `None` for all that its node may use.
+    /// The cores that the host runs on. `None` means all cores that the node may use.
     cores: Option<CpuSet>,
     kernels: PathBuf,
     own: Vec<Arc<EventBell>>,
     node: Arc<FdBell>,
     child: Option<tokio::process::Child>,
-    /// The host exits when this end of the pipe is closed: with the node, however the node ends.
+    /// The host exits when this end of the pipe is closed, which happens however the node exits.
     pipe: Option<tokio::process::ChildStdin>,
 }
 
-/// The name of the hidden role. Its arguments are the kind of the device, its GPU, how many devices share the GPU, the bytes of
-/// memory to take or 0, the folder of compiled ring kernels, and the descriptors of the segment, of the node's bell, and of the
-/// workers' bells in order.
+/// The name of the hidden role that runs a device host. Its arguments are the kind of the device, its GPU, the number
+/// of devices that share the GPU, the bytes of memory to allocate or 0, the directory of compiled ring kernels, and the
+/// file descriptors of the segment, the node's bell, and the workers' bells in order.
 pub const ROLE: &str = "device-host";
 
 impl ProcessHost {
@@ -266,20 +270,20 @@ impl DeviceHost for ProcessHost {
             .envs(logs::of_this_format())
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
-            // A Ctrl-C in the terminal is for the node, which drains first.
+            // Use a separate process group, so that a Ctrl-C in the terminal reaches only the node, which drains first.
             .process_group(0);
         let cores = self.cores;
         let prepare = move || {
-            // Memory comes from the NUMA node whose core first uses it.
+            // Set the affinity first, because memory is allocated on the NUMA node of the core that first touches it.
             cores.map_or(Ok(()), |cores| sched_setaffinity(None, &cores))?;
             fds.iter().try_for_each(|fd| keep_over_exec(*fd))
         };
-        // SAFETY: between fork and exec only system calls are made: one for the thread itself, and `fcntl` on descriptors that the
-        // parent keeps open.
+        // SAFETY: between fork and exec only system calls are made: one for the thread itself, and `fcntl` on
+        // descriptors that the parent keeps open.
         unsafe { command.pre_exec(prepare) };
         let mut child = tokio::process::Command::from(command).kill_on_drop(true).spawn()?;
         let pid = child.id();
-        // Taken out of the child, whose `wait` would close it.
+        // Take stdin out of the child, whose `wait` would close it.
         self.pipe = child.stdin.take();
         self.child = Some(child);
         Ok(pid)
@@ -299,7 +303,7 @@ impl DeviceHost for ProcessHost {
 
     fn kill(&mut self) {
         if let Some(child) = &mut self.child {
-            // It fails only when the process is gone already.
+            // This fails only if the process has already exited.
             let _ = child.start_kill();
         }
     }
@@ -330,7 +334,7 @@ fn keep_over_exec(fd: RawFd) -> io::Result<()> {
 fn describe(status: ExitStatus) -> Over {
     match (status.signal(), status.code()) {
         (Some(signal), _) => {
-            // Signals that a program causes itself; others are sent from outside.
+            // A program causes these signals itself. All others are sent from outside.
             let own = [Signal::ILL, Signal::TRAP, Signal::ABORT, Signal::BUS, Signal::FPE, Signal::SEGV];
             let blames = own.iter().any(|own| own.as_raw() == signal);
             Over { blames, ..format!("killed by signal {signal}").into() }
@@ -340,7 +344,7 @@ fn describe(status: ExitStatus) -> Over {
     }
 }
 
-/// The role `device-host`: serves the segment behind the descriptors until told to stop, or until the node is gone.
+/// Runs the role `device-host`: serves the segment behind the descriptors until told to stop, or until the node exits.
 pub fn serve(
     kind: DeviceKind,
     place: Place,
@@ -364,7 +368,8 @@ pub fn serve(
         DeviceKind::Cuda => {
             let gone = Arc::new(AtomicBool::new(false));
             let told = gone.clone();
-            // A process that exits under a running kernel can leave its GPU in disorder: the kernel is ended first.
+            // A process that exits while its kernel runs can leave the GPU in a bad state, so the kernel is stopped
+            // first.
             std::thread::spawn(move || {
                 wait_for_end_of_node();
                 told.store(true, Release);
@@ -395,7 +400,7 @@ pub fn serve(
         .map_err(failed)
 }
 
-/// The defaults of an emulated device: memory, which the system allocates as it is touched, and threads of each block.
+/// The defaults of an emulated device: its memory, which is allocated lazily, and the threads per block.
 pub const EMULATED_BYTES: u64 = 1 << 30;
 const EMULATED_THREADS: u32 = 32;
 
@@ -411,7 +416,8 @@ fn wait_for_end_of_node() {
     }
 }
 
-/// Threads of the node's own process. They cannot be killed: a worker whose handler does not return is stuck.
+/// A host made of threads of the node's own process. They cannot be killed, so a worker whose handler does not return
+/// is stuck.
 struct ThreadHost {
     registry: Arc<Registry>,
     cores: Option<CpuSet>,
@@ -429,7 +435,7 @@ impl ThreadHost {
     }
 }
 
-/// How often a thread host is polled for its end: it has no descriptor to wait for.
+/// The interval at which a thread host is polled for its exit. It has no file descriptor to wait on.
 const OVER_POLL: Duration = Duration::from_millis(20);
 
 impl DeviceHost for ThreadHost {
@@ -446,7 +452,7 @@ impl DeviceHost for ThreadHost {
             cores.map_or(Ok(()), |cores| sched_setaffinity(None, &cores))?;
             cpu::start(segment, &self.registry, own, node, &clock, Some(segment.host_clock()))
         };
-        // Threads run on the cores of the one that starts them.
+        // Start the workers from a temporary thread, because new threads inherit their parent's CPU affinity.
         let started = std::thread::scope(|scope| scope.spawn(start).join());
         self.host = Some(started.expect("starting threads does not panic")?);
         Ok(None)
@@ -456,7 +462,8 @@ impl DeviceHost for ThreadHost {
         Box::pin(async {
             while self.ending.is_none() {
                 match self.host.take_if(|host| host.is_over()) {
-                    // Siblings of a worker that panicked run on until told to stop, so joining must not block the runtime.
+                    // The siblings of a panicked worker keep running until told to stop, so joining them must not block
+                    // the runtime.
                     Some(host) => self.ending = Some(tokio::task::spawn_blocking(move || host.join())),
                     None => tokio::time::sleep(OVER_POLL).await,
                 }
@@ -521,7 +528,7 @@ mod tests {
                 tokio::select! {
                     biased;
                     over = host.over() => break over,
-                    // Often enough that the end is in progress each time.
+                    // Drop the future often enough that the shutdown is in progress each time.
                     () = tokio::task::yield_now() => {}
                 }
                 if host.ending.is_some() {

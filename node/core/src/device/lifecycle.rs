@@ -1,21 +1,21 @@
-//! What a device's supervision is asked to do, and how far the device is on its way to its end.
+//! Requests to a device's supervision task, and the flags that track the device's shutdown.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use tokio::sync::Notify;
 
-/// What the node or an operator asks of a device's supervision.
+/// A request from the node or an operator to a device's supervision task.
 #[derive(Clone, Copy)]
 pub(super) enum Request {
     /// Finish the work and stop.
     Stop,
-    /// Retry the backends that were given up.
+    /// Retry the backends whose breakers are open.
     Retry,
     /// Leave the backend that runs the device.
     LeaveBackend,
 }
 
-/// See the module's documentation. No flag is ever cleared.
+/// A device's pending requests and shutdown flags. No flag is ever cleared.
 #[derive(Default)]
 pub(super) struct Lifecycle {
     stop: Notify,
@@ -36,7 +36,7 @@ impl Lifecycle {
         }
     }
 
-    /// Waits for a request. Cancelling this loses none.
+    /// Waits for a request. This is cancel-safe.
     pub async fn next_request(&self) -> Request {
         tokio::select! {
             biased;
@@ -59,7 +59,7 @@ impl Lifecycle {
         self.handed_over.store(true, SeqCst);
     }
 
-    /// Whether the last checkpoint before the node stops has been made, and the host may end at any moment.
+    /// Whether the last checkpoint before the node's shutdown has been made, so that the host may exit at any moment.
     pub fn is_handed_over(&self) -> bool {
         self.handed_over.load(SeqCst)
     }
@@ -68,7 +68,7 @@ impl Lifecycle {
         self.ended.store(true, SeqCst);
     }
 
-    /// Whether the device's last host has ended.
+    /// Whether the device's last host has exited.
     pub fn has_ended(&self) -> bool {
         self.ended.load(SeqCst)
     }
@@ -78,12 +78,12 @@ impl Lifecycle {
         self.end_announced.notify_one();
     }
 
-    /// Resolves once the device's last host has ended.
+    /// Resolves once the device's last host has exited.
     pub async fn ended(&self) {
         while !self.has_ended() {
             self.end_announced.notified().await;
         }
-        // For the next task that waits.
+        // Wake the next waiting task.
         self.announce_end();
     }
 }

@@ -1,4 +1,4 @@
-//! What a machine offers to devices: its cores and its GPUs.
+//! Inspects the hardware that a machine offers to devices: its cores and its GPUs.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::topology;
 
-/// A machine, as far as devices are concerned.
+/// A machine's CPU, GPUs, GPU driver and GPU compiler.
 #[derive(Clone, Debug, Serialize)]
 pub struct Machine {
     pub cpu: Cpu,
@@ -21,29 +21,29 @@ pub struct Machine {
     /// The compiler for GPU code; `None` if there is none.
     pub compiler: Option<CompilerFacts>,
     pub gpus: Vec<Found>,
-    /// Why there are no GPUs, if there are none.
+    /// The reason why there are no GPUs, if there are none.
     pub no_gpus: Option<String>,
-    /// Why there is no compiler, if there is none.
+    /// The reason why there is no compiler, if there is none.
     pub no_compiler: Option<String>,
-    /// Why the health of the GPUs' memory and the ends of their NVLinks are not known, if they are not.
+    /// The reason why the GPUs' memory health and NVLink endpoints are unknown, if they are.
     pub no_nvml: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Cpu {
-    /// The name that it reports; `None` if it reports none.
+    /// The CPU's model name, if it reports one.
     pub name: Option<String>,
-    /// Those that this process may use.
+    /// The number of cores that this process may use.
     pub cores: usize,
-    /// The NUMA node that all of these are next to.
+    /// The NUMA node of those cores, if they all belong to the same one.
     pub numa_node: Option<u32>,
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct DriverFacts {
-    /// The newest CUDA version whose code it runs.
+    /// The newest CUDA version whose code the driver can run.
     pub cuda: Version,
-    /// Its own release, if the system reports it.
+    /// The driver's release, if the system reports it.
     pub release: Option<String>,
 }
 
@@ -55,7 +55,7 @@ pub struct CompilerFacts {
 }
 
 /// A GPU that the driver lists.
-// A machine has few of them, and they are not kept.
+// The size does not matter: a machine has few GPUs, and the values are short-lived.
 #[allow(clippy::large_enum_variant)]
 #[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
@@ -65,17 +65,17 @@ pub enum Found {
         gpu: Gpu,
         /// `None` if the driver did not report it.
         memory_free_bytes: Option<u64>,
-        /// What keeps it from running a device.
+        /// The requirements for running a device that the GPU does not meet.
         unmet: Vec<Unmet>,
-        /// Whether nothing does.
+        /// Whether the GPU meets all requirements.
         usable: bool,
-        /// The health of its memory; `None` if that is not known.
+        /// The health of the GPU's memory, if it is known.
         health: Option<Health>,
-        /// Why not, if NVML failed for this GPU.
+        /// The reason why the health is unknown, if NVML failed for this GPU.
         no_health: Option<String>,
-        /// Where it is, as far as that is known.
+        /// The GPU's location, as far as it is known.
         place: Place,
-        /// Why the ends of its NVLinks are not known, if NVML failed for this GPU.
+        /// The reason why the GPU's NVLink endpoints are unknown, if NVML failed for this GPU.
         no_nvlinks: Option<String>,
     },
     /// A GPU that does not answer.
@@ -83,9 +83,9 @@ pub enum Found {
 }
 
 impl Machine {
-    /// Inspects this machine. NVIDIA's libraries are loaded into this process, if there are any.
+    /// Inspects this machine. This loads NVIDIA's libraries into the process, if they are installed.
     ///
-    /// To learn how much of a GPU's memory is free takes some of it for a moment, so that is done only if `free` is set.
+    /// Measuring a GPU's free memory briefly allocates some of it, so that is done only if `free` is set.
     pub fn look(free: bool) -> Machine {
         let cores = std::thread::available_parallelism().map_or(1, |n| n.get());
         let (compiler, no_compiler) = match Compiler::find() {
@@ -102,7 +102,7 @@ impl Machine {
         let driver = Driver::open();
         let gpus = driver.as_ref().map_err(Clone::clone).and_then(Driver::gpus);
         let driver = driver.ok();
-        // It has nothing to report about a machine without GPUs.
+        // NVML has nothing to report on a machine without GPUs.
         let nvml = gpus.is_ok().then(Nvml::open);
         let no_nvml = nvml.as_ref().and_then(|nvml| nvml.as_ref().err().map(nvml::Absent::to_string));
         let nvml = nvml.and_then(Result::ok);

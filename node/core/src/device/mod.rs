@@ -1,5 +1,5 @@
-//! One device, as the node sees it: a gateway for messages, a task that delivers the device's output, and a task that keeps its
-//! host running.
+//! One device, as the node sees it: a gateway for messages, a task that delivers the device's output, and a task that
+//! keeps its host running.
 
 pub mod breaker;
 pub mod checkpointer;
@@ -73,44 +73,44 @@ use crate::membership::shards::Shards;
 use crate::runtime::time::utc;
 use crate::runtime::tracer::{OfDevice, Tracer};
 
-/// Lines of handlers that are logged at a time, of each device: in a second, 20 times as many.
+/// The maximum number of handler log lines per device and poll. There are 20 polls a second.
 const LINES_AT_ONCE: usize = 25;
 
 /// A device of this node. Shared by its tasks and the router.
 pub struct Device {
     pub name: String,
-    /// It failed over to this node.
+    /// Whether the device failed over to this node.
     stands_in: bool,
-    /// Its index among the devices of the node.
+    /// The device's index on this node.
     pub index: u16,
-    /// Its number in lanes between devices: the one that its cluster assigned, or else its index.
+    /// The device's number in lanes between devices: the number that its cluster assigned, or else its index.
     pub number: u16,
     pub gateway: Mutex<DeviceGateway>,
-    /// Which device owns which shards.
+    /// The map from shards to devices.
     shards: Arc<Shards>,
     pub checkpointing: Checkpointing,
     pub(crate) pump: Pump,
     lifecycle: Lifecycle,
-    /// Lock the gateway first where both are needed.
+    /// If both are needed, lock the gateway first.
     quiescence: Quiescence,
     serving: Mutex<Serving>,
     registry: Arc<Registry>,
     network: Arc<dyn Network>,
     report: Mutex<Report>,
-    /// When the device was created: the rate's times count from here.
+    /// When the device was created. The times in `rate` count from here.
     origin: Instant,
     /// The rate of messages handled.
     rate: Mutex<Rate>,
     fault_log: FaultLog,
-    /// Locked while the device gives or takes shards.
+    /// Locked while shards move to or from the device.
     moves: Arc<tokio::sync::Mutex<()>>,
-    /// Where the device's records of traced messages are read, and how far.
+    /// The segment from which trace events are read, and the read position.
     traces: Mutex<Option<(Arc<Segment>, trace::Reader)>>,
 }
 
-/// What runs the device.
+/// The backend that currently runs the device.
 struct Serving {
-    /// For people to read: `cuda:0`.
+    /// The backend's display name, such as `cuda:0`.
     name: String,
     kind: config::DeviceKind,
     /// See [`host::DeviceHost::switches`].
@@ -118,7 +118,7 @@ struct Serving {
     bell: Arc<dyn NodeBell>,
 }
 
-/// What the supervision last reported.
+/// The supervision task's latest report.
 struct Report {
     state: DeviceState,
     backends: Vec<BackendStatus>,
@@ -126,9 +126,9 @@ struct Report {
     pid: Option<u32>,
     restarts: u32,
     started: Instant,
-    /// How long the present host took to start.
+    /// How long the current host took to start.
     start: Duration,
-    /// Hosts started, by what made it necessary.
+    /// The number of hosts started, by reason.
     starts: BTreeMap<&'static str, u32>,
 }
 
@@ -152,7 +152,7 @@ pub trait Outlet: Send + Sync {
     fn committed(&self, device: &Device);
 }
 
-/// What makes another host necessary. The first four are planned.
+/// The reasons for starting a new host. The first four are planned.
 pub const START_REASONS: [&str; 9] = [
     "node_start",
     "shards_moved",
@@ -165,8 +165,8 @@ pub const START_REASONS: [&str; 9] = [
     "gpu_failed",
 ];
 
-/// How long the host of a ring kernel has to exit by itself before it is killed. It can exit unless a handler never returns. On a
-/// CPU device, a worker that holds a message for too long cannot.
+/// How long the host of a ring kernel has to exit before it is killed. It can exit unless a handler never returns. A
+/// CPU worker that is stuck in a message cannot.
 pub const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a device could not be created.
@@ -185,16 +185,16 @@ pub enum Error {
 /// The configuration of a device.
 pub struct About {
     pub name: String,
-    /// The name under which its checkpoints are stored.
+    /// The name under which the device's checkpoints are stored.
     pub kept_as: String,
     pub index: u16,
     pub number: u16,
-    /// Which new messages of clients go in.
+    /// The flow control policy for new client messages.
     pub flow: flow_control::Policy,
     pub batches: Batches,
-    /// `Some` if the device makes checkpoints: how it makes them, and what the gateway retains for them.
+    /// The checkpoint options and the gateway's retention settings, if the device makes checkpoints.
     pub keeps: Option<(checkpointer::Options, Retention)>,
-    /// Which device owns which shards.
+    /// The map from shards to devices.
     pub shards: Arc<Shards>,
 }
 
@@ -270,8 +270,8 @@ impl Device {
         self.lifecycle.request(Request::Stop);
     }
 
-    /// Asks the device to stop at once, with messages in hand, before its host is killed: that could leave a GPU in disorder.
-    /// Returns false if the device cannot do that.
+    /// Asks the device to stop immediately, abandoning the messages in progress. Try this before killing its host,
+    /// which could leave a GPU in a bad state. Returns false if the device does not support it.
     pub fn leave(&self) -> bool {
         let can = !self.serving.lock().switches;
         if can {
@@ -285,7 +285,7 @@ impl Device {
         self.stands_in
     }
 
-    /// Removes the device, which has nothing left: its host exits.
+    /// Retires an empty device, and stops its host.
     pub fn retire(&self) {
         self.lifecycle.mark_retired();
         self.checkpointing.stop_replicating();
@@ -307,7 +307,7 @@ impl Device {
         self.lifecycle.ended().await;
     }
 
-    /// Returns the number of messages handled so far, if there is nothing to do in the device or in flight from it.
+    /// If the device is idle and none of its output is in flight, returns the number of messages handled so far.
     pub fn quiet(&self) -> Option<u64> {
         let mut gateway = self.gateway.lock();
         let releases = self.checkpointing.is_releasing();
@@ -315,7 +315,7 @@ impl Device {
         (!has_output && gateway.is_quiet()).then(|| gateway.totals().finished)
     }
 
-    /// Notes in which segment the device's records of traced messages are now.
+    /// Points the trace reader at the device's current segment.
     pub fn follow_traces(&self) {
         let segment = self.gateway.lock().link().segment().clone();
         let mut traces = self.traces.lock();
@@ -324,7 +324,7 @@ impl Device {
         }
     }
 
-    /// Passes on what the device says of traced messages, and logs what its handlers have logged.
+    /// Passes the device's trace events to the tracer, and logs its handlers' log lines.
     pub fn read_traces(&self, tracer: &Tracer) {
         let mut traces = self.traces.lock();
         let Some((segment, reader)) = &mut *traces else { return };
@@ -363,12 +363,12 @@ impl Device {
         self.report.lock().state == DeviceState::Running
     }
 
-    /// Whether it runs on a fallback instead of its own backend.
+    /// Whether the device runs on a fallback instead of its configured backend.
     pub fn has_fallen_back(&self) -> bool {
         self.report.lock().backends.first().is_some_and(|own| own.breaker != BreakerState::Closed)
     }
 
-    /// Retries backends that were given up, because an operator has fixed them. Returns their names.
+    /// Retries the backends whose breakers are not closed, after an operator has fixed them. Returns their names.
     pub fn try_again(&self) -> Vec<String> {
         self.lifecycle.request(Request::Retry);
         let report = self.report.lock();
@@ -376,11 +376,11 @@ impl Device {
         left.map(|backend| backend.name.clone()).collect()
     }
 
-    /// Moves the device off its current backend, whose GPU an operator wants to service, to another one until it is
-    /// [retried](Device::try_again). Returns the other backend's name.
+    /// Moves the device to another backend, so that an operator can service its GPU. The device stays there until the
+    /// old backend is [retried](Device::try_again). Returns the new backend's name.
     ///
     /// # Errors
-    /// If there is no other backend, or the device cannot move: why, and what to do.
+    /// If there is no other backend, or the device cannot move. The message includes the remedy.
     pub fn leave_backend(&self) -> Result<String, String> {
         let name = &self.name;
         if !self.checkpointing.is_on() {
@@ -411,24 +411,24 @@ impl Device {
         Ok(other.name.clone())
     }
 
-    /// Waits until the device neither gives nor takes shards, and keeps other moves from using it until the guard is dropped.
+    /// Waits until the device takes part in no move, and excludes other moves until the guard is dropped.
     pub(crate) async fn moves_alone(&self) -> OwnedMutexGuard<()> {
         self.moves.clone().lock_owned().await
     }
 
-    /// Whether its host is up and not known to have exited.
+    /// Whether the device's host is up and not known to have exited.
     pub(crate) fn has_running_host(&self) -> bool {
         let mut gateway = self.gateway.lock();
         gateway.has_host() && gateway.link().is_running()
     }
 
-    /// Returns the process that the device runs in, while it runs in one.
+    /// Returns the id of the device's host process, if the device is running in one.
     pub fn running_pid(&self) -> Option<u32> {
         let report = self.report.lock();
         report.pid.filter(|_| report.state == DeviceState::Running)
     }
 
-    /// Returns why the device was given up, if it was.
+    /// Returns the reason why the device has failed permanently, if it has.
     pub fn given_up(&self) -> Option<String> {
         let report = self.report.lock();
         (report.state == DeviceState::Failed).then(|| report.detail.clone())

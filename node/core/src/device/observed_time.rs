@@ -1,18 +1,18 @@
-//! The time by which a device's host is judged: it advances only with polls.
+//! The clock used to detect stalled hosts. It advances only with polls.
 //!
-//! A node that is paused, because it is stopped, or its machine is paused or overloaded, sees nothing of what a host does
-//! meanwhile; often the host was paused with it. When the node continues, it only knows that the host made no progress between
-//! two polls. So a long gap between polls counts as an ordinary one, and a host is found stalled only by polls that follow each
-//! other.
+//! A node that is paused, because it was stopped or its machine was suspended or overloaded, cannot observe its hosts,
+//! which were often paused too. When the node resumes, it knows only that a host made no progress between two polls. So
+//! a long gap between polls counts as one ordinary interval, and only consecutive polls can show that a host is
+//! stalled.
 
 use std::time::Duration;
 
-/// See the module's documentation.
+/// A clock that skips long gaps between polls: see the module's documentation.
 #[derive(Debug)]
 pub struct ObservedTime {
     /// The interval between polls, if nothing delays them.
     every: Duration,
-    /// When the last poll was.
+    /// The time of the last poll.
     last: Duration,
     /// The observed time at the last poll.
     now: Duration,
@@ -51,7 +51,7 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// Returns the supervisor of a running host, with the time by which it judges.
+    /// Returns the supervisor of a running host, and its observed clock.
     fn running() -> (Supervisor, ObservedTime) {
         let limits = Limits {
             stalled_after: Duration::from_secs(5),

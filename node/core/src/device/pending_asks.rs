@@ -1,4 +1,4 @@
-//! The asks that wait for an answer at a device's gateway, and where the output of the device goes.
+//! Tracks the unanswered asks at a device's gateway, and dispatches the device's output.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -13,31 +13,31 @@ use super::gateway::{Outcome, Undelivered};
 use super::lanes::{ClientLanes, key_of, record};
 use crate::membership::shards::ShardSet;
 
-/// See the module's documentation.
+/// The unanswered asks and the client records of one gateway.
 #[derive(Default)]
 pub(super) struct PendingAsks {
-    /// Asks and inspects that were admitted and have no answer yet, by the keys of their askers.
+    /// The admitted, unanswered asks and inspects, by the keys of their askers.
     pub asks: HashSet<u64>,
-    /// Those that an actor has handed on, or keeps: their answers may come later, and from other devices. With the shard of the actor
-    /// that was asked.
+    /// The asks that an actor has forwarded or kept, each with the shard of the actor that was asked. Their answers may
+    /// come later, and from other devices.
     pub later: BTreeMap<u64, u16>,
     pub clients: ClientLanes,
     pub unhandled: BTreeMap<Reason, u64>,
-    /// Answers to asks that were not waiting any more.
+    /// The number of answers to asks that were no longer pending.
     pub stray: u64,
 }
 
-/// What is known of an ask that came before.
+/// The state of an ask that arrived earlier.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AskState {
-    /// Its answer is still to come.
+    /// The ask has not been answered yet.
     Waits,
     Answered(Header, Vec<u8>),
-    /// It is no ask of this device, or its answer is not retained any more.
+    /// The ask is unknown to this device, or its answer is no longer retained.
     Nothing,
 }
 
-/// An ask in a record of the kind [`record::LATER`].
+/// Encodes an ask for a record of the kind [`record::LATER`].
 pub(super) fn later_record(key: u64, shard: u16) -> [u8; 16] {
     let mut ask = [0; 16];
     ask[..8].copy_from_slice(&key.to_le_bytes());
@@ -64,7 +64,7 @@ impl PendingAsks {
         Undelivered::new(header, payload, reason)
     }
 
-    /// Sorts a device's output by where it goes.
+    /// Dispatches one output message of the device by its destination.
     pub fn hand_on(&mut self, header: &Header, payload: &[u8], out: &mut Outcome) {
         if header.is(Kind::Tell) {
             return append(&mut out.away, header, payload);
@@ -80,7 +80,7 @@ impl PendingAsks {
             Some(Kind::Reply | Kind::Error | Kind::Inspected) => {
                 let key = header.to().key.0;
                 if self.asks.remove(&key) || self.later.remove(&key).is_some() {
-                    // A quarantined ask is a dead letter too, and counted as that.
+                    // A quarantined ask is also a dead letter, and is counted there.
                     if let (Some(Kind::Error), Some(reason)) = (header.kind(), header.reason())
                         && reason != Reason::Poison
                     {
@@ -100,7 +100,7 @@ impl PendingAsks {
         }
     }
 
-    /// Takes an answer that came from another device, or by its road.
+    /// Accepts an answer that came from another device, or over the path between devices.
     pub fn take_answer(&mut self, header: &Header, payload: &[u8], out: &mut Outcome) {
         match read_answer(header, payload) {
             Some((answer, reply)) => self.hand_on(&answer, reply, out),
@@ -114,7 +114,7 @@ impl PendingAsks {
         }
     }
 
-    /// Answers an ask that will not be handled, by the key of its asker.
+    /// Sends an error for an ask that will not be handled. `key` is the key of its asker.
     pub fn fail(&mut self, key: u64, reason: Reason, clock: Hlc, out: &mut Outcome) {
         self.count(reason);
         let to = client_id((key >> 32) as u32, key as u32);
@@ -122,7 +122,7 @@ impl PendingAsks {
         self.answer(&header, &[], out);
     }
 
-    /// Writes the asks of these shards that may be answered later, or all.
+    /// Writes a record of the asks that may be answered later, for these shards or for all.
     pub fn write_later(&self, shards: Option<&ShardSet>, mut record: impl FnMut(u8, &[u8])) {
         let of_these = |shard: u16| shards.is_none_or(|shards| shards.contains(shard.into()));
         let mut body = Vec::new();
@@ -141,7 +141,7 @@ impl PendingAsks {
         asks.inspect(|(key, shard)| _ = self.later.insert(*key, *shard)).map(|(key, _)| key).collect()
     }
 
-    /// Returns what is known of an ask of a client.
+    /// Returns the state of a client's ask.
     pub fn known(&self, client: u32, number: u64) -> AskState {
         let key = key_of(client, number).0;
         if self.asks.contains(&key) || self.later.contains_key(&key) {

@@ -1,8 +1,8 @@
-//! Finds the messages that crash hosts: decisions only.
+//! Identifies poison messages, which crash hosts. This module only decides, and has no side effects.
 //!
-//! A message that is in hand when its host stalls or crashes gets a *strike*. A message from an actor has another timestamp when
-//! the actor sends it again, so the first strike against it only marks its actor: the next host reports hashes of that actor's
-//! messages. A message with two strikes is condemned.
+//! A message that is being handled when its host stalls or crashes gets a *strike*. A message from an actor gets a new
+//! timestamp when the actor sends it again, so the first strike only marks its actor, and the next host reports hashes
+//! of that actor's messages. A message with two strikes is condemned.
 
 use std::collections::VecDeque;
 
@@ -15,24 +15,25 @@ use ringhold_storage::dead_letters::Strike;
 #[derive(Default)]
 pub struct Poison {
     known: VecDeque<Strikes>,
-    /// A host has ended by its own fault, and no other has started since.
+    /// Whether a host has failed by its own fault, and no other host has started since.
     careful: bool,
 }
 
-/// What is known of one message.
+/// The strikes against one message.
 struct Strikes {
     suspect: Suspect,
-    /// The hosts that it crashed, as far as it was recognized.
+    /// The host crashes that are known to involve the message.
     history: Vec<Strike>,
-    /// The timestamps under which it has been quarantined.
+    /// The timestamps under which the message has been quarantined.
     aside: VecDeque<u64>,
 }
 
-/// A condemned message may have been sent more than once: this many of its timestamps are remembered.
+/// The maximum number of remembered timestamps of a condemned message, which may have been sent more than once.
 const ASIDE_MAX: usize = 1_024;
 
 impl Poison {
-    /// Records what was in hand when a host ended by its own fault. Returns the messages that are condemned by that.
+    /// Records a strike against the messages that were being handled when a host failed by its own fault. Returns the
+    /// messages that are now condemned.
     pub fn strike(&mut self, hands: &[Suspect], strike: &Strike) -> Vec<Suspect> {
         self.careful = true;
         let mut condemned = Vec::new();
@@ -55,21 +56,21 @@ impl Poison {
         condemned
     }
 
-    /// Returns whether the next host must identify each message before it runs it, because what ended the last one may not be
-    /// known.
+    /// Returns whether the next host must identify each message before running it, because the cause of the last crash
+    /// may be unknown.
     pub fn take_careful(&mut self) -> bool {
         std::mem::take(&mut self.careful)
     }
 
-    /// Returns what the next host is told.
+    /// Returns the suspects to pass to the next host.
     pub fn suspects(&self) -> Vec<Suspect> {
         self.known.iter().map(|known| known.suspect).collect()
     }
 
-    /// Records that a host has quarantined this message. Returns the hosts that it had crashed, or `None` if this very message
-    /// was quarantined before, by a host that started from the same checkpoint.
+    /// Records that a host has quarantined this message, and returns the crashes that it caused. Returns `None` if a
+    /// host that started from the same checkpoint has already quarantined this very message.
     pub fn put_aside(&mut self, letter: &Header, payload: &[u8]) -> Option<Vec<Strike>> {
-        // The letter does not say any more which of the two it was.
+        // The dead letter no longer records whether the message was a tell or an ask.
         let is = |suspect: &Suspect| {
             [Kind::Tell, Kind::Ask].into_iter().any(|kind| {
                 let hash = suspects::hash_of(&letter.with_kind(kind).without_reason(), payload);

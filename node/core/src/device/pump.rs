@@ -11,20 +11,20 @@ use super::gateway::Outcome;
 use super::host::NodeBell;
 use super::{Device, Outlet};
 
-/// When a batch of messages leaves a device: once there are so many, or after this time.
+/// A batch of output leaves a device once it has `messages` messages, or after `delay`.
 #[derive(Clone, Copy, Debug)]
 pub struct Batches {
     pub messages: u32,
     pub delay: Duration,
 }
 
-/// What that task shares with the others that deliver output of the device, or wait for it.
+/// The state that the pump task shares with other tasks that deliver the device's output or wait for it.
 pub(crate) struct Pump {
     /// Held from taking messages out of the gateway until they have been delivered.
     order: Mutex<()>,
-    /// The task has taken, or is about to take, messages out of the gateway that are not delivered yet.
+    /// Whether the task has taken, or is about to take, messages out of the gateway that are not delivered yet.
     carrying: AtomicBool,
-    /// A sender waits for room at the gateway.
+    /// Whether a sender is waiting for room at the gateway.
     wants_room: AtomicBool,
     batches: Batches,
     /// Output that was held for the checkpoint that the device starts from, until it is released.
@@ -37,8 +37,8 @@ impl Pump {
         Pump { order: Mutex::default(), carrying, wants_room, batches, restored: Mutex::new(restored) }
     }
 
-    /// Waits until all that was taken out of the gateway is delivered, and keeps others from taking more until the guard is
-    /// dropped. Call it before locking the gateway.
+    /// Waits until all messages taken out of the gateway are delivered, and prevents other tasks from taking more until
+    /// the guard is dropped. Call this before locking the gateway.
     pub fn hold(&self) -> MutexGuard<'_, ()> {
         self.order.lock()
     }
@@ -55,7 +55,8 @@ impl Pump {
 }
 
 impl Device {
-    /// Releases the output that was held for the checkpoint that the device starts from. Call it once, before the device starts.
+    /// Releases the output that was held for the checkpoint that the device starts from. Call it once, before the
+    /// device starts.
     pub fn release_taken_over(&self, outlet: &dyn Outlet) {
         outlet.carry(self, &mut self.pump.restored.lock());
     }
@@ -84,7 +85,7 @@ impl Device {
                 outlet.room();
             }
             if collected > 0 {
-                // Others have work too: a busy device must not starve the runtime's other tasks.
+                // A busy device must not starve the runtime's other tasks.
                 tokio::task::yield_now().await;
             } else if let Some(bell) = self.parked(1) {
                 bell.rung().await;
@@ -93,7 +94,7 @@ impl Device {
         }
     }
 
-    /// Lets a batch of what the device sends get fuller, if the configuration wants that.
+    /// Waits for the device's output batch to fill up, if a batch delay is configured.
     async fn gather(&self) {
         let Batches { messages, delay } = self.pump.batches;
         if !delay.is_zero()
@@ -103,10 +104,11 @@ impl Device {
         }
     }
 
-    /// Returns the bell to wait for, if fewer messages of a worker than these are there.
+    /// Returns the bell to wait for, unless a worker already has `messages` output messages ready.
     fn parked(&self, messages: u32) -> Option<Arc<dyn NodeBell>> {
         let mut gateway = self.gateway.lock();
-        // Both are of one segment: the segment is replaced under this lock, and then the old bell rings.
+        // The link and the bell belong to the same segment: the segment is replaced under this lock, and then the old
+        // bell rings.
         gateway.link().park(messages).then(|| self.serving.lock().bell.clone())
     }
 }

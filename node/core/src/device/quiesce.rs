@@ -1,17 +1,19 @@
-//! How a device gives and takes shards if its workers read their shard table only once, as they start: those of a ring kernel.
+//! Moves shards to and from a device whose workers read their shard table only at startup, as a ring kernel's workers
+//! do.
 //!
-//! The device is *quiesced* meanwhile. It is cut as for a checkpoint, and its output is held from then on. Once the checkpoint is
-//! durable, its host ends, and what it has done since the cut is dropped: none of that was visible outside. Nothing runs until it
-//! is decided where the shards are. Then the next host starts from the checkpoint and from what has arrived, by the procedure for
-//! a host whose predecessor has died. If the checkpoint fails, the host continues, and what was held for it is released.
+//! Such a device is *quiesced* during the move. It is cut as for a checkpoint, and its output is held from then on.
+//! Once the checkpoint is durable, the host exits, and its work since the cut is discarded: none of that work was
+//! visible outside. Nothing runs until the shards' owner is decided. The next host then starts from the checkpoint and
+//! any arrived shards, as it would after a crash. If the checkpoint fails, the host continues, and the held output is
+//! released.
 //!
-//! Nothing is parked in such workers: what they had sent to the shards, and had not left them, is in the checkpoint, and comes
-//! back behind what arrives (`read` in `restore.rs`).
+//! These workers park no messages. Their messages to the shards that had not yet left the workers are in the
+//! checkpoint, and are queued again behind the arriving messages (`read` in `restore.rs`).
 //!
 //! An [edit](super::edit) quiesces a device of any kind in the same way, to start it from an amended checkpoint.
 //!
-//! A migration prevents other checkpoints while it lasts (`Checkpointing::hold`). A device that is still quiesced after that
-//! resumes by itself, so it is never quiesced for ever.
+//! A migration suspends other checkpoints while it lasts (`Checkpointing::hold`). A device that is still quiesced
+//! afterwards resumes automatically, so it never stays quiesced forever.
 
 use std::time::Duration;
 
@@ -27,10 +29,10 @@ use super::supervisor::State;
 use super::switch::Switch;
 use super::{Device, Outlet};
 
-/// How often to check whether the device is quiesced, or runs again.
+/// The polling interval while waiting for the device to quiesce or resume.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-/// What the status of a device says while it is quiesced for an edit.
+/// The status text of a device that is quiesced for an edit.
 pub(crate) const QUIESCED_FOR_EDIT: &str = "it is quiesced while actors are imported or deleted";
 
 /// Why a device is quiesced.
@@ -50,7 +52,7 @@ impl QuiesceCause {
         }
     }
 
-    /// Returns what the device's status says.
+    /// Returns the device's status text.
     pub fn detail(self) -> &'static str {
         match self {
             QuiesceCause::Move => "it is quiesced while shards move",
@@ -59,7 +61,8 @@ impl QuiesceCause {
     }
 }
 
-/// Whether a device is quiesced. A migration or an edit asks for each change, and the supervision carries it out.
+/// Tracks whether a device is quiesced. A migration or an edit requests each change, and the supervision task carries
+/// it out.
 #[derive(Default)]
 pub(super) struct Quiescence {
     phase: Mutex<Phase>,
@@ -71,15 +74,15 @@ pub(super) struct Quiescence {
 enum Phase {
     #[default]
     No,
-    /// Its host must end: there is a durable checkpoint, and the output after its cut is held.
+    /// The host must exit: there is a durable checkpoint, and the output after its cut is held.
     Requested,
-    /// It has no host, and none starts.
+    /// The device has no host, and none may start.
     Quiesced,
     /// The next host must start, or has started and is not up yet.
     Resuming,
 }
 
-/// What the supervision has to do for a migration.
+/// The supervision task's next action for a migration.
 pub(super) enum Step {
     Quiesce,
     Resume,
@@ -91,13 +94,14 @@ impl Quiescence {
         self.changed.notified()
     }
 
-    /// Returns what the supervision has to do in this state. `is_held` says whether a migration still holds the checkpoints.
+    /// Returns the supervision task's next action in this state. `is_held` returns whether a migration still suspends
+    /// the checkpoints.
     pub fn next_step(&self, supervisor: &State, is_held: impl FnOnce() -> bool) -> Option<Step> {
         let mut phase = self.phase.lock();
         match (*phase, supervisor) {
             (Phase::Requested, State::Running { .. } | State::Starting { .. }) => Some(Step::Quiesce),
             (Phase::Resuming, State::Quiescence) => Some(Step::Resume),
-            // The migration has released the device without saying so.
+            // The migration has released the device without resuming it.
             (Phase::Quiesced, State::Quiescence) if !is_held() => {
                 *phase = Phase::Resuming;
                 Some(Step::Resume)
@@ -111,12 +115,12 @@ impl Quiescence {
         *self.cause.lock()
     }
 
-    /// Records that the host has ended as requested. The caller has locked the gateway.
+    /// Records that the host has exited as requested. The caller has locked the gateway.
     pub fn mark_quiesced(&self) {
         *self.phase.lock() = Phase::Quiesced;
     }
 
-    /// Ends the quiescence if the device runs again, or if its new host ended before it was up.
+    /// Ends the quiescence if the device runs again, or if its new host exited before it was up.
     pub fn end_quiescence(&self, supervisor: &State) {
         let mut phase = self.phase.lock();
         let begins = matches!(
@@ -146,16 +150,18 @@ impl Drop for Holding<'_> {
 }
 
 impl Device {
-    /// Releases what [`Journal::hold_all`](super::gateway::Journal::hold_all) has held, unless something else holds it.
+    /// Releases the output that [`Journal::hold_all`](super::gateway::Journal::hold_all) has held, unless it is also
+    /// held for another reason.
     pub(super) fn release_held(&self, outlet: &dyn Outlet) {
         let mut out = Outcome::default();
-        // This goes behind what the pump has in hand.
+        // Hold the pump, so that this output follows the messages that the pump is delivering.
         let _carry = self.pump.hold();
         self.gateway.lock().release_held(&mut out);
         outlet.carry(self, &mut out);
     }
 
-    /// Whether the device has no host, or one that is not up yet, only because its shards move or its actors are edited.
+    /// Whether the device has no host, or one that is not up yet, only because its shards move or its actors are
+    /// edited.
     pub(crate) fn is_quiesced(&self) -> bool {
         matches!(*self.quiescence.phase.lock(), Phase::Quiesced | Phase::Resuming)
     }
@@ -166,14 +172,15 @@ impl Device {
         begins && !self.lifecycle.has_ended()
     }
 
-    /// Carries out a switch on a device whose workers cannot: one that parks shards quiesces the device, any other resumes it.
+    /// Carries out a switch on a device whose workers cannot switch tables. A switch that parks shards quiesces the
+    /// device, and any other switch resumes it.
     pub(super) async fn switch_by_quiescing(
         &self,
         checkpointer: &Checkpointer,
         outlet: &dyn Outlet,
         switch: &mut Switch,
     ) -> Result<(), Error> {
-        // A device that resumes by itself does so with the previous table.
+        // Wait for an automatic resumption to finish, because it uses the previous table.
         while self.quiescence.is_resuming() && !self.lifecycle.has_ended() {
             sleep(LOOK_EVERY).await;
         }
@@ -183,7 +190,7 @@ impl Device {
             (false, true) => self.quiesce_host(checkpointer, outlet, switch).await,
             (true, false) => self.resume_host(outlet, switch).await,
             (false, false) if self.gateway.lock().link().segment().owners() == switch.owners => {
-                // Its host has used this table all the time.
+                // The host has used this table all along.
                 switch.done = true;
                 Ok(())
             }
@@ -197,7 +204,7 @@ impl Device {
     /// Makes the checkpoint from which the device will resume, and quiesces it.
     ///
     /// # Errors
-    /// If there is no such checkpoint. The device runs as before, or its host has ended.
+    /// If the checkpoint could not be made. The device then runs as before, unless its host has exited.
     async fn quiesce_host(
         &self,
         checkpointer: &Checkpointer,
@@ -215,10 +222,10 @@ impl Device {
         Ok(())
     }
 
-    /// Ends the host, whose output since the last checkpoint is held. The caller holds all other checkpoints.
+    /// Stops the host, whose output since the last checkpoint is held. The caller has suspended all other checkpoints.
     ///
     /// # Errors
-    /// If the device has ended for good.
+    /// If the device has stopped permanently.
     pub(super) async fn end_host(&self, cause: QuiesceCause) -> Result<(), Error> {
         *self.quiescence.cause.lock() = cause;
         *self.quiescence.phase.lock() = Phase::Requested;
@@ -235,7 +242,7 @@ impl Device {
                     return Err(Error::HostEnded);
                 }
                 if !gateway.has_host() {
-                    // It has ended by itself. The next one starts from this checkpoint, once the caller lets it.
+                    // The host has already exited. The next host starts from this checkpoint once the caller allows it.
                     *phase = Phase::No;
                     return Ok(());
                 }
@@ -244,7 +251,7 @@ impl Device {
         }
     }
 
-    /// Starts the next host after [`Device::end_host`], and waits until it is up or has ended.
+    /// Starts the next host after [`Device::end_host`], and waits until it is up or has exited.
     pub(super) async fn start_next_host(&self) {
         {
             let mut phase = self.quiescence.phase.lock();
@@ -261,7 +268,7 @@ impl Device {
     /// Starts the next host, and waits until it is up.
     ///
     /// # Errors
-    /// If that host has ended before. The one after it starts in the same way.
+    /// If that host exits before it is up. Its successor starts in the same way.
     async fn resume_host(&self, outlet: &dyn Outlet, switch: &mut Switch) -> Result<(), Error> {
         self.gateway.lock().link().set_owners(switch.owners.clone());
         self.start_next_host().await;

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Samples of a counter, from the last second. There is no clock in it: a time is one since any fixed point.
+/// The last second's samples of a counter. The caller passes the time, counted from any fixed point.
 #[derive(Debug, Default)]
 pub struct Rate {
-    /// The oldest sample is the newest one that is a second old, once there is one.
+    /// The samples, oldest first. Only the newest sample that is at least a second old is kept from before that second.
     looks: VecDeque<(Duration, u64)>,
 }
 
@@ -53,7 +53,7 @@ mod tests {
             rate.look(ms(n * 100), n * 20);
         }
         assert_eq!(rate.per_second(ms(4_950), 990), 200);
-        // Three times as much from here on: half a second later the last second is half and half.
+        // The rate triples here. Half a second later, the window covers each rate equally.
         for n in 1..=5 {
             rate.look(ms(4_900 + n * 100), 980 + n * 60);
         }

@@ -1,4 +1,4 @@
-//! How a device starts from a checkpoint: what its gateway restores, and what its host is sent.
+//! Starts a device from a checkpoint: restores its gateway, and sends the initial state to its host.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,23 +28,23 @@ use crate::runtime::failpoint::Failpoint;
 /// How many bytes of a ring pair's initial state are passed on at a time.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// What a host accepts: this many ring pairs, and payloads of up to this many bytes.
+/// A host's number of ring pairs, and its maximum payload size.
 struct HostLimits {
     ring_pairs: usize,
     payload_bytes_max: usize,
 }
 
-/// Reads a checkpoint for a host. `ring_pair_of` returns the host's ring pair for each record. The state of each ring pair is
-/// passed on in order, as it is read, and ends with a cut's record.
+/// Reads a checkpoint for a host. `ring_pair_of` returns the host's ring pair for each record. Each ring pair's state
+/// is passed on in order as it is read, and ends with a cut record.
 ///
-/// Behind the checkpoint's state comes that of the `adoptions`. Last come the messages that the device's actors had sent to
-/// actors of another device which belong to this device now: earlier messages of the same senders may be in an adoption. A
-/// message that is too large for the host's slots leaves it as a dead letter.
+/// The state of the `adoptions` follows the checkpoint's state. Last come the messages that the device's actors had
+/// sent to actors that have since moved to this device, because an adoption may contain earlier messages from the same
+/// senders. A message that is too large for the host's slots becomes a dead letter.
 ///
-/// Returns how many actors there are, and whether the checkpoint has others, for which there is no ring pair.
+/// Returns the number of actors, and whether the checkpoint also contains actors that have no ring pair on this host.
 ///
 /// # Errors
-/// If the checkpoint cannot be read, or `pass_on` fails because the host has ended.
+/// If the checkpoint cannot be read, or `pass_on` fails because the host has exited.
 #[expect(clippy::too_many_arguments)]
 fn read(
     store: &Checkpoints,
@@ -88,7 +88,7 @@ fn read(
                 return Ok(());
             }
             let Some(ring_pair) = ring_pair_of(&record).filter(|_| !comes_back(&record)) else { return Ok(()) };
-            // These must go behind all that was ahead of them, whichever ring pair that was in.
+            // These messages must follow all messages that were ahead of them, in whichever ring pair those were.
             if matches!(record, Record::Queued { phase: 1.., .. }) {
                 then[ring_pair].extend_from_slice(bytes);
                 return Ok(());
@@ -150,25 +150,25 @@ fn no_adoption(device: &str) -> Error {
     Error::Part { device: device.into(), why: "an adoption has a format that this build does not know" }
 }
 
-/// Returns the adoptions that are missing from a checkpoint which has those up to this number.
+/// Returns the adoptions with numbers above `after`, which the checkpoint does not contain.
 fn adoptions(store: &Checkpoints, device: &str, after: u64) -> Result<Vec<(u64, Carried)>, checkpoints::Error> {
     let found = store.adoptions_after(device, after)?;
     Ok(found.into_iter().map(|(number, bytes)| (number, Carried(bytes))).collect())
 }
 
-/// Returns when a timer of a checkpoint is due: when it was, unless the clock has been set back since. It does not wait longer
-/// than it had to when the checkpoint was made.
+/// Returns when a restored timer is due. That is its original time, unless the clock has been set back: a timer never
+/// waits longer than it had left when the checkpoint was made.
 fn due_again_us(due_us: u64, made_us: u64, now_us: u64) -> u64 {
     due_us.min(now_us + due_us.saturating_sub(made_us))
 }
 
-/// Restores the gateway's part of a device's checkpoint, and that of shards that moved to the device after it. Adoptions of shards
-/// that did not move in the end are deleted.
+/// Restores the gateway's part of a device's checkpoint, and of the shards that moved to the device after it. Deletes
+/// the adoptions of cancelled moves.
 ///
-/// Returns the output to release, and whether the checkpoint contains actors that belong to another device by now.
+/// Returns the output to release, and whether the checkpoint contains actors that now belong to another device.
 ///
 /// # Errors
-/// If the checkpoint cannot be read, or does not fit this binary.
+/// If the checkpoint cannot be read, or is incompatible with this binary.
 pub(super) fn restore_gateway(
     options: &checkpointer::Options,
     device: &str,
@@ -222,7 +222,7 @@ pub(super) fn restore_gateway(
 }
 
 impl Device {
-    /// Sends the host of the present term its initial state. Returns early if the host ends meanwhile.
+    /// Sends the initial state to the host of the current term. Returns early if the host exits in the meantime.
     pub(super) async fn restore(&self, checkpointer: &Arc<Checkpointer>, term: u64) -> Result<(), Error> {
         let (mut epoch, ring_pairs, payload_bytes_max, router, mut lacks_after) = {
             let mut gateway = self.gateway.lock();
@@ -244,20 +244,21 @@ impl Device {
             None => Vec::new(),
         };
         {
-            // Before it can be cut.
+            // Do this before the host can be cut.
             let mut gateway = self.gateway.lock();
             if !gateway.has_host() || gateway.link().term() != term {
                 return Ok(());
             }
             adoptions.iter().for_each(|(number, _)| gateway.adoptions.mark_taken(*number));
-            // For the workers nothing has changed since they started, but the last checkpoint has none of these.
+            // The workers consider the adopted actors unchanged, but the last checkpoint does not contain them.
             checkpointer.stale.fetch_or(!adoptions.is_empty(), SeqCst);
         }
         let adoptions: Vec<Carried> = adoptions.into_iter().map(|(_, carried)| carried).collect();
         let (stale, registry) = (checkpointer.stale.clone(), self.registry.clone());
         let read = move || {
             let former = Conversion::of(&store, &name, epoch, &registry, present_us)?;
-            // Before it can be cut: the next checkpoint must not be based on one with other layouts.
+            // Set this before the host can be cut, because the next checkpoint must not be based on one with other
+            // layouts.
             stale.fetch_or(former.is_needed(), SeqCst);
             let ring_pair_of = |record: &Record<'_>| router.ring_pair_of_record(record);
             let limits = HostLimits { ring_pairs, payload_bytes_max };
@@ -291,7 +292,7 @@ impl Device {
                         *sent = 0;
                     }
                 }
-                // What is queued behind it may follow at once.
+                // Messages that are queued behind the initial state may follow immediately.
                 gateway.let_in();
             }
             checkpointer.restored.fetch_add(moved as u64, SeqCst);
@@ -311,7 +312,7 @@ impl Device {
     }
 }
 
-/// Returns the epoch of the checkpoint before this one, for a planted fault.
+/// Returns the epoch of the previous checkpoint, for a failpoint.
 fn older(store: &Checkpoints, device: &str, epoch: u64) -> u64 {
     let all = store.manifests().into_iter().filter(|manifest| manifest.device == device && manifest.epoch < epoch);
     all.map(|manifest| manifest.epoch).max().unwrap_or(0)
@@ -330,8 +331,8 @@ mod tests {
     use super::super::switch::LeavingPart;
     use super::*;
 
-    /// A ring kernel would otherwise send it out of the device and take it in again, behind later messages of its sender to the
-    /// same actor.
+    /// Otherwise a ring kernel would send such a message out of the device and receive it again, behind later messages
+    /// from the same sender to the same actor.
     #[test]
     fn what_was_sent_to_shards_that_have_arrived_since_is_behind_what_arrives_and_leaves_no_more() {
         const DEVICE: &str = "cuda0";
@@ -344,8 +345,8 @@ mod tests {
             bytes
         };
 
-        // The sender had sent three messages to each of two actors of another device. The last two of each have not left this
-        // one.
+        // The sender had sent three messages to each of two actors of another device. The last two of each have not
+        // left this one.
         let store = Checkpoints::open(Arc::new(InMemory::default()), checkpoints::Options::default()).unwrap();
         let mut draft = store.begin(DEVICE, 1, None).unwrap();
         let (out, queued) = (RecordKind::Out, RecordKind::Queued);

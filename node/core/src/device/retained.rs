@@ -1,7 +1,8 @@
-//! Messages that were sent into a ring pair of a device and are in no checkpoint yet: retained, so that they can be sent again.
+//! A log of the messages that were sent into a device's ring pair and are not yet in a checkpoint. They are retained so
+//! that they can be replayed.
 //!
-//! Messages are numbered from the ring pair's first one. The log has one read position, its *next*: the present host has been given
-//! all that is before it. The log is truncated at its front when a checkpoint covers that.
+//! Messages are numbered from the ring pair's first message. The log has one read position, *next*: the current host
+//! has been given all messages before it. The front of the log is truncated when a checkpoint covers it.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -9,15 +10,15 @@ use std::ops::Range;
 use ringhold_kernels::message::{HEADER_BYTES, Header, append, split_first};
 
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Empty chunks that are kept for reuse.
+/// The maximum number of empty chunks kept for reuse.
 const SPARE_MAX: usize = 64;
 
-/// See the module's documentation.
+/// The retained messages of one ring pair: see the module's documentation.
 #[derive(Default)]
 pub struct Retained {
     chunks: VecDeque<Chunk>,
     spare: Vec<Vec<u8>>,
-    /// The oldest message that is not covered, and the number of the next one to come.
+    /// The numbers of the oldest uncovered message, and of the next message to be added.
     first: u64,
     end: u64,
     next: LogPosition,
@@ -33,23 +34,23 @@ struct Chunk {
 #[derive(Clone, Copy, Default)]
 struct LogPosition {
     number: u64,
-    /// Counted from the present front chunk.
+    /// The chunk's index, counted from the current front chunk.
     chunk: usize,
     offset: usize,
 }
 
 impl Retained {
-    /// Returns the bytes retained: those of all that is not covered, and less than a chunk more.
+    /// Returns the retained bytes: the size of all uncovered messages, plus less than one chunk.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Returns how many retained messages the present host has not been given yet.
+    /// Returns how many retained messages the current host has not been given yet.
     pub fn unsent(&self) -> u64 {
         self.end - self.next.number
     }
 
-    /// Returns the number of the next message to be given to the present host.
+    /// Returns the number of the next message to be given to the current host.
     pub fn next(&self) -> u64 {
         self.next.number
     }
@@ -70,7 +71,7 @@ impl Retained {
         self.end += 1;
     }
 
-    /// Returns the next message for the present host, if there is one.
+    /// Returns the next message for the current host, if there is one.
     pub fn peek(&self) -> Option<(Header, &[u8])> {
         if self.next.number == self.end {
             return None;
@@ -90,7 +91,7 @@ impl Retained {
         }
     }
 
-    /// Adds a message that the host is given at the same time. Nothing may be unsent.
+    /// Adds a message that is given to the host at the same time. There must be no unsent messages.
     pub fn push_sent(&mut self, header: &Header, payload: &[u8]) {
         debug_assert_eq!(self.unsent(), 0);
         self.push(header, payload);
@@ -99,7 +100,7 @@ impl Retained {
         self.next.offset = self.chunks[self.next.chunk].messages.len();
     }
 
-    /// Returns to the oldest message that is not covered, for another host.
+    /// Rewinds to the oldest uncovered message, for a new host.
     pub fn rewind(&mut self) {
         self.next = LogPosition { number: self.end, chunk: 0, offset: 0 };
         let Some(front) = self.chunks.front() else { return };
@@ -135,7 +136,7 @@ impl Retained {
         }
     }
 
-    /// Passes some of the messages to `f`, evenly spread: those of one chunk in `one_in`.
+    /// Passes an evenly spread sample of the messages to `f`: the messages of one chunk in every `one_in`.
     pub fn sample(&self, one_in: usize, mut f: impl FnMut(&Header)) {
         for chunk in self.chunks.iter().step_by(one_in) {
             let mut rest = &chunk.messages[..];
@@ -146,7 +147,7 @@ impl Retained {
         }
     }
 
-    /// Returns the number that the next message to come will have.
+    /// Returns the number that the next added message will get.
     pub fn end(&self) -> u64 {
         self.end
     }

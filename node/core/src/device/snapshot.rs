@@ -1,4 +1,5 @@
-//! A device's part in tables: a checkpoint that is cut at one moment with those of other devices, and the last one that is committed.
+//! A device's support for table snapshots: it makes a checkpoint that is cut in step with other devices, and pins its
+//! last committed checkpoint.
 
 use ringhold_cluster::failpoint;
 use ringhold_storage::checkpoints::{Chain, History};
@@ -13,12 +14,12 @@ use crate::runtime::failpoint::Failpoint;
 /// A committed checkpoint of a device.
 pub(crate) struct Committed {
     pub chain: Chain,
-    /// The shards that the device owns. The checkpoint may also have old actors of others.
+    /// The shards that the device owns. The checkpoint may also contain outdated actors of other shards.
     pub shards: ShardSet,
 }
 
 impl Device {
-    /// Makes a checkpoint, and lets nothing leave the device from before its cut until `flow` resolves. Calls `is_cut` in between.
+    /// Makes a checkpoint, and holds all output from before the cut until `flow` resolves. Calls `is_cut` in between.
     /// `_one` is the guard of [`Checkpointing::hold`](super::Checkpointing::hold).
     pub(crate) async fn checkpoint_in_step(
         &self,
@@ -43,7 +44,7 @@ impl Device {
             flow.await;
             drop((holding, released));
         };
-        // What is still held when the cut is closed would wait for the disk, and later output would overtake it.
+        // Output that is still held when the cut is closed would wait for the disk, and later output would overtake it.
         let at_cut = Box::pin(async {
             is_cut();
             let _ = is_released.await;
@@ -53,13 +54,13 @@ impl Device {
         made.inspect(|()| checkpointer.shorten_chain())
     }
 
-    /// Returns why the device commits nothing at present, if it is known not to.
+    /// Returns the reason why the device currently cannot commit, if one is known.
     pub(crate) fn commits_nothing(&self) -> Option<String> {
         let failed = || Some(format!("it makes no checkpoints now: {}", self.checkpointing.figures()?.failed?));
         self.given_up().map(|why| format!("it was given up: {why}")).or_else(failed)
     }
 
-    /// Pins the last checkpoint that is committed. Returns `None` if it lacks shards that have just arrived.
+    /// Pins the last committed checkpoint. Returns `None` if it lacks shards that have just arrived.
     ///
     /// This walks the whole chain, and so does dropping the result. Do both in a job.
     pub(crate) fn committed(&self, _one: &OwnedMutexGuard<()>) -> Result<Option<Committed>, Error> {
@@ -74,7 +75,7 @@ impl Device {
         Ok(Some(Committed { chain: checkpointer.options.store.chain_of(&checkpointer.stored_as, epoch)?, shards }))
     }
 
-    /// Returns the history of the device's checkpoints, which has the one that is committed. This may walk the whole chain, so
+    /// Returns the history of the device's checkpoints, which includes `committed`. This may walk the whole chain, so
     /// call it from a job.
     pub(crate) fn history(&self, _one: &OwnedMutexGuard<()>, committed: &Committed) -> Result<History, Error> {
         let checkpointer = self.checkpointing.required();

@@ -1,8 +1,9 @@
-//! Timestamps from the future, which a machine with a wrong clock leaves behind.
+//! Corrects timestamps from the future, which a machine with a wrong clock leaves behind.
 //!
-//! Workers stamp what they send later than all that they have received, so a single message from the next year would move the
-//! timestamps of a whole cluster there, for good. What comes from another node or from a checkpoint is therefore followed only
-//! as far as clocks may differ ([`APART_MAX`]). Beyond that it is stamped with the present time.
+//! Workers stamp each message that they send later than all messages that they have received. So a single message from
+//! next year would permanently move a whole cluster's timestamps there. A timestamp from another node or from a
+//! checkpoint is therefore accepted only within the maximum clock skew ([`APART_MAX`]). Beyond that it is replaced with
+//! the current time.
 
 use ringhold_kernels::checkpoint::{CUT_BYTES, HEAD_BYTES, Record, TIMER_BYTES};
 use ringhold_kernels::hlc::Hlc;
@@ -12,19 +13,20 @@ use ringhold_wire::network::Network;
 use super::former::message_at;
 use crate::membership::clocks::APART_MAX;
 
-/// Returns the time against which stored stamps are compared. The node stamps messages by its wall clock and its devices by the
-/// steady one. Either is ahead after the wall clock was set, and the node's own stamps must not count as being in the future.
+/// Returns the time against which stored timestamps are compared. The node stamps messages with its wall clock, and its
+/// devices use the steady clock. After the wall clock was set, either clock may be ahead, and the node's own timestamps
+/// must not count as being in the future.
 pub fn present_us(network: &dyn Network) -> u64 {
     network.wall_us().max(network.steady_us())
 }
 
-/// Returns the stamp with which to replace one that is too far ahead of the time `now_us`; `None` for any other.
+/// Returns the replacement for a timestamp that is too far ahead of `now_us`, or `None` if the timestamp is acceptable.
 fn instead(stamp: u64, now_us: u64) -> Option<u64> {
     let ahead_us = Hlc(stamp).us().saturating_sub(now_us);
     (ahead_us > APART_MAX.as_micros() as u64).then_some(Hlc::at_us(now_us).0)
 }
 
-/// Where a header has its stamp.
+/// The offset of the timestamp in a header.
 const STAMP_AT: usize = std::mem::offset_of!(Header, hlc);
 
 /// Corrects the stamps of a batch of messages from another node.
@@ -39,13 +41,13 @@ pub fn correct(batch: &mut [u8], now_us: u64) {
     }
 }
 
-/// Returns a message's header with a stamp that can be followed.
+/// Returns a message's header with its timestamp corrected if necessary.
 pub fn corrected(mut header: Header, now_us: u64) -> Header {
     header.hlc = instead(header.hlc, now_us).unwrap_or(header.hlc);
     header
 }
 
-/// Returns a checkpoint's record with the present time for its stamp, if that is too far ahead; `None` for any other.
+/// If a checkpoint record's timestamp is too far ahead, returns a copy of the record with the current time.
 pub fn corrected_record(record: &Record<'_>, bytes: &[u8], now_us: u64) -> Option<Vec<u8>> {
     let at = match record {
         Record::Queued { .. } | Record::Out { .. } => HEAD_BYTES + STAMP_AT,

@@ -1,4 +1,4 @@
-//! What operators see of a device.
+//! A device's status and metrics, for operators.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,48 +20,50 @@ use super::Device;
 use super::gateway::Totals;
 use crate::config;
 
-/// Backpressure figures of a device.
+/// The backpressure signals of a device.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DeviceSignals {
     pub name: String,
     pub running: bool,
-    /// Messages that wait for it, and how many it has room for.
+    /// The number of messages that wait for the device, and its capacity.
     pub waiting: u64,
     pub room: u64,
-    /// Its last checkpoint failed.
+    /// Whether the device's last checkpoint failed.
     pub failing: bool,
     /// Bytes retained for the next checkpoint, and the limit.
     pub retained: u64,
     pub retained_max: u64,
 }
 
-/// Figures of a device that only monitoring asks for, beside its [`DeviceStatus`].
+/// The metrics of a device that only monitoring needs, in addition to its [`DeviceStatus`].
 #[derive(Clone, Debug, Default)]
 pub struct DeviceFigures {
     pub name: String,
     pub totals: Totals,
     pub timings: TimingCounts,
-    /// How long ago the oldest of the messages was sent that workers handle now, and how far their timestamps are ahead of the time,
-    /// at most; in microseconds.
+    /// The age of the oldest message that a worker is handling, and the furthest that a worker's clock is ahead of the
+    /// wall clock. Both are in microseconds.
     pub oldest_us: u64,
     pub ahead_us: u64,
-    /// How long the present host has run, and how long it took to start.
+    /// How long the current host has run, and how long it took to start.
     pub uptime: Duration,
     pub start: Duration,
-    /// Hosts started, by what made it necessary.
+    /// The number of hosts started, by reason.
     pub starts: BTreeMap<&'static str, u32>,
     pub unhandled: BTreeMap<Reason, u64>,
-    /// How many new messages may wait at a worker, at the least; `None` before the first one.
+    /// The smallest flow control window of any worker, in messages. `None` before the first message.
     pub window: Option<u64>,
     /// How often clients were made to wait because they had filled a queue.
     pub slowed: u64,
-    /// The memory that actors take, and how much there is for them; 0 for a device without memory of its own.
+    /// The memory that actors use, and the memory available to them. The latter is 0 for a device without dedicated
+    /// memory.
     pub memory: (u64, u64),
-    /// The part of it that actors had and have no more.
+    /// The part of the used memory that actors have since freed.
     pub free_bytes: u64,
-    /// How often the device's clock was compared with the host's, and how long the device was paused because its time was wrong.
+    /// How often the device's clock was compared with the host's, and how long the device was paused because its time
+    /// was wrong.
     pub clock: Option<(u64, Duration)>,
-    /// What the GPU does, and how many errors it has reported.
+    /// The GPU's usage, and the number of errors that it has reported.
     pub gpu: Option<(Usage, u64)>,
 }
 
@@ -83,7 +85,7 @@ fn worker_status(number: usize, r: &Reading, age_ms: u64, shape: &Shape) -> Work
         number: number as u32,
         state: match r.pulse {
             Pulse::Idle => WorkerState::Idle,
-            // Briefly, while its device is cut.
+            // A worker waits only briefly, while its device is cut.
             Pulse::Busy | Pulse::Waiting => WorkerState::Busy,
             Pulse::Starting | Pulse::Stopped => WorkerState::Dead,
         },
@@ -98,7 +100,7 @@ fn worker_status(number: usize, r: &Reading, age_ms: u64, shape: &Shape) -> Work
 }
 
 impl Device {
-    /// Returns the device's backpressure figures.
+    /// Returns the device's backpressure signals.
     pub fn signals(&self) -> DeviceSignals {
         // Messages that wait for a quiesced device are not rejected.
         let running = self.is_running() || self.is_quiesced();
@@ -120,14 +122,14 @@ impl Device {
         }
     }
 
-    /// Returns how much of its memory for actors a device with memory of its own has used, in percent.
+    /// Returns the percentage of its actor memory that the device uses, if it has dedicated memory.
     pub fn memory_percent(&self) -> Option<u64> {
         let mut gateway = self.gateway.lock();
         let used: u64 = gateway.readings().iter().map(|r| r.table_bytes).sum();
         (used * 100).checked_div(gateway.link().segment().kernel().table_bytes_max.load(Relaxed))
     }
 
-    /// Returns the device's figures for monitoring.
+    /// Returns the device's metrics for monitoring.
     pub fn figures(&self) -> DeviceFigures {
         let now_us = self.network.wall_us();
         let mut gateway = self.gateway.lock();
@@ -235,7 +237,7 @@ impl Device {
         }
     }
 
-    /// Names the actors whose messages the workers held: the ones to look at if a host dies again and again.
+    /// Names the actors whose messages the workers were handling. They are the first suspects if a host keeps crashing.
     pub(super) fn describe(&self, hands: &[ActorId]) -> String {
         match hands {
             [] => String::new(),

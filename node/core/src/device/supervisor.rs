@@ -1,7 +1,7 @@
-//! Decides when to start, end and restart the host of a device.
+//! Decides when to start, stop and restart the host of a device.
 //!
-//! It is a state machine without a clock, process or segment. Its driver ([`super::Device::supervise`]) reports what happened and
-//! carries out the effects.
+//! The supervisor is a state machine without a clock, process or segment. Its driver ([`super::Device::supervise`])
+//! reports events and carries out the effects.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,42 +12,43 @@ use ringhold_kernels::link::Reading;
 use ringhold_kernels::telemetry::Pulse;
 use ringhold_wire::backoff::Backoff;
 
-/// Limits by which a host is judged.
+/// The timeouts and backoffs for supervising a host.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// How long a worker may hold one message …
+    /// How long a worker may spend on one message, unless its type is listed in `deadlines`.
     pub stalled_after: Duration,
-    /// … unless it is of one of these types.
+    /// The actor types that override `stalled_after`.
     pub deadlines: BTreeMap<TypeId, Duration>,
-    /// How long a host may take until its workers are up, from the last part of its initial state that it was sent.
+    /// The timeout for a host's workers to come up, counted from the last part of its initial state that it was sent.
     pub start_timeout: Duration,
-    /// How long a host has to exit by itself once it is asked to; zero if it is killed without being asked.
+    /// How long a host has to exit once it is asked to. Zero means that it is killed without being asked.
     pub leave_timeout: Duration,
-    /// Whether a host that does not answer can be killed at all.
+    /// Whether an unresponsive host can be killed at all.
     pub can_be_killed: bool,
-    /// The pause before a restart that is not the first. It doubles with each restart that follows soon, up to the maximum. A
-    /// random part of up to half is left out.
+    /// The backoff before each restart except the first. It doubles with each restart in quick succession, up to the
+    /// maximum. Jitter shortens it by up to half.
     pub backoff_min: Duration,
     pub backoff_max: Duration,
 }
 
-/// What a worker's heartbeat reported.
+/// The contents of a worker's heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Beat {
-    /// False while it has nothing to do: an idle worker makes no progress, and must not be restarted for it.
+    /// False while the worker has nothing to do. An idle worker makes no progress, and must not be restarted for that.
     pub busy: bool,
-    /// Messages finished.
+    /// The number of finished messages.
     pub finished: u64,
-    /// When it last began a batch. While it waits for room at another worker this changes, though nothing is finished.
+    /// When the worker last began a batch. This changes while it waits for room at another worker, although it finishes
+    /// nothing.
     pub begun_us: u64,
-    /// The type of the actor whose message it has in hand, if it reports one.
+    /// The type of the actor whose message the worker is handling, if it reports one.
     pub hand: Option<TypeId>,
 }
 
 impl Beat {
-    /// `awaited`: how much of a cut has arrived, while more of it is awaited.
+    /// Builds a heartbeat from a reading. While a cut is being collected, `awaited` is how much of it has arrived.
     pub fn of(reading: &Reading, awaited: Option<u64>) -> Beat {
-        // A host that hung while it had nothing to do reports for ever that it is idle.
+        // A host that hung while it was idle keeps reporting that it is idle, so count waiting messages as work.
         let waiting = reading.queued + reading.ingress_waiting;
         let busy = reading.pulse == Pulse::Busy || waiting > 0 || awaited.is_some();
         let begun_us = reading.beat_us.wrapping_add(awaited.unwrap_or(0));
@@ -58,7 +59,7 @@ impl Beat {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The host was started; it is not known yet whether it comes up.
+    /// The host was launched, but is not up yet.
     Launched,
     LaunchFailed(Over),
     /// The host has received more of its initial state.
@@ -76,28 +77,28 @@ pub enum Event {
     Tick,
 }
 
-/// A host that is over.
+/// A host's exit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Over {
-    /// How it ended, for people to read.
+    /// A description of how the host exited.
     pub how: String,
     pub remedy: Remedy,
-    /// What it ran when it ended may be to blame: it stalled, or crashed by itself.
+    /// Whether the messages that the host was running may be to blame, because it stalled or crashed by its own fault.
     pub blames: bool,
 }
 
-/// What to do when a host is over.
+/// How to proceed after a host has exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remedy {
-    /// Start another: at once, but with a growing pause if hosts keep ending soon.
+    /// Start a new host immediately, but with a growing backoff if hosts keep failing soon after their start.
     Restart,
-    /// Start another, but not at once: what it lacked is not available yet.
+    /// Start a new host after a delay, because a resource that it needs is not available yet.
     RestartLater,
-    /// Start another. What it ran when it ended is not run again.
+    /// Start a new host, and quarantine the messages that the old one was running.
     Quarantine,
-    /// Start no other: the device cannot be trusted.
+    /// Start no new host, because the device cannot be trusted.
     GiveUp,
-    /// Start another at once, on another backend.
+    /// Start a new host immediately, on another backend.
     Move,
 }
 
@@ -114,7 +115,7 @@ impl fmt::Display for Remedy {
 }
 
 impl<T: Into<String>> From<T> for Over {
-    /// Creates one for a reason that may pass.
+    /// Describes a failure that may be temporary.
     fn from(how: T) -> Over {
         Over { how: how.into(), remedy: Remedy::Restart, blames: false }
     }
@@ -128,17 +129,18 @@ pub enum Effect {
     AskToLeave(String),
     /// Kill the host, for this reason.
     Kill(String),
-    /// The host should be killed for this reason, and cannot be: report that.
+    /// Report that the host should be killed for this reason, but cannot be.
     Stuck(String),
-    /// A host that was stuck continues.
+    /// A stuck host has resumed.
     Unstuck,
-    /// The host is gone, and its actors' state with it: fail the asks that wait for it, and report that.
+    /// The host has exited, and its actors' in-memory state is lost. Fail the asks that wait for it, and report the
+    /// loss.
     Lost(Over),
-    /// There will be no other host: reject what waits, and whatever comes.
+    /// There will be no new host. Reject all waiting and future messages.
     GiveUp,
     /// Ask the workers to finish their work and exit.
     AskToEnd,
-    /// There is no host any more, and there will be none.
+    /// The last host has exited.
     Ended,
 }
 
@@ -152,34 +154,34 @@ pub enum State {
         since: Duration,
         workers: Vec<Progress>,
     },
-    /// It should be killed, and cannot be. It may continue by itself.
+    /// The host should be killed, but cannot be. It may still resume.
     Stuck {
         since: Duration,
         workers: Vec<Progress>,
         why: String,
     },
-    /// It was asked to exit, and is killed at `until`.
+    /// The host was asked to exit, and is killed at `until`.
     Leaving {
         until: Duration,
         why: String,
     },
-    /// It was killed, and has not ended yet.
+    /// The host was killed, but has not exited yet.
     Killed {
         why: String,
     },
-    /// Gone; the next start is due at `until`.
+    /// The host has exited, and the next start is due at `until`.
     Waiting {
         until: Duration,
         why: String,
     },
-    /// Ended because the device is quiesced. The next start must be requested.
+    /// The host has exited because the device is quiesced. The next start must be requested.
     Quiescence,
-    /// Gone, and there will be no other.
+    /// The host has exited, and there will be no other.
     GivenUp {
         why: String,
     },
     Stopping {
-        /// When the host is killed, if it must exit at once.
+        /// When to kill the host, if it must exit immediately.
         kill_at: Option<Duration>,
     },
     Stopped,
@@ -197,19 +199,18 @@ pub struct Progress {
 pub struct Supervisor {
     limits: Limits,
     state: State,
-    /// Restarts since the host last ran for a while.
+    /// The number of restarts since a host last ran for a while.
     failures: u32,
     pub restarts: u32,
-    /// The random state for the next pause.
+    /// The state of the random generator for jitter.
     random: u64,
 }
 
-/// A host that has run for this long has proven itself: the next restart is prompt again.
+/// A host that has run for this long counts as healthy, so the next restart is immediate again.
 pub const PROVEN_AFTER: Duration = Duration::from_secs(30);
 
 impl Supervisor {
-    /// Creates a supervisor. The caller performs its first effect, a launch. Different seeds give different pauses before
-    /// restarts.
+    /// Creates a supervisor. The caller performs its first effect, a launch. `seed` determines the jitter of restarts.
     pub fn new(limits: Limits, seed: u64, now: Duration) -> Supervisor {
         Supervisor { limits, state: State::Starting { since: now }, failures: 0, restarts: 0, random: seed }
     }
@@ -218,7 +219,7 @@ impl Supervisor {
         &self.state
     }
 
-    /// Returns why the host is being ended, if it is.
+    /// Returns the reason why the host is being terminated, if it is.
     pub fn condemned(&self) -> Option<&str> {
         match &self.state {
             State::Leaving { why, .. } | State::Killed { why } | State::Stuck { why, .. } => Some(why),
@@ -226,30 +227,30 @@ impl Supervisor {
         }
     }
 
-    /// Changes the limits to those of another backend.
+    /// Switches to the limits of another backend.
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
 
-    /// Records that a host which had been started beside the last one takes over, and begins to load.
+    /// Records that a trial host, started beside the previous host, takes over and begins to load its state.
     pub fn taken_over(&mut self, now: Duration, limits: Limits) {
         (self.limits, self.failures) = (limits, 0);
         self.state = State::Starting { since: now };
     }
 
-    /// Records that the host was ended to quiesce the device: it has not failed.
+    /// Records that the host was stopped to quiesce the device, which is not a failure.
     pub fn mark_quiesced(&mut self) {
         self.state = State::Quiescence;
     }
 
-    /// Sets when to kill a host that was asked to end and has not ended by then.
+    /// Sets when to kill a host that was asked to exit and has not done so.
     pub fn kill_at(&mut self, at: Duration) {
         if let State::Stopping { kill_at } = &mut self.state {
             *kill_at = Some(at);
         }
     }
 
-    /// Handles an event, at a time since any fixed point, and returns what to do.
+    /// Handles an event, and returns the effects to carry out. `now` counts from any fixed point.
     pub fn step(&mut self, now: Duration, event: Event) -> Vec<Effect> {
         match (&mut self.state, event) {
             (State::Stopped, _) => vec![],
@@ -264,7 +265,7 @@ impl Supervisor {
                 vec![Effect::Launch]
             }
             (State::Quiescence, _) => vec![],
-            // The reason to end it still holds, and its end is near.
+            // The host is already being terminated, so keep its deadline.
             (State::Leaving { until, .. }, Event::Stop) => {
                 self.state = State::Stopping { kill_at: Some(*until) };
                 vec![]
@@ -352,7 +353,7 @@ impl Supervisor {
         }
     }
 
-    /// Ends a failed host: asks it first, if it can exit by itself.
+    /// Terminates a failed host. If the host can exit on request, it is asked first.
     fn give_up_on(&mut self, now: Duration, why: String) -> Vec<Effect> {
         if !self.limits.can_be_killed {
             let (since, workers) = match &mut self.state {
@@ -386,10 +387,10 @@ impl Supervisor {
 
     fn wait(&mut self, now: Duration, why: String, remedy: Remedy) {
         if remedy == Remedy::Move {
-            // It has not failed on the new backend yet.
+            // The device has not failed on the new backend yet.
             self.failures = 0;
         }
-        // The first restart is at once: most failures do not repeat.
+        // The first restart is immediate, because most failures do not repeat.
         let at_once = self.failures == 0 && remedy != Remedy::RestartLater;
         let backoff = Backoff { first: self.limits.backoff_min, longest: self.limits.backoff_max };
         let pause = if at_once { Duration::ZERO } else { backoff.after(self.failures, self.chance()) };
@@ -412,7 +413,7 @@ impl Supervisor {
     }
 }
 
-/// Records the beats, and describes the first worker that has held one message for too long.
+/// Records the heartbeats, and describes the first worker that has spent too long on one message.
 fn stalled(workers: &mut Vec<Progress>, beats: Vec<Beat>, now: Duration, limits: &Limits) -> Option<String> {
     let none = Beat { busy: false, finished: 0, begun_us: 0, hand: None };
     workers.resize(beats.len(), Progress { beat: none, since: now });

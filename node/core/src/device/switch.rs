@@ -1,4 +1,5 @@
-//! A cut of a device at which it switches to other shards: what is sent to its workers for that, and what of the cut leaves.
+//! A switch is a cut at which a device changes its shards. This module builds the data that is sent to the workers, and
+//! collects the data of the shards that leave.
 
 use std::collections::VecDeque;
 
@@ -15,36 +16,38 @@ use super::gateway::Left;
 use super::stamps::{corrected, corrected_record};
 use crate::membership::shards::{SHARD_SET_BYTES, ShardSet};
 
-/// What a cut must do besides a checkpoint.
+/// The work that a cut must do in addition to a checkpoint.
 pub(crate) struct Switch {
     /// The new owners of shards, for the workers.
     pub owners: Owners,
-    /// Records of what arrives, in order; empty if nothing does.
+    /// The records of the arriving shards, in order. Empty if no shards arrive.
     pub arriving: Vec<u8>,
-    /// The gateway admits messages for what arrives once the workers have it.
+    /// Whether the gateway admits messages for the arriving shards once the workers have them.
     pub opens: bool,
-    /// What arrives is coming back: the cut, which was made before that, lacks it, and so is no checkpoint.
+    /// Whether the arriving shards are returning from a cancelled move. The cut precedes their return and lacks them,
+    /// so it is not used as a checkpoint.
     pub returns: bool,
     pub leaving: Option<Leaving>,
-    /// What the workers had of the shards that leave.
+    /// The workers' data for the shards that leave.
     pub left: Vec<LeavingPart>,
-    /// The workers use the new table, whatever became of the checkpoint.
+    /// Whether the workers use the new table, regardless of whether the checkpoint succeeded.
     pub done: bool,
     /// When the gateway was opened.
     pub opened: Option<Instant>,
 }
 
-/// Shards that leave by a cut.
+/// The shards that leave at a cut.
 pub(crate) struct Leaving {
     pub shards: ShardSet,
     /// The number of the adoption by which the target takes them over.
     pub adoption: u64,
-    /// Receives all that is to be transferred as soon as the device is cut: the transfer need not wait for the checkpoint.
+    /// Receives the data to transfer as soon as the device is cut, so that the transfer need not wait for the
+    /// checkpoint.
     pub carried: oneshot::Sender<Carried>,
 }
 
 impl Switch {
-    /// Creates a switch at which shards leave, and returns it with the receiver of what is to be transferred.
+    /// Creates a switch at which shards leave. Also returns the receiver for the data to transfer.
     pub fn leaving(owners: Owners, shards: ShardSet, adoption: u64) -> (Switch, oneshot::Receiver<Carried>) {
         let (carried, there) = oneshot::channel();
         (Switch { leaving: Some(Leaving { shards, adoption, carried }), ..Switch::new(owners) }, there)
@@ -63,7 +66,7 @@ impl Switch {
         }
     }
 
-    /// Returns what to send down each ring pair.
+    /// Returns the bytes to send to the host on each ring pair.
     pub fn down(&self, link: &Link, epoch: u64) -> VecDeque<Vec<u8>> {
         let mut ring_pairs: VecDeque<Vec<u8>> = (0..link.ring_pairs()).map(|_| Vec::new()).collect();
         let (router, mut hlc, mut at) = (link.router(), 0, 0);
@@ -99,7 +102,7 @@ fn bytes_of(records: &[u8]) -> usize {
     checkpoint::HEAD_BYTES + (len as usize).next_multiple_of(8)
 }
 
-/// What one ring pair's part of a cut had of shards that leave, by the order in which it is transferred.
+/// The records of leaving shards in one ring pair's part of a cut, grouped in the order of the transfer.
 #[derive(Default)]
 pub(crate) struct LeavingPart {
     actors: Vec<u8>,
@@ -110,7 +113,7 @@ pub(crate) struct LeavingPart {
 }
 
 impl LeavingPart {
-    /// Adds a record, if it leaves.
+    /// Adds a record if it belongs to a leaving shard.
     pub fn look(&mut self, leaving: &ShardSet, record: &Record<'_>, bytes: &[u8]) {
         match record {
             Record::Actor { id, .. } if leaving.has(id.key) => self.actors.extend_from_slice(bytes),
@@ -127,14 +130,14 @@ impl LeavingPart {
     }
 }
 
-/// What is transferred from one device to another: a stream of records, in the order in which they are loaded.
+/// The data that a move transfers between devices: a stream of records, in the order in which they are loaded.
 pub struct Carried(pub Vec<u8>);
 
-/// The kind of the record that an adoption begins with: its number u64, wall time of the cut u64 (µs since the Unix epoch), the
-/// shards, a bit for each.
+/// The kind of an adoption's first record. Its body contains the adoption number (`u64`), the wall time of the cut
+/// (`u64`, µs since the Unix epoch), and a bitmap of the shards.
 const ADOPTION: u8 = 15;
 
-/// Bytes are not the records of an adoption.
+/// The bytes are not the records of an adoption.
 struct Invalid;
 
 impl From<checkpoint::Error> for Invalid {
@@ -144,7 +147,7 @@ impl From<checkpoint::Error> for Invalid {
 }
 
 impl Carried {
-    /// Combines what the workers and the gateway had. `cut_us` is when the device was cut.
+    /// Combines the data from the workers and from the gateway. `cut_us` is when the device was cut.
     pub(crate) fn new(number: u64, cut_us: u64, shards: &ShardSet, ring_pairs: &[LeavingPart], left: &Left) -> Carried {
         let mut bytes = Vec::new();
         let mut head = Vec::with_capacity(16 + SHARD_SET_BYTES);
@@ -153,7 +156,7 @@ impl Carried {
         checkpoint::push_node(&mut bytes, ADOPTION, &head);
         bytes.extend_from_slice(&left.clients);
         ring_pairs.iter().for_each(|ring_pair| bytes.extend_from_slice(&ring_pair.actors));
-        // What had come out of the device was sent before what had not.
+        // Messages that had already left the device were sent before the ones still inside it.
         bytes.extend_from_slice(&left.outs);
         ring_pairs.iter().for_each(|ring_pair| bytes.extend_from_slice(&ring_pair.sent));
         for phase in 0..2 {
@@ -172,8 +175,8 @@ impl Carried {
         Some((cut_us, ShardSet::from_bytes(body.get(16..)?.first_chunk()?)))
     }
 
-    /// Returns the same for another node, whose steady clock says `now_us` and has nothing in common with the source's: timers
-    /// wait for as long as they had left at the cut. `None` if these are not the records of an adoption.
+    /// Rebases the times for another node, whose steady clock reads `now_us` and is unrelated to the source's. Each
+    /// timer waits for as long as it had left at the cut. Returns `None` if these are not the records of an adoption.
     pub fn rebased(&self, now_us: u64) -> Option<Carried> {
         self.rebased_at(now_us, now_us)
     }
@@ -201,10 +204,10 @@ impl Carried {
         Some(Carried(bytes))
     }
 
-    /// Returns the same as the present versions of its actor types have it.
+    /// Converts the records to the current versions of their actor types.
     ///
     /// # Errors
-    /// If something of it cannot be converted.
+    /// If a record cannot be converted.
     pub(crate) fn converted(self, former: &Conversion) -> Result<Carried, checkpointer::Error> {
         if !former.is_needed() {
             return Ok(self);

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use super::Device;
 use crate::config::DEVICES_MAX;
 
-/// The devices that a node runs, by index, from 0. The table grows while the node runs, and nothing is removed from it, so that
-/// an index means the same device for as long as the node lives. A lookup costs two loads.
+/// The devices that a node runs, by index, from 0. The table grows while the node runs, and nothing is removed from it,
+/// so that an index means the same device for as long as the node lives. A lookup costs two loads.
 pub struct DeviceTable {
     places: Box<[OnceLock<Arc<Device>>; DEVICES_MAX]>,
     len: AtomicUsize,
@@ -18,7 +18,7 @@ pub struct DeviceTable {
     adding: Mutex<()>,
 }
 
-/// The node has had as many devices as it can run.
+/// The device table is full: the node has run the maximum number of devices since it started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the node has had {DEVICES_MAX} devices since it was started, and can run no other: start it again")]
 pub struct TableFull;
@@ -51,12 +51,12 @@ impl DeviceTable {
     /// If the table is full.
     ///
     /// # Panics
-    /// If it was created for another index.
+    /// If the device was created for another index.
     pub fn add(&self, device: Arc<Device>) -> Result<(), TableFull> {
         let _one = self.adding.lock();
         let place = self.next()?;
         assert_eq!(device.index, place, "it gets the index that it was created for");
-        // Nothing else adds one, under this lock.
+        // This cannot fail, because devices are added only under this lock.
         let _ = self.places[usize::from(place)].set(device);
         self.len.store(usize::from(place) + 1, Release);
         Ok(())

@@ -1,7 +1,7 @@
-//! Where in its machine a device is, according to the system: the input of the placement strategy `topology`.
+//! Finds a device's location in its machine, which is the input of the placement strategy `topology`.
 //!
-//! All of it is read from a folder that stands for `/sys`, and from what NVML reports about NVLinks. Whatever is missing there,
-//! or makes no sense, is treated as unknown, and the node starts all the same.
+//! The information comes from `/sys` (or a directory that stands in for it), and from NVML's report of NVLinks. Missing
+//! or invalid information is treated as unknown, and the node still starts.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,51 +11,52 @@ use ringhold_kernels::gpu::pci;
 
 use crate::config::CoreList;
 
-/// Where the system describes the machine.
+/// The mount point of sysfs.
 pub const SYSTEM: &str = "/sys";
 
-/// Returns the place of the GPU with this PCI bus id, whose NVLinks end at `nvlinks`.
+/// Returns the location of the GPU with this PCI bus id, whose NVLinks end at `nvlinks`.
 pub fn of_gpu(system: &Path, pci_bus_id: &str, nvlinks: BTreeSet<String>) -> Place {
     let Some(address) = pci::address(pci_bus_id) else { return Place::default() };
     let folder = system.join("bus/pci/devices").join(&address);
     Place { numa_node: numa_node(system, &folder), pcie_switch: pcie_switch(&folder), pci: Some(address), nvlinks }
 }
 
-/// Returns the place of threads that may run on these CPUs, which are written as the system writes them: `0-3,8`. Threads that
-/// may run next to several NUMA nodes are next to none.
+/// Returns the location of threads that may run on these CPUs, given in Linux's list format (`0-3,8`). Threads whose
+/// CPUs span several NUMA nodes have no NUMA node.
 pub fn of_cpus(system: &Path, allowed: &str) -> Place {
     let numa_node = CoreList::parse(allowed)
         .and_then(|allowed| only(nodes(system)?.into_iter().filter(|(_, cpus)| !cpus.and(&allowed).is_empty())));
     Place { numa_node, ..Place::default() }
 }
 
-/// Returns the cores that this process may use, as the system writes them.
+/// Returns the cores that this process may use, in Linux's list format.
 pub fn allowed() -> String {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let allowed = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
     allowed.unwrap_or_default().trim().into()
 }
 
-/// Returns the place of this process.
+/// Returns the location of this process.
 pub fn of_this_process() -> Place {
     of_cpus(Path::new(SYSTEM), &allowed())
 }
 
 /// A device that is to run on the cores of one NUMA node.
 pub struct Wanted {
-    /// The node that its GPU is next to, if that is known.
+    /// The NUMA node of the device's GPU, if it is known.
     pub near: Option<u32>,
     pub threads: usize,
 }
 
-/// Shares the NUMA nodes of a machine out among devices: returns the cores for each, and their node. A GPU's are those next to it.
-/// The others go where most cores are left. `None`: all cores, because the machine has only one node, or none has enough cores.
+/// Distributes devices over a machine's NUMA nodes, and returns each device's NUMA node and cores. A GPU device gets
+/// its GPU's NUMA node. Other devices go where the most cores are left. `None` means all cores, because the machine has
+/// only one NUMA node, or none has enough cores.
 pub fn share_out(system: &Path, allowed: &str, wanted: &[Wanted]) -> Vec<Option<(u32, CoreList)>> {
     let all = CoreList::parse(allowed).unwrap_or_default();
     let mut nodes: Vec<(u32, CoreList)> = nodes(system).unwrap_or_default();
     nodes.iter_mut().for_each(|(_, cores)| *cores = cores.and(&all));
     nodes.retain(|(_, cores)| !cores.is_empty());
-    // The order of a folder is any.
+    // Directory entries come in arbitrary order.
     nodes.sort_by_key(|(number, _)| *number);
     if nodes.len() < 2 {
         return wanted.iter().map(|_| None).collect();
@@ -71,7 +72,7 @@ pub fn share_out(system: &Path, allowed: &str, wanted: &[Wanted]) -> Vec<Option<
             Some(near) => nodes[*place].0 == *near,
             None => nodes[*place].1.iter().count() >= *threads,
         };
-        // The first of equals.
+        // Among equal NUMA nodes, choose the first.
         if let Some(place) = (0..nodes.len()).rev().filter(fits).max_by_key(|place| left[*place]) {
             left[place] -= *threads as i64;
             shares[number] = Some(nodes[place].clone());
@@ -80,15 +81,15 @@ pub fn share_out(system: &Path, allowed: &str, wanted: &[Wanted]) -> Vec<Option<
     shares
 }
 
-/// Describes a place in a few words, for people: `0000:3b:00.0, NUMA 1`. Switches and NVLinks are left out: a table has no room
-/// for them.
+/// Formats a location briefly, such as `0000:3b:00.0, NUMA 1`. Switches and NVLinks are omitted, because they would not
+/// fit in a table.
 pub fn words(place: &Place) -> String {
     let numa = place.numa_node.map(|node| format!("NUMA {node}"));
     place.pci.clone().into_iter().chain(numa).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns the NUMA node that a PCI device is next to. If the firmware does not say, the system says -1: if there is only one
-/// node, the device is next to that.
+/// Returns the NUMA node of a PCI device. Linux reports -1 if the firmware does not provide it. If the machine has only
+/// one NUMA node, that node is returned.
 fn numa_node(system: &Path, device: &Path) -> Option<u32> {
     let said = std::fs::read_to_string(device.join("numa_node")).ok()?;
     match said.trim() {
@@ -97,14 +98,14 @@ fn numa_node(system: &Path, device: &Path) -> Option<u32> {
     }
 }
 
-/// Returns the upstream port of the nearest PCIe switch that a PCI device is behind; `None` if it is behind none.
+/// Returns the upstream port of the nearest PCIe switch above a PCI device, if there is one.
 ///
-/// The system's folder of a device is inside that of the bridge above it, up to the root of the bus:
-/// `…/pci0000:36/0000:36:01.0/0000:37:00.0/0000:38:04.0/0000:3b:00.0`. Only root may read what kinds of bridges those are, but by
-/// their order they are a root port, the upstream port of a switch and one of its downstream ports, and then a GPU, or another
-/// switch's upstream port. So the nearest switch is the second bridge above a device, if there is a third, the root port. A GPU
-/// directly below a root port has one bridge above it, one behind an old PCI bridge has two, and one of a virtual machine often
-/// has none.
+/// A device's sysfs directory is nested inside the directory of the bridge above it, up to the root of the bus:
+/// `…/pci0000:36/0000:36:01.0/0000:37:00.0/0000:38:04.0/0000:3b:00.0`. Only root can read the types of those bridges,
+/// but their order is fixed: a root port, a switch's upstream port, one of its downstream ports, and then a GPU or
+/// another switch's upstream port. So the nearest switch is the second bridge above a device, provided that there is a
+/// third, the root port. A GPU directly below a root port has one bridge above it, a GPU behind an old PCI bridge has
+/// two, and a GPU in a virtual machine often has none.
 fn pcie_switch(device: &Path) -> Option<String> {
     let folder = device.canonicalize().ok()?;
     let above = folder.ancestors().skip(1).map_while(|folder| {
@@ -117,7 +118,8 @@ fn pcie_switch(device: &Path) -> Option<String> {
     }
 }
 
-/// Returns the NUMA nodes that have CPUs, with those CPUs. Others are only memory: of a GPU, or at the end of a bus.
+/// Returns the NUMA nodes that have CPUs, with their CPUs. The other NUMA nodes contain only memory, such as a GPU's or
+/// memory attached to a bus.
 fn nodes(system: &Path) -> Option<Vec<(u32, CoreList)>> {
     let mut nodes = Vec::new();
     for folder in std::fs::read_dir(system.join("devices/system/node")).ok()? {
@@ -146,11 +148,11 @@ mod tests {
 
     use super::*;
 
-    /// A made-up `/sys`.
+    /// A fake `/sys`.
     struct System(tempfile::TempDir);
 
     impl System {
-        /// Creates one with NUMA nodes of these CPUs.
+        /// Creates a fake `/sys` with one NUMA node for each list of CPUs.
         fn new(cpus: &[&str]) -> System {
             let system = System(tempfile::tempdir().unwrap());
             for (node, cpus) in cpus.iter().enumerate() {
@@ -158,7 +160,7 @@ mod tests {
                 fs::create_dir_all(&node).unwrap();
                 fs::write(node.join("cpulist"), format!("{cpus}\n")).unwrap();
             }
-            // Beside them are files and folders that are not nodes.
+            // Add files and directories that are not NUMA nodes.
             fs::create_dir_all(system.0.path().join("devices/system/node/power")).unwrap();
             fs::write(system.0.path().join("devices/system/node/online"), "0\n").unwrap();
             system

@@ -1,14 +1,16 @@
 //! Imports actors into a running device, or deletes some, by *amending* a checkpoint.
 //!
-//! Workers know nothing of it, so it is the same for every kind of device:
+//! Workers are not involved, so the procedure is the same for every kind of device:
 //!
-//! 1. The edit is planned on a fresh checkpoint while the device runs. If it changes nothing or is refused, that is all.
-//! 2. The device's output is held, and it is cut again. The edit is planned on this cut.
-//! 3. An incremental checkpoint is committed on top of it: the changed actors, and everything else that the cut has.
-//! 4. The host ends, and the next one starts from the amendment, as after [a move of shards](super::quiesce).
+//! 1. The edit is planned on a fresh checkpoint while the device runs. If it changes nothing or is refused, it ends
+//!    here.
+//! 2. The device's output is held, and the device is cut again. The edit is planned on this cut.
+//! 3. An incremental checkpoint is committed on top of the cut. It contains the changed actors and the cut's other
+//!    records.
+//! 4. The host exits, and the next one starts from the amendment, as after [a move of shards](super::quiesce).
 //!
-//! Nothing that the old host did after the cut was visible outside, and the new one is given those messages again. If the node
-//! fails, the device starts from the cut or from the amendment, so it has all of the edit or none.
+//! Nothing that the old host did after the cut was visible outside, and those messages are replayed to the new host. If
+//! the node fails, the device starts from either the cut or the amendment, so the edit is atomic.
 
 mod plan;
 mod room;
@@ -48,10 +50,11 @@ impl From<ringhold_storage::checkpoints::Error> for EditError {
 }
 
 impl Device {
-    /// Carries out an edit, and makes it durable. `paused` is set to how long the device's output was held, whatever the outcome.
-    /// `allowance` returns what the device may take on at that moment.
+    /// Carries out an edit, and makes it durable. `paused` is set to how long the device's output was held, whatever
+    /// the outcome. `allowance` returns the device's current limits for new actors.
     ///
-    /// Checkpoints must be on. The caller keeps the device's shards from moving, and runs this to its end.
+    /// Checkpoints must be on. The caller must prevent the device's shards from moving, and must run this future to
+    /// completion.
     pub(crate) async fn edit(
         &self,
         edit: Arc<Edit>,
@@ -90,7 +93,7 @@ impl Device {
     async fn plan(&self, edit: &Arc<Edit>, allowance: Allowance) -> Result<Arc<EditPlan>, EditError> {
         let (epoch, segment) = {
             let mut gateway = self.gateway.lock();
-            // The checkpoint lacks actors that the device has.
+            // The checkpoint lacks actors that have just moved to the device.
             if gateway.adoptions.missing_after().is_some() {
                 return Err(EditError::ShardsMove);
             }
@@ -100,7 +103,7 @@ impl Device {
         self.checkpointing.on_store(move |store, name| edit.plan(store, name, epoch, room).map(Arc::new)).await
     }
 
-    /// Steps 2 to 4. The caller holds all other checkpoints.
+    /// Runs steps 2 to 4. The caller has suspended all other checkpoints.
     async fn amend(
         &self,
         edit: Arc<Edit>,
@@ -122,7 +125,8 @@ impl Device {
                 Err(why) => Err(why.into()),
             };
         if let Err(why) = committed {
-            // The amendment may exist all the same. A full checkpoint supersedes it, and is made even if the device is idle.
+            // The amendment may exist despite the error. A full checkpoint supersedes it, and is made even if the
+            // device is idle.
             checkpointer.stale.store(true, SeqCst);
             checkpointer.refused.lock().get_or_insert_with(Instant::now);
             self.checkpointing.hurry();
@@ -130,7 +134,8 @@ impl Device {
         }
         self.gateway.lock().journal.continue_from(epoch);
         checkpointer.figures.lock().epoch = epoch;
-        // The edit is durable: if the device has ended for good, or its next host fails, a later one starts from it.
+        // The edit is durable, so if the device has stopped permanently or its next host fails, a later host still
+        // starts from it.
         if self.end_host(QuiesceCause::Edit).await.is_ok() {
             drop(holding);
             self.start_next_host().await;

@@ -1,4 +1,4 @@
-//! What an edit changes in a checkpoint, and the amendment that says so.
+//! Plans an edit against a checkpoint, and writes the resulting amendment.
 
 use std::collections::{HashMap, HashSet};
 
@@ -29,7 +29,7 @@ pub(crate) enum EditAction {
     Import(ImportedActors),
 }
 
-/// Actors to import, each once, with valid states of the present layout.
+/// The actors to import. Each key occurs once, with a valid state in the current layout.
 pub(crate) struct ImportedActors {
     existing: Existing,
     state_bytes: usize,
@@ -37,7 +37,7 @@ pub(crate) struct ImportedActors {
     heads: Vec<(Key, u64, u32)>,
     states: Vec<u8>,
     places: HashMap<Key, usize>,
-    /// Rows whose key an earlier row had.
+    /// The number of rows whose key repeats an earlier row's key.
     repeated: u64,
 }
 
@@ -47,7 +47,7 @@ impl ImportedActors {
         ImportedActors { existing, state_bytes, heads, states, places, repeated: 0 }
     }
 
-    /// Adds a row. If an earlier one had its key, that counts as an existing actor.
+    /// Adds a row. An earlier row with the same key counts as an existing actor.
     pub fn push(&mut self, Row { key, handled, faults, state }: Row<'_>) {
         assert_eq!(state.len(), self.state_bytes, "the caller has checked the state");
         let place = *self.places.entry(key).or_insert(self.heads.len());
@@ -67,14 +67,14 @@ impl ImportedActors {
     }
 }
 
-/// What an [`Edit`] does to one checkpoint.
+/// The changes that an [`Edit`] makes to one checkpoint.
 pub(crate) struct EditPlan {
     pub edited: Edited,
     /// The epoch of that checkpoint.
     base: u64,
     /// The actors that get a record in the amendment, in order.
     changed: Vec<Key>,
-    /// The records of the checkpoint that are not of actors and that stay, part by part.
+    /// The checkpoint's non-actor records that are kept, by part.
     rest: Vec<(Part, Vec<u8>)>,
     cuts: Vec<(Part, Cut)>,
 }
@@ -91,10 +91,10 @@ impl EditPlan {
 }
 
 impl Edit {
-    /// Finds what the edit changes in the checkpoint with the epoch `base`.
+    /// Plans the edit against the checkpoint with the epoch `base`.
     ///
     /// # Errors
-    /// If that cannot be read, or there is no room for the new actors.
+    /// If the checkpoint cannot be read, or there is no room for the new actors.
     pub(super) fn plan(
         &self,
         store: &Checkpoints,
@@ -104,7 +104,7 @@ impl Edit {
     ) -> Result<EditPlan, EditError> {
         let (edited, changed, rest, cuts) = Default::default();
         let mut plan = EditPlan { edited, base, changed, rest, cuts };
-        // The actors of the checkpoint that the edit is about.
+        // The checkpoint's actors that the edit applies to.
         let mut found = HashSet::new();
         let ends_found = !matches!(&self.action, EditAction::Import(actors) if actors.existing == Existing::Keep);
         store.visit::<EditError>(device, base, |part, record, bytes| {
@@ -120,7 +120,8 @@ impl Edit {
                         found.insert(id.key);
                     }
                 }
-                // They would bring a deleted actor back, or act on a state that they were not meant for.
+                // Drop the actor's messages to itself: they would revive a deleted actor, or act on a state that they
+                // were not meant for.
                 Record::Queued { header, .. } | Record::Timer { header, .. } if is_ended(&header) => {}
                 Record::Cut(cut) => plan.cuts.push((part, cut)),
                 _ => match plan.rest.last_mut() {
@@ -170,7 +171,7 @@ impl Edit {
     /// Commits the amendment, as the checkpoint with this epoch. It names each actor at most once.
     ///
     /// # Errors
-    /// If the disk fails. The amendment may exist then.
+    /// If the disk fails. The amendment may exist nevertheless.
     pub(super) fn write(
         &self,
         plan: &EditPlan,
@@ -178,7 +179,7 @@ impl Edit {
         device: &str,
         epoch: u64,
     ) -> Result<(), checkpoints::Error> {
-        // With the time of the cut, from which its timers count.
+        // Keep the cut's time, because the checkpoint's timers count from it.
         let about = store.about(&*store.manifest(device, plan.base)?)?;
         let (mut draft, mut records) = (store.begin(device, epoch, Some(plan.base))?, Vec::new());
         for key in &plan.changed {
@@ -193,7 +194,7 @@ impl Edit {
                 }
             }
             if records.len() >= CHUNK_BYTES {
-                // A start routes each actor by its key, whichever part has it.
+                // A restore routes each actor by its key, so the part does not matter.
                 draft.append(Part::RingPair(0), &records)?;
                 records.clear();
             }

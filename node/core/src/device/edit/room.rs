@@ -1,5 +1,5 @@
-//! Whether a device has room for imported actors. A host that starts from a checkpoint enforces no quota, and fails if the
-//! actors do not fit, so this is checked before they are in one.
+//! Checks whether a device has room for imported actors. A host that starts from a checkpoint enforces no quota, and
+//! fails if the actors do not fit, so the check runs before they are written to a checkpoint.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,10 +14,10 @@ use ringhold_kernels::tenant::Tenant;
 
 /// How much of a ring kernel's memory for actors an import may fill. The rest is for actors that messages create.
 const KERNEL_FILLED_PERCENT: u64 = 80;
-/// What an actor of a CPU device takes of its worker's index, at most.
+/// The maximum size of one actor's entry in a CPU worker's index.
 const INDEX_BYTES: u64 = 32;
 
-/// What a device may take on.
+/// The limits for the actors that an import may add to a device.
 pub(crate) struct Allowance {
     /// The name of the tenant whose actors are imported.
     pub tenant: String,
@@ -39,9 +39,10 @@ pub(super) struct Room {
     kernel: Option<Plan>,
     /// Actors of all tenants, by worker and then by type.
     actors: Vec<Vec<u64>>,
-    /// Those of the tenant, by type.
+    /// The tenant's actors, by type.
     of_tenant: Vec<u64>,
-    /// The last type id that was counted, its index, and whether it is the tenant's. Actors of one type come in long runs.
+    /// The last type id that was counted, its index, and whether it is the tenant's. Actors of one type come in long
+    /// runs.
     last: Option<(TypeId, usize, bool)>,
 }
 
@@ -80,7 +81,7 @@ impl Room {
     /// Checks that all counted actors fit, of which `created` are new.
     ///
     /// # Errors
-    /// What is exceeded, and what to do.
+    /// A description of the exceeded limit, with the remedy.
     pub fn check(&self, created: u64) -> Result<(), String> {
         if created == 0 {
             return Ok(());
@@ -109,7 +110,7 @@ impl Room {
         Err(format!("with {created} new actors, tenant `{tenant}` would have {over}: raise the quota, or import fewer"))
     }
 
-    /// Each worker has an index of its own, which is full at three quarters, and whole pages for each type.
+    /// Each worker has its own index, which is full at three quarters, and allocates whole pages for each type.
     fn check_kernel(&self, plan: &Plan, created: u64) -> Result<(), String> {
         let pages_of = |(actors, of): (&u64, &ActorType)| actors.div_ceil(plan.page_bytes / self.slot_bytes(of));
         let pages: u64 =
@@ -137,8 +138,8 @@ impl Room {
     }
 }
 
-/// Returns the plan of a ring kernel that reports this much memory for actors. Pages and index both grow with the device's memory,
-/// so their sum determines each.
+/// Returns the plan of a ring kernel that reports this much memory for actors. Pages and index both grow with the
+/// device's memory, so their sum determines each.
 fn plan_with(table_bytes: u64, registry: &Registry, shape: &Shape) -> Plan {
     let plan = |bytes| Plan::divide(bytes, THREADS_MIN, registry, shape);
     let (mut low, mut high) = (0u64, 1 << 50);

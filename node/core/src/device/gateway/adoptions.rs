@@ -1,13 +1,13 @@
-//! How far the shards that have moved to a device have got on their way into its checkpoints.
+//! Tracks a device's adoptions (transfers of shards to the device) until they are in its checkpoints.
 
 /// The number of the last adoption at each stage.
 #[derive(Default)]
 pub struct Adoptions {
-    /// The last that exists.
+    /// The last adoption that exists.
     latest: u64,
-    /// The last that the device's host has taken over.
+    /// The last adoption that the device's host has taken over.
     taken: u64,
-    /// The last that a durable checkpoint contains.
+    /// The last adoption that a durable checkpoint contains.
     durable: u64,
 }
 
@@ -47,7 +47,7 @@ impl Adoptions {
         (self.latest > self.durable).then_some(self.durable)
     }
 
-    /// Whether a durable checkpoint contains all of them.
+    /// Whether a durable checkpoint contains all adoptions.
     pub(super) fn are_durable(&self) -> bool {
         self.durable == self.latest.max(self.taken)
     }

@@ -1,16 +1,17 @@
-//! How long a device has to work on what waits in a ring pair, by what its messages [cost](super::costs).
+//! Estimates how long a device needs for the messages queued in a ring pair, from their [cost](super::costs).
 
 use std::collections::VecDeque;
 
 use super::costs::LEAST_NS;
 
-/// Messages between two marks, at least.
+/// The minimum number of messages between two marks.
 const GRAIN: u64 = 64;
 
-/// The messages that have gone into a ring pair, and what they cost together.
+/// The cumulative count and cost of the messages pushed into a ring pair.
 pub(super) struct Backlog {
     end: Mark,
-    /// Earlier ends. The device has taken more messages than the first one has, or as many, and fewer than the second.
+    /// Earlier values of `end`. The device's count of consumed messages is at least the first mark's, and below the
+    /// second's.
     marks: VecDeque<Mark>,
 }
 
@@ -27,18 +28,18 @@ impl Default for Backlog {
 }
 
 impl Backlog {
-    /// Counts a message that goes in.
+    /// Counts a pushed message.
     #[inline]
     pub fn add(&mut self, ns: u64) {
         self.end.messages += 1;
         self.end.ns += ns;
     }
 
-    /// Returns the cost of all that the device has taken, and of what it has not. So many messages have gone into the ring and were
-    /// taken from it. Those that were not counted cost what others do.
+    /// Returns the cost of the consumed messages and of the queued ones. `pushed` and `taken` are the ring's counters.
+    /// Uncounted messages are assumed to cost as much as counted ones.
     pub fn look(&mut self, pushed: u64, taken: u64) -> (u64, u64) {
         if pushed < self.end.messages {
-            // Another ring.
+            // The ring has been replaced.
             *self = Backlog::default();
         }
         let first = self.marks[0];
@@ -68,7 +69,7 @@ mod tests {
         assert_eq!(backlog.look(0, 0), (0, 0));
         (0..1_000).for_each(|_| backlog.add(1_000));
         assert_eq!(backlog.look(1_000, 0), (0, 1_000_000));
-        // A few that take long, behind which half as many come from elsewhere.
+        // A few expensive messages, followed by half as many uncounted ones.
         (0..100).for_each(|_| backlog.add(100_000));
         let (taken, waits) = backlog.look(1_100, 500);
         assert_eq!((taken, waits), (500_000, 10_500_000));

@@ -1,5 +1,5 @@
-//! How long messages keep a device busy, by their types: so that one that takes a millisecond counts for as much as thousands that
-//! take less than a microsecond.
+//! Estimates the processing time of a message by its actor type, so that one message that takes a millisecond counts as
+//! much as thousands that take under a microsecond.
 
 use std::time::Duration;
 
@@ -7,18 +7,18 @@ use ringhold_kernels::id::TypeId;
 use ringhold_kernels::link::TypeFigures;
 use tokio::time::Instant;
 
-/// What a message costs beside its handler, about.
+/// The approximate overhead of a message, excluding its handler.
 pub(super) const LEAST_NS: u64 = 250;
-/// What a message costs whose type has not been timed: few of them are let in before that.
+/// The assumed cost of a message whose type has not been timed yet. It is high, so that few such messages are admitted.
 const UNKNOWN_NS: u64 = 100_000;
-/// How often the device's figures are read at most.
+/// The minimum interval between readings of the device's counters.
 const INTERVAL: Duration = Duration::from_millis(10);
 
-/// See the module's documentation.
+/// The estimated cost of a message for each actor type.
 pub(super) struct Costs {
-    /// In the order in which the device counts them.
+    /// The types, in the order of the device's counters.
     types: Vec<Cost>,
-    /// The type that was looked up last. The next message is often of the same.
+    /// The most recently used type and its cost. The next message is often of the same type.
     last: (TypeId, u64),
     read: Option<Instant>,
 }
@@ -26,7 +26,7 @@ pub(super) struct Costs {
 struct Cost {
     id: TypeId,
     ns: u64,
-    /// As of when the device last timed one of them.
+    /// The type's counters when the device last timed one of its messages.
     figures: TypeFigures,
 }
 
@@ -46,7 +46,7 @@ impl Costs {
         self.last.1
     }
 
-    /// Learns from what the device has counted, if it was not read just now.
+    /// Updates the costs from the device's counters, unless they were read very recently.
     pub fn learn(&mut self, now: Instant, figures: impl FnOnce() -> Vec<TypeFigures>) {
         if self.read.is_some_and(|read| now.saturating_duration_since(read) < INTERVAL) {
             return;
@@ -58,12 +58,12 @@ impl Costs {
 }
 
 impl Cost {
-    /// Only some messages are timed, and one during which the system ran something else stands for many: so a type's cost doubles
-    /// at most at a time.
+    /// Only some messages are timed, and a sample during which the worker was preempted stands for many messages. So
+    /// one update can at most double a type's cost.
     fn learn(&mut self, figures: TypeFigures) {
         let handled = figures.handled.saturating_sub(self.figures.handled);
         let busy_ns = figures.busy_ns.saturating_sub(self.figures.busy_ns);
-        // Another host counts from zero.
+        // A new host counts from zero.
         let is_other = figures.handled < self.figures.handled || figures.busy_ns < self.figures.busy_ns;
         if handled > 0 && busy_ns > 0 {
             self.ns = (LEAST_NS + busy_ns / handled).clamp(self.ns / 8, self.ns * 2);

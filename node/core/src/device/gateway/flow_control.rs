@@ -1,16 +1,18 @@
-//! Flow control of a device: decides how many new messages of clients may wait in its queues, and which clients wait outside.
+//! Flow control for a device: decides how many new client messages may wait in its queues, and which clients must wait
+//! outside.
 //!
-//! Each ring pair has a *window*: for how long the device may have to work on what waits in it, by what messages of each type
-//! cost (`costs.rs`). Once its queue has 80 % of that, or of the ring's slots, the clients that filled it have to wait, until it
-//! has 60 % (`queues.high_water_percent` and `low_water_percent`). The rest of the queue is for other clients. So a client
-//! that sends messages that take long waits for them, and the others do not. A worker whose own queue is past these marks has the same effect.
+//! Each ring pair has a *window*: the maximum processing time of its queued messages, estimated from the cost of each
+//! type (`costs.rs`). When the queue reaches 80 % of the window, or of the ring's slots, the clients that filled it
+//! must wait until it falls to 60 % (`queues.high_water_percent` and `low_water_percent`). The rest of the queue is for
+//! other clients. So a client that sends expensive messages waits for them, and other clients do not. A worker whose
+//! own queue is past these marks has the same effect.
 //!
-//! The window is `queues.target_delay` at most, and follows what the device can do: about every tenth of a second it becomes what
-//! the device takes from the ring pair in that time, if even the shortest queue of the interval was longer than that. Otherwise
-//! it grows by an eighth. A window that is too large costs delay and gains nothing; one that is too small would let the device
-//! run dry.
+//! The window is at most `queues.target_delay`, and adapts to the device's throughput about every tenth of a second. If
+//! even the shortest queue of the interval was longer than the device consumes within that delay, the window shrinks to
+//! that amount. Otherwise it grows by an eighth. A window that is too large adds latency and gains nothing. A window
+//! that is too small would leave the device idle.
 //!
-//! A queue that does not fall to the lower mark for `queues.refuse_after` refuses new messages at once.
+//! A queue that stays above the low-water mark for `queues.refuse_after` refuses new messages immediately.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,14 +27,15 @@ use crate::config::{Overflow, Queues};
 
 /// How often a window is adapted.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// The smallest window is so small a part of the largest.
+/// The ratio of the largest window to the smallest.
 const WINDOW_PARTS: u64 = 256;
-/// So many messages may wait, however long they take: with fewer, a worker would wait for the node between two.
+/// This many messages may always wait, whatever they cost. With fewer, a worker would wait for the node between two
+/// messages.
 const WAITING_MIN: u64 = 4;
-/// How many of the last messages are looked at to find out which clients filled a queue.
+/// The number of recent messages that are examined to find the clients that filled a queue.
 pub(super) const LOOKED_AT: u64 = 256;
 
-/// What the configuration says about it.
+/// The configuration of flow control.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
     pub overflow: Overflow,
@@ -40,7 +43,8 @@ pub struct Policy {
     pub low_percent: u64,
     pub target_delay: Duration,
     pub refuse_after: Duration,
-    /// With [`Overflow::DropOldest`], the most messages that wait in a ring pair: the oldest of the others can be dropped.
+    /// With [`Overflow::DropOldest`], the maximum number of messages in a ring pair. Further messages wait in the
+    /// gateway, where the oldest can still be dropped.
     pub handed_over: u64,
 }
 
@@ -57,18 +61,18 @@ impl From<&Queues> for Policy {
     }
 }
 
-/// What becomes of a new message.
+/// The decision about a new message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// It may go in, if there is room.
+    /// The message may enter if there is room.
     Open,
-    /// Its client has to wait.
+    /// The client has to wait.
     Waits,
-    /// It is refused. The queue may have room after this time.
+    /// The message is refused. The queue may have room after this time.
     Refused { again_in: Duration },
 }
 
-/// See the module's documentation.
+/// The flow control state of one device: see the module's documentation.
 pub struct FlowControl {
     policy: Policy,
     ring_pairs: Vec<RingPair>,
@@ -79,33 +83,33 @@ pub struct FlowControl {
 
 #[derive(Default)]
 struct RingPair {
-    /// The cost of what may go in before the queue is looked at again.
+    /// The cost that may still be admitted before the queue is checked again.
     left: u64,
     backlog: Backlog,
-    /// Zero before the first look.
+    /// The window, as a cost. Zero before the first check.
     window: u64,
     interval: Option<Interval>,
     full: Option<Full>,
-    /// What the device took in a second of the last interval.
+    /// The cost that the device consumed per second in the last interval.
     per_second: u64,
-    /// How many messages have room in the window, by what those cost that waited last.
+    /// The window in messages, at the average cost of the most recently queued messages.
     messages: u64,
 }
 
-/// What is known since the window was last adapted.
+/// The measurements since the window was last adapted.
 struct Interval {
     began: Instant,
-    /// The cost of what the device had taken by then, and of the shortest queue since.
+    /// The total cost consumed at the start of the interval, and the cost of the shortest queue since then.
     taken: u64,
     shortest: u64,
 }
 
-/// A queue that has passed the upper mark, and not fallen to the lower one since.
+/// A queue that has passed the high-water mark, and has not fallen to the low-water mark since.
 struct Full {
     since: Instant,
     /// The clients that filled it.
     by: Vec<u32>,
-    /// What the messages of others cost that came since they were last looked for.
+    /// The cost of other clients' messages since `by` was last updated.
     others: u64,
 }
 
@@ -119,18 +123,19 @@ impl FlowControl {
         &self.policy
     }
 
-    /// Resets it for a device with other ring pairs.
+    /// Resets the state for a segment with a new set of ring pairs.
     pub fn reset(&mut self, ring_pairs: usize) {
         self.ring_pairs = (0..ring_pairs).map(|_| RingPair::default()).collect();
     }
 
-    /// Whether a new message may go into a ring pair without a look at its queue. If it does, [count](FlowControl::count) it.
+    /// Whether a new message may enter a ring pair without a check of its queue. If the message enters,
+    /// [count](FlowControl::count) it.
     #[inline]
     pub fn is_open(&self, ring_pair: usize) -> bool {
         self.ring_pairs[ring_pair].left > 0
     }
 
-    /// Counts a message that went in, to an actor with this type id.
+    /// Counts an admitted message to an actor with this type id.
     #[inline]
     pub fn count(&mut self, ring_pair: usize, to: TypeId) {
         let (cost, ring_pair) = (self.costs.of(to), &mut self.ring_pairs[ring_pair]);
@@ -138,18 +143,18 @@ impl FlowControl {
         ring_pair.backlog.add(cost);
     }
 
-    /// Learns how long messages take from what the device has counted.
+    /// Updates the message costs from the device's counters.
     pub fn learn(&mut self, now: Instant, figures: impl FnOnce() -> Vec<TypeFigures>) {
         self.costs.learn(now, figures);
     }
 
-    /// Has all queues be looked at before the next message.
+    /// Forces a check of each queue before its next message.
     pub fn look_again(&mut self) {
         self.ring_pairs.iter_mut().for_each(|ring_pair| ring_pair.left = 0);
     }
 
-    /// Decides about a new message of a client, by the state of its ring pair's queue. `senders` returns the clients of some of the
-    /// ring pair's last messages, of as many as it is told, each with the type id that the message went to.
+    /// Decides about a client's new message from the state of its ring pair's queue. `senders(n)` returns the client
+    /// and the target type id for a sample of the ring pair's last `n` messages.
     pub fn look(
         &mut self,
         ring_pair: usize,
@@ -164,11 +169,11 @@ impl FlowControl {
             Overflow::Block => {}
             Overflow::DropOldest if queue.waiting >= policy.handed_over => return Entry::Waits,
             Overflow::DropOldest => {
-                // As many as there is room for, if they cost the least.
+                // Allow as many messages as there is room for, assuming the minimum cost.
                 ring_pair.left = (policy.handed_over - queue.waiting) * LEAST_NS;
                 return Entry::Open;
             }
-            // The policy applies where there is no room at all.
+            // These policies apply only when the ring is completely full.
             Overflow::DropNewest | Overflow::Reject => {
                 ring_pair.left = u64::MAX;
                 return Entry::Open;
@@ -206,8 +211,8 @@ impl FlowControl {
         Entry::Open
     }
 
-    /// Returns how much room is worth waking the node for: as much as lets clients in again, or a quarter of a ring with so many
-    /// `slots`.
+    /// Returns the number of free slots that is worth waking the node for: enough to admit waiting clients again, or a
+    /// quarter of the ring's `slots`.
     pub fn wanted_room(&self, slots: u32) -> u32 {
         let between = self.policy.high_percent.saturating_sub(self.policy.low_percent);
         let full = self.ring_pairs.iter().filter(|ring_pair| ring_pair.full.is_some());
@@ -216,7 +221,7 @@ impl FlowControl {
         wanted.min(handed_over.unwrap_or(u64::MAX)).min(u64::from(slots / 4)) as u32
     }
 
-    /// Returns how many messages may wait at least, of the ring pairs that have been looked at.
+    /// Returns the smallest window, in messages, among the ring pairs that have been checked.
     pub fn window(&self) -> Option<u64> {
         self.ring_pairs.iter().map(|ring_pair| ring_pair.messages).filter(|messages| *messages > 0).min()
     }
@@ -232,12 +237,12 @@ impl RingPair {
         self.window / 100 * percent
     }
 
-    /// Adapts the window if an interval is over. Returns what waits, by its cost.
+    /// Adapts the window if the interval has ended. Returns the cost of the queued messages.
     fn adapt(&mut self, now: Instant, queue: &RingPairQueue, policy: &Policy) -> u64 {
         let (taken, mut waiting) = self.backlog.look(queue.pushed, queue.taken);
         let in_ring = queue.pushed - queue.taken;
         let mean = waiting.checked_div(in_ring).unwrap_or(LEAST_NS).max(LEAST_NS);
-        // Workers have the others in a queue of their own.
+        // The remaining messages are in the workers' own queues.
         waiting += (queue.waiting - in_ring) * mean;
         let most = policy.target_delay.as_nanos() as u64 * queue.at_once;
         if self.window == 0 {
@@ -248,7 +253,7 @@ impl RingPair {
         interval.shortest = interval.shortest.min(waiting);
         let took = now.saturating_duration_since(interval.began);
         if took >= INTERVAL {
-            // The last look was long ago: there was little to do, and so the rate says nothing of the device.
+            // If the last check was long ago, the device was mostly idle, and the rate does not reflect its capacity.
             if took < 4 * INTERVAL {
                 let per_second = taken.saturating_sub(interval.taken) as f64 / took.as_secs_f64();
                 let wanted = (per_second * policy.target_delay.as_secs_f64()) as u64;
@@ -264,7 +269,7 @@ impl RingPair {
     }
 }
 
-/// Returns the clients whose messages cost most: at least half as much as those of all clients on average.
+/// Returns the clients whose messages cost at least half as much as the average client's.
 fn fillers(sent: impl Iterator<Item = (u32, u64)>) -> Vec<u32> {
     let mut costs: BTreeMap<u32, u64> = BTreeMap::new();
     sent.for_each(|(client, cost)| *costs.entry(client).or_default() += cost);
@@ -279,7 +284,8 @@ mod tests {
     const FAST: TypeId = TypeId(0x1234);
     const SLOW: TypeId = TypeId(0x5678);
 
-    /// For a device that takes as little as can be for one type's messages, and a millisecond for the other's.
+    /// Returns the flow control of a device on which one type's messages have the minimum cost, and the other's take a
+    /// millisecond.
     fn flow() -> FlowControl {
         let mut flow = FlowControl::new(Policy::from(&Queues::default()), 1, [FAST, SLOW].into_iter());
         for time in 1..20 {
@@ -294,7 +300,7 @@ mod tests {
         RingPairQueue { waiting, room: 10_000, pushed: taken + waiting, taken, at_once: 1, is_throttled: false }
     }
 
-    /// Messages of the first client, and of the second.
+    /// Returns `first` messages from client 1 and `second` messages from client 2.
     fn sent(first: usize, second: usize) -> Vec<(u32, TypeId)> {
         [vec![(1, FAST); first], vec![(2, FAST); second]].concat()
     }
@@ -302,7 +308,7 @@ mod tests {
     #[test]
     fn only_the_client_that_filled_a_queue_waits() {
         let (mut flow, now) = (flow(), Instant::now());
-        // Client 1 has sent most of what waits, client 2 a little.
+        // Client 1 has sent most of the queued messages, and client 2 a few.
         let senders = |_| sent(90, 10);
         assert_eq!(flow.look(0, (1, FAST), now, queue(7_999, 0), senders), Entry::Open);
         assert!(flow.is_open(0));
@@ -354,8 +360,8 @@ mod tests {
         assert_eq!(fillers(&[[(5, 1); 200].as_slice(), &[(1, 1), (2, 1), (3, 1), (4, 1)]].concat()), [5]);
     }
 
-    /// Has a device take so many messages a second from clients that send as fast as they may, for some seconds. Returns how many may
-    /// wait then.
+    /// Simulates `ms` milliseconds in which a device consumes `per_ms` messages per millisecond from clients that send
+    /// as fast as they may. Returns the resulting window in messages.
     fn run(flow: &mut FlowControl, (now, waiting, taken): &mut (Instant, u64, u64), per_ms: u64, ms: u64) -> u64 {
         for _ in 0..ms {
             let look = |flow: &mut FlowControl, waiting| {

@@ -1,4 +1,4 @@
-//! What a gateway does when the host of its device ends, and when another starts.
+//! The gateway's handling of host exits and host starts.
 
 use std::collections::HashSet;
 
@@ -12,17 +12,17 @@ use ringhold_storage::dead_letters::Strike;
 use super::{DeviceGateway, Loss, Outcome, is_ask};
 
 impl DeviceGateway {
-    /// Handles the loss of the host: collects what it had sent, and answers the asks that were lost with it with an error. What
-    /// is still in the ingress rings stays there for the next host.
+    /// Handles the loss of the host: collects its remaining output, and fails the asks that were lost with it. Messages
+    /// that are still in the ingress rings stay there for the next host.
     pub fn lose(&mut self, out: &mut Outcome) -> Loss {
         self.has_host = false;
         while self.collect(out) > 0 {}
         let readings = self.link.read();
         self.journal.lose_host();
-        // Not `finished`, which is ahead while a batch runs: the results of the batch are lost with it.
+        // Do not use `finished`, which runs ahead during a batch. The results of that batch are lost with the host.
         let begun: u64 = readings.iter().map(|r| r.accepted + r.sent + r.away_waiting).sum();
         let finished: u64 = readings.iter().map(|r| r.finished_published).sum();
-        // With checkpoints, the next host handles them.
+        // With checkpoints no asks are lost, because the next host handles them.
         let lost = if self.journal.is_on() { Vec::new() } else { self.take_lost_asks() };
         for key in &lost {
             self.pending.asks.remove(key);
@@ -35,14 +35,16 @@ impl DeviceGateway {
         let message = |r: &Reading| Suspect { actor: hand(r), hlc: r.hand_hlc, hash: r.hand_hash, condemned: false };
         let in_hand_now: Vec<_> = busy.clone().filter(|r| r.hand_hlc != 0).map(message).collect();
         let hands = busy.map(hand).collect();
-        // These were counted just now, and must not count again while there is no other host.
+        // Reset the counters that were just added to the totals, so that they do not count twice until the next host
+        // starts.
         self.link.segment().reset_telemetry();
-        // A ring kernel counts what it has sent only afterwards, so the messages that were running may be missing.
+        // A ring kernel counts a message only after sending it, so the messages that were running may be missing from
+        // the count.
         let in_hand = begun.saturating_sub(finished).max(in_hand_now.len() as u64);
         Loss { actors, in_hand, hands, in_hand_now, timers, asks: lost.len() as u64 }
     }
 
-    /// Returns the asks that the lost host had taken, and forgets those of them that actors had kept for later.
+    /// Returns the asks that the lost host had consumed, and forgets the ones that actors had kept for later.
     fn take_lost_asks(&mut self) -> Vec<u64> {
         let mut queued = HashSet::new();
         let mut note = |header: &Header, _: &[u8]| {
@@ -60,20 +62,20 @@ impl DeviceGateway {
         lost
     }
 
-    /// Returns the actors whose messages the workers run now.
+    /// Returns the actors whose messages the workers are currently handling.
     pub fn hands(&self) -> Vec<ActorId> {
         self.link.read().iter().filter(|r| is_busy(r)).map(hand).collect()
     }
 
-    /// Closes the gateway because there will be no other host, for this reason: what is queued will not be handled, and nothing
-    /// more is admitted. The sender of an ask among the letters gets an error.
+    /// Closes the gateway because there will be no new host. Queued messages will not be handled, and nothing more is
+    /// admitted. The sender of an ask among the letters gets an error.
     pub fn give_up(&mut self, reason: Reason, out: &mut Outcome) {
-        // Nothing has come in since the first time.
+        // Nothing has been admitted since the first call.
         if self.closed.replace(reason).is_some() {
             return;
         }
         if self.journal.is_on() {
-            // The next start of the node resumes from it, but present askers need not wait for that.
+            // The node's next start resumes from the checkpoint, but the current askers should not wait for that.
             let mut asks: Vec<u64> = self.pending.asks.drain().collect();
             asks.extend(std::mem::take(&mut self.pending.later).into_keys());
             asks.sort_unstable();
@@ -98,15 +100,15 @@ impl DeviceGateway {
         term
     }
 
-    /// Starts the next term in a segment beside the present one, whose host runs on: the new host starts up and waits for its
-    /// initial state. See [`DeviceGateway::switch_host`].
+    /// Starts the next term in a second segment while the current host keeps running. The new host starts up and waits
+    /// for its initial state. See [`DeviceGateway::switch_host`].
     pub fn begin_beside(&self, beside: &mut Link) -> u64 {
         suspects::write(beside.segment(), &self.poison.suspects(), false);
         beside.set_term(self.link.term());
         beside.begin_restored_term(self.journal.epoch())
     }
 
-    /// Switches to another segment, which may be for hosts of another kind. The last host must be lost.
+    /// Switches to another segment, which may be for another kind of host. The previous host must already be lost.
     pub fn switch_segment(&mut self, mut link: Link) -> Link {
         assert!(!self.has_host, "a device runs in one segment at a time");
         self.journal.switch_segment(&link);
@@ -117,13 +119,14 @@ impl DeviceGateway {
         std::mem::replace(&mut self.link, link)
     }
 
-    /// Makes the host of the new segment, which has been started already, the device's host.
+    /// Makes the new segment's host, which is already started, the device's host.
     pub fn switch_host(&mut self) {
         self.has_host = true;
         self.journal.rewind(&self.link);
     }
 
-    /// Records that a host crashed by its own fault with these messages in hand. Returns those that will not be run again.
+    /// Records that a host crashed by its own fault while handling these messages. Returns the messages that will not
+    /// be run again.
     pub fn strike(&mut self, hands: &[Suspect], at_us: u64, how: &str) -> Vec<Suspect> {
         let strike = Strike { at_us, term: self.link.term(), how: how.into() };
         self.poison.strike(hands, &strike)

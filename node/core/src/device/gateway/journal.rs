@@ -1,8 +1,9 @@
-//! What a gateway retains, holds back and commits, so that its device can resume from the last checkpoint.
+//! The gateway's journal, which retains input and holds back output so that the device can resume from its last
+//! checkpoint.
 //!
-//! Input is *retained* until a durable checkpoint covers it, and replayed to the next host. Output that must not be seen twice is
-//! *held* until then. The journal of a device without checkpoints has no logs: it retains and holds nothing, and every question
-//! about it has the answer of an empty journal.
+//! Input is *retained* until a durable checkpoint covers it, and is replayed to the next host. Output that must not be
+//! seen twice is *held* until then. The journal of a device without checkpoints has no logs: it retains and holds
+//! nothing, and always behaves as an empty journal.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
@@ -27,52 +28,52 @@ use crate::runtime::failpoint::Failpoint;
 /// Above this many bytes of messages, only a sample is counted by shard.
 const SAMPLE_BYTES: usize = 4 << 20;
 
-/// How a gateway retains what its device may have to process again.
+/// The settings for retaining the messages that a device may have to process again.
 #[derive(Clone, Debug, Default)]
 pub struct Retention {
-    /// Bytes of messages that it retains before it admits no more from outside until there is a checkpoint.
+    /// The limit on retained bytes. At the limit, the gateway admits no client messages until there is a checkpoint.
     pub retained_bytes_max: usize,
     /// The actor types whose output is released only once the checkpoint that covers it is durable.
     pub committed: HashSet<TypeId>,
-    /// The checkpoint that the first host starts from; 0 is the empty one of a new device.
+    /// The epoch of the checkpoint that the first host starts from. A new device starts from the empty epoch 0.
     pub epoch: u64,
 }
 
-/// See the module's documentation.
+/// A device's retained input and held output: see the module's documentation.
 #[derive(Default)]
 pub struct Journal {
     pub unnumbered: Unnumbered,
     retention: Retention,
-    /// One for each pair of rings in the segment; none if the device makes no checkpoints.
+    /// One log for each ring pair in the segment, or none if the device makes no checkpoints.
     logs: Vec<RingLog>,
     pace: Pace,
     /// A cut whose checkpoint is being made durable.
     closing: Option<Closing>,
     hold: Hold,
-    /// The next checkpoint is the last: output held for it is released when the device starts from it.
+    /// Whether the next checkpoint is the last. Output held for it is released when the device starts from it.
     is_last: bool,
-    /// The output that was held for the last checkpoint. A move of shards that ends afterwards makes another checkpoint, which must
-    /// contain this output too.
+    /// The output that was held for the last checkpoint. A move of shards that ends afterwards makes another
+    /// checkpoint, which must contain this output too.
     last_outputs: Vec<Message>,
 }
 
 /// Which output is held.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Hold {
-    /// That of committed types, and of shards that leave.
+    /// The output of committed types and of leaving shards.
     #[default]
     Committed,
-    /// All: the device is about to continue from its next checkpoint, on another host.
+    /// All output, because the device is about to continue from its next checkpoint on another host.
     All,
-    /// All, whatever host the device has: the node is stopping.
+    /// All output of every host, because the node is stopping.
     ToEnd,
 }
 
-/// What is retained and held of one pair of rings.
+/// The retained input and held output of one ring pair.
 #[derive(Default)]
 struct RingLog {
     input: Retained,
-    /// The log index of the first message that the present host was given, and that message's number in the ring.
+    /// The log index of the first message that the current host was given, and that message's number in the ring.
     log_base: u64,
     ring_base: u64,
     /// Output that waits for the checkpoint that covers it.
@@ -86,20 +87,20 @@ struct Held {
     payload: Vec<u8>,
 }
 
-/// How far a journal had got at one moment.
+/// The end position of a journal at one moment.
 pub(super) struct Position {
     /// For each ring, the log index of the next message.
     ends: Vec<u64>,
     forwarded: u64,
 }
 
-/// What a checkpoint covers once it is durable. Each `usize` is the index of a ring.
+/// The input and output that a checkpoint covers once it is durable. Each `usize` is the index of a ring.
 #[derive(Default)]
 struct Closing {
     epoch: u64,
-    /// For each ring of the cut, the log index of the first message that the device had not taken.
+    /// For each ring of the cut, the log index of the first message that the device had not consumed.
     marks: Vec<(usize, u64)>,
-    /// Output that was held for it.
+    /// The output that was held for the checkpoint.
     outputs: Vec<(usize, Held)>,
     /// Messages for actors of other devices, each with its number in the egress ring.
     away: Vec<(usize, u64, Away)>,
@@ -112,7 +113,7 @@ struct Closing {
     adopted: u64,
 }
 
-/// What the journal needs of the rest of the gateway to close a cut.
+/// The other parts of the gateway that the journal needs to close a cut.
 pub(super) struct CutContext<'a> {
     pub link: &'a Link,
     pub shards: &'a Shards,
@@ -124,7 +125,7 @@ pub(super) struct CutContext<'a> {
     pub adopted: u64,
 }
 
-/// What a durable checkpoint releases.
+/// The output that a durable checkpoint releases.
 pub(super) struct Released {
     /// Answers and dead letters.
     pub outputs: Vec<Message>,
@@ -137,7 +138,7 @@ pub(super) struct Released {
 }
 
 impl Journal {
-    /// Creates the journal of a device with so many pairs of rings. Without `retention`, the device makes no checkpoints.
+    /// Creates the journal of a device with `rings` ring pairs. Without `retention`, the device makes no checkpoints.
     pub(super) fn new(retention: Option<Retention>, rings: usize) -> Journal {
         let Some(retention) = retention else { return Journal::default() };
         Journal { retention, logs: empty_logs(rings), ..Journal::default() }
@@ -154,7 +155,7 @@ impl Journal {
         self.retention.epoch
     }
 
-    /// Makes an amendment of the last checkpoint the one that the next host starts from. The present host must end before its next
+    /// Makes the next host start from an amendment of the last checkpoint. The current host must exit before its next
     /// cut.
     pub fn continue_from(&mut self, epoch: u64) {
         self.retention.epoch = epoch;
@@ -183,7 +184,7 @@ impl Journal {
         self.logs[ring].input.push(header, payload);
     }
 
-    /// Marks everything retained as not yet given to the host of the present term.
+    /// Marks all retained messages as not yet given to the host of the current term.
     pub(super) fn rewind(&mut self, link: &Link) {
         for (ring, log) in self.logs.iter_mut().enumerate() {
             log.input.rewind();
@@ -191,7 +192,7 @@ impl Journal {
         }
     }
 
-    /// Pushes the messages that an earlier host was given, as far as there is room.
+    /// Replays the messages that an earlier host was given, as far as there is room.
     pub(super) fn replay(&mut self, link: &mut Link) {
         for RingLog { input, .. } in &mut self.logs {
             while let Some((header, payload)) = input.peek()
@@ -202,12 +203,13 @@ impl Journal {
         }
     }
 
-    /// Returns how many messages an earlier host was given and the present one was not yet.
+    /// Returns how many messages still have to be replayed to the current host.
     pub(super) fn unsent(&self) -> u64 {
         self.logs.iter().map(|log| log.input.unsent()).sum()
     }
 
-    /// Moves what is retained to the rings of another segment: messages of one sender to one actor are in one ring of each.
+    /// Moves the retained messages to the rings of another segment. In both segments, all messages from one sender to
+    /// one actor share a ring.
     pub(super) fn switch_segment(&mut self, link: &Link) {
         let mut logs = empty_logs(if self.is_on() { link.ring_pairs() } else { 0 });
         for RingLog { input, .. } in &mut self.logs {
@@ -224,7 +226,7 @@ impl Journal {
         self.logs = logs;
     }
 
-    /// Returns the bytes of the input that is retained.
+    /// Returns the size of the retained input, in bytes.
     #[inline]
     pub(super) fn bytes(&self) -> usize {
         self.logs.iter().map(|log| log.input.bytes()).sum()
@@ -234,8 +236,9 @@ impl Journal {
         self.retention.retained_bytes_max
     }
 
-    /// Whether admission must wait for a checkpoint, with `away_bytes` retained for other devices. No policy drops anything for
-    /// that: the wait is short. Clients, whose messages come with a time, are slowed down before.
+    /// Whether admission must wait for a checkpoint. `away_bytes` are retained for other devices. The wait is short, so
+    /// no overflow policy drops messages because of it. Client messages, which pass `client_at`, are paced before the
+    /// limit is reached.
     #[inline]
     pub(super) fn is_full(&mut self, away_bytes: usize, client_at: Option<Instant>) -> bool {
         if !self.is_on() {
@@ -248,21 +251,22 @@ impl Journal {
         }
     }
 
-    /// Whether half of what may be retained is used. `away_bytes` count less, because a checkpoint does not release them.
+    /// Whether half of the retention limit is used. `away_bytes` count less, because a checkpoint does not release
+    /// them.
     pub(super) fn is_half_full(&self, away_bytes: usize) -> bool {
         let most = self.bytes_max();
         self.is_on() && self.bytes() >= (most.saturating_sub(away_bytes) / 2).max(most / 16)
     }
 
-    /// Returns how many messages came in for each shard since about the last checkpoint; of many, only a sample is counted. It
-    /// costs nothing until it is called.
+    /// Returns how many messages each shard has received since about the last checkpoint. If there are many, only a
+    /// sample is counted. This costs nothing until it is called.
     pub fn recent_by_shard(&self) -> Vec<u64> {
         let (mut counts, one_in) = (vec![0; SHARDS], self.bytes() / SAMPLE_BYTES + 1);
         self.logs.iter().for_each(|log| log.input.sample(one_in, |header| counts[shard_of(header.to().key)] += 1));
         counts
     }
 
-    /// Holds an output message if it has to wait for a checkpoint. Returns whether it does.
+    /// Holds an output message if it has to wait for a checkpoint. Returns whether the message is held.
     #[inline]
     pub(super) fn hold(
         &mut self,
@@ -280,8 +284,8 @@ impl Journal {
         holds
     }
 
-    /// Whether this message is released only once it is covered. That depends on the type that sent it or, for a dead letter, on
-    /// the type that did not handle it.
+    /// Whether this message is released only once it is covered. That depends on the type that sent it or, for a dead
+    /// letter, on the type that did not handle it.
     pub(super) fn is_committed(&self, header: &Header) -> bool {
         let by = if header.is(Kind::DeadLetter) { header.to() } else { header.from() };
         let mut holds = self.commits(by.type_id);
@@ -294,8 +298,9 @@ impl Journal {
         self.retention.committed.contains(&type_id)
     }
 
-    /// Holds all output from now on for the checkpoint from which the device is to continue: what is sent after the cut is
-    /// produced again. This ends when the host is lost, or with [`release_held`](super::DeviceGateway::release_held).
+    /// Holds all output from now on for the checkpoint from which the device will continue. Output after the cut is
+    /// produced again. The hold ends when the host is lost, or with
+    /// [`release_held`](super::DeviceGateway::release_held).
     pub fn hold_all(&mut self) {
         if !self.holds_to_end() {
             self.hold = Hold::All;
@@ -359,7 +364,7 @@ impl Journal {
         self.held().next().is_none() && self.unnumbered.is_empty() && self.closing.is_none()
     }
 
-    /// Notes that a checkpoint begins, and how long the last one took.
+    /// Records that a checkpoint begins, and how long the previous one took.
     pub fn expect_checkpoint(&mut self, now: Instant, last_took: Duration) {
         self.pace.expect(now, last_took);
     }
@@ -373,15 +378,15 @@ impl Journal {
         Position { ends: self.logs.iter().map(|log| log.input.end()).collect(), forwarded: self.unnumbered.forwarded() }
     }
 
-    /// Whether the cut has nothing that came after this position.
+    /// Whether the cut contains no message that arrived after this position.
     pub(super) fn precedes(&self, cuts: &[Cut], position: &Position) -> bool {
         let came_before =
             |cut: &Cut| self.logs[cut.ring_pair as usize].index(cut.ingress) <= position.ends[cut.ring_pair as usize];
         position.forwarded == self.unnumbered.forwarded() && cuts.iter().all(came_before)
     }
 
-    /// Closes a cut: calls `record` with the input up to `position` that the device had not taken, and with the output that is
-    /// held for the cut. What goes to other devices gets its sequence number instead.
+    /// Closes a cut. Calls `record` with the input up to `position` that the device had not consumed, and with the
+    /// output that is held for the cut. Messages for other devices get a sequence number instead.
     pub(super) fn close(
         &mut self,
         cuts: &[Cut],
@@ -389,7 +394,7 @@ impl Journal {
         CutContext { link, shards, lanes, moving, asks, adopted }: CutContext<'_>,
         mut record: impl FnMut(u8, &Header, &[u8]),
     ) {
-        // An earlier checkpoint has these, too.
+        // An earlier checkpoint contains these messages too.
         moving.iter().flat_map(|moving| &moving.outs).for_each(|(header, payload)| {
             record(node_record::HELD, header, payload);
         });
@@ -416,7 +421,7 @@ impl Journal {
                         closing.away.push((ring, held.in_ring, number((held.header, held.payload))));
                         continue;
                     }
-                    // The ask has its answer already, from an actor that need not wait for this checkpoint.
+                    // The ask has already been answered, by an actor that need not wait for this checkpoint.
                     false if header.is_handed_on() && !asks.contains(&header.to().key.0) => continue,
                     false => &mut closing.outputs,
                 };
@@ -454,13 +459,14 @@ impl Journal {
         })
     }
 
-    /// Drops the input that the checkpoint of the closed cut covers, and returns what was held for it. `None` without a closed cut.
+    /// Drops the input that the closed cut's checkpoint covers, and returns the output that was held for it. Returns
+    /// `None` if no cut is closed.
     pub(super) fn commit(&mut self) -> Option<Released> {
         let Closing { epoch, marks, mut outputs, away, again, leaving, undecided, adopted } = self.closing.take()?;
         self.retention.epoch = epoch;
         self.pace.end();
         messages(undecided).for_each(|message| self.unnumbered.push(message));
-        // Output held for the last checkpoint is released once, where the device starts from it.
+        // Output held for the last checkpoint is released only once, on the node where the device starts from it.
         if self.is_last {
             self.last_outputs.extend(messages(std::mem::take(&mut outputs)));
         }
@@ -474,8 +480,8 @@ impl Journal {
         Some(Released { outputs: messages(outputs).collect(), numbered, leaving: messages(leaving).collect(), adopted })
     }
 
-    /// Reopens the closed cut, whose checkpoint failed. Its output is held for the next one if the device still `has_host`: another
-    /// host produces it again. Returns false if no cut was closed.
+    /// Reopens the closed cut after its checkpoint has failed. If the device still `has_host`, the cut's output is held
+    /// for the next checkpoint. Otherwise the next host produces it again. Returns false if no cut was closed.
     pub(super) fn roll_back(&mut self, has_host: bool) -> bool {
         self.pace.end();
         let Some(Closing { outputs, away, again, leaving, undecided, .. }) = self.closing.take() else { return false };

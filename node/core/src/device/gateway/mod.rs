@@ -1,9 +1,9 @@
-//! The node's gateway to one device: admission, queues, retained messages, output, and asks without an answer.
+//! The node's gateway to one device: admission, queues, retained messages, output, and unanswered asks.
 //!
-//! [`DeviceGateway`] coordinates its parts: [`AdmissionQueues`] lead into the device's rings, and the [`Journal`] has what is
-//! needed to resume from the last checkpoint.
+//! [`DeviceGateway`] coordinates the parts: the [`AdmissionQueues`] feed the device's rings, and the [`Journal`] stores
+//! the messages needed to resume from the last checkpoint.
 //!
-//! It contains no clock, task or socket: the caller passes the time and delivers the output.
+//! The gateway contains no clock, task or socket: the caller passes the time and delivers the output.
 
 mod adoptions;
 mod backlog;
@@ -49,14 +49,14 @@ pub use queues::{AdmissionPoint, AdmissionQueues};
 pub use tells::NewMessages;
 pub use unnumbered::Unnumbered;
 
-/// The most messages that are taken from each worker at a time.
+/// The maximum number of messages collected from each worker at a time.
 const COLLECT_MAX: usize = 1024;
-/// From this share of a device's memory for actors on, clients' messages create none there, until less than the second is used: the
-/// rest is for those that actors create.
+/// Client messages stop creating actors when the device's actor memory usage reaches the first percentage, until it
+/// falls below the second. The remaining memory is reserved for actors that other actors create.
 const MEMORY_SHORT_PERCENT: u64 = 90;
 const MEMORY_ENOUGH_PERCENT: u64 = 80;
 
-/// See the module's documentation.
+/// The gateway to one device: see the module's documentation.
 pub struct DeviceGateway {
     pub queues: AdmissionQueues,
     pub journal: Journal,
@@ -66,39 +66,41 @@ pub struct DeviceGateway {
     link: Link,
     /// Which device owns each shard.
     shards: Arc<Shards>,
-    /// When there may be room again, if the last message was refused for lack of it.
+    /// When to retry, if the last message was refused for lack of room.
     again_in: Option<Duration>,
-    /// Messages of clients create no actors, because the device is short of memory for them.
+    /// Whether client messages may not create actors, because the device is short of actor memory.
     refuses_actors: bool,
     /// Shards that are about to leave or arrive.
     moving: Option<ShardMove>,
     pending: PendingAsks,
-    /// The most asks that may wait at a time, so that the egress rings always have room for all answers.
+    /// The maximum number of pending asks, chosen so that the egress rings always have room for all answers.
     asks_max: usize,
     /// The gateway's clock, which stamps every message that is admitted.
     clock: Hlc,
     past: Past,
     poison: Poison,
-    /// Why nothing is admitted any more: there is no host, and there will be none.
+    /// The reason why the gateway is closed. Set once there is no host and there will be none.
     closed: Option<Reason>,
-    /// A host has this term and is not known to have exited.
+    /// Whether a host has started this term and is not known to have exited.
     has_host: bool,
 }
 
 const ELSEWHERE: &str = "it holds actors that belong to another device now: start with as many devices as there were, in the same \
                          order";
 
-/// The kinds of records that the gateway adds to a checkpoint, beside those of its [lanes](crate::device::lanes::record).
+/// The kinds of records that the gateway adds to a checkpoint, in addition to the records of its
+/// [lanes](crate::device::lanes::record).
 pub(super) mod node_record {
-    /// A message that was admitted but not taken by a worker: for its ring, in order.
+    /// A message that was admitted but not yet consumed by a worker. These records are in ring order.
     pub const ADMITTED: u8 = 7;
-    /// A message that was held for the checkpoint that contains this record. One for another device has no sequence number yet.
+    /// A message that was held for the checkpoint that contains this record. If it is for another device, it has no
+    /// sequence number yet.
     pub const HELD: u8 = 8;
 }
 
 impl DeviceGateway {
-    /// Creates a gateway to a device with actors of these types, in the registry's order. With `retention`, it retains what its
-    /// device may have to process again.
+    /// Creates a gateway to a device with these actor types, in the registry's order. With `retention`, the gateway
+    /// retains the messages that the device may have to process again.
     pub fn new(
         link: Link,
         policy: Policy,
@@ -131,8 +133,8 @@ impl DeviceGateway {
         &mut self.link
     }
 
-    /// Admits a message from outside, if it is not a duplicate and the policy allows it. `sender` is `None` where the node itself
-    /// sends it.
+    /// Admits a client's message, unless it is a duplicate or the policy refuses it. `sender` is `None` for the node's
+    /// own messages.
     pub fn admit(
         &mut self,
         header: &Header,
@@ -148,13 +150,13 @@ impl DeviceGateway {
         }
     }
 
-    /// Decides whether messages of clients may create actors, by how much of its memory for them the device has used.
+    /// Decides from the device's actor memory usage whether client messages may create actors.
     pub fn watch_memory(&mut self, used_percent: u64) {
         let short = if self.refuses_actors { MEMORY_ENOUGH_PERCENT } else { MEMORY_SHORT_PERCENT };
         self.refuses_actors = used_percent >= short;
     }
 
-    /// Returns when there may be room again, if the message before was refused because the device's queue stays full.
+    /// Returns when to retry, if the previous message was refused because the device's queue stays full.
     pub fn again_in(&mut self) -> Option<Duration> {
         self.again_in.take()
     }
@@ -169,7 +171,7 @@ impl DeviceGateway {
         self.once(header, &sender, now, |gateway| gateway.refuse(reason))
     }
 
-    /// Calls `admit` for a message that has not come before; returns the earlier outcome for a duplicate.
+    /// Calls `admit` for a new message, or returns the earlier outcome for a duplicate.
     fn once(
         &mut self,
         header: &Header,
@@ -272,7 +274,8 @@ impl DeviceGateway {
         Admitted::Refused(reason)
     }
 
-    /// Appends a message to the waiting ones, which may drop the oldest. If that was an ask, its sender gets an error.
+    /// Queues a message, which may drop the oldest waiting message. If the dropped message was an ask, its sender gets
+    /// an error.
     fn wait(&mut self, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) {
         self.queues.queue_dropping_oldest(header, payload, |header, payload| {
             letters.push(self.pending.abandon(header, payload, Reason::DroppedOldest));
@@ -292,7 +295,7 @@ impl DeviceGateway {
             self.refuse(reason);
             return letters.push(Undelivered::new(header, payload, reason));
         }
-        // What waits here is retried until there is room: a message that never fits would block all that is behind it.
+        // Queued messages are retried until there is room, so a message that can never fit would block all later ones.
         if !self.link.holds(payload) {
             self.refuse(Reason::TooLarge);
             return letters.push(Undelivered::new(header, payload, Reason::TooLarge));
@@ -307,9 +310,10 @@ impl DeviceGateway {
         self.queues.push_or_queue(&mut self.link, &mut self.journal, header, payload);
     }
 
-    /// Takes the answer to an ask that was admitted here, whichever device it comes from. What goes to the client is among the letters.
+    /// Accepts the answer to an ask that was admitted here, from whichever device. The answer for the client is
+    /// returned among the letters.
     fn take_answer(&mut self, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) {
-        // What is known of the ask is on its way to another device, and the answer follows.
+        // The ask's record is moving to another device, so the answer must follow it.
         if self.moving.as_ref().is_some_and(|moving| moving.has_left(header.to().key)) {
             return self.queues.block(header, payload);
         }
@@ -322,7 +326,7 @@ impl DeviceGateway {
         }
     }
 
-    /// Admits what was taken and had no room yet, and wakes the workers that now have messages.
+    /// Moves accepted messages that had no room into the rings, and wakes the workers that now have messages.
     pub fn let_in_taken(&mut self) {
         match self.queues.has_transit() {
             true => self.let_in(),
@@ -330,9 +334,9 @@ impl DeviceGateway {
         }
     }
 
-    /// Accepts a numbered message, which is no duplicate, for an actor that has moved to a device of another node since: the next
-    /// checkpoint contains it, and numbers it for that device. Returns false, and does not accept it, if there will be no
-    /// checkpoint.
+    /// Accepts a new numbered message whose actor has since moved to another node. The next checkpoint stores the
+    /// message, and numbers it for the actor's new device. Returns false, without accepting the message, if there will
+    /// be no checkpoint.
     pub fn forwards(&mut self, header: &Header, payload: &[u8]) -> bool {
         self.clock = self.clock.merge(Hlc(header.hlc));
         let covers = self.covers();
@@ -342,13 +346,13 @@ impl DeviceGateway {
         covers
     }
 
-    /// Returns how many messages may be sent to a device again, or will be retained for it once a checkpoint is durable.
+    /// Returns how many messages are retained for a device, or will be once a checkpoint is durable.
     pub fn keeps_for(&self, device: u16) -> usize {
         self.lanes.keeps_for(device) + self.journal.closing_numbered().filter(|away| away.device == device).count()
     }
 
-    /// Whether there are no actors and no timers, every message to or from this device is in a durable checkpoint of the device
-    /// that has it, and no client waits for an answer or may not have read one.
+    /// Whether the device is empty: it has no actors or timers, every message to or from it is in a durable checkpoint
+    /// of the receiver, and no client is waiting for an answer or may have missed one.
     pub fn has_nothing(&self) -> bool {
         let settled = self.journal.is_on() && self.journal.is_settled() && self.adoptions.are_durable();
         let here = || self.link.read().iter().any(|r| r.actors + r.timers > 0);
@@ -357,7 +361,7 @@ impl DeviceGateway {
         settled && !here() && !asked && self.queued() == 0 && self.retained_bytes() == 0
     }
 
-    /// Moves waiting messages into the rings as far as there is room. The bell rings when there is more.
+    /// Moves waiting messages into the rings as far as there is room. The bell rings when there is more room.
     pub fn let_in(&mut self) {
         if !self.queues.move_in(&mut self.link, &mut self.journal) {
             self.want_room();
@@ -368,7 +372,7 @@ impl DeviceGateway {
     /// Asks for the bell to ring once there is room, unless there is room already.
     pub fn want_room(&mut self) {
         self.link.want_room(self.queues.flow().wanted_room(self.link.segment().shape().ingress_slots));
-        // Try once more: room made before the request rings no bell.
+        // Try once more, because room that was freed before the request rings no bell.
         self.queues.move_in(&mut self.link, &mut self.journal);
     }
 
@@ -384,7 +388,7 @@ impl DeviceGateway {
         collected
     }
 
-    /// Whether nothing is in flight: on its way in, out or inside.
+    /// Whether no message is in flight into, inside or out of the device.
     pub fn is_quiet(&mut self) -> bool {
         if self.closed.is_some() {
             return true;
@@ -393,8 +397,8 @@ impl DeviceGateway {
         !self.journal.holds_output() && !waits && self.moving.is_none() && self.link.is_quiet()
     }
 
-    /// Adds the crash history to the quarantined messages among the letters from this index on. Removes those that were reported
-    /// before.
+    /// Adds the crash history to the quarantined messages among the letters from index `first` on. Removes the ones
+    /// that were already reported.
     fn annotate_poison(&mut self, out: &mut Outcome, first: usize) {
         if !self.journal.is_on() {
             return;
@@ -418,12 +422,12 @@ impl DeviceGateway {
         self.journal.bytes() + self.lanes.bytes()
     }
 
-    /// Returns its lanes from clients.
+    /// Returns the gateway's lanes from clients.
     pub fn clients(&mut self) -> &mut ClientLanes {
         &mut self.pending.clients
     }
 
-    /// Returns what is known of an ask of a client.
+    /// Returns the state of a client's ask.
     pub fn known(&self, client: u32, number: u64) -> AskState {
         self.pending.known(client, number)
     }
@@ -439,14 +443,15 @@ impl DeviceGateway {
         self.pending.asks.iter().chain(self.pending.later.keys()).map(|key| (key >> 32) as u32)
     }
 
-    /// Returns the number of the client's first message that may not be in a durable checkpoint; `None` if all are, or if there
-    /// will be no checkpoint to wait for.
+    /// Returns the number of the client's first message that may not be in a durable checkpoint; `None` if all are, or
+    /// if there will be no checkpoint to wait for.
     pub fn uncovered(&self, client: u32) -> Option<u64> {
         self.covers().then(|| self.pending.clients.uncovered(client)).flatten()
     }
 
-    /// Returns a counter that grows with each message taken from a client or another device, and with each adoption. One whose actor
-    /// has moved to another device of the node changes nothing else here, and its sender still waits for a checkpoint.
+    /// Returns a counter that increases with each adoption, and with each message accepted from a client or another
+    /// device. A message whose actor has moved to another local device changes nothing else here, but its sender still
+    /// waits for a checkpoint.
     pub fn moved(&self) -> u64 {
         self.pending.clients.moved() + self.lanes.taken_from_all() + self.adoptions.taken()
     }
@@ -461,7 +466,7 @@ impl DeviceGateway {
         if self.covers() { self.lanes.covered(device) } else { u64::MAX }
     }
 
-    /// Whether a checkpoint should not wait: output is held for it, or half of what may be retained is used.
+    /// Whether a checkpoint should start now, because output is held for it or half of the retention limit is used.
     pub fn wants_checkpoint(&self) -> bool {
         self.journal.holds_output() || self.journal.is_half_full(self.lanes.bytes())
     }
@@ -471,9 +476,9 @@ impl DeviceGateway {
         self.has_host
     }
 
-    /// Returns how many messages are between this gateway and its actors.
+    /// Returns how many messages are queued between this gateway and its actors.
     pub fn queued(&self) -> u64 {
-        // What is left in the rings of a closed gateway will not be handled.
+        // Messages left in the rings of a closed gateway will not be handled.
         if self.closed.is_some() {
             return 0;
         }

@@ -1,9 +1,9 @@
-//! The gateway's part in the migration of shards from its device, or to it.
+//! The gateway's part in migrating shards from or to its device.
 //!
-//! On the source, what the shards' actors send to other devices is held first, so that it moves with them and not after them.
-//! Then the gateway admits nothing more for the shards, and blocks what other devices send to them. Once the workers have taken
-//! what had been admitted, the device is cut: all that is left of the shards is in the cut, held, or blocked. The target does the
-//! same in reverse.
+//! The source first holds the messages that the shards' actors send to other devices, so that they move with the shards
+//! and not after them. Then the gateway stops admitting messages for the shards, and blocks the messages that other
+//! devices send to them. Once the workers have consumed the admitted messages, the device is cut. All remaining data of
+//! the shards is then in the cut, held, or blocked. The target does the same in reverse.
 
 use std::collections::HashSet;
 
@@ -24,17 +24,17 @@ use crate::runtime::failpoint::Failpoint;
 pub(super) struct ShardMove {
     shards: ShardSet,
     leaves: bool,
-    /// Nothing is admitted for them.
+    /// Whether the gateway has stopped admitting messages for the shards.
     closed: bool,
-    /// Messages from their actors to other devices that the last checkpoint contains without a sequence number: they move with
-    /// the shards.
+    /// The shards' messages to other devices that the last checkpoint contains without a sequence number. They move
+    /// with the shards.
     pub outs: Vec<(Header, Vec<u8>)>,
-    /// How many of the blocked messages move with them, once what moves has been written.
+    /// The number of blocked messages that move with the shards. Set once the transfer has been written.
     carried: Option<usize>,
 }
 
 impl ShardMove {
-    /// Whether what is known of this key's shard has been written for another device.
+    /// Whether the records of this key's shard have been written for another device.
     pub fn has_left(&self, key: Key) -> bool {
         self.carried.is_some() && self.shards.has(key)
     }
@@ -45,46 +45,46 @@ impl ShardMove {
     }
 }
 
-/// What a gateway had of shards that leave, as records.
+/// A gateway's records for the shards that leave.
 #[derive(Default)]
 pub struct Left {
-    /// Messages that their actors had sent.
+    /// The messages that the shards' actors had sent.
     pub outs: Vec<u8>,
-    /// Messages for them that were blocked.
+    /// The blocked messages for the shards.
     pub blocked: Vec<u8>,
-    /// What is known of clients.
+    /// The per-client state of the shards.
     pub clients: Vec<u8>,
 }
 
 impl DeviceGateway {
-    /// Whether nothing is admitted for this message's actor now.
+    /// Whether admission is currently closed for this message's shard.
     pub(super) fn is_shard_closed(&self, header: &Header) -> bool {
         self.moving.as_ref().is_some_and(|moving| moving.closed && moving.shards.has(header.to().key))
     }
 
-    /// Holds from now on what actors of these shards send to other devices. What they had `sent` before, and what waits for another
-    /// move, goes along too.
+    /// Starts holding the messages that actors of these shards send to other devices. Their earlier messages move with
+    /// the shards too: the ones in `sent`, and the ones that wait for another move.
     pub fn prepare_to_leave(&mut self, shards: &ShardSet, sent: Vec<(Header, Vec<u8>)>) {
         assert!(self.moving.is_none(), "one migration at a time");
         let outs = self.journal.unnumbered.take_sent_by(shards).into_iter().chain(sent).collect();
         self.moving = Some(ShardMove { shards: shards.clone(), leaves: true, closed: false, outs, carried: None });
     }
 
-    /// Whether there can be no checkpoint until a move is decided: a message of another device has been taken for a shard that
-    /// moves, and only the sequence number of the next device would keep it from being lost.
+    /// Whether checkpoints must wait until a move is decided. This is the case if another device's message was accepted
+    /// for a moving shard, and only a sequence number for the shard's next owner would keep it from being lost.
     pub fn waits_for_decision(&self) -> bool {
         self.journal.unnumbered.has_undecided_forward(&self.link)
     }
 
-    /// Stops admitting messages for the shards that leave. If they leave for another `node`, what clients have been told is taken
-    /// still goes in first: its answers are sent from here.
+    /// Stops admitting messages for the shards that leave. If they leave for another `node`, the client messages that
+    /// were already acknowledged still enter the device, because their answers are sent from here.
     pub fn close_shards(&mut self, node: bool) {
         let moving = self.moving.as_mut().expect("they were prepared");
         moving.closed = true;
         self.queues.block_shards(&moving.shards, !node);
     }
 
-    /// Whether the device has taken all that was admitted before this point.
+    /// Whether the device has consumed all messages admitted before this point.
     pub fn has_taken(&self, point: &mut AdmissionPoint) -> bool {
         self.journal.unsent() == 0 && self.queues.has_reached(&self.link, point)
     }
@@ -101,7 +101,8 @@ impl DeviceGateway {
         asks.retain(|key| self.pending.asks.contains(key) && !answered.contains(key));
     }
 
-    /// Returns what is here of the shards that leave, once the cut at which they do is [closed](DeviceGateway::close_cut).
+    /// Returns the gateway's records for the leaving shards. Call this once their cut is
+    /// [closed](DeviceGateway::close_cut).
     pub fn write_leaving(&mut self) -> Left {
         let DeviceGateway { moving, queues, pending, journal, .. } = self;
         let moving = moving.as_mut().expect("they were prepared");
@@ -119,7 +120,8 @@ impl DeviceGateway {
         let mut record = |kind, body: &[u8]| checkpoint::push_node(&mut left.clients, kind, body);
         pending.clients.write_leaving(&moving.shards, &mut record);
         pending.write_later(Some(&moving.shards), &mut record);
-        // These are sent once the checkpoint is durable. By then, their clients may ask again at the shards' new device.
+        // These answers are sent once the checkpoint is durable. By then, their clients may ask again at the shards'
+        // new device.
         for (header, payload) in journal.closing_outputs() {
             let (key, shard) = (header.to().key.0, shard_of(header.from().key));
             if !is_answer(header) || !moving.shards.contains(shard) || !pending.asks.contains(&key) {
@@ -133,9 +135,9 @@ impl DeviceGateway {
         left
     }
 
-    /// Transfers the migrating shards to another device, with all that is known of them here. `arriving` is the state that the
-    /// other device takes over, as the adoption of this number; the tables are each device's owners of shards from now on. Returns
-    /// answers that have come meanwhile and are for the other device.
+    /// Transfers the migrating shards, with all of this gateway's state for them, to another local device. `arriving`
+    /// is the state that the other device takes over as adoption `number`. `left` and `arrived` are the new owner
+    /// tables of this device and the other one. Returns the answers for the other device that arrived in the meantime.
     pub fn hand_over(
         &mut self,
         to: &mut DeviceGateway,
@@ -160,7 +162,7 @@ impl DeviceGateway {
                 {
                     to.pending.asks.insert(header.from().key.0);
                 }
-                // From there, it may move on to another node.
+                // The answer may later move on from there to another node.
                 Ok(Record::Node { kind: kind @ lanes::record::ANSWER, body }) => {
                     let _ = to.pending.clients.take_up(kind, body);
                 }
@@ -181,8 +183,8 @@ impl DeviceGateway {
         answers
     }
 
-    /// Transfers the migrating shards to the device of this number, on another node. Returns the messages for them that were
-    /// blocked after [`DeviceGateway::write_leaving`]. `index` is that of this device.
+    /// Transfers the migrating shards to the device `number` on another node. `index` is this device's index. Returns
+    /// the shards' messages that were blocked after [`DeviceGateway::write_leaving`].
     pub fn hand_over_elsewhere(&mut self, index: u16, number: u16, left: Owners) -> Vec<(Header, Vec<u8>)> {
         let ShardMove { shards, carried, .. } = self.moving.take().expect("they were prepared");
         let mut rest = Vec::new();
@@ -194,9 +196,9 @@ impl DeviceGateway {
         rest
     }
 
-    /// Takes over shards from a device of another node. `index` is that of this device, `arriving` the state that it takes over
-    /// as the adoption of this number, and `arrived` its table of owners from now on. `term` returns the fencing term of each
-    /// shard. Nothing is admitted for the shards yet.
+    /// Takes over shards from a device of another node. `index` is this device's index, `arriving` is the state that it
+    /// takes over as adoption `number`, and `arrived` is its new owner table. `term` returns the fencing term of each
+    /// shard. Admission for the shards stays closed.
     pub fn take_over(
         &mut self,
         shards: &ShardSet,
@@ -223,7 +225,7 @@ impl DeviceGateway {
             Some(ShardMove { shards: shards.clone(), leaves: false, closed: true, outs: Vec::new(), carried: None });
     }
 
-    /// Admits messages for the shards that have arrived, if it does not yet.
+    /// Opens admission for the shards that have arrived, unless it is already open.
     pub fn open_shards(&mut self) {
         if self.moving.take().is_none() {
             return;
@@ -232,7 +234,8 @@ impl DeviceGateway {
         self.let_in();
     }
 
-    /// Records an adoption of these shards that the restored checkpoint does not contain. Call it before the first host starts.
+    /// Records an adoption of these shards that the restored checkpoint does not contain. Call it before the first host
+    /// starts.
     pub fn begin_to_adopt(&mut self, number: u64, shards: &ShardSet) {
         self.pending.clients.begin_apart(shards);
         self.adoptions.begin(number);
@@ -261,24 +264,26 @@ impl DeviceGateway {
         Ok(())
     }
 
-    /// Stops holding all output, because the device continues as it is. What need not wait for a checkpoint is released at once,
-    /// before any new output.
+    /// Stops holding all output, because the device continues on its current host. Output that need not wait for a
+    /// checkpoint is released immediately, before any new output.
     pub fn release_held(&mut self, out: &mut Outcome) {
         self.journal.end_hold_all();
         self.hand_on_held(out);
     }
 
-    /// Releases what was held and need not be any more.
+    /// Releases the held output that no longer needs to be held.
     fn hand_on_held(&mut self, out: &mut Outcome) {
         let first = out.letters.len();
         self.journal.release(self.moving.as_ref(), |header, payload| self.pending.hand_on(header, payload, out));
         self.annotate_poison(out, first);
     }
 
-    /// Cancels the migration: the shards stay. If they had left already, they are back, with all that had left with them.
+    /// Cancels the migration, so that the shards stay. If they had already left, they have returned with all their
+    /// data.
     pub fn call_off(&mut self, out: &mut Outcome) {
         let Some(ShardMove { outs, .. }) = self.moving.take() else { return };
-        // What need not wait for a checkpoint is released at once, because what its actors send from now on will be, too.
+        // Release output that need not wait for a checkpoint immediately, because the same actors' future output will
+        // not be held either.
         for (header, payload) in outs {
             match self.journal.is_committed(&header) {
                 true => self.journal.unnumbered.push((header, payload)),

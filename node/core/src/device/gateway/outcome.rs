@@ -1,4 +1,4 @@
-//! What goes through a gateway, and what becomes of it.
+//! The types that describe a gateway's input, output and admission results.
 
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::link::Reading;
@@ -45,27 +45,29 @@ impl Totals {
 pub struct Sender {
     /// The session number.
     pub client: u32,
-    /// The client's connection that it came on.
+    /// The number of the connection on which the message arrived.
     pub connection: u64,
     pub number: u64,
-    /// When it came.
+    /// When the message arrived.
     pub at: Instant,
-    /// An earlier connection has carried it. It may have been answered, so no policy rejects it: it waits until there is room.
+    /// Whether an earlier connection has carried the message. It may have been answered, so no policy rejects it: it
+    /// waits until there is room.
     pub again: bool,
 }
 
-/// What became of a message at the gateway.
+/// The result of offering a message to the gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admitted {
-    /// It was admitted, now or before.
+    /// The message was admitted, now or earlier.
     Taken,
-    /// It is an ask that came before, and this is its answer.
+    /// The message is a duplicate ask, and this is its answer.
     Answered(Box<(Header, Vec<u8>)>),
-    /// There is no room now and the policy is to wait, or its shard is moving.
+    /// There is no room and the policy is to wait, or the message's shard is moving.
     Full,
-    /// It is an ask that came before, when its shard may have been on another device: the gateway there may know its outcome.
+    /// The message is a duplicate ask whose shard may have been on another device. That device's gateway may know the
+    /// outcome.
     Unknown,
-    /// It is rejected: its asker gets an error, or it becomes a dead letter.
+    /// The message is rejected: an ask gets an error, and a tell becomes a dead letter.
     Refused(Reason),
 }
 
@@ -76,7 +78,7 @@ pub struct Outcome {
     pub answers: Vec<u8>,
     /// Messages for actors of other devices.
     pub away: Vec<u8>,
-    /// Those that have a sequence number.
+    /// Messages for other devices that have a sequence number.
     pub numbered: Vec<Away>,
     pub letters: Vec<Undelivered>,
     /// Tells that ended in a fault, for the log. Each is among the letters too.
@@ -88,7 +90,7 @@ pub struct Undelivered {
     pub header: Header,
     pub payload: Vec<u8>,
     pub reason: Reason,
-    /// For a quarantined message: the hosts that it crashed.
+    /// For a quarantined message, the host crashes that it caused.
     pub history: Vec<Strike>,
 }
 
@@ -98,13 +100,14 @@ impl Undelivered {
     }
 }
 
-/// What was lost with a host.
+/// The state that was lost with a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
     pub actors: u64,
-    /// Messages that it had taken or produced and not handed on, at most: a batch in progress counts whole.
+    /// An upper bound on the messages that the host had consumed or produced but not passed on. A batch in progress
+    /// counts in full.
     pub in_hand: u64,
-    /// The actors whose messages the workers were running when it ended.
+    /// The actors whose messages the workers were handling when the host exited.
     pub hands: Vec<ActorId>,
     /// Those messages, as far as the workers identify them.
     pub in_hand_now: Vec<Suspect>,

@@ -1,51 +1,52 @@
-//! Spreads what clients may send evenly over the time until the next checkpoint is durable. Otherwise they would send at once as much
-//! as can be retained, and then nothing for seconds.
+//! Paces client messages evenly over the time until the next checkpoint is durable. Otherwise clients would fill the
+//! retention limit at once, and then be blocked for seconds.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// See the module's documentation.
+/// The pacing state of one device.
 #[derive(Default)]
 pub(super) struct Pace {
-    /// So many bytes may be retained now.
+    /// The number of bytes that may currently be retained.
     may_have: usize,
     looked: Option<Instant>,
-    /// When the checkpoint was begun that is being made, and how long it takes to make one, at worst.
+    /// When the current checkpoint began, and a pessimistic estimate of a checkpoint's duration.
     began: Option<Instant>,
     takes: Duration,
 }
 
-/// The shortest time for which a checkpoint is expected to take yet.
+/// The lower bound on the estimated remaining time of a checkpoint.
 const LEFT_MIN: Duration = Duration::from_millis(50);
-/// A client that may not send looks again at least this often.
+/// A blocked client retries at least this often.
 const LOOKS: Duration = Duration::from_millis(20);
-/// A frame of messages comes in whole. If that was more than was allowed, the excess counts, up to this part of the limit.
+/// A frame of messages is admitted whole. Any excess over the allowance counts against it, up to this fraction of the
+/// limit.
 const EXCESS_PART: usize = 256;
 
 impl Pace {
-    /// Notes that a checkpoint begins, and how long the last one took.
+    /// Records that a checkpoint begins, and how long the previous one took.
     pub fn expect(&mut self, now: Instant, last_took: Duration) {
         self.takes = last_took.max(self.takes / 4 * 3);
         self.began = Some(now);
     }
 
-    /// Notes that the checkpoint is durable, or has failed.
+    /// Records that the checkpoint is durable, or has failed.
     pub fn end(&mut self) {
         (self.may_have, self.began) = (0, None);
     }
 
-    /// Returns how long it may take until the next checkpoint is durable. A late one is expected to take half as long again as it
-    /// has taken so far.
+    /// Estimates the time until the next checkpoint is durable. An overdue checkpoint is expected to need another half
+    /// of the time that it has taken so far.
     fn left(&self, now: Instant) -> Duration {
         let passed = self.began.map_or(Duration::ZERO, |began| now.saturating_duration_since(began));
         self.takes.saturating_sub(passed).max(passed / 2).max(LEFT_MIN)
     }
 
-    /// Returns whether more may come in while so many bytes are retained, of `most`.
+    /// Returns whether more messages may be admitted while `bytes` of at most `most` are retained.
     #[inline]
     pub fn allows(&mut self, bytes: usize, most: usize, now: Instant) -> bool {
-        // One half is for the time until the next checkpoint begins.
+        // The first half of the limit is not paced. It covers the time until the next checkpoint begins.
         if bytes < self.may_have.max(most / 2) {
             return bytes < most;
         }

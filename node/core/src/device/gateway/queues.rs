@@ -1,5 +1,5 @@
-//! The way into a device's ingress rings: the three queues in which messages wait for room, and the flow control that keeps
-//! clients out while the rings are about full.
+//! The path into a device's ingress rings: three queues in which messages wait for room, and the flow control that
+//! keeps clients out while the rings are nearly full.
 
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::link::{Link, Refused};
@@ -12,24 +12,24 @@ use super::flow_control::{Entry, FlowControl, LOOKED_AT, Policy};
 use super::journal::Journal;
 use crate::membership::shards::ShardSet;
 
-/// See the module's documentation.
+/// The queues in front of a device's ingress rings.
 pub struct AdmissionQueues {
-    /// Which new messages of clients may go in.
+    /// Decides which new client messages may enter.
     flow: FlowControl,
-    /// Messages from clients, where the policy is to drop the oldest: at most as many as the ingress rings hold.
+    /// Client messages under the drop-oldest policy. The queue holds at most as many messages as the ingress rings.
     waiting: Queue,
     waiting_max: usize,
     /// Messages from other devices. They are admitted before new ones from outside.
     transit: Queue,
-    /// Messages accepted earlier, from any sender, for shards that admit nothing now.
+    /// Accepted messages, from any sender, for shards whose admission is closed.
     blocked: Queue,
 }
 
-/// The point up to which a device must have taken the messages that were admitted.
+/// A position in the stream of admitted messages, for waiting until the device has consumed them.
 pub struct AdmissionPoint {
     transit: u64,
     waiting: u64,
-    /// The position in each ring, once all of that is in the rings.
+    /// The position in each ring, once all of those messages are in the rings.
     rings: Option<Vec<u64>>,
 }
 
@@ -89,7 +89,7 @@ impl AdmissionQueues {
         push(link, journal, &mut self.flow, header, payload)
     }
 
-    /// Pushes a message from another device into its ring, or queues it behind those that wait for room.
+    /// Pushes a message from another device into its ring, or queues it behind the messages that wait for room.
     #[inline]
     pub(super) fn push_or_queue(&mut self, link: &mut Link, journal: &mut Journal, header: &Header, payload: &[u8]) {
         if self.has_transit() || self.push(link, journal, header, payload).is_err() {
@@ -97,7 +97,7 @@ impl AdmissionQueues {
         }
     }
 
-    /// Queues a message of a client. If the queue is full, calls `dropped` with the oldest one, which makes room.
+    /// Queues a client's message. If the queue is full, removes the oldest message and passes it to `dropped`.
     pub(super) fn queue_dropping_oldest(
         &mut self,
         header: &Header,
@@ -114,13 +114,13 @@ impl AdmissionQueues {
     /// Moves waiting messages into the rings. Returns whether none is left.
     pub(super) fn move_in(&mut self, link: &mut Link, journal: &mut Journal) -> bool {
         let AdmissionQueues { transit, waiting, flow, .. } = self;
-        // First the messages that an earlier host was given too.
+        // First replay the messages that an earlier host was given.
         journal.replay(link);
         let handed_over = flow.policy().handed_over;
         transit.drain(|header, payload| push(link, journal, flow, header, payload).is_ok());
         if transit.is_empty() {
             waiting.drain(|header, payload| {
-                // The rest can still be dropped.
+                // Keep the rest in this queue, where they can still be dropped.
                 let ring = link.ring_pair_of(header.to().key);
                 let is_handed_over = ring.is_some_and(|ring| link.queue(ring).waiting < handed_over);
                 is_handed_over && push(link, journal, flow, header, payload).is_ok()
@@ -146,7 +146,7 @@ impl AdmissionQueues {
         self.undroppable() + self.waiting.len()
     }
 
-    /// Returns how many messages wait that no overflow policy limits.
+    /// Returns the number of waiting messages that no overflow policy limits.
     pub fn undroppable(&self) -> usize {
         self.transit.len() + self.blocked.len()
     }
@@ -161,7 +161,8 @@ impl AdmissionQueues {
         self.blocked.push(header, payload);
     }
 
-    /// Blocks the messages from other devices that wait for these shards, and `with_clients` those of clients too.
+    /// Blocks the waiting messages from other devices for these shards. If `with_clients` is set, also blocks the
+    /// clients' messages.
     pub(super) fn block_shards(&mut self, shards: &ShardSet, with_clients: bool) {
         let AdmissionQueues { transit, waiting, blocked, .. } = self;
         for queue in [Some(transit), with_clients.then_some(waiting)].into_iter().flatten() {
@@ -174,7 +175,7 @@ impl AdmissionQueues {
         }
     }
 
-    /// Empties the queue of blocked messages. Those for which `goes_in` returns true wait for room from now on.
+    /// Empties the queue of blocked messages. A message for which `goes_in` returns true is queued for the rings.
     pub(super) fn unblock(&mut self, mut goes_in: impl FnMut(&Header, &[u8]) -> bool) {
         drain_all(&mut self.blocked, |header, payload| {
             if goes_in(header, payload) {
@@ -215,7 +216,7 @@ impl AdmissionQueues {
         self.waiting.for_each(each);
     }
 
-    /// Returns the point at which the device will have taken all that was admitted until now.
+    /// Returns the point at which the device will have consumed all messages admitted so far.
     pub fn end(&self) -> AdmissionPoint {
         AdmissionPoint { transit: self.transit.pushed(), waiting: self.waiting.pushed(), rings: None }
     }

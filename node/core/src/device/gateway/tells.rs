@@ -1,4 +1,4 @@
-//! Runs of plain tells, which are most of what comes.
+//! The fast path for runs of plain tells, which make up most of the traffic.
 
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, split_first};
@@ -7,20 +7,20 @@ use tokio::time::Instant;
 
 use super::DeviceGateway;
 
-/// The messages of a client that no earlier connection has carried.
+/// Identifies a client's messages that no earlier connection has carried.
 #[derive(Clone, Copy, Debug)]
 pub struct NewMessages {
     pub client: u32,
     pub connection: u64,
-    /// A number near theirs, of which the messages have the low half.
+    /// A nearby full message number, for expanding the low half that each message carries.
     pub near: u64,
-    /// Their numbers are above this one.
+    /// New messages have numbers above this one.
     pub after: u64,
 }
 
 impl DeviceGateway {
-    /// Admits messages from the front of a batch while they are new tells, there is room, and nothing calls for
-    /// [`DeviceGateway::admit`], which would do the same with each. Returns the rest of the batch.
+    /// Admits messages from the front of a batch while they are new tells, there is room, and none needs the slow path
+    /// of [`DeviceGateway::admit`]. The effect is the same as admitting each message. Returns the rest of the batch.
     #[inline]
     pub fn admit_tells<'a>(
         &mut self,
@@ -57,8 +57,8 @@ impl DeviceGateway {
         rest
     }
 
-    /// Admits messages of other devices' actors from the front of a batch while there is room and nothing calls for
-    /// [`DeviceGateway::accept`], which would do the same with each. Returns the rest of the batch. Call
+    /// Admits messages from other devices from the front of a batch while there is room and none needs the slow path of
+    /// [`DeviceGateway::accept`]. The effect is the same as accepting each message. Returns the rest of the batch. Call
     /// [`DeviceGateway::let_in_taken`] after the last.
     #[inline]
     pub fn accept_tells<'a>(&mut self, batch: &'a [u8], is_here: impl Fn(&Header) -> bool) -> &'a [u8] {

@@ -115,7 +115,7 @@ fn what_comes_again_waits_for_room_whatever_the_policy() {
             let admitted = gateway.admit(&message(kind, number as u32), &[], Some(sender), Hlc(1), &mut letters);
             (admitted, letters.len())
         };
-        // A client that waits leaves the last part to others.
+        // A waiting client leaves the last part of the queue to other clients.
         let slots = u64::from(if overflow == Overflow::Block { SLOTS - 1 } else { SLOTS });
         (1..=slots).for_each(|number| assert_eq!(admit(Kind::Tell, number, true), (Admitted::Taken, 0)));
         for kind in [Kind::Tell, Kind::Ask] {

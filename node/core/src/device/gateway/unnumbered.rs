@@ -1,7 +1,7 @@
 //! Messages for other devices that wait for a sequence number.
 //!
-//! The next checkpoint numbers them for the device that owns their actor. While a shard moves between two other devices its
-//! owner is *undecided*, and checkpoints contain the messages for it without a number.
+//! The next checkpoint numbers them for the device that owns their actor. While a shard moves between two other devices
+//! its owner is *undecided*, and checkpoints contain the messages for it without a number.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ use crate::membership::shards::ShardSet;
 
 pub(super) type Message = (Header, Vec<u8>);
 
-/// See the module's documentation.
+/// The messages that wait for a sequence number: see the module's documentation.
 #[derive(Default)]
 pub struct Unnumbered {
     messages: VecDeque<Message>,
@@ -24,17 +24,18 @@ pub struct Unnumbered {
 }
 
 impl Unnumbered {
-    /// Leaves messages for these shards without a sequence number until the move with this id is [decided](Unnumbered::decide).
+    /// Leaves messages for these shards without a sequence number until the move with this id is
+    /// [decided](Unnumbered::decide).
     pub fn defer(&mut self, id: u64, shards: &ShardSet) {
         self.undecided.push((id, shards.clone()));
     }
 
-    /// Ends [`Unnumbered::defer`]: the next checkpoint numbers these messages for the present owner.
+    /// Ends [`Unnumbered::defer`]: the next checkpoint numbers these messages for the current owner.
     pub fn decide(&mut self, id: u64) {
         self.undecided.retain(|(other, _)| *other != id);
     }
 
-    /// Whether messages for some of these shards still wait for another move of theirs.
+    /// Whether messages for any of these shards are still deferred for another move.
     pub fn has_deferred(&self, shards: &ShardSet) -> bool {
         self.undecided.iter().any(|(_, other)| !other.and(shards).is_empty())
     }
@@ -48,7 +49,7 @@ impl Unnumbered {
         self.undecided.iter().any(|(_, shards)| shards.has(to))
     }
 
-    /// Whether a message of another device is here for an undecided shard.
+    /// Whether a message from another device is waiting for an undecided shard.
     pub(super) fn has_undecided_forward(&self, link: &Link) -> bool {
         let waits = |(header, _): &Message| self.is_undecided(header.to().key) && !is_sent_from(link, header);
         !self.undecided.is_empty() && self.messages.iter().any(waits)
@@ -72,7 +73,7 @@ impl Unnumbered {
         self.forwarded += 1;
     }
 
-    /// Puts messages back, in front of those that have come since.
+    /// Puts messages back, in front of the messages that have arrived since.
     pub(super) fn put_back(&mut self, earlier: impl Iterator<Item = Message>) {
         self.messages = earlier.chain(std::mem::take(&mut self.messages)).collect();
     }

@@ -1,7 +1,8 @@
 //! Verifies the node's stored data in the background, at a bounded rate, and repairs damage (`repair.rs`).
 //!
-//! A scrub checks the files of the checkpoints and of the Raft log, and then the checkpoints of each device and replica. It knows
-//! the stores only through [`ringhold_storage::scrub`]. Damaged targets are checked again, with a back-off, until they are intact.
+//! A scrub checks the files of the checkpoints and of the Raft log, and then the checkpoints of each device and
+//! replica. It accesses the stores only through [`ringhold_storage::scrub`]. Damaged targets are checked again, with a
+//! backoff, until they are intact.
 
 mod repair;
 mod report;
@@ -23,12 +24,12 @@ pub use report::ScrubReport;
 
 /// The first scrub begins this long after the start at the latest, so that a node that restarts often is scrubbed too.
 const FIRST_DELAY_MAX: Duration = Duration::from_secs(60);
-/// The pauses before a damaged target is checked again, and before a failed scrub is repeated.
+/// The backoff before a damaged target is checked again, and before a failed scrub is repeated.
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(250), longest: Duration::from_secs(60) };
 
 /// Scrubs the stores of one node.
 pub struct Scrubber {
-    /// From the end of one scrub to the start of the next.
+    /// The time from the end of one scrub to the start of the next.
     pub interval: Duration,
     pub bytes_per_second: u64,
     pub store: Checkpoints,
@@ -121,7 +122,7 @@ impl Scrubber {
                 Ok(false) => {}
                 Err(why) => {
                     self.not_repaired(&target, &damage, &why);
-                    // A failed read may make the store reopen its files, which would lose what is behind the damage.
+                    // A failed read may make the store reopen its files, which would lose the data behind the damage.
                     targets.retain(|target| !matches!(target, Target::Chain(_)));
                     return Ok(());
                 }
@@ -189,7 +190,7 @@ impl Scrubber {
         on(&*self.jobs, move || check.finish()).await
     }
 
-    /// Waits for as long as reading these bytes may take.
+    /// Sleeps long enough to keep the read rate within its limit.
     async fn pace(&self, bytes: u64) {
         self.report.add_bytes(bytes);
         sleep(Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64)).await;

@@ -19,9 +19,9 @@ use tokio::time::{Instant, sleep};
 use super::{Scrubber, Target};
 use crate::device::{Device, Outlet};
 
-/// A rewrite rests after this many bytes for as long as they took, which leaves half of the time to commits.
+/// After this many bytes a rewrite sleeps for as long as they took, which leaves half of the time to commits.
 const REST_BYTES: u64 = 1 << 20;
-/// How long the cluster may take to agree that a replica is out of sync, and how often that is proposed in a row.
+/// The timeout for the cluster to agree that a replica is out of sync, and the number of attempts.
 const AGREE_TIMEOUT: Duration = Duration::from_secs(3);
 const PROPOSALS_MAX: usize = 3;
 const PROPOSAL_INTERVAL: Duration = Duration::from_millis(100);
@@ -29,8 +29,8 @@ const PROPOSAL_INTERVAL: Duration = Duration::from_millis(100);
 const RESENDS_SINCE: u16 = 4;
 
 impl Scrubber {
-    /// Rewrites the files of the checkpoints, and returns whether values were lost. The replicas in them are out of sync
-    /// meanwhile, because the next start might not find what they have acknowledged.
+    /// Rewrites the files of the checkpoints, and returns whether values were lost. The replicas in those files are
+    /// marked out of sync meanwhile, because the next start might not find the data that they have acknowledged.
     pub(super) async fn repair_checkpoint_files(&self, damage: &str) -> Result<bool, String> {
         self.refuse_replicas(Some(format!("its disk is being repaired: {damage}")));
         let withdraw_all = async {
@@ -93,8 +93,8 @@ impl Scrubber {
         }
     }
 
-    /// Marks a replica as damaged, so that the device's node sends all of it again. It is not deleted before that: it may be
-    /// the last copy.
+    /// Marks a replica as damaged, so that the device's node resends all of it. The replica is not deleted before then,
+    /// because it may be the last copy.
     async fn repair_replica(&self, device: DeviceNumber, findings: Findings) -> Result<(), String> {
         let has_damaged_adoptions = findings.has_damaged_adoptions();
         let is_intact = self.change_replica(device, move |store| store.repair(&findings)).await;
@@ -111,7 +111,7 @@ impl Scrubber {
         Ok(())
     }
 
-    /// Restores a replica's term and runs a job, while nothing arrives for the replica.
+    /// Restores a replica's term and runs a job, while writes to the replica are paused.
     async fn change_replica<T: Send + 'static>(
         &self,
         device: DeviceNumber,
@@ -151,10 +151,11 @@ impl Scrubber {
 }
 
 impl Device {
-    /// Makes a checkpoint that depends on no earlier one. If that is not possible now, the next checkpoint is such a one.
+    /// Makes a full checkpoint, which depends on no earlier one. If that is not possible now, the next checkpoint will
+    /// be full.
     async fn checkpoint_in_full(&self, outlet: &dyn Outlet) -> Result<(), String> {
         let checkpointer = self.checkpointing.get().ok_or("the device makes no checkpoints")?;
-        // Under the lock, because a checkpoint that is in progress may clear the flag.
+        // Set the flag under the lock, because a checkpoint in progress may clear it.
         let _one = checkpointer.one.lock().await;
         checkpointer.stale.store(true, SeqCst);
         let is_held = {

@@ -1,4 +1,4 @@
-//! What was lost with a host, and how long the device takes to recover.
+//! Reports the state lost with a host, and measures how long the device takes to recover.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use super::super::gateway::Outcome;
 use super::super::supervisor::Over;
 use super::Supervision;
 
-/// How the device recovers, step by step.
+/// The timings of a recovery in progress.
 pub(super) struct Recovering {
     pub since: Instant,
     pub from: String,
     pub why: String,
-    /// The new host is of another backend.
+    /// Whether the new host runs on another backend.
     pub moved: bool,
     pub gone: Duration,
     pub launched: Duration,
@@ -25,13 +25,13 @@ impl Supervision {
         let device = self.device.clone();
         let now = self.now();
         let mut out = Outcome::default();
-        // What comes out now goes behind what the pump has in hand.
+        // Hold the pump, so that this output follows the messages that the pump is delivering.
         let carry = device.pump.hold();
         let loss = device.gateway.lock().lose(&mut out);
         self.outlet.carry(&device, &mut out);
         drop(carry);
-        // Release a trial's checkpoint, or the next host could not start. Only after `lose` has dropped the output that was held
-        // for it, and that will be produced again.
+        // Release a trial's checkpoint, or the next host could not start. Do this only after `lose` has dropped the
+        // output that was held for the checkpoint, because that output will be produced again.
         self.call_off_cut();
         if !device.checkpointing.is_on() {
             return tracing::error!(

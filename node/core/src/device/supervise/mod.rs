@@ -1,10 +1,12 @@
-//! Keeps a device running: carries out what [`Supervisor`] and [`Breakers`] decide.
+//! Keeps a device running by carrying out the decisions of [`Supervisor`] and [`Breakers`].
 //!
-//! A host of one backend runs a device at a time. If that backend fails for good, the device fails over to another one by the
-//! procedure that starts any host: a new term, the last checkpoint, the messages since. Meanwhile a preferred backend is retried:
-//! its host is started *beside* the present one, in a segment of its own. Once that host waits for its initial state, the device
-//! is cut, the checkpoint is made durable, and the new host takes over. What the old host sent after the cut was held, and is
-//! produced again.
+//! One host, on one backend, runs a device at a time. If that backend fails permanently, the device fails over to
+//! another by the same procedure that starts any host: a new term, the last checkpoint, and a replay of the later
+//! messages.
+//!
+//! Meanwhile a preferred backend is retried: its host is started *beside* the current one, in a separate segment. Once
+//! that host is waiting for its initial state, the device is cut, the checkpoint is made durable, and the new host
+//! takes over. The old host's output after the cut was held, and is produced again.
 
 mod losses;
 mod trial;
@@ -37,20 +39,20 @@ use trial::Trial;
 
 /// A backend that can run a device.
 pub struct Backend {
-    /// For people to read: `cuda:0`, `cpu`.
+    /// The display name, such as `cuda:0` or `cpu`.
     pub name: String,
     pub kind: DeviceKind,
     pub shape: Shape,
     pub host: Box<dyn DeviceHost>,
     pub limits: Limits,
-    /// Why it is not available when the node starts.
+    /// The reason why the backend is unavailable when the node starts, if it is.
     pub unusable: Option<String>,
-    /// Types of which all tenants have the same actors.
+    /// The types whose actors are shared by all tenants.
     pub shared_types: Arc<[TypeId]>,
 }
 
 impl Backend {
-    /// Creates a segment for its hosts, whose workers own shards like this, and returns the node's end of it.
+    /// Creates a segment for this backend's hosts with the given owner table, and returns the node's end of it.
     pub(super) fn link(&self, device: &str, registry: &Registry, owners: &Owners) -> Result<Link, Error> {
         let segment = Segment::create(self.shape, registry.layout_hash(), owners);
         let segment = segment.map_err(|e| Error::Segment(device.into(), e))?;
@@ -59,14 +61,14 @@ impl Backend {
     }
 }
 
-/// How often a running device's heartbeats are polled, and a starting device is checked for being up.
+/// The intervals for polling a running device's heartbeats, and for checking whether a starting device is up.
 const BEAT_EVERY: Duration = Duration::from_millis(100);
 const UP_EVERY: Duration = Duration::from_millis(2);
 
-/// What the supervision reacts to.
+/// An event that the supervision task reacts to.
 enum HostEvent {
     Event(Event),
-    /// The host on trial has ended.
+    /// The trial host has exited.
     Tried(Over),
     Request(Request),
     /// The device must quiesce, because its shards move or its actors are edited.
@@ -80,28 +82,28 @@ struct Supervision {
     backends: Vec<Backend>,
     breakers: Breakers,
     supervisor: Supervisor,
-    /// The time by which hosts are judged.
+    /// The clock used to detect stalled hosts.
     observed: ObservedTime,
     trial: Option<Trial>,
-    /// The next host is of this backend.
+    /// The backend of the next host, if the device is to change backends.
     next: Option<usize>,
     recovering: Option<Recovering>,
-    /// The device has been up, or has state from before. One that never ran does not start on another backend than the configured
-    /// one.
+    /// Whether the device has been up, or has earlier state. A device that has never run starts only on its configured
+    /// backend.
     has_run: bool,
     origin: Instant,
     restored: u64,
-    /// How the last host ended.
+    /// How the last host exited.
     ended_how: String,
-    /// How often the clock of the present host's device was found to run wrong.
+    /// How often the current host was paused because its device's clock was wrong.
     clock_pauses: u64,
-    /// What makes the next host necessary, for the metrics.
+    /// The reason for starting the next host, for the metrics.
     next_start: &'static str,
 }
 
 impl Device {
-    /// Keeps a host running until [`Device::stop`]. The backends are in order of preference; the device has a segment for the
-    /// first. A host that is stuck and cannot be killed fails the node, through `failure`.
+    /// Keeps a host running until [`Device::stop`]. The backends are in order of preference, and the device already has
+    /// a segment for the first. A stuck host that cannot be killed fails the node through `failure`.
     pub async fn supervise(
         self: Arc<Device>,
         backends: Vec<Backend>,
@@ -162,8 +164,8 @@ impl Supervision {
         let (mut effects, mut resumes) = (vec![Effect::Launch], false);
         loop {
             let mut event = None;
-            // What a host starts from is known once no checkpoint is in progress. While the device is quiesced none is, and the
-            // migration that holds this lock waits for the host.
+            // A host's starting checkpoint is known only while no checkpoint is in progress. A quiesced device has none
+            // in progress, and must not take the lock: the migration that holds it is waiting for the host.
             let device = self.device.clone();
             let no_checkpoint = match device.checkpointing.get() {
                 Some(checkpointer) if effects.contains(&Effect::Launch) && !resumes => {
@@ -263,7 +265,8 @@ impl Supervision {
         over.unwrap_or_else(|| HostEvent::Event(self.poll_host()))
     }
 
-    /// Ends the host, whose last checkpoint has everything that was visible outside, and starts no other until one is asked for.
+    /// Stops the host, whose last checkpoint contains everything that was visible outside. No new host starts until one
+    /// is requested.
     async fn quiesce(&mut self) {
         let device = self.device.clone();
         let backend = &mut self.backends[self.breakers.current()];
@@ -316,13 +319,13 @@ impl Supervision {
         }
     }
 
-    /// Reports a failed host to the circuit breakers, and notes which backend the device continues on.
+    /// Reports a failed host to the circuit breakers, and records which backend the device continues on.
     fn report_failure(&mut self, event: Event) -> Event {
         let over = match &event {
             Event::Over(over) | Event::LaunchFailed(over) => over.clone(),
             _ => return event,
         };
-        // It may have been up for less than a poll interval.
+        // The host may have been up for less than a poll interval.
         self.has_run |= self.device.gateway.lock().link().is_running();
         if matches!(self.supervisor.state(), State::Stopping { .. } | State::Stopped) || !self.has_run {
             return event;
@@ -398,7 +401,7 @@ impl Supervision {
             }
             Effect::AskToEnd => {
                 match device.lifecycle.is_handed_over() {
-                    // What it does from now on has no effect outside.
+                    // The host's work from now on has no effect outside.
                     true => {
                         device.gateway.lock().link().stop_at_once();
                         self.supervisor.kill_at(self.observed.now() + LEAVE_TIMEOUT);
@@ -414,14 +417,14 @@ impl Supervision {
         }
     }
 
-    /// Starts a term, on the next backend if the device leaves the last one.
+    /// Starts a term, after switching to the next backend if the device is leaving the current one.
     fn launch(&mut self) -> Event {
         let device = self.device.clone();
         if let Some(to) = self.next.take()
             && let Err(e) = self.switch_backend(to)
         {
             tracing::error!(device = device.name, "{e}");
-            // The present segment was made for another backend.
+            // The current segment was made for another backend.
             self.next = Some(to);
             return Event::LaunchFailed(format!("has no segment: {e}").into());
         }
@@ -441,14 +444,14 @@ impl Supervision {
             }
             Err(e) => {
                 tracing::error!(device = device.name, "cannot start the device host: {e}");
-                // It has received nothing, but its term is over.
+                // The host has received nothing, but its term is over.
                 device.gateway.lock().lose(&mut Outcome::default());
                 Event::LaunchFailed(format!("cannot be started: {e}").into())
             }
         }
     }
 
-    /// Switches the device to a new segment, for hosts of this backend. The last host must be lost.
+    /// Switches the device to a new segment for this backend's hosts. The previous host must already be lost.
     fn switch_backend(&mut self, to: usize) -> Result<(), Error> {
         let device = self.device.clone();
         let link =
@@ -463,8 +466,8 @@ impl Supervision {
         Ok(())
     }
 
-    /// Records what serves the device, and wakes the task that waits for the previous bell. The gateway must be locked, unless
-    /// nothing waits.
+    /// Records which backend serves the device, and wakes the task that waits for the previous bell. The gateway must
+    /// be locked, unless no task is waiting.
     fn serve(&self, to: usize) {
         let backend = &self.backends[to];
         let mut serving = self.device.serving.lock();
@@ -531,7 +534,7 @@ impl Supervision {
         let mut report = self.device.report.lock();
         (report.state, report.backends) = (state, backends);
         report.restarts = supervisor.restarts;
-        // How the last host ended is worth knowing while this one runs.
+        // Keep reporting how the last host exited while the next one runs.
         if !detail.is_empty() {
             self.ended_how = detail;
         }
@@ -542,7 +545,7 @@ impl Supervision {
     }
 }
 
-/// Ends a host whose state is no longer needed: asks it first, if it can exit by itself.
+/// Stops a host whose state is no longer needed. If the host can exit on request, it is asked first.
 async fn end(backend: &mut Backend, ask: impl FnOnce()) {
     let leave = backend.limits.leave_timeout;
     if !leave.is_zero() {
@@ -555,7 +558,7 @@ async fn end(backend: &mut Backend, ask: impl FnOnce()) {
     backend.host.over().await;
 }
 
-/// Ends a host that cannot be killed. A handler that does not return fails the node, as it does at any other time.
+/// Stops a host that cannot be killed. A stuck handler fails the node, as it does at any other time.
 async fn end_threads(device: &Device, backend: &mut Backend, failure: &NodeFailure) {
     device.gateway.lock().link().stop_at_once();
     let Limits { stalled_after, deadlines, start_timeout, .. } = &backend.limits;
@@ -568,15 +571,15 @@ async fn end_threads(device: &Device, backend: &mut Backend, failure: &NodeFailu
     }
 }
 
-/// Sends the host of this term its initial state, if the device makes checkpoints. A task of its own does that, and ends once all
-/// is sent, or with the term.
+/// Sends the initial state to the host of this term, if the device makes checkpoints. A dedicated task does this, and
+/// exits once everything is sent or the term ends.
 fn restore(device: &Arc<Device>, term: u64) {
     let Some(checkpointer) = device.checkpointing.get().cloned() else { return };
     let device = device.clone();
     tokio::spawn(async move {
         if let Err(e) = device.restore(&checkpointer, term).await {
             tracing::error!(device = device.name, "the last checkpoint cannot be read: {e}");
-            // The node steps down after a while, if another has a good copy.
+            // The node steps down after a while if another node has a good replica.
             if let super::checkpointer::Error::Store(_) = e {
                 checkpointer.refused.lock().get_or_insert_with(Instant::now);
             }

@@ -1,4 +1,4 @@
-//! Trying a preferred backend beside the one that runs the device, and moving to it.
+//! Tries a preferred backend beside the one that runs the device, and moves the device to it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -20,9 +20,10 @@ pub(super) struct Trial {
     pub link: Link,
     pub term: u64,
     pub pid: Option<u32>,
-    /// When it was started or, once the cut has begun, when that began.
+    /// When the trial host was started or, once the cut has begun, when the cut began.
     pub since: Duration,
-    /// The checkpoint that it is to start from. No other is made until what this resolves to is dropped.
+    /// The task that makes the trial host's starting checkpoint. No other checkpoint is made until the task's result is
+    /// dropped.
     pub cut: Option<JoinHandle<Result<CutToMove, checkpointer::Error>>>,
     /// False once nothing waits for that checkpoint any more.
     pub wanted: Arc<AtomicBool>,
@@ -46,10 +47,10 @@ impl Supervision {
         };
         let start_timeout = self.backends[trial.backend].limits.start_timeout;
         if trial.term <= self.device.gateway.lock().link().term() {
-            // The host beside it has had a successor, which has this term.
+            // The current host has been replaced, and its successor has taken the trial's term.
             self.abandon_trial().await;
         } else if *trial.link.owners() != self.device.deal(trial.link.segment().shape().workers) {
-            // Shards have come or gone since its segment was made.
+            // Shards have moved since the trial's segment was created.
             self.abandon_trial().await;
         } else if let Some(cut) = trial.cut.take_if(|cut| cut.is_finished()) {
             match cut.await.map_err(|e| e.to_string()).and_then(|made| made.map_err(|e| e.to_string())) {
@@ -97,34 +98,34 @@ impl Supervision {
         self.breakers.trial_failed(backend, self.now(), over.remedy, &over.how, self.jitter());
     }
 
-    /// Stops waiting for the cut of a trial. What is held for it is released once its checkpoint is done, or has failed.
+    /// Stops waiting for a trial's cut. The output held for the cut is released once its checkpoint completes or fails.
     pub(super) fn call_off_cut(&mut self) {
         let Some(trial) = &mut self.trial else { return };
         trial.wanted.store(false, SeqCst);
         trial.cut = None;
     }
 
-    /// Ends the host on trial, if there is one. It has nothing that could be lost.
+    /// Stops the trial host, if there is one. It has no state that could be lost.
     async fn end_trial(&mut self) {
         self.call_off_cut();
         let Some(Trial { backend, mut link, .. }) = self.trial.take() else { return };
         end(&mut self.backends[backend], || link.stop_at_once()).await;
     }
 
-    /// The same, if the backend is not at fault.
+    /// Stops the trial host without counting a failure against its backend.
     pub(super) async fn abandon_trial(&mut self) {
         let Some(backend) = self.trial.as_ref().map(|trial| trial.backend) else { return };
         self.end_trial().await;
         self.breakers.trial_abandoned(backend, self.now());
     }
 
-    /// Moves the device to the host beside its own, from the checkpoint that was just made.
+    /// Moves the device to the trial host, which starts from the checkpoint that was just made.
     async fn move_to_trial(&mut self, cut: CutToMove) {
         let device = self.device.clone();
         let Trial { backend, link, term, pid, since, .. } = self.trial.take().expect("the caller has looked");
         let from = self.breakers.current();
         let mut out = Outcome::default();
-        // Before the device is reported to run on the other backend: the host that it leaves still runs.
+        // Set this before the device is reported on the new backend, because the old host is still running.
         device.report.lock().state = DeviceState::Restarting;
         let mut left = {
             let _carry = device.pump.hold();
@@ -156,7 +157,7 @@ impl Supervision {
             launched: self.now() - since,
         });
         self.publish();
-        // It serves a segment that is no longer used.
+        // The old host serves a segment that is no longer used.
         end(&mut self.backends[from], || left.stop_at_once()).await;
     }
 

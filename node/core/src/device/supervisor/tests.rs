@@ -134,7 +134,7 @@ fn restarts_that_follow_closely_wait_longer_each_time() {
         waits.push(now - gone);
         s.step(at(now), Event::Up);
     }
-    // Up to half of each is left out.
+    // Jitter shortens each backoff by up to half.
     for (wait, whole) in waits.into_iter().zip([0, 200, 400, 800, 1000, 1000]) {
         assert!((whole / 2..=whole + 9).contains(&wait), "{wait} of {whole}");
     }
