@@ -1,7 +1,7 @@
-//! Failpoints: places where the simulator injects a fault, to verify that its checks detect it.
+//! Failpoints: places where the simulator injects a fault, to verify that its checks detect the fault.
 //!
-//! The code does the right thing, and a line beside it says what the fault would do instead. Without the crate's feature
-//! `failpoints` that line does nothing, and no fault can be planted.
+//! A `failpoint!` line next to the correct code describes the faulty behaviour. Without the `failpoints` feature that
+//! line does nothing, and no fault can be planted.
 
 /// Declares the faults of a module, and a function `plant` that activates one of them in the current thread.
 #[macro_export]

@@ -1,4 +1,4 @@
-//! Protocol faults that close a connection, and reading the start of a stream.
+//! Protocol violations that close a connection, and helpers that read stream preambles and detect silent peers.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::wire::{self, Close, ControlError, PREAMBLE_BYTES, Preamble};
 use tokio::time::{Instant, sleep};
 
-/// An error of the peer, for which its connection is closed.
+/// A peer's protocol violation, for which its connection is closed.
 #[derive(Debug)]
 pub struct Fault {
     pub close: Close,
@@ -26,7 +26,8 @@ impl Fault {
     }
 }
 
-/// The result of serving something on a connection. `Err(None)`: the connection is gone; `Err(Some(_))`: it is to be closed.
+/// The result of serving a connection or stream. `Err(None)` means that the connection is gone, and `Err(Some(_))` that
+/// it must be closed.
 pub type Served = Result<(), Option<Fault>>;
 
 /// Reads the preamble of a stream. The caller sets the deadline.
@@ -63,8 +64,9 @@ pub fn control_fault(error: &ControlError, counters: &Counters) -> Option<Fault>
 
 /// Resolves once nothing has arrived from the peer for [`wire::IDLE_TIMEOUT`], or a little longer.
 ///
-/// QUIC's own idle timeout is at least three times its probe timeout (RFC 9000, 10.1), and a single late acknowledgement can
-/// raise that to half a minute. A live peer is heard from more often, because it acknowledges keep-alives.
+/// QUIC's own idle timeout is at least three times its probe timeout (RFC 9000, 10.1), and a single late
+/// acknowledgement can raise that to half a minute. A live peer is heard from more often, because it acknowledges
+/// keep-alives.
 pub async fn silence(connection: &Connection) {
     let mut heard = (connection.stats().udp_rx.datagrams, Instant::now());
     while heard.1.elapsed() < wire::IDLE_TIMEOUT {
@@ -76,7 +78,8 @@ pub async fn silence(connection: &Connection) {
     }
 }
 
-/// Returns whether anything arrives from the peer within this time. The caller has just sent something that must be acknowledged.
+/// Returns whether any datagram arrives from the peer within this time. The caller must have just sent data that
+/// requires an acknowledgement.
 pub(crate) async fn is_heard(connection: &Connection, within: Duration) -> bool {
     const LOOK: Duration = Duration::from_millis(10);
     let (before, started) = (connection.stats().udp_rx.datagrams, Instant::now());

@@ -1,4 +1,4 @@
-//! Work that may wait for a disk, and that must not hold up other tasks.
+//! Runs blocking disk work without stalling other tasks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,19 +6,19 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_wire::network::{BoxFuture, joined};
 
-/// Runs work that may wait for a disk.
+/// An executor for work that may block on a disk.
 pub trait Jobs: Send + Sync + 'static {
-    /// Runs the job, on another thread if need be. It is done when this resolves: if the job is dropped instead, as by a runtime
-    /// that shuts down, this never resolves.
+    /// Runs the job, on another thread if necessary, and resolves when it has finished. Never resolves if the job is
+    /// dropped instead, for example by a runtime that is shutting down.
     fn run(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
 
-    /// Waits for `span` where that blocks nothing else. Called by jobs that are in no hurry.
+    /// Sleeps for `span`, if that blocks nothing else. Background jobs call this to throttle themselves.
     fn rest(&self, span: Duration) {
         std::thread::sleep(span);
     }
 }
 
-/// Runs a job that may wait for the disk. The job runs to its end even if the caller no longer waits for it.
+/// Runs a job that may block on a disk. The job runs to completion even if the caller stops waiting.
 pub async fn on<T: Send + 'static>(jobs: &dyn Jobs, job: impl FnOnce() -> T + Send + 'static) -> T {
     let result = Arc::new(Mutex::new(None));
     let to = result.clone();
@@ -26,7 +26,7 @@ pub async fn on<T: Send + 'static>(jobs: &dyn Jobs, job: impl FnOnce() -> T + Se
     result.lock().take().expect("`Jobs::run` resolves only once the job is done")
 }
 
-/// Tokio's threads for blocking work.
+/// Runs jobs on tokio's blocking thread pool.
 pub struct Blocking;
 
 impl Jobs for Blocking {

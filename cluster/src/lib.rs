@@ -1,12 +1,15 @@
-//! What the nodes of a cluster do with each other: connections between them, enrolment, the control plane and placement.
+//! Communication and coordination between the nodes of a cluster: connections, enrolment, the control plane and
+//! placement.
 //!
-//! This crate knows sockets and certificates, but neither devices nor the handlers of actors: it moves messages (see
-//! [`ringhold_kernels::message`]) and never reads their payloads. What a client needs too is in [`ringhold_wire`].
+//! This crate deals with sockets and certificates, but not with running devices or actor handlers. It transports
+//! messages (see [`ringhold_kernels::message`]) and never reads their payloads. Code that clients also need is in
+//! [`ringhold_wire`].
 //!
-//! Functions that take long return boxed futures. Their code is then compiled once, here, and not in each crate that awaits
-//! them.
+//! Long-running functions return boxed futures, so that their code is compiled once here instead of in each crate that
+//! awaits them.
 //!
-//! Read [`peers`] first (how nodes talk to each other), then [`state`] (what they agree on) and [`control`] (how).
+//! Start with [`peers`] (connections between nodes), then read [`state`] (the agreed state) and [`control`] (its
+//! replication).
 
 // `docs/internals/architecture.md` lists which of these layers may use which.
 pub mod balancer;

@@ -1,17 +1,17 @@
-//! Which nodes keep failing, and how long each has to stay up before it gets shards again.
+//! Tracks nodes that keep failing, and how long each must stay up before it receives shards again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::state::{NodeNumber, State};
 
-/// The back-off after a node's second failover. It doubles with each further one.
+/// The back-off after a node's second failover. It doubles with each further failover.
 const BACKOFF_MIN: Duration = Duration::from_secs(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(30 * 60);
 /// A node that has had no failover for this long starts with a clean record.
 const FORGET_AFTER: Duration = Duration::from_secs(60 * 60);
 
-/// Returns how long a node gets no shards after this many failovers in a row.
+/// Returns how long a node receives no shards after this many consecutive failovers.
 pub fn backoff(failovers: u64) -> Duration {
     match failovers.checked_sub(2) {
         None => Duration::ZERO,
@@ -28,9 +28,9 @@ struct Record {
     /// [`State::times_given_up`] and the node's incarnation, when last observed.
     total: u64,
     incarnation: u64,
-    /// The failovers since the record was last clean.
+    /// The number of failovers since the record was last reset.
     recent: u64,
-    /// The time of the last failover or start.
+    /// The time of the last failover or restart.
     since: Duration,
 }
 
@@ -50,7 +50,7 @@ impl Flapping {
         }
     }
 
-    /// Returns a node's recent failovers and the rest of its back-off, unless that is over.
+    /// Returns a node's number of recent failovers and its remaining back-off, or `None` if the back-off has expired.
     pub fn holds_back(&self, now: Duration, node: NodeNumber) -> Option<(u64, Duration)> {
         let record = self.0.get(&node)?;
         let left = (record.since + backoff(record.recent)).saturating_sub(now);

@@ -1,14 +1,16 @@
-//! Decides when shards move by themselves: a pure state machine. [`crate::placement`] decides which ones.
+//! A pure state machine that decides when to rebalance automatically. [`crate::placement`] decides which shards move.
 //!
-//! The leader of a cluster calls [`Balancer::look`] again and again with what it sees, and does what the answer says: nothing, make a
-//! [plan](crate::placement::plan) for [`Balancer::consider`], or one move, whose end it reports to [`Balancer::ended`].
+//! The leader calls [`Balancer::look`] periodically with its observations of the cluster. The result tells it to do
+//! nothing, to compute a [plan](crate::placement::plan) for [`Balancer::consider`], or to execute one move and report
+//! the outcome to [`Balancer::ended`].
 //!
-//! - Nothing moves while something else is going on ([`Trouble`]), nor until it has been quiet for a moment after that. So the nodes of
-//!   a rolling restart come and go, and then shards move once.
-//! - A trouble that lasts for minutes is taken for permanent: the cluster makes the best of what is left.
-//! - Of a plan only what is worth its cost is done, one move after the other. Counts that differ by rounding stay as they are.
-//! - A move that fails is tried again later and later, and does not keep the others.
-//! - A node that keeps failing gets shards later and later ([`backoff`]).
+//! - No shard moves during a disruption ([`Trouble`]), or during a short quiet period after it. A rolling restart
+//!   therefore causes one rebalance at the end, not one for each node.
+//! - A disruption that lasts for minutes is treated as permanent, and the remaining nodes are balanced.
+//! - Only the moves of a plan that are worth their cost are executed, one at a time. Shard counts that differ only by
+//!   rounding are left alone.
+//! - A failed move is retried with exponential back-off, and does not block other moves.
+//! - A node that keeps failing waits longer each time before it receives shards ([`backoff`]).
 
 mod flapping;
 mod share;
@@ -35,44 +37,45 @@ use worth::Worth;
 crate::failpoints! {
     /// The fault that the simulator injects into the balancer: see [`mod@crate::failpoint`].
     Failpoint {
-        /// Each plan has another device that is to be empty, so that shards never come to rest.
+        /// Each plan moves shards from the fullest device to the emptiest, so the placement never converges.
         NeverRests,
     }
 }
 
-/// How long it has to be quiet after a trouble, beside a lease.
+/// The quiet period required after a disruption, in addition to one lease duration.
 const CALM: Duration = Duration::from_secs(3);
-/// A trouble that has lasted for so long is taken for permanent.
+/// A disruption that lasts this long is treated as permanent.
 const LASTS: Duration = Duration::from_secs(300);
-/// The pause after a move, and after one that a device with a ring kernel had to be paused for.
+/// The delay after a move, and the longer delay after a move that paused a ring kernel.
 const PAUSE: Duration = Duration::from_secs(1);
 const RING_PAUSE: Duration = Duration::from_secs(10);
-/// How often a plan is made while there is nothing to move.
+/// The interval between plans while there is nothing to move.
 const PLAN_EVERY: Duration = Duration::from_secs(10);
-/// How long a move that has failed is not tried again: at first, and at most.
+/// The initial and the maximum back-off before a failed move is retried.
 const RETRY_MIN: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_secs(300);
-/// About the most actor state that one move takes along, because its shards wait for all of it. A ring kernel makes its moves whole.
+/// The approximate maximum of actor state in one move, whose shards wait until all of it is transferred. Moves that
+/// involve a ring kernel are not split.
 const PIECE_BYTES: u64 = 128 << 20;
 
-/// What the leader is to do.
+/// The leader's next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
     Nothing,
-    /// Make a plan, and pass it to [`Balancer::consider`].
+    /// Compute a plan and pass it to [`Balancer::consider`].
     Plan,
-    /// Make this move, and tell [`Balancer::ended`].
+    /// Execute this move and report the outcome to [`Balancer::ended`].
     Move(Move),
 }
 
-/// Decides when shards move by themselves. Times count from any one moment.
+/// Decides when to rebalance automatically. All times are measured from one arbitrary origin.
 #[derive(Debug, Default)]
 pub struct Balancer {
     watch: trouble::Watch,
     worth: Worth,
     planned: VecDeque<Move>,
     moving: Option<Move>,
-    /// No plan is made, and no move begins, before this.
+    /// The earliest time for the next plan or move.
     next: Duration,
     failed: BTreeMap<(DeviceNumber, DeviceNumber), Failed>,
     moved: u64,
@@ -89,13 +92,14 @@ struct Failed {
 }
 
 impl Balancer {
-    /// Takes the place of [`Balancer::look`] while this node does not lead. Forgets everything but the failovers of nodes.
+    /// Call this instead of [`Balancer::look`] while this node is not the leader. Resets all state except the nodes'
+    /// failover history.
     pub fn follow(&mut self, now: Duration, state: &State) {
         self.flapping.observe(now, state);
         *self = Balancer { flapping: std::mem::take(&mut self.flapping), ..Balancer::default() };
     }
 
-    /// Returns what to do now. It is not called while a move is under way.
+    /// Returns the next action. Must not be called while a move is in progress.
     pub fn look(&mut self, now: Duration, seen: &Seen<'_>) -> Next {
         self.flapping.observe(now, seen.state);
         if seen.state.rebalance() == Rebalance::Manual {
@@ -124,7 +128,8 @@ impl Balancer {
         }
     }
 
-    /// Takes a plan, made of this state and view. `mute` are nodes with devices that did not answer the questions for it.
+    /// Queues the worthwhile moves of a plan that was computed from `state` and `view`. `mute` lists the nodes that did
+    /// not answer the query for their devices' status.
     pub fn consider(&mut self, now: Duration, state: &State, view: &View, mute: &[NodeNumber], plan: Plan) {
         self.next = now + PLAN_EVERY;
         if !self.watch.all_take_part(now, state, view, mute, LASTS) {
@@ -135,7 +140,7 @@ impl Balancer {
         let worth = self.worth.moves(now, state, &plan);
         let flaps = |each: &Move| {
             let (from, to) = (state.devices.get(&each.from)?.node, state.devices.get(&each.to)?.node);
-            // An operator waits for a draining node to become empty.
+            // Never delay a drain: an operator is waiting for it.
             let is_urgent = state.nodes.get(&from).is_some_and(|member| member.draining);
             (from != to && !is_urgent && self.flapping.holds_back(now, to).is_some()).then_some(to)
         };
@@ -151,10 +156,10 @@ impl Balancer {
         }
     }
 
-    /// Takes the result of a move.
+    /// Records the outcome of a move.
     pub fn ended(&mut self, now: Duration, state: &State, result: Result<u32, String>) {
         let Some(each) = self.moving.take() else { return };
-        // What has just moved was no operator's move.
+        // Do not mistake the balancer's own move for an operator's.
         self.watch.accept(state);
         let between = (each.from, each.to);
         let is_ring = worth::is_ring(state, each.from) || worth::is_ring(state, each.to);
@@ -168,13 +173,13 @@ impl Balancer {
                 let times = self.failed.get(&between).map_or(0, |before| before.times) + 1;
                 let pause = RETRY_MIN.saturating_mul(1 << (times - 1).min(8)).min(RETRY_MAX);
                 self.failed.insert(between, Failed { why, times, again: now + pause });
-                // The state may differ from what the plan was made of.
+                // The plan may be based on an outdated state.
                 self.planned.clear();
             }
         }
     }
 
-    /// Describes what is going on.
+    /// Returns the balancer's status.
     pub fn report(&self, now: Duration, state: &State) -> Balancing {
         let auto = state.rebalance() == Rebalance::Auto;
         let failed = self.failed.iter().map(|((from, to), failed)| FailedMove {
@@ -203,12 +208,12 @@ impl Balancer {
     }
 }
 
-/// Returns the longest lease: the same on all nodes.
+/// Returns the maximum lease duration, which is the same on all nodes.
 fn lease(state: &State) -> Duration {
     Duration::from_millis(state.nodes.values().map(|member| member.lease_ms).max().unwrap_or(0).into())
 }
 
-/// Divides a move so that no shard waits for long, unless each part costs a pause of its device.
+/// Splits a move so that no shard waits for long, unless each piece would pause a ring kernel.
 fn pieces(state: &State, view: &View, each: Move) -> Vec<Move> {
     if worth::is_ring(state, each.from) || worth::is_ring(state, each.to) {
         return vec![each];

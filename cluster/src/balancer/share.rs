@@ -1,4 +1,4 @@
-//! How many shards each node has, and how many would be its share.
+//! Compares each node's shard count with its fair share.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::placement::{self, View};
 use crate::state::placement::Strategy;
 use crate::state::{NodeNumber, State};
 
-/// A node has far more than its share from this many percent on.
+/// A node that owns at least this percentage of its fair share counts as far above it.
 const FAR_PERCENT: u64 = 150;
 
 /// Returns the share of each node that has devices.
@@ -30,7 +30,7 @@ pub fn shares(state: &State) -> Vec<NodeShare> {
     }
     let one_lacks = nodes.values().any(|(shards, share)| *shards == 0 && *share > 0);
     let is_far_over = |shards: u32, share: u32| {
-        // A node that drains has no share, and is emptied.
+        // A draining node has a share of zero, and is being emptied anyway.
         share > 0
             && u64::from(shards) * 100 >= u64::from(share) * FAR_PERCENT
             && shards > share + 1

@@ -1,4 +1,4 @@
-//! Clusters to which things happen, in steps of half a second: what the balancer does, and that it comes to rest.
+//! Simulates cluster events in half-second steps, and checks the balancer's moves and that they converge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::state::{AboutDevice, Admission, Cluster, Command, Device, Member, REB
 const CLUSTER: [u8; 16] = [7; 16];
 const SHARDS: u32 = 256;
 const STEP: Duration = Duration::from_millis(500);
-/// How long a copy takes to be in sync.
+/// How long a new replica takes to catch up.
 const COPIES: Duration = Duration::from_secs(2);
 
 /// SplitMix64 (Steele, Lea and Flood, 2014).
@@ -32,11 +32,11 @@ struct World {
     now: Duration,
     /// Nodes that are down, and since when.
     down: BTreeMap<NodeNumber, Duration>,
-    /// When something last happened that may be a reason to move shards, or not to.
+    /// The time of the last event that may trigger or delay a rebalance.
     happened: Duration,
-    /// Shards that have moved since.
+    /// The shards that have moved since that event.
     moved: BTreeSet<u32>,
-    /// All moves: when, and what.
+    /// All moves, with their times.
     log: Vec<(Duration, Move)>,
     fails: bool,
 }
@@ -96,7 +96,7 @@ impl World {
         self.moved.clear();
     }
 
-    /// A node dies. Its devices start where there are complete copies.
+    /// Kills a node. Its devices fail over to in-sync replicas.
     fn kill(&mut self, node: NodeNumber) {
         self.down.insert(node, self.now);
         let live = self.state.nodes.keys().copied().filter(|other| !self.down.contains_key(other)).collect();
@@ -111,11 +111,11 @@ impl World {
         self.admit(node as u8, incarnation, kind);
     }
 
-    /// Half a second passes.
+    /// Advances time by half a second.
     fn step(&mut self) {
         self.now += STEP;
         if self.down.values().any(|since| self.now >= *since + LASTS && self.now < *since + LASTS + STEP) {
-            // From now on the cluster goes on without the node.
+            // From now on the cluster continues without the node.
             self.moved.clear();
         }
         for (device, replicas) in replicas::choose(&self.state, &self.down.keys().copied().collect()) {
@@ -139,7 +139,7 @@ impl World {
         assert_eq!(shown.auto, self.state.rebalance() == Rebalance::Auto);
     }
 
-    /// Replicas catch up.
+    /// Lets replicas catch up.
     fn copy(&mut self) {
         let lacking: Vec<(DeviceNumber, Device)> = self.state.devices.clone().into_iter().collect();
         for (number, device) in lacking {
@@ -236,7 +236,7 @@ fn a_ring_kernel_is_paused_for_much_and_not_for_little() {
     let mut world = World::new(2, "cuda");
     world.pass(60);
     assert_eq!((world.counts(), world.log.len()), (vec![128, 128], 1));
-    // 128 and 128, where 140 and 116 would be right.
+    // The shards are split 128 to 128, while the weights call for 140 to 116.
     world.set("weights", "0=12;1=10");
     world.pass(600);
     assert_eq!(world.log.len(), 1);
@@ -313,7 +313,8 @@ fn an_operator_who_moves_shards_is_not_interrupted_and_manual_moves_nothing() {
     assert!(shares(&world.state)[0].is_far_over);
 }
 
-/// Whatever happens: no shard moves back and forth, nothing moves while something happens, and in the end the shards are even.
+/// For any sequence of events, no shard moves back and forth, no shard moves during a disruption, and the final
+/// distribution is even.
 #[test]
 fn whatever_happens_the_cluster_comes_to_rest_with_even_shares() {
     for seed in 0..60 {
@@ -367,12 +368,12 @@ fn a_balancer_that_never_rests_is_noticed() {
 fn a_node_that_keeps_failing_gets_its_shards_back_later_and_later_and_that_is_shown() {
     let mut world = World::new(3, "cpu");
     world.pass(60);
-    // Returns after how many seconds the node has shards again, and why it had none just before.
+    // Returns the seconds until the node owns shards again, and the last reason that was reported for the delay.
     let flap = |world: &mut World| {
         world.kill(3);
         world.pass(2);
         world.start(3, "cpu");
-        // Another node becomes the leader, and has followed the same failovers.
+        // Leadership passes to another node, which has observed the same failovers.
         world.balancer.follow(world.now, &world.state);
         let (back, mut why) = (world.now, None);
         while world.counts()[2] == 0 {

@@ -1,4 +1,4 @@
-//! What keeps shards from moving.
+//! Detects the disruptions that postpone automatic rebalancing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,33 +7,33 @@ use std::time::Duration;
 use crate::placement::View;
 use crate::state::{DeviceNumber, NodeNumber, Settings, State};
 
-/// What the leader sees.
+/// The leader's current observations of the cluster.
 #[derive(Clone, Debug)]
 pub struct Seen<'a> {
     pub state: &'a State,
-    /// Nodes that it has not heard from for a moment.
+    /// Nodes that the leader has not heard from recently.
     pub silent: BTreeSet<NodeNumber>,
     /// Nodes that are shutting down.
     pub stopping: BTreeSet<NodeNumber>,
-    /// A backup is being made, or shards move that the balancer did not ask for.
+    /// Whether a backup is in progress. `moves` is set while a move that the balancer did not request is in progress.
     pub backs_up: bool,
     pub moves: bool,
 }
 
-/// A reason to leave shards where they are for now.
+/// A disruption that postpones rebalancing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Trouble {
     /// This node has just become the leader.
     Leads,
     Silent(NodeNumber),
     Stops(NodeNumber),
-    /// It has joined, started again, was given up or removed.
+    /// The node has joined or restarted, or was declared dead or removed.
     Changed(NodeNumber),
-    /// Its node does not answer questions about its devices.
+    /// The node does not answer queries about its devices.
     Mute(NodeNumber),
-    /// Not all nodes that should have its checkpoints have them.
+    /// The device has too few in-sync replicas.
     Behind(DeviceNumber),
-    /// It cannot give or take shards now.
+    /// The device can neither release nor receive shards now.
     Fails(DeviceNumber),
     BacksUp,
     Moves,
@@ -55,22 +55,23 @@ impl fmt::Display for Trouble {
     }
 }
 
-/// Watches for troubles.
+/// Tracks disruptions.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
-    /// What there is now, and since when.
+    /// The current disruptions and their start times.
     troubles: BTreeMap<Trouble, Duration>,
-    /// The last one, and when it was there last.
+    /// The most recent disruption, and when it was last observed.
     last: Option<(Trouble, Duration)>,
-    /// The last start of each node, and how often it was given up.
+    /// Each node's latest incarnation, and how often the node was declared dead.
     runs: BTreeMap<NodeNumber, (u64, u64)>,
     owners: Vec<Option<DeviceNumber>>,
-    /// What operators want: the settings, and which nodes are to be emptied.
+    /// The operators' intent: the settings and the set of draining nodes.
     wishes: Option<(Settings, BTreeSet<NodeNumber>)>,
 }
 
 impl Watch {
-    /// Records what there is, and returns whether it has been quiet for so long.
+    /// Records the current disruptions, and returns whether the cluster has been quiet for `calm`. Disruptions older
+    /// than `lasts` are treated as permanent and ignored.
     pub fn is_quiet(&mut self, now: Duration, seen: &Seen<'_>, calm: Duration, lasts: Duration) -> bool {
         let mut troubles: BTreeSet<Trouble> = self.events(seen.state).collect();
         troubles.extend(seen.silent.iter().map(|node| Trouble::Silent(*node)));
@@ -87,7 +88,8 @@ impl Watch {
         self.last.is_none_or(|(_, at)| now >= at + calm)
     }
 
-    /// Returns whether all nodes and devices could take part in a plan, or have not for so long that it is made without them.
+    /// Returns whether planning may proceed: every node and device is either available, or has been unavailable for at
+    /// least `lasts` and is left out.
     pub fn all_take_part(
         &mut self,
         now: Duration,
@@ -107,9 +109,9 @@ impl Watch {
         !self.note(now, lasts, is_planned)
     }
 
-    /// Notes a trouble of this kind that is not permanent, if there is one.
+    /// Records a temporary disruption that matches `of_kind` as the most recent one. Returns whether there was any.
     fn note(&mut self, now: Duration, lasts: Duration, of_kind: impl Fn(&Trouble) -> bool) -> bool {
-        // A backup ends by itself, and needs all devices until then.
+        // A backup is never permanent: it always finishes, and needs all devices until then.
         let lasts = |trouble: &Trouble, since: Duration| *trouble != Trouble::BacksUp && now >= since + lasts;
         let acute = |(trouble, since): &(&Trouble, &Duration)| of_kind(trouble) && !lasts(trouble, **since);
         let found = self.troubles.iter().find(acute).map(|(trouble, _)| *trouble);
@@ -117,7 +119,7 @@ impl Watch {
         found.is_some()
     }
 
-    /// Returns what has happened since the last look.
+    /// Returns the changes of leadership, nodes and shard owners since the last call.
     fn events(&mut self, state: &State) -> impl Iterator<Item = Trouble> + use<> {
         let run = |(node, member): (&NodeNumber, &crate::state::Member)| {
             (*node, (member.incarnation, state.times_given_up(*node)))
@@ -136,13 +138,13 @@ impl Watch {
         events.into_iter()
     }
 
-    /// Takes the owners of all shards for what they should be.
+    /// Accepts the current shard owners as the baseline for detecting moves.
     pub fn accept(&mut self, state: &State) {
         self.owners.clear();
         self.owners.extend(state.shards.iter().map(|shard| shard.owner));
     }
 
-    /// Returns whether operators want something else than at the last look.
+    /// Returns whether the settings or the set of draining nodes have changed since the last call.
     pub fn has_other_wishes(&mut self, state: &State) -> bool {
         let draining = state.nodes.iter().filter(|(_, member)| member.draining).map(|(node, _)| *node).collect();
         let wishes = Some((state.settings.clone(), draining));
@@ -151,7 +153,7 @@ impl Watch {
         differ
     }
 
-    /// Says why nothing moves, if it has not been quiet for so long.
+    /// Returns why rebalancing is postponed, if the cluster has not been quiet for `calm`.
     pub fn waits(&self, now: Duration, calm: Duration) -> Option<String> {
         let (trouble, at) = self.last.filter(|(_, at)| now < *at + calm)?;
         let left = (at + calm - now).as_secs_f64().ceil();
@@ -162,7 +164,7 @@ impl Watch {
     }
 }
 
-/// Returns devices whose checkpoints are on fewer nodes than they could be.
+/// Returns the devices that have fewer in-sync replicas than the cluster could provide.
 fn behind(seen: &Seen<'_>) -> impl Iterator<Item = DeviceNumber> {
     let state = seen.state;
     let is_there = |node: &NodeNumber| !seen.silent.contains(node);
@@ -170,7 +172,7 @@ fn behind(seen: &Seen<'_>) -> impl Iterator<Item = DeviceNumber> {
     let serving = state.nodes.keys().filter(|node| serves(node)).count();
     let counts = state.shard_counts();
     let devices = state.devices.iter().filter(move |(number, device)| {
-        // One without shards that gets none needs no copies.
+        // A device that owns no shards and will receive none needs no replicas.
         is_there(&device.node) && (counts[number] > 0 || !device.adopted && serves(&device.node))
     });
     let lacks = move |device: &crate::state::Device| {

@@ -1,4 +1,4 @@
-//! Which moves of a plan are worth what they cost.
+//! Selects the moves of a plan that are worth their cost.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -6,28 +6,29 @@ use std::time::Duration;
 use crate::placement::{Move, Near, Plan, Why};
 use crate::state::{DeviceNumber, State, ranges};
 
-/// By how much of its share the number of a device's shards must change for moves that only make numbers even.
+/// A move that only evens out shard counts must change a device's count by at least this percentage of its share.
 const EVEN_PERCENT: u64 = 2;
-/// The same for a device with a ring kernel, which each move pauses.
+/// The same threshold for a device with a ring kernel, which is paused by every move.
 const RING_PERCENT: u64 = 25;
-/// How long a device must have had more load than others, and how many messages per second it must lose by a move.
+/// A load-based move requires the device to have been overloaded for `LOAD_LASTS`, and must relieve it of at least
+/// `LOAD_MIN` messages per second.
 const LOAD_LASTS: Duration = Duration::from_secs(15);
 const LOAD_MIN: u64 = 100;
 
-/// Returns whether a device has a ring kernel: it pauses while shards come and go.
+/// Returns whether a device runs a ring kernel, which pauses while shards move in or out.
 pub(super) fn is_ring(state: &State, device: DeviceNumber) -> bool {
-    // A device that has failed over runs on the CPU, whatever it was.
+    // A device that has failed over runs on the CPU, regardless of its original kind.
     state.devices.get(&device).is_some_and(|device| device.about.kind != "cpu" && !device.adopted)
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Worth {
-    /// Devices that are to give shards away for their load, and since when.
+    /// The overloaded devices from which plans move shards, and since when.
     loaded: BTreeMap<DeviceNumber, Duration>,
 }
 
 impl Worth {
-    /// Returns the moves that are worth it, in their order.
+    /// Returns the worthwhile moves, in the plan's order.
     pub fn moves(&mut self, now: Duration, state: &State, plan: &Plan) -> Vec<Move> {
         let is_loaded = |device: &DeviceNumber| {
             plan.moves.iter().any(|each| each.from == *device && matches!(each.why, Why::Load { .. }))
@@ -42,7 +43,7 @@ impl Worth {
     fn is_worth(&self, now: Duration, state: &State, plan: &Plan, each: &Move) -> bool {
         let shards = |device| (plan.before[&device].shards, plan.after[&device].shards);
         let rings = is_ring(state, each.from) || is_ring(state, each.to);
-        // Where either device gets much closer to its share, all its moves are worth it.
+        // If either device gets much closer to its share, all of its moves are worthwhile.
         let is_off = |device| {
             let (before, after) = shards(device);
             let percent = if rings { RING_PERCENT } else { EVEN_PERCENT };
@@ -62,7 +63,7 @@ impl Worth {
     }
 }
 
-/// Returns a move that undoes the one before: a [fault](super::Failpoint::NeverRests).
+/// Returns a move that undoes the previous one, as an injected [fault](super::Failpoint::NeverRests).
 pub(super) fn restless(state: &State) -> VecDeque<Move> {
     let counts = state.shard_counts();
     let own = || counts.iter().filter(|(device, _)| !state.devices[*device].adopted);

@@ -1,4 +1,4 @@
-//! Commands and reads, forwarded to the leader wherever it is, and this node's answers to the requests of others.
+//! Forwards commands and reads to the leader, and handles requests from other nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use super::types::{Applied, BYTES_MAX, Proposal, Types};
 use super::{Control, Error};
 use crate::state::{Command, Outcome, Refused, State};
 
-/// How long one leader is asked for the read index, unless elections take longer.
+/// The timeout for requesting the read index from one leader, unless the election timeout is longer.
 const READ_LIMIT: Duration = Duration::from_millis(500);
 
 impl Control {
@@ -22,8 +22,8 @@ impl Control {
     ///
     /// # Errors
     ///
-    /// After [`Error::Unknown`] the command may have been applied, or may still be; after every other error it was not and will
-    /// not be.
+    /// After [`Error::Unknown`], the command may have been applied, or may be applied later. Any other error guarantees
+    /// that it is never applied.
     pub fn propose(
         &self,
         command: Command,
@@ -69,7 +69,7 @@ impl Control {
                     return Err(self.no_leader(within));
                 }
                 let seen = self.0.consensus.changes().count();
-                // Do not wait for a dead leader until the deadline: another may lead by then.
+                // Do not wait for a dead leader until the deadline: a new leader may be elected before then.
                 let once = left.min(READ_LIMIT.max(self.0.timing.election_min));
                 let index = match self.find_leader(once).await {
                     Some(leader) if leader == self.0.number => self.0.consensus.read_index_here(once).await?,
@@ -89,7 +89,7 @@ impl Control {
         })
     }
 
-    /// Answers a request that another node has sent through its [`Calls`](super::Calls).
+    /// Handles a request that another node has sent through its [`Calls`](super::Calls).
     pub fn answer(&self, request: Vec<u8>) -> BoxFuture<'_, Vec<u8>> {
         Box::pin(async move {
             let dialect = &self.0.dialect;
@@ -131,7 +131,7 @@ impl Control {
                 Ok(applied) => Answer::Applied(applied),
                 Err(Error::NotLeader(_)) => Answer::NotLeader,
                 Err(Error::Unknown { why, .. }) => Answer::Unknown(why),
-                // The other node would retry what has only failed.
+                // The sender would retry after `Failed`, so report an unknown outcome.
                 Err(why @ Error::Change(_)) => Answer::Unknown(why.to_string()),
                 Err(e) => failed(e.to_string()),
             },
@@ -169,7 +169,7 @@ impl Control {
             Rpc::Vote(request) => {
                 let handed_over = request.leadership_transfer;
                 let mut response = raft.vote(request).await.map_err(|e| e.to_string())?;
-                // The voter has processed the vote, so from here on it acknowledges nothing more of the earlier leader.
+                // Raft has processed the vote, so this voter acknowledges no further messages from the previous leader.
                 response.vote_granted &= handed_over || self.0.lease_manager.may_elect();
                 Answer::Vote(response)
             }
@@ -210,7 +210,8 @@ impl Control {
         }
     }
 
-    /// Sends a request to another node as the leader. If it is unclear whether the request arrived, returns [`Error::Unknown`].
+    /// Sends a request to the node that is believed to be the leader. Returns [`Error::Unknown`] if it is unclear
+    /// whether the request arrived.
     pub(super) async fn ask_leader(&self, leader: u64, request: &Request, within: Duration) -> Result<Answer, Error> {
         let Some(peer) = self.0.consensus.peer(leader) else {
             return Ok(Answer::NotLeader);
@@ -219,10 +220,10 @@ impl Control {
         asked.map_err(|why| Error::Unknown { leader, why })
     }
 
-    /// Returns the leader. If this node does not know it, asks the other voters: this node or the leader may have moved to
-    /// another address.
+    /// Returns the leader. If this node knows of none, it queries the other voters, because its own address or the
+    /// leader's may have changed.
     pub(super) async fn find_leader(&self, within: Duration) -> Option<u64> {
-        // Before that, a node whose log was rolled back would pass for the member it used to be.
+        // Until verification is done, a node with a rolled-back log could pose as the member that it used to be.
         if !self.0.verification.is_done() {
             return None;
         }
@@ -240,14 +241,14 @@ impl Control {
         let mut named = None;
         for answer in answers {
             let Ok(Answer::Who { leader, elsewhere, .. }) = answer else { continue };
-            // Each node knows best whether it leads itself.
+            // Ignore claims that this node is the leader: it knows that better than the others.
             named = leader.filter(|leader| *leader != self.0.number).or(named);
             elsewhere.into_iter().for_each(|sender| self.0.links.heard_of(sender));
         }
         self.leader().or(named)
     }
 
-    /// Waits for a change, but at most for one heartbeat.
+    /// Waits for a change, for at most one heartbeat interval.
     pub(super) async fn pause(&self, seen: u64, deadline: Instant) {
         let until = deadline.min(Instant::now() + self.0.timing.heartbeat);
         let _ = tokio::time::timeout_at(until, self.changed(seen)).await;
@@ -263,7 +264,7 @@ impl Control {
             let address = self.0.links.address_of(*number, members.addresses.get(number)?);
             Some((*number, address, why))
         });
-        // One that was just elected, or lost, may not be noticed yet.
+        // A leader that was just elected or lost may not have been noticed yet.
         let lasts = self.0.consensus.leading().missed_for().unwrap_or_default().max(within);
         Error::NoLeader { lasts, silent: silent.collect() }
     }

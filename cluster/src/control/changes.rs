@@ -1,10 +1,10 @@
-//! Notifications of changes, for tasks that wait for them.
+//! Change notifications for waiting tasks.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
-/// A count that grows with each change. Waiting tasks are woken in the order in which they came.
+/// A counter that is incremented on each change. Waiting tasks are woken in FIFO order.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     count: AtomicU64,
@@ -21,10 +21,10 @@ impl Changes {
         self.count.load(Ordering::SeqCst)
     }
 
-    /// Waits until the count differs from `seen`, and returns it.
+    /// Waits until the count differs from `seen`, and returns the new count.
     pub async fn since(&self, seen: u64) -> u64 {
         loop {
-            // Registers for notifications before the count is read, so that none is missed.
+            // Register before reading the count, so that no notification is missed.
             let happened = self.happened.notified();
             let count = self.count();
             if count != seen {

@@ -1,4 +1,4 @@
-//! The log's disk.
+//! Runs the log's blocking disk operations.
 
 use std::io;
 use std::sync::Arc;

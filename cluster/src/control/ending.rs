@@ -1,5 +1,6 @@
-//! Orderly shutdown: a node first announces that it is about to shut down, so that nothing is given to it; then that it has, so
-//! that its devices fail over without waiting for its lease to expire. See [`super::lease`].
+//! Graceful shutdown, in two steps. A node first announces its shutdown, so that it is assigned no new work. It then
+//! reports that it has stopped, so that its devices fail over without waiting for its lease to expire. See
+//! [`super::lease`].
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,22 +13,22 @@ use super::network::{Answer, Request, Start};
 use super::{Control, Error, Role};
 use crate::state::{Command, NodeNumber, Refused};
 
-/// How long a node that is about to shut down waits until the leader knows.
+/// How long a stopping node waits for the leader to acknowledge its announcement.
 const TOLD_WITHIN: Duration = Duration::from_millis(200);
-/// How long a leader, which may just have been elected, waits to hear from nodes that could take over the devices.
+/// How long a leader, which may be newly elected, waits to hear from nodes that could take over the devices.
 const MEETS_WITHIN: Duration = Duration::from_secs(1);
 /// The interval between two checks for such nodes.
 const MEETS_AGAIN: Duration = Duration::from_millis(10);
 
 impl Control {
-    /// Records that the node is about to shut down. From now on it gives up no other node, even if it still leads, and tells the
-    /// leader that nothing is to be given to it.
+    /// Records that the node is about to shut down. From now on it declares no other node dead, even if it is still the
+    /// leader, and asks the leader to assign it no new work.
     pub fn will_end(&self) {
         self.0.lease_manager.will_end();
     }
 
-    /// Tells the leader about [`Control::will_end`] at once, and not only with the next lease renewal. Waits only briefly for the
-    /// answer.
+    /// Reports [`Control::will_end`] to the leader immediately, instead of with the next lease renewal. Waits only
+    /// briefly for the response.
     pub fn say_that_it_ends(&self, start: Start) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if let Some(leader) = self.leader() {
@@ -37,11 +38,12 @@ impl Control {
         })
     }
 
-    /// Reports that this start of the node runs nothing any more: drops its lease for good, and asks the leader to fail its
-    /// devices over. Returns once that is agreed on.
+    /// Reports that this incarnation of the node has stopped all its devices. Releases the lease permanently, asks the
+    /// leader to fail the devices over, and returns once the failover is committed.
     ///
     /// # Errors
-    /// If no leader has confirmed it in time. Then, as far as this node knows, its lease has to expire first.
+    /// If no leader confirms the failover in time. The node must then assume that the failover waits for its lease to
+    /// expire.
     pub fn ended(&self, start: Start, within: Duration) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.0.lease_manager.ended();
@@ -53,13 +55,15 @@ impl Control {
                 if left.is_zero() {
                     return Err(last.unwrap_or_else(|| self.no_leader(within)));
                 }
-                // A leader cannot settle its own end: no other node could continue from that once it is gone.
+                // A leader cannot commit its own shutdown: once it is gone, no other node could continue from that
+                // decision.
                 if self.role().0 == Role::Leader {
                     return Err(Error::NoOther);
                 }
                 let seen = self.changes();
                 if let Some(leader) = self.find_leader(left).await {
-                    // Do not wait for a dead leader until the deadline: another may lead by then, and the request can be repeated.
+                    // Do not wait for a dead leader until the deadline: a new one may be elected, and the request is
+                    // idempotent.
                     match self.ask_leader(leader, &request, left.min(within / 2)).await {
                         Ok(Answer::Ended) => return Ok(()),
                         Ok(Answer::Unknown(why) | Answer::Failed(why)) => last = Some(Error::Unknown { leader, why }),
@@ -72,17 +76,17 @@ impl Control {
         })
     }
 
-    /// Returns which of these nodes have reported that they are shutting down, if this node leads.
+    /// Returns the subset of `nodes` that have announced their shutdown. Only meaningful on the leader.
     pub fn ending(&self, nodes: &BTreeSet<u64>) -> BTreeSet<u64> {
         self.0.lease_manager.ending(nodes)
     }
 
-    /// Returns whether the last start of a node has reported to this node, the leader, that it has shut down.
+    /// Returns whether a node's latest incarnation has reported to this node, the leader, that it has shut down.
     pub fn has_ended(&self, node: u64) -> bool {
         self.0.lease_manager.has_ended(node)
     }
 
-    /// Answers a node that has shut down. The node may repeat the request, and this future may be dropped at any time.
+    /// Handles a node's report that it has shut down. The request is idempotent, and this future is cancel-safe.
     pub(super) async fn ended_here(&self, node: NodeNumber, start: Start) -> Answer {
         let (began, mut unknown) = (Instant::now(), String::new());
         while began.elapsed() < MEETS_WITHIN + self.0.timing.append {
@@ -100,7 +104,7 @@ impl Control {
             match self.propose_here(command, self.0.timing.append).await {
                 Ok(applied) => match applied.0 {
                     Ok(_) => return Answer::Ended,
-                    // Another decision came first.
+                    // A conflicting decision was committed first.
                     Err(Refused::CannotBegin { .. } | Refused::NoSuchDevice(_)) => sleep(MEETS_AGAIN).await,
                     Err(refused) => {
                         tracing::debug!("the shutdown of node {node} no longer matters to the cluster: {refused}");

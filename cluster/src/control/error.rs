@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringhold_wire::tls::span;
 
-/// An error of the control plane. `Display` is meant to be shown to people as it is.
+/// An error of the control plane. Its `Display` text is suitable for users.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("the log of the control plane cannot be used: {0}")]
@@ -19,9 +19,9 @@ pub enum Error {
     Timing(String),
     #[error("{}", no_leader(*lasts, silent))]
     NoLeader {
-        /// For how long there has been none as far as this node knows, which may have started since.
+        /// How long this node has known of no leader. The outage may have begun before this node started.
         lasts: Duration,
-        /// Voters that could not be reached, or refused to answer, when last asked: number, address, reason.
+        /// The number, address and error of each voter whose last request failed or was refused.
         silent: Vec<(u64, String, String)>,
     },
     #[error(

@@ -1,16 +1,16 @@
-//! Where the devices of a failed node restart: a pure decision.
+//! Pure logic that chooses where the devices of a failed node restart.
 //!
-//! Each device restarts on a node that has everything of it and holds its lease, so that nothing that was committed is lost.
-//! Among several such nodes, one with a device of the same kind is preferred, then the one with the fewest devices. A device of
-//! which no other node has everything stays where it is: its shards are unavailable until its node is back, or an operator
-//! declares the node lost for good.
+//! Each device restarts on a node that is in sync with it and holds a lease, so no committed data is lost. Among the
+//! candidates, a node with a device of the same kind is preferred, then the node with the fewest devices. A device
+//! without an in-sync replica stays where it is: its shards are unavailable until its node returns, or an operator
+//! declares the node permanently lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::state::{Device, DeviceNumber, NodeNumber, State};
 
-/// Returns a live node for each device that can restart elsewhere. `loses`: each device restarts in any case, if need be on a
-/// node that has only a part of it, or nothing.
+/// Returns a live node for each device that can restart elsewhere. With `loses`, every device restarts, if necessary on
+/// a node with an incomplete replica or none.
 pub fn choose(
     state: &State,
     node: NodeNumber,
@@ -79,7 +79,7 @@ mod tests {
         state
     }
 
-    /// Makes these nodes replicas that have everything of a device.
+    /// Makes these nodes in-sync replicas of a device.
     fn replicate(state: &mut State, device: DeviceNumber, replicas: &[NodeNumber]) {
         state.apply(Command::Replicate { device, replicas: replicas.into() }).unwrap();
         for node in replicas {

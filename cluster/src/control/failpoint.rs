@@ -3,15 +3,15 @@
 crate::failpoints! {
     /// The injected fault.
     Failpoint {
-        /// A lease counts from when the answer arrived.
+        /// A lease is measured from the arrival of the response instead of the sending of the request.
         CountsFromTheAnswer,
-        /// A new leader gives nodes up as if earlier leaders had granted nothing.
+        /// A new leader declares nodes dead as if earlier leaders had granted no leases.
         DoesNotWait,
-        /// A leader grants leases without knowing whether it still leads.
+        /// A leader grants leases without confirming that it is still the leader.
         GrantsWithoutMajority,
-        /// A node that has held its lease once goes on without it.
+        /// A node keeps running its devices after its lease has expired.
         GoesOnWithout,
-        /// A node whose log write never ends keeps leading and keeps its lease.
+        /// A node whose log write hangs remains the leader and keeps its lease.
         IgnoresHungLog,
     }
 }

@@ -1,14 +1,14 @@
 //! Heartbeats that do not wait for the disk.
 //!
-//! openraft sends and acknowledges no heartbeat while it writes its log. Leases are based on acknowledged heartbeats, so one slow
-//! sync would pause every node, and then cause an election. While a write is pending, and until it
-//! [counts as hung](super::LOG_HUNG_AFTER), this module stands in for openraft on both sides. Its messages are ordinary empty
-//! `AppendEntries`, so the other side may be of any release.
+//! openraft neither sends nor acknowledges heartbeats while it writes its log. Leases are based on acknowledged
+//! heartbeats, so one slow sync would pause every node and then cause an election. While a write is pending, and until
+//! it [counts as hung](super::LOG_HUNG_AFTER), this module sends and acknowledges heartbeats in openraft's place. They
+//! are ordinary empty `AppendEntries` messages, so the peer may run any release.
 //!
-//! An acknowledgement promises two things, and neither needs the disk:
+//! An acknowledgement makes two promises, and neither needs the disk:
 //!
-//! * The follower has not voted for another leader. [`LogWatch::vote`] changes before any vote is written or sent.
-//! * The follower has the log up to `prev_log_id`. It has already confirmed that to the same leader.
+//! - The follower has not voted for another leader. [`LogWatch::vote`] changes before any vote is written or sent.
+//! - The follower stores the log up to `prev_log_id`, which it has already confirmed to the same leader.
 
 use std::sync::Arc;
 
@@ -25,13 +25,13 @@ use super::network::{Answer, Links, Request, Rpc};
 use super::running::Consensus;
 use super::types::{LogId, Types, Vote};
 
-/// The follower's side: the last leader whose message Raft has accepted, and how much of that leader's log is durable here.
+/// The follower's side: the last leader whose message Raft accepted, and how much of that leader's log is durable here.
 #[derive(Default)]
 pub(super) struct Confirmed(Mutex<Option<(Vote, Option<LogId>)>>);
 
 impl Confirmed {
-    /// Passes a leader's message to Raft, and returns the response. Acknowledges a heartbeat without Raft if Raft is waiting for
-    /// the disk; Raft still processes the heartbeat afterwards.
+    /// Passes a leader's message to Raft and returns the response. If Raft is waiting for the disk, a heartbeat is
+    /// acknowledged directly, and Raft processes it later.
     pub async fn append(
         &self,
         consensus: &Consensus,
@@ -68,8 +68,8 @@ impl Confirmed {
     }
 }
 
-/// The leader's side: sends heartbeats while Raft waits for the disk. On every node it also measures how late timers fire. Never
-/// returns.
+/// The leader's side: sends heartbeats while Raft waits for the disk. On every node, this task also measures timer
+/// delay. Never returns.
 pub(super) async fn stand_in(consensus: Arc<Consensus>, links: Links, timing: Timing) {
     let mut sending = FuturesUnordered::new();
     loop {
@@ -88,7 +88,8 @@ pub(super) async fn stand_in(consensus: Arc<Consensus>, links: Links, timing: Ti
         }
         consensus.leading().record_lateness(due.elapsed());
         let log = consensus.leading().log();
-        // A committed vote for itself means that the node was elected. Raft's metrics show that only after the first writes.
+        // A committed vote for itself means that the node was elected. Raft's metrics show the election only after the
+        // first writes.
         let leads = |vote: &Vote| vote.committed && vote.leader_id.voted_for == consensus.number();
         if let Some(vote) = log.vote().filter(leads)
             && log.pending_for().is_some()

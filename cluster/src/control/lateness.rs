@@ -1,18 +1,19 @@
-//! How late the control plane's timers fire: a measure of how overloaded this machine is. Pure.
+//! Pure logic that estimates this machine's overload from the delay of the control plane's timers.
 //!
-//! A node that runs late cannot tell a dead peer from a slow one, so it waits longer before it starts an election or declares a
-//! node dead. Waiting longer is always safe.
+//! An overloaded node cannot tell a dead peer from a slow one, so it waits longer before it starts an election or
+//! declares a node dead. Waiting longer is always safe.
 //!
-//! A. Dadgar, J. Phillips and J. Currey, *Lifeguard: Local Health Awareness for More Accurate Failure Detection* (2018).
+//! A. Dadgar, J. Phillips and J. Currey, *Lifeguard: Local Health Awareness for More Accurate Failure Detection*
+//! (2018).
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How many samples count. One is taken for each heartbeat interval.
+/// The size of the sample window. One sample is taken per heartbeat interval.
 const SAMPLES_MAX: usize = 32;
-/// Timers are this late on an idle machine.
+/// The normal timer delay on an idle machine.
 const RESOLUTION: Duration = Duration::from_millis(2);
-/// A request and its answer wait for a processor several times, on two machines.
+/// A round trip is delayed by scheduling several times, on two machines.
 const PATIENCE_FACTOR: u32 = 8;
 const PATIENCE_MAX: Duration = Duration::from_secs(3);
 
@@ -32,7 +33,7 @@ impl Lateness {
     pub fn patience(&self) -> Duration {
         let mut samples = Vec::from(self.0.clone());
         samples.sort_unstable();
-        // The latest timer is ignored: a single pause is no overload.
+        // Ignore the largest delay: a single pause does not indicate overload.
         let late = samples.iter().rev().nth(1).copied().unwrap_or_default();
         (late.saturating_sub(RESOLUTION) * PATIENCE_FACTOR).min(PATIENCE_MAX)
     }

@@ -1,4 +1,4 @@
-//! Which node leads, as far as this node can tell.
+//! This node's view of which node is the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::log_watch::{LOG_HUNG_AFTER, LogWatch};
 use super::types::{Types, Vote};
 use super::{Timing, tasks};
 
-/// After a vote, an election needs about this many more syncs on different nodes until the new leader is heard from.
+/// The approximate number of syncs, on different nodes, between a vote and the new leader's first message.
 const SYNCS_PER_ELECTION: u32 = 4;
 
 /// Tracks the leader by its heartbeats.
@@ -24,11 +24,13 @@ pub(super) struct Leading {
     timing: Timing,
     /// When a leader was last heard from.
     heard: Mutex<Option<Instant>>,
-    /// When there was one last as far as this node knows, or when the node started; `None` while there is one.
+    /// When this node last knew of a leader, or else when it started. `None` while there is a leader.
     missed: Mutex<Option<Instant>>,
-    /// The term and the number of the newest leader whose message has arrived. Raft may not have processed it yet.
+    /// The term and node number of the newest leader whose message has arrived. Raft may not have processed the message
+    /// yet.
     announced: Mutex<Option<(u64, u64)>>,
-    /// For each member, the last heartbeat of [`super::heartbeats`] that it has acknowledged: its vote, and when it was sent.
+    /// For each member, the vote and the send time of the last heartbeat from [`super::heartbeats`] that it
+    /// acknowledged.
     acknowledged: Mutex<BTreeMap<u64, (Vote, Instant)>>,
     log: Arc<LogWatch>,
     lateness: Mutex<Lateness>,
@@ -54,8 +56,8 @@ impl Leading {
         self.lateness.lock().patience()
     }
 
-    /// Returns whether this node may start an election. openraft's timeouts are fixed, so where votes or heartbeats take longer
-    /// than those, each election would interrupt the one before.
+    /// Returns whether this node may start an election. openraft's timeouts are fixed, so if votes or heartbeats took
+    /// longer than they allow, each election would interrupt the previous one.
     pub fn may_campaign(&self) -> bool {
         let patience = self.patience();
         let is_led = self.heard.lock().is_some_and(|heard| heard.elapsed() < self.timing.election_max + patience);
@@ -65,14 +67,14 @@ impl Leading {
         !is_led && !is_electing
     }
 
-    /// Records that a message of a leader has arrived.
+    /// Records that a message from a leader has arrived.
     pub fn announce(&self, vote: &Vote) {
         let mut announced = self.announced.lock();
         *announced = announced.max(Some((vote.leader_id.term, vote.leader_id.voted_for)));
     }
 
-    /// Returns the node to ask for a lease: the newest leader that this node knows of, however long ago it was heard from. Asking
-    /// the wrong node does no harm, but a node that does not ask is declared dead.
+    /// Returns the node from which to request a lease: the newest known leader, however long it has been silent. Asking
+    /// the wrong node is harmless, but a node that sends no requests is declared dead.
     pub fn grantor(&self, metrics: &RaftMetrics<Types>) -> Option<u64> {
         let announced = *self.announced.lock();
         let known = metrics.current_leader.map(|leader| (metrics.current_term, leader));
@@ -80,7 +82,7 @@ impl Leading {
         announced.max(known).filter(|_| takes_part).map(|(_, leader)| leader)
     }
 
-    /// Records that a member has acknowledged a heartbeat that was sent beside Raft.
+    /// Records that a member has acknowledged a heartbeat that bypassed Raft.
     pub fn acknowledged(&self, vote: Vote, member: u64, sent: Instant) {
         let mut acknowledged = self.acknowledged.lock();
         let last = acknowledged.entry(member).or_insert((vote, sent));
@@ -89,7 +91,7 @@ impl Leading {
         }
     }
 
-    /// Returns how long ago this node, if it leads, sent the last message that each member has acknowledged.
+    /// On the leader, returns for each member the age of the last message that the member acknowledged.
     pub fn heard_from_members(&self, metrics: &RaftMetrics<Types>) -> BTreeMap<u64, Duration> {
         let Some(heartbeats) = &metrics.heartbeat else { return BTreeMap::new() };
         let acknowledged = self.acknowledged.lock();
@@ -101,9 +103,10 @@ impl Leading {
         ages.chain([(metrics.id, Duration::ZERO)]).collect()
     }
 
-    /// Returns how long ago this node, if it leads, sent the last message that a quorum has acknowledged.
+    /// On the leader, returns the age of the last message that a quorum acknowledged.
     pub fn quorum_age(&self, metrics: &RaftMetrics<Types>) -> Option<Duration> {
-        // The metrics are stale while Raft writes. A node that has begun to vote for another is not part of any quorum.
+        // The metrics are stale while Raft writes. A node that has started to vote for another one belongs to no
+        // quorum.
         self.log.vote().filter(|vote| vote.leader_id.term == metrics.current_term)?;
         let heard = self.heard_from_members(metrics);
         let age_of = |voters: &BTreeSet<u64>| {
@@ -111,17 +114,17 @@ impl Leading {
             ages.sort_unstable();
             ages.get(voters.len() / 2).copied()
         };
-        // While the voters change, it takes a quorum of the old ones and a quorum of the new ones.
+        // Joint consensus requires a quorum of both the old and the new voters.
         let configs = metrics.membership_config.membership().get_joint_config();
         configs.iter().map(age_of).collect::<Option<Vec<_>>>()?.into_iter().max()
     }
 
-    /// Records a sign of life of the leader.
+    /// Records that the leader was heard from.
     pub fn heard(&self) {
         *self.heard.lock() = Some(Instant::now());
     }
 
-    /// Returns for how long there has been no leader, as far as this node knows; `None` if there is one.
+    /// Returns how long this node has known of no leader, or `None` if there is one.
     pub fn missed_for(&self) -> Option<Duration> {
         self.missed.lock().map(|missed| missed.elapsed())
     }
@@ -132,7 +135,7 @@ impl Leading {
         if self.leader(metrics).is_some() {
             *missed = None;
         } else if missed.is_none() {
-            // It has taken a while to notice.
+            // The loss is noticed late, so date it back to the last contact.
             let led = metrics.last_quorum_acked.and_then(|acked| Instant::now().checked_sub(acked.elapsed()));
             *missed = led.max(*self.heard.lock()).or(Some(Instant::now()));
         }
@@ -143,7 +146,7 @@ impl Leading {
         let counts = match leader == metrics.id {
             true => {
                 let acked = self.quorum_age(metrics);
-                // The only voter has no other nodes to acknowledge it.
+                // A sole voter needs no acknowledgements.
                 let by_itself = metrics.membership_config.membership().voter_ids().eq([leader]);
                 by_itself || acked.is_some_and(|acked| acked <= self.timing.election_max)
             }
@@ -153,7 +156,8 @@ impl Leading {
     }
 }
 
-/// Notifies of new leaders and members, and of the end. The state machine notifies of applied entries.
+/// Sends a change notification when the leader or the membership changes, and when Raft stops. The state machine sends
+/// the notifications for applied entries.
 pub(super) async fn watch(
     mut metrics: impl WatchReceiver<tasks::Watched, RaftMetrics<Types>>,
     leading: Arc<Leading>,

@@ -1,4 +1,4 @@
-//! Leases between nodes: each node asks for its own, and the leader grants them. See [`super::lease`].
+//! Drives the lease protocol: each node requests its lease, and the leader grants it. See [`super::lease`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,18 +23,18 @@ use super::{Role, Timing, failover};
 use crate::failpoint;
 use crate::state::{Command, DeviceNumber, NodeNumber, Refused};
 
-/// How often a node renews its lease while one lasts.
+/// The number of renewals per lease duration.
 const ASKS_PER_LEASE: u32 = 4;
-/// The most renewals that may be in flight at a time.
+/// The maximum number of renewals in flight.
 const ASKS_MAX: usize = 8;
 
-/// All parts that a node has in leases.
+/// Combines a node's three roles in the lease protocol: holder, grantor and voter.
 pub(super) struct LeaseManager {
     consensus: Arc<Consensus>,
     links: Links,
     timing: Timing,
     lease: Lease,
-    /// The node is about to shut down. If others no longer reach it, that says nothing about them.
+    /// The node is about to shut down, so silence from other nodes does not mean that they have failed.
     ending: AtomicBool,
     halves: Mutex<Halves>,
 }
@@ -43,19 +43,19 @@ struct Halves {
     holder: Holder,
     grantor: Grantor,
     voter: Voter,
-    /// The term in which this node leads and has applied everything that earlier leaders left.
+    /// The term in which this node is the leader and has applied all entries from earlier leaders.
     serving: Option<u64>,
-    /// A change that lets other nodes vote is being agreed on.
+    /// A membership change that adds other voters is in progress.
     joining: bool,
-    /// The membership as it was when other nodes were added as voters with an unknown outcome. Until the membership changes, they
-    /// may elect another leader.
+    /// The membership at the time of a change that may have added other voters. Until the membership changes, assume
+    /// that they can elect another leader.
     joined: Option<Option<LogId>>,
-    /// Nodes that an operator has declared lost for good, each with its last start.
+    /// The nodes that an operator has declared permanently lost, each with its latest incarnation.
     forsaken: BTreeMap<NodeNumber, u64>,
 }
 
 impl LeaseManager {
-    /// `started_us`: when the control plane started, by the clock of the lease.
+    /// `started_us` is the control plane's start time on the lease clock.
     pub fn new(consensus: Arc<Consensus>, links: Links, timing: Timing, lease: Lease, started_us: u64) -> LeaseManager {
         let us = |span: Duration| span.as_micros() as u64;
         let grantor = Grantor::new(us(timing.lease), us(timing.spare));
@@ -80,19 +80,20 @@ impl LeaseManager {
         self.lease.now_us()
     }
 
-    /// Records that a message of a leader has arrived. Drop the returned guard before the message is acknowledged.
+    /// Records that a leader's message has arrived. Drop the returned guard before acknowledging the message.
     pub fn hears(&self) -> Hearing<'_> {
         self.halves.lock().voter.hears();
         Hearing { lease_manager: self, acknowledged: true }
     }
 
-    /// Returns whether a leader may be elected with the vote that this node has just given.
+    /// Returns whether the vote that this node has just cast may be used to elect a leader.
     pub fn may_elect(&self) -> bool {
         let halves = self.halves.lock();
         halves.voter.may_elect(self.now_us())
     }
 
-    /// Renews the lease of this start of the node, until the node has to shut down: because it was given up, removed or replaced.
+    /// Keeps renewing this incarnation's lease. Returns when the node must shut down because it was declared dead,
+    /// removed or replaced.
     pub async fn keep(&self, start: Start) -> Dismissed {
         let given_up = start.given_up;
         let own = self.consensus.number() as NodeNumber;
@@ -100,7 +101,7 @@ impl LeaseManager {
         let mut due = interval(self.timing.lease / ASKS_PER_LEASE);
         due.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut is_due, mut asked) = (true, None);
-        // A leader that was just elected may first have to find out what earlier leaders left.
+        // A newly elected leader may first have to apply the entries from earlier leaders.
         let (mut again, mut is_again) = (Instant::now(), false);
         let mut was_known = false;
         loop {
@@ -110,7 +111,7 @@ impl LeaseManager {
                 self.lease.show(0);
                 return Dismissed::GivenUp;
             }
-            // Once this start has been admitted, another incarnation can only be a later one.
+            // Once this incarnation has been admitted, any other incarnation must be a later one.
             let is_known = state.nodes.get(&own).map(|member| member.incarnation == start.run);
             if was_known && is_known == Some(false) {
                 self.lease.show(0);
@@ -118,7 +119,7 @@ impl LeaseManager {
             }
             was_known |= is_known == Some(true);
             let leader = self.consensus.metrics(|metrics| self.consensus.leading().grantor(metrics));
-            // A newly elected leader is asked at once.
+            // Send a request to a newly elected leader immediately.
             let alone = self.is_alone();
             if !alone && (is_due || leader != asked) && asks.len() < ASKS_MAX {
                 (is_due, is_again, asked) = (false, false, leader);
@@ -145,7 +146,7 @@ impl LeaseManager {
                         return Dismissed::Removed;
                     }
                 },
-                // The only voter asks no other node, and need not wake up for it.
+                // A sole voter sends no requests, so it needs no timer.
                 _ = due.tick(), if !alone => is_due = true,
                 () = sleep_until(again), if !alone && is_again => (is_due, is_again) = (true, false),
                 _ = self.consensus.changes().since(seen) => {}
@@ -153,7 +154,7 @@ impl LeaseManager {
         }
     }
 
-    /// Asks for this node's lease. Returns when it was asked, and the answer.
+    /// Requests this node's lease. Returns the send time and the response.
     pub async fn renew(&self, leader: u64, node: NodeNumber, start: Start) -> (u64, Renewal) {
         let sent_us = self.now_us();
         let ends = self.ending.load(SeqCst);
@@ -168,14 +169,14 @@ impl LeaseManager {
         }
     }
 
-    /// Answers a node that asks for its lease.
+    /// Handles a lease request.
     pub fn renew_here(&self, node: NodeNumber, start: Start, ends: bool) -> Renewal {
         let Start { run, given_up } = start;
         let mut halves = self.halves.lock();
         let now_us = self.now_us();
         let age = self.consensus.metrics(|metrics| halves.age(metrics, self.consensus.leading()));
         let Some(age) = age else { return Renewal::NotNow };
-        // The current state: it contains what was decided about the node before, or nothing is granted.
+        // The state is current: leases are granted only after all earlier decisions about the node have been applied.
         let state = self.consensus.state();
         let times = state.times_given_up(node);
         if times > given_up {
@@ -184,7 +185,7 @@ impl LeaseManager {
         if state.was_removed(node) {
             return Renewal::Removed;
         }
-        // An earlier start of a node that has restarted holds nothing either.
+        // Nor is a lease granted to an earlier incarnation of a restarted node.
         if times < given_up || state.nodes.get(&node).is_none_or(|member| member.incarnation != run) {
             return Renewal::NotNow;
         }
@@ -201,8 +202,8 @@ impl LeaseManager {
         }
     }
 
-    /// Returns whether this node leads and is the only voter. Then it grants its lease to itself, even while its Raft is
-    /// interrupted: there is no other voter.
+    /// Returns whether this node is the leader and the only voter. Such a node grants its own lease, even while its
+    /// Raft instance is halted.
     fn is_alone(&self) -> bool {
         let mut halves = self.halves.lock();
         let was_alone = halves.holder == Holder::Alone;
@@ -229,14 +230,15 @@ impl LeaseManager {
         self.lease.show(halves.holder.until_us());
     }
 
-    /// Records that other nodes are about to vote: from now on they may elect another leader.
+    /// Records that other nodes are about to become voters, and may elect another leader from now on.
     pub fn others_will_vote(&self) {
         let mut halves = self.halves.lock();
         halves.joining = true;
         self.lease_event(&mut halves, self.joined());
     }
 
-    /// Records the outcome: refused for certain, or agreed on, or still possible.
+    /// Records the outcome of adding voters. Pass `refused` only if the change has certainly failed, not if it may
+    /// still be committed.
     pub fn others_vote(&self, refused: bool) {
         let mut halves = self.halves.lock();
         halves.joining = false;
@@ -245,11 +247,11 @@ impl LeaseManager {
         }
     }
 
-    /// Records the term in which this node grants leases; `None` if it does not lead.
+    /// Records the term in which this node grants leases, or `None` if it is not the leader.
     pub fn serves(&self, term: Option<u64>) {
         let mut halves = self.halves.lock();
         halves.serving = term;
-        // What was reported about a node in another term may be out of date: it may have come back.
+        // A declaration from another term may be out of date: the node may have returned.
         halves.forsaken.clear();
         match term {
             Some(term) => {
@@ -264,7 +266,7 @@ impl LeaseManager {
         }
     }
 
-    /// Starts to grant leases in a term, once everything that earlier leaders left is applied.
+    /// Starts to grant leases in a term, once all entries from earlier leaders are applied.
     pub async fn serve(&self, term: u64) {
         if self.halves.lock().serving == Some(term) {
             return;
@@ -272,7 +274,7 @@ impl LeaseManager {
         let within = self.timing.election_max;
         let deadline = Instant::now() + within;
         let read = self.consensus.read_index_here(within).await;
-        // A node that has restarted continues in its term: entries in its log from before may still be committed.
+        // A restarted node continues in its term, so entries from before the restart may still be committed.
         let last = self.consensus.metrics(|metrics| metrics.last_log_index);
         if let Ok(Some(index)) = read
             && let Ok(true) = self.consensus.applied_by(last.unwrap_or(0).max(index), deadline).await
@@ -282,8 +284,8 @@ impl LeaseManager {
         }
     }
 
-    /// Returns the nodes that have been silent for too long or have shut down, and for each the command that fails its devices
-    /// over. `silent`: the nodes for which that has been logged.
+    /// Returns the nodes that have shut down or been silent for too long, each with the command that fails its devices
+    /// over. `silent` tracks the nodes whose silence has already been logged.
     pub fn give_up(&self, silent: &mut BTreeSet<NodeNumber>) -> Vec<(NodeNumber, Command)> {
         let mut halves = self.halves.lock();
         let now_us = self.now_us();
@@ -291,14 +293,14 @@ impl LeaseManager {
         let Some(term) = halves.serving.filter(|_| !self.ending.load(SeqCst)) else {
             return Vec::new();
         };
-        // Nothing can be agreed on while this node's disk stalls, and other nodes may be silent because they share the disk. The
-        // gap in the checks gives them time to ask afterwards.
+        // Nothing can be committed while this node's disk stalls, and other nodes may be silent because they share the
+        // disk. The gap in the checks gives them time to renew afterwards.
         let leading = self.consensus.leading();
         if leading.log().pending_for().is_some_and(|pending| pending > self.timing.lease) {
             return Vec::new();
         }
         halves.grantor.set_patience(leading.patience().as_micros() as u64);
-        // The leader cannot give itself up: without a majority it decides nothing, and with one it has its lease.
+        // The leader never declares itself dead: without a quorum it cannot commit, and with one it holds its lease.
         let nodes = state.nodes.iter().map(|(node, member)| (u64::from(*node), member.incarnation));
         let nodes = nodes.filter(|(node, _)| *node != self.consensus.number());
         let heard = self.consensus.heard();
@@ -357,12 +359,12 @@ impl LeaseManager {
         Answer::Ended
     }
 
-    /// Records that a command of [`LeaseManager::give_up`] has an outcome, or no longer matters.
+    /// Records that a command from [`LeaseManager::give_up`] has a known outcome, or no longer matters.
     pub fn settled(&self, term: u64, node: NodeNumber) {
         self.halves.lock().grantor.settled(term, node.into());
     }
 
-    /// Returns the nodes to which something can be given.
+    /// Returns the nodes that can be assigned work.
     fn live(&self, halves: &Halves, now_us: u64) -> BTreeSet<NodeNumber> {
         let state = self.consensus.state();
         let is_last = |node: &u64| {
@@ -371,7 +373,7 @@ impl LeaseManager {
         };
         let holders = halves.grantor.holders(now_us).into_iter().filter(is_last);
         let mut live: BTreeSet<_> = holders.map(|node| node as NodeNumber).collect();
-        // The only voter asks no other node for its lease.
+        // A sole voter never requests its lease from another node.
         if self.lease.holds() && !self.ending.load(SeqCst) {
             live.insert(self.consensus.number() as NodeNumber);
         }
@@ -382,7 +384,7 @@ impl LeaseManager {
         self.ending.store(true, SeqCst);
     }
 
-    /// Drops this node's lease for good.
+    /// Releases this node's lease permanently.
     pub fn ended(&self) {
         self.lease_event(&mut self.halves.lock(), Event::Ended);
     }
@@ -404,8 +406,8 @@ impl LeaseManager {
         }
     }
 
-    /// Decides which nodes take over the devices of a node that has shut down. `meets`: whether to wait for nodes that have not
-    /// been heard from yet.
+    /// Decides which nodes take over the devices of a node that has shut down. With `meets`, waits for nodes that have
+    /// not been heard from yet.
     pub fn others_go_on(&self, node: NodeNumber, start: Start, meets: bool) -> Next {
         let mut halves = self.halves.lock();
         let (role, term) = self.consensus.role();
@@ -446,10 +448,10 @@ impl LeaseManager {
     }
 }
 
-/// A message of a leader is being processed.
+/// A guard that exists while a leader's message is being processed.
 pub(super) struct Hearing<'a> {
     lease_manager: &'a LeaseManager,
-    /// Assumed until the message is refused.
+    /// True unless the message is refused.
     acknowledged: bool,
 }
 
@@ -468,10 +470,10 @@ impl Drop for Hearing<'_> {
 }
 
 impl Halves {
-    /// Returns whether the node leads and is the only voter, and that cannot change without it.
+    /// Returns whether the node is the leader and the only voter, and that cannot change without its vote.
     fn is_alone(&self, metrics: &RaftMetrics<Types>) -> bool {
         let membership = &metrics.membership_config;
-        // Otherwise an earlier leader may have given this node up, and this one does not know it yet.
+        // Until an entry of its own term is applied, this node may not know that an earlier leader declared it dead.
         let applied = metrics.last_applied.as_ref().map(|last| last.committed_leader_id().term);
         metrics.state == ServerState::Leader
             && applied == Some(metrics.current_term)
@@ -480,8 +482,8 @@ impl Halves {
             && self.joined != Some(*membership.log_id())
     }
 
-    /// Returns how long ago this node sent the last message by which a majority has acknowledged that it leads; `None` if it may
-    /// not grant leases.
+    /// Returns the age of the last message with which a quorum acknowledged this node as the leader, or `None` if the
+    /// node may not grant leases.
     fn age(&self, metrics: &RaftMetrics<Types>, leading: &Leading) -> Option<Duration> {
         let leads = metrics.state == ServerState::Leader && metrics.running_state.is_ok();
         if !leads || self.serving != Some(metrics.current_term) {
@@ -496,7 +498,7 @@ impl Halves {
     }
 }
 
-/// Returns whether the voters that stay are a majority.
+/// Returns whether the remaining voters form a quorum.
 fn majority_stays(voters: &BTreeSet<u64>, stays: impl Fn(u64) -> bool) -> bool {
     2 * voters.iter().filter(|voter| stays(**voter)).count() > voters.len()
 }
@@ -505,7 +507,7 @@ fn majority_stays(voters: &BTreeSet<u64>, stays: impl Fn(u64) -> bool) -> bool {
 pub(super) enum Next {
     /// Propose that these devices start on these nodes.
     Agree(BTreeMap<DeviceNumber, NodeNumber>),
-    /// Wait for other nodes to ask for their leases.
+    /// Wait for other nodes to request their leases.
     Meet,
     Answer(Answer),
 }

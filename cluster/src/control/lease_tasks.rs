@@ -1,4 +1,4 @@
-//! The tasks that keep leases: a node's own, and on the leader those of all nodes, with the failover of silent ones.
+//! The lease tasks. Every node renews its own lease. The leader also grants leases and fails over silent nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,12 +19,13 @@ impl Control {
         self.0.lease_manager.lease()
     }
 
-    /// Renews the lease of this start of the node, until the node has to shut down: because it was given up, removed or replaced.
+    /// Keeps renewing this incarnation's lease. Returns when the node must shut down because it was declared dead,
+    /// removed or replaced.
     pub fn keep_lease(&self, start: Start) -> BoxFuture<'_, Dismissed> {
         Box::pin(self.0.lease_manager.keep(start))
     }
 
-    /// Grants leases while this node leads, and fails over the devices of silent nodes. Never returns.
+    /// While this node is the leader, grants leases and fails over the devices of silent nodes. Never returns.
     pub fn keep_leases(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let mut decided = FuturesUnordered::new();
@@ -32,7 +33,7 @@ impl Control {
             loop {
                 let seen = self.changes();
                 let role = self.role();
-                // A leader without other members has no heartbeats to send, so there is nothing to wake up for.
+                // A leader without other members sends no heartbeats, so it needs no timer.
                 let others = role.0 != Role::Leader || self.members().addresses.len() > 1;
                 self.0.consensus.raft().runtime_config().tick(others);
                 match role {
@@ -57,11 +58,11 @@ impl Control {
         })
     }
 
-    /// Lets other nodes take over the devices of a node that is lost for good, even those of which no other node has everything:
-    /// they restart from whatever there is. It is as if the node had been given up just then.
+    /// Declares a node permanently lost and fails over all its devices, as if it had just been declared dead. Devices
+    /// without an in-sync replica restart from whichever data is available.
     ///
     /// # Errors
-    /// If no node leads, or the leader refuses.
+    /// If there is no leader, or the leader refuses.
     pub fn abandon(&self, node: NodeNumber, within: Duration) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             let deadline = Instant::now() + within;
@@ -88,11 +89,11 @@ impl Control {
         })
     }
 
-    /// Proposes the command until its outcome is known, or until this node no longer leads in the term: then it no longer matters
-    /// to its leases.
+    /// Retries the command until its outcome is known, or until this node is no longer the leader in `term`, when the
+    /// outcome no longer affects its leases.
     async fn begin_elsewhere(&self, term: u64, node: NodeNumber, command: Command) -> (u64, NodeNumber) {
         while self.role() == (Role::Leader, term) {
-            // A command that has already been applied is refused the second time.
+            // Retrying is safe: a command that was already applied is refused the second time.
             match self.propose_here(command.clone(), self.0.timing.append).await {
                 Ok(applied) => {
                     if let Err(refused) = applied.0 {

@@ -1,7 +1,7 @@
 //! Tracks the write that Raft has in progress on its log.
 //!
-//! openraft handles nothing else while it waits for a write. The parts of the control plane that must not wait for the disk read
-//! this record instead of asking openraft.
+//! openraft handles nothing else while it waits for a write. The parts of the control plane that must not wait for the
+//! disk read this record instead of asking openraft.
 
 use std::time::Duration;
 
@@ -12,11 +12,12 @@ use super::failpoint::Failpoint;
 use super::types::Vote;
 use crate::failpoint;
 
-/// A write that takes longer counts as hung. Until then, heartbeats and leases continue without the disk. After that they stop,
-/// so that another node leads and takes over the devices: a node that cannot write its log learns of no decision any more.
+/// A write that takes longer than this counts as hung. Until then, heartbeats and leases continue without the disk.
+/// Afterwards they stop, so that another node takes over leadership and the devices: a node that cannot write its log
+/// can learn of no further decisions.
 pub const LOG_HUNG_AFTER: Duration = Duration::from_secs(5);
 
-/// The writes of a node's log. Raft makes one at a time.
+/// Tracks the writes to a node's log. Raft performs one at a time.
 #[derive(Default)]
 pub(super) struct LogWatch(Mutex<Writes>);
 
@@ -24,11 +25,11 @@ pub(super) struct LogWatch(Mutex<Writes>);
 struct Writes {
     vote: Option<Vote>,
     pending_since: Option<Instant>,
-    /// When the last vote became durable, and how long that took.
+    /// When the last vote became durable, and how long the write took.
     voted: Option<(Instant, Duration)>,
 }
 
-/// A write in progress. Drop it when the write has ended.
+/// A guard for a write in progress. Drop it when the write has finished.
 pub(super) struct Write<'a>(&'a LogWatch);
 
 impl LogWatch {
@@ -37,7 +38,8 @@ impl LogWatch {
         Write(self)
     }
 
-    /// Records the node's vote. Call it before the vote is written: no other node may learn of a vote that is not recorded here.
+    /// Records the node's vote. Call this before writing the vote: no other node may learn of a vote that is not
+    /// recorded here.
     pub fn set_vote(&self, vote: Option<Vote>) {
         self.0.lock().vote = vote;
     }
@@ -47,12 +49,12 @@ impl LogWatch {
         self.0.lock().vote
     }
 
-    /// Records that a vote is durable now, and how long that took.
+    /// Records that a vote has become durable, and how long the write took.
     pub fn vote_written(&self, took: Duration) {
         self.0.lock().voted = Some((Instant::now(), took));
     }
 
-    /// Returns when the last vote became durable, and how long that took.
+    /// Returns when the last vote became durable, and how long the write took.
     pub fn last_vote_write(&self) -> Option<(Instant, Duration)> {
         self.0.lock().voted
     }

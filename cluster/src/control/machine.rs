@@ -22,14 +22,15 @@ type Snapshot = openraft::alias::SnapshotOf<Types, Vec<u8>>;
 #[derive(Clone)]
 pub struct Machine {
     now: Arc<Mutex<AppliedState>>,
-    /// What the previous Raft instance had applied, until this one has caught up: it begins with its last snapshot.
+    /// The state that the previous Raft instance had reached. Readers see it until this instance, which starts from the
+    /// last snapshot, has caught up.
     before: Arc<Mutex<Option<AppliedState>>>,
     changes: Arc<Changes>,
     snapshots: Arc<Snapshots>,
     dialect: Dialect,
 }
 
-/// What has been applied.
+/// The result of the entries applied so far.
 #[derive(Clone, Default)]
 struct AppliedState {
     state: Arc<State>,
@@ -41,7 +42,8 @@ struct Snapshots {
     log: Arc<RaftLog>,
     disk: Arc<dyn Jobs>,
     dialect: Dialect,
-    /// The last entry in the newest snapshot on the disk. Locked while one is written: an older snapshot must not replace it.
+    /// The last entry in the newest snapshot on disk. Locked while a snapshot is written, so that an older one cannot
+    /// replace it.
     newest: tokio::sync::Mutex<Option<LogId>>,
 }
 
@@ -59,7 +61,8 @@ impl Machine {
         Machine { now: Arc::default(), before: Arc::default(), changes, snapshots, dialect }
     }
 
-    /// Returns a state machine for the next Raft instance over the same log. It never shows an older state than this one.
+    /// Returns a state machine for the next Raft instance on the same log. Its visible state is never older than this
+    /// one's.
     pub(super) fn again(&self) -> Machine {
         let before = Arc::new(Mutex::new(Some(self.shown(AppliedState::clone))));
         Machine { now: Arc::default(), before, ..self.clone() }
@@ -72,7 +75,7 @@ impl Machine {
         }
     }
 
-    /// Notifies that more has been applied.
+    /// Notifies waiting tasks that more entries have been applied.
     fn advanced(&self) {
         {
             let mut before = self.before.lock();
@@ -98,7 +101,7 @@ impl Machine {
 }
 
 impl Snapshots {
-    /// Writes a snapshot, unless there is one that is as recent.
+    /// Writes a snapshot, unless the stored one is at least as recent.
     async fn write(&self, meta: &SnapshotMeta, bytes: Vec<u8>) -> io::Result<()> {
         let mut newest = self.newest.lock().await;
         if meta.last_log_id <= *newest {
@@ -120,7 +123,7 @@ impl Snapshots {
     }
 }
 
-/// What was applied at one moment, as the source of a snapshot.
+/// The applied state at one moment, from which a snapshot is built.
 pub struct SnapshotSource {
     now: AppliedState,
     snapshots: Arc<Snapshots>,
@@ -133,8 +136,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotSource {
         let AppliedState { state, applied, membership } = self.now.clone();
         let meta = SnapshotMeta { last_log_id: applied, last_membership: membership };
         let content = Content { meta: meta.clone(), state };
-        // Encoding may take long for megabytes of state, so it runs with the disk's jobs and does not block the node's other
-        // tasks.
+        // Encoding megabytes of state is slow, so run it as a disk job, where it does not block the node's other tasks.
         let dialect = self.snapshots.dialect.clone();
         let bytes = disk::on(&self.snapshots.disk, move || Ok(dialect.encode(&content))).await??;
         self.snapshots.write(&meta, bytes.clone()).await?;

@@ -1,4 +1,4 @@
-//! Membership and voters: how the leader keeps both up to date.
+//! The leader's maintenance of Raft's membership and voter set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -19,15 +19,15 @@ use crate::state::{Command, NodeNumber, State};
 /// The interval between two checks of the members.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Which node leads after the voters were looked at.
+/// Which node is the leader after the voter set was checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Leads {
     This,
-    /// This node has handed over, because it is not to vote.
+    /// This node has transferred leadership, because it is leaving the voter set.
     Another,
 }
 
-/// A node that is being removed, and gets no vote meanwhile.
+/// A guard that keeps a node from becoming a voter while it is being removed.
 pub(super) struct Leaving<'a> {
     all: &'a Mutex<BTreeSet<u64>>,
     number: u64,
@@ -52,20 +52,22 @@ impl Control {
         self.0.consensus.members()
     }
 
-    /// Returns the current address of a member. `known`: its address in the membership; it may have reported another since.
+    /// Returns a member's current address. `known` is its address in the membership, which a more recently reported
+    /// address may override.
     pub fn address_of(&self, number: u64, known: &str) -> String {
         self.0.links.address_of(number, known)
     }
 
-    /// Returns how long ago this node, if it leads, last heard from each member. Members it has never heard from are missing.
+    /// On the leader, returns the time since each member was last heard from. Members that were never heard from are
+    /// omitted.
     pub fn heard(&self) -> BTreeMap<u64, Duration> {
         self.0.consensus.heard()
     }
 
-    /// Adds a node as a learner, which receives the log and does not vote. The node must be running and have this number. An
-    /// existing member may have moved to another address, but must not have lost its log.
+    /// Adds a node as a learner, which receives the log and does not vote. The node must be running and have this
+    /// number. An existing member may have a new address, but must not have lost its log.
     ///
-    /// This and the following functions are for the leader.
+    /// This function and the following ones must be called on the leader.
     pub fn add_learner<'a>(&'a self, number: u64, address: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let peer = self.meet(number, address).await?;
@@ -77,7 +79,7 @@ impl Control {
         })
     }
 
-    /// Sets the voters. Each must be a member; one that no longer votes becomes a learner.
+    /// Replaces the voter set. Each voter must be a member. Former voters become learners.
     pub fn change_voters(&self, voters: BTreeSet<u64>) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             if voters.iter().eq([&self.number()]) {
@@ -86,7 +88,7 @@ impl Control {
             self.0.lease_manager.others_will_vote();
             let began = Instant::now();
             let changed = self.change(ChangeMembers::ReplaceAllVoters(voters), true).await;
-            // A change that timed out may still be agreed on.
+            // A change that timed out may still be committed.
             self.0.lease_manager.others_vote(changed.is_err() && began.elapsed() < self.0.timing.change);
             changed
         })
@@ -102,8 +104,8 @@ impl Control {
         })
     }
 
-    /// Hands leadership over to another voter, if this node leads: for a node that is about to stop. Does not wait for the
-    /// outcome.
+    /// Transfers leadership to another voter, if this node is the leader. Call this before stopping the node. Does not
+    /// wait for the outcome.
     pub fn hand_over(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let voters = self.members().voters;
@@ -111,14 +113,15 @@ impl Control {
         })
     }
 
-    /// While this node leads, keeps Raft's members equal to those of the state, and the voters as they should be. Never returns.
+    /// While this node is the leader, keeps Raft's membership in line with the agreed state, and maintains the voter
+    /// set. Never returns.
     pub fn keep_members(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            // About a node that it has not heard from since it became the leader, this node knows nothing from before.
+            // Silence is measured from the election, because this node has no earlier information about the members.
             let mut leads_since = None;
             loop {
                 sleep(LOOK).await;
-                // What fails now is retried; `heard` shows which nodes cannot be reached.
+                // Failures are retried in the next round. `heard` shows which nodes are unreachable.
                 leads_since = match self.leader() == Some(self.number()) {
                     true => leads_since.or(Some(Instant::now())),
                     false => None,
@@ -138,10 +141,11 @@ impl Control {
         })
     }
 
-    /// Updates the voters at once if this node leads, without waiting for the next round: for a node that is about to leave.
+    /// If this node is the leader, updates the voter set immediately instead of in the next round. Call this before the
+    /// node leaves.
     ///
     /// # Errors
-    /// If the change could not be agreed on.
+    /// If the change could not be committed.
     pub fn maintain_voters(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             match self.leader() == Some(self.number()) {
@@ -151,7 +155,8 @@ impl Control {
         })
     }
 
-    /// Does one round of [`Control::keep_members`]: at most one change of each kind. `led`: how long this node has led.
+    /// Runs one round of [`Control::keep_members`], with at most one change of each kind. `led` is how long this node
+    /// has been the leader.
     async fn maintain_members(&self, led: Duration) -> Result<(), Error> {
         let state = self.state();
         let members = self.members();
@@ -164,17 +169,17 @@ impl Control {
             failed = failed.and(added);
         }
         match self.choose_voters(led, self.0.timing.election_max * 2).await {
-            // The next leader continues.
+            // The next leader takes over from here.
             Ok(Leads::Another) => return failed,
             chosen => failed = failed.and(chosen.map(drop)),
         }
         let is_member = |number: &u64| state.nodes.contains_key(&(*number as NodeNumber));
-        // Until the first node is in the state, the founder of the cluster is not in it either.
+        // Before the first node is admitted, even the cluster's founder is missing from the state.
         let gone = members.learners.iter().find(|number| !state.nodes.is_empty() && !is_member(number));
         if let Some(gone) = gone {
             self.remove(*gone).await?;
         }
-        // A draining node is about to be stopped or removed: it keeps its vote, and another node leads.
+        // A draining node is about to be stopped or removed. It keeps its vote, but transfers leadership.
         let drains = |number: &u64| state.nodes.get(&(*number as NodeNumber)).is_some_and(|member| member.draining);
         if drains(&self.number()) {
             let staying = self.members().voters.into_iter().filter(|number| !drains(number)).collect();
@@ -183,8 +188,8 @@ impl Control {
         failed
     }
 
-    /// Changes the voters if others should vote. `led`: how long this node has led. Only nodes that have answered `within` this
-    /// time count as present.
+    /// Changes the voter set if necessary. `led` is how long this node has been the leader. A node counts as present
+    /// only if it has responded during the last `within`.
     async fn choose_voters(&self, led: Duration, within: Duration) -> Result<Leads, Error> {
         let (state, members) = (self.state(), self.members());
         let candidates = self.candidates(&state, &members, led, within);
@@ -201,7 +206,7 @@ impl Control {
         self.change_voters(voters).await.map(|()| Leads::This)
     }
 
-    /// Returns the nodes that may vote, as this node, the leader, sees them.
+    /// Returns the candidates for the voter set, as seen by this node, the leader.
     fn candidates(
         &self,
         state: &State,
@@ -232,10 +237,11 @@ impl Control {
             .collect()
     }
 
-    /// Takes the vote from a node that is about to be removed, while the node is still there to agree. Otherwise the others would
-    /// wait for it, and might be too few without it. Where there are fewer voters from then on, silent ones go first.
+    /// Demotes a voter that is about to be removed, while it can still take part in the change. Otherwise the other
+    /// voters would wait for it, and might have no quorum without it. If the voter set shrinks, silent voters are
+    /// demoted first.
     ///
-    /// The node gets no vote for as long as the result exists.
+    /// The node cannot become a voter again while the returned guard exists.
     pub(super) async fn take_vote(&self, node: NodeNumber, within: Duration) -> Result<Leaving<'_>, Error> {
         let number = u64::from(node);
         let leaving = Leaving::new(&self.0.leaving, number);
@@ -254,7 +260,7 @@ impl Control {
                     "node {node} still votes, and could not be relieved of that: {why}"
                 )));
             }
-            // So that those which are still there have answered since.
+            // Give the live members time to respond.
             sleep(self.0.timing.heartbeat * 2).await;
             if self.leader() != Some(self.number()) {
                 return Err(Error::NotLeader(self.leader()));
@@ -268,7 +274,7 @@ impl Control {
         }
     }
 
-    /// Proposes new replicas for devices where they have to change. `led`: how long this node has led.
+    /// Proposes new replica sets for the devices that need them. `led` is how long this node has been the leader.
     async fn maintain_replicas(&self, led: Duration) -> Result<(), Error> {
         let (state, heard) = (self.state(), self.heard());
         let limit = replicas::lost_after(self.0.timing.lease);
@@ -283,7 +289,7 @@ impl Control {
         Ok(())
     }
 
-    /// Hands leadership over to the best of these nodes: a live voter, preferably one that is not shutting down, with most of the
+    /// Transfers leadership to the best of these nodes: a live voter, preferably not shutting down, with the longest
     /// log. Returns false if there is none.
     async fn hand_over_to(&self, voters: &BTreeSet<u64>) -> Result<bool, Error> {
         let heard = self.heard();
@@ -322,8 +328,8 @@ impl Control {
         }
     }
 
-    /// Updates the address of a member. Only for one whose log is known to be the same: otherwise two nodes could have one
-    /// number.
+    /// Updates a member's address. The caller must have verified the identity of the member's log, or two nodes could
+    /// share one number.
     async fn set_peer(&self, number: u64, peer: Peer) -> Result<(), Error> {
         self.change(ChangeMembers::SetNodes([(number, peer)].into()), true).await
     }

@@ -1,35 +1,36 @@
-//! The control plane: what the nodes of a cluster agree on.
+//! The control plane, which replicates the cluster's agreed state with Raft.
 //!
-//! [`state::State`] is a pure state machine; Raft (openraft) gives every node the same commands in the same order. [`Control`] is
-//! the handle to both: it proposes commands, returns the agreed state, and answers requests from other nodes.
+//! [`state::State`] is a pure state machine, and Raft (openraft) gives every node the same commands in the same order.
+//! [`Control`] is the handle to both: it proposes commands, returns the agreed state, and handles requests from other
+//! nodes.
 //!
-//! | where | what |
+//! | file | purpose |
 //! |---|---|
-//! | `voters.rs` | which nodes vote: a pure decision; `members.rs` carries it out |
-//! | `failover.rs` | where the devices of a failed node restart: a pure decision; `lease_manager.rs` carries it out |
-//! | `replicas.rs` | which nodes replicate a device's checkpoints: a pure decision; `members.rs` carries it out |
-//! | `store.rs`, `machine.rs` | openraft's log and state machine, over [`RaftLog`]; `disk.rs` runs the blocking calls |
-//! | `asks.rs` | commands and reads, forwarded to the leader; answers to requests from other nodes |
+//! | `voters.rs` | chooses the voters (pure); `members.rs` applies the choice |
+//! | `failover.rs` | chooses where a failed node's devices restart (pure); `lease_manager.rs` applies the choice |
+//! | `replicas.rs` | chooses each device's replicas (pure); `members.rs` applies the choice |
+//! | `store.rs`, `machine.rs` | openraft's log and state machine, on [`RaftLog`]; `disk.rs` runs the blocking calls |
+//! | `asks.rs` | forwards commands and reads to the leader; handles requests from other nodes |
 //! | `network.rs` | the messages between nodes; [`Calls`] transports them |
-//! | `whereabouts.rs` | which address of a member to use: a pure decision; `search.rs` finds members that have moved |
-//! | `running.rs` | `Consensus`: the running Raft instance, what it knows, and its restart after a full disk |
-//! | `reverted.rs` | `Verification`: checks that a node's log has not been rolled back, before the node takes part |
-//! | `leading.rs` | which node leads, as far as this node can tell |
-//! | `heartbeats.rs`, `log_watch.rs` | heartbeats while Raft waits for the disk; what Raft is writing |
-//! | `lateness.rs` | how much longer an overloaded node waits for others: pure |
-//! | `lease/` | which node may run which devices, and until when: pure; `LeaseManager` (`lease_manager.rs`) carries it out |
-//! | `lease_tasks.rs`, `own_lease.rs` | the tasks that keep leases; what a node sees of its own |
-//! | `ending.rs` | how a node announces an orderly shutdown |
-//! | `tasks.rs` | the runtime of openraft's tasks |
+//! | `whereabouts.rs` | chooses the address to use for a member (pure); `search.rs` finds members that have moved |
+//! | `running.rs` | `Consensus`: the running Raft instance, and its restart after a full disk |
+//! | `reverted.rs` | `Verification`: checks that a node's log was not rolled back, before the node participates |
+//! | `leading.rs` | this node's view of which node is the leader |
+//! | `heartbeats.rs`, `log_watch.rs` | heartbeats while Raft waits for the disk; the pending log write |
+//! | `lateness.rs` | extends the timeouts of an overloaded node (pure) |
+//! | `lease/` | the lease protocol (pure); `LeaseManager` in `lease_manager.rs` drives it |
+//! | `lease_tasks.rs`, `own_lease.rs` | the tasks that renew and grant leases; a node's view of its own lease |
+//! | `ending.rs` | graceful shutdown |
+//! | `tasks.rs` | the runtime for openraft's tasks |
 //!
-//! All its tasks run on [`Network::control_runtime`], and must never block.
+//! All control plane tasks run on [`Network::control_runtime`], and must never block.
 //!
 //! # Node identity
 //!
-//! A node's number is assigned once. When a node creates its log, it also creates an identity for that log. The membership stores
-//! this identity beside the number, and every message between members names both. So a node that comes back under its number with
-//! an empty disk is not mistaken for the one that made promises: no member answers it, it answers none, and it has to join under
-//! a new number.
+//! A node's number is assigned once. When a node creates its log, it also generates an identity for that log. The
+//! membership stores the identity with the number, and every message between members carries both. So a node that
+//! returns with its old number and an empty disk is not mistaken for the member that voted and acknowledged entries. It
+//! can exchange no messages with the members, and must join under a new number.
 
 mod asks;
 mod changes;
@@ -89,11 +90,11 @@ pub use running::Members;
 use running::{Consensus, Maker};
 use types::{Dialect, Peer, Types};
 
-/// How nodes reach each other.
+/// The transport between the nodes' control planes.
 pub trait Calls: Send + Sync + 'static {
-    /// Sends a request to the node at `host:port`, which passes it to its [`Control::answer`], and returns the answer. Both may
-    /// have up to 64 MiB. An error is a text for people that says why there is no answer; the request may have been processed all
-    /// the same.
+    /// Sends a request to the node at `host:port`, which passes it to [`Control::answer`], and returns the response.
+    /// Each may be up to 64 MiB. An error is a human-readable reason why there was no response, and does not rule out
+    /// that the request was processed.
     fn call<'a>(
         &'a self,
         address: &'a str,
@@ -102,7 +103,7 @@ pub trait Calls: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Vec<u8>, String>>;
 }
 
-/// The lower bound of the longest election timeout.
+/// The lower bound for `election_max`.
 const ELECTION_MAX_MIN: Duration = Duration::from_millis(200);
 
 /// Intervals and timeouts of the control plane.
@@ -110,21 +111,24 @@ const ELECTION_MAX_MIN: Duration = Duration::from_millis(200);
 pub struct Timing {
     /// The interval between two heartbeats of the leader.
     pub heartbeat: Duration,
-    /// The election timeout: a node that hears no heartbeat stands for election after a random time between these two. No node
-    /// votes for another before the longer one has passed. Leases rely on that, so it must be the same on all nodes of a cluster.
+    /// The election timeout: a node that receives no heartbeat starts an election after a random time between
+    /// `election_min` and `election_max`. No node votes for another before `election_max` has passed. Leases rely on
+    /// that, so it must be the same on all nodes.
     pub election_min: Duration,
     pub election_max: Duration,
-    /// How long a node may take to append entries before they are sent again. Its disk may be slow.
+    /// How long a follower, whose disk may be slow, may take to append entries before they are resent.
     pub append: Duration,
-    /// The same for 4 MiB of a snapshot.
+    /// The timeout for transferring 4 MiB of a snapshot.
     pub snapshot: Duration,
-    /// How long a change of members may take.
+    /// The timeout for a membership change.
     pub change: Duration,
-    /// The longest lease: how long a node may run its devices after it asked. It must be the same on all nodes of a cluster.
+    /// The maximum lease duration: how long a node may run its devices after requesting a lease. Must be the same on
+    /// all nodes.
     pub lease: Duration,
-    /// How much longer than its lease a silent node is given before its devices fail over.
+    /// The grace period between the expiry of a silent node's lease and the failover of its devices.
     pub spare: Duration,
-    /// A snapshot is made after this many entries. As many entries before it are kept, for nodes that are a little behind.
+    /// The number of entries between snapshots. As many entries before a snapshot are retained for followers that lag
+    /// slightly.
     pub snapshot_entries: u64,
 }
 
@@ -145,9 +149,10 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// Returns the timing for a lease of this length. The election timeout follows the lease, so that a silent leader is replaced
-    /// about as soon as a silent node: after half a lease to a whole one, within bounds. By then, half of the lease that the new
-    /// leader has to wait out before it may fail the old one over has passed.
+    /// Returns the timing for a given lease duration. The election timeout scales with the lease (half a lease to a
+    /// whole one, within bounds), so that a silent leader is replaced about as quickly as any silent node. The new
+    /// leader must wait out one lease before it fails over the old leader's devices, and half of that has passed by its
+    /// election.
     #[must_use]
     pub fn of_lease(lease: Duration) -> Timing {
         let timing = Timing::default();
@@ -183,9 +188,9 @@ impl Timing {
     }
 }
 
-/// What a [`Control`] needs.
+/// The options for starting a [`Control`].
 pub struct Options {
-    /// The node's number: assigned by the cluster when it was admitted, 1 if it founds a cluster.
+    /// The node's number, as assigned on admission. The founder of a cluster is node 1.
     pub number: u64,
     pub log: Arc<RaftLog>,
     pub disk: Arc<dyn Jobs>,
@@ -194,7 +199,7 @@ pub struct Options {
     pub timing: Timing,
 }
 
-/// The status of the control plane, for people.
+/// The status of the control plane, for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     pub number: u64,
@@ -207,7 +212,7 @@ pub struct Status {
     pub snapshot: Option<u64>,
     pub log_bytes: u64,
     pub members: Members,
-    /// Why it has stopped, if it has.
+    /// Why the control plane has stopped, if it has.
     pub stopped: Option<String>,
 }
 
@@ -220,7 +225,8 @@ pub enum Role {
     Stopped,
 }
 
-/// The control plane of a node. Clones share it; it ends when the last of them is dropped, or by [`Control::shutdown`].
+/// A handle to a node's control plane. The control plane stops on [`Control::shutdown`], or when the last clone is
+/// dropped.
 #[derive(Clone)]
 pub struct Control(Arc<Inner>);
 
@@ -231,14 +237,14 @@ struct Inner {
     consensus: Arc<Consensus>,
     verification: Verification,
     links: Links,
-    /// Addresses at which members may be: see [`Control::look_at`].
+    /// Additional addresses at which to search for members: see [`Control::look_at`].
     places: Mutex<Vec<String>>,
     dialect: Dialect,
     arriving: Arriving,
     confirmed: Confirmed,
     timing: Timing,
     lease_manager: LeaseManager,
-    /// Nodes that are being removed: this node, if it leads, gives them no vote.
+    /// Nodes that are being removed, which the leader must not make voters.
     leaving: Mutex<BTreeSet<u64>>,
 }
 
@@ -249,12 +255,13 @@ impl Drop for Inner {
 }
 
 impl Control {
-    /// Starts from what is in the log. A node with an empty log waits until it is initialized or added to a cluster.
+    /// Starts the control plane from its log. A node with an empty log waits until it is initialized or added to a
+    /// cluster.
     pub fn start(options: Options) -> BoxFuture<'static, Result<Control, Error>> {
         Box::pin(async move { Control::start_reading(options, (state::VERSION_MIN, state::VERSION)).await })
     }
 
-    /// Starts as a build would that reads this range of versions of the agreed state, both ends included. For tests of cluster
+    /// Starts like a build that supports this inclusive range of versions of the agreed state. Used to test cluster
     /// upgrades.
     pub fn start_reading(options: Options, versions: (u16, u16)) -> BoxFuture<'static, Result<Control, Error>> {
         let network = options.network.clone();
@@ -315,18 +322,19 @@ impl Control {
         self.0.number
     }
 
-    /// Sets the address at which others reach this node. Every request carries it, so others find a member that has moved even
-    /// when too few of them can reach each other to agree on the new address.
+    /// Sets this node's advertised address. Every request carries it, so other nodes can find a member that has moved
+    /// even when there is no quorum to commit the new address.
     pub fn advertise(&self, address: &str) {
         self.0.links.advertise(address);
     }
 
-    /// Returns whether both are handles of the same start of a node.
+    /// Returns whether both handles refer to the same control plane instance.
     pub fn is(&self, other: &Control) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Founds a cluster of this node alone. `address`: where others reach it. Fails if the node is already in a cluster.
+    /// Founds a cluster with this node as its only member, advertised at `address`. Fails if the node is already in a
+    /// cluster.
     pub fn initialize<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             self.advertise(address);
@@ -341,29 +349,30 @@ impl Control {
         })
     }
 
-    /// Returns what the cluster has agreed on, as far as this node knows.
+    /// Returns this node's copy of the agreed state, which may lag behind the leader's.
     pub fn state(&self) -> Arc<State> {
         self.0.consensus.state()
     }
 
-    /// Returns the state and the index of the last applied log entry: at the same index, the state is the same on every node.
+    /// Returns the state and the index of the last applied log entry: at the same index, the state is the same on every
+    /// node.
     pub fn state_at(&self) -> (Option<u64>, Arc<State>) {
         self.0.consensus.machine().seen()
     }
 
-    /// Returns a count of changes, for [`Control::changed`].
+    /// Returns the change counter, for use with [`Control::changed`].
     pub fn changes(&self) -> u64 {
         self.0.consensus.changes().count()
     }
 
-    /// Waits until something has changed since the count was `seen` (the state, the leader, the members), and returns the new
-    /// count.
+    /// Waits until the state, the leader or the membership has changed since the counter was `seen`, and returns the
+    /// new count.
     pub async fn changed(&self, seen: u64) -> u64 {
         self.0.consensus.changes().since(seen).await
     }
 
-    /// Returns the node that leads the cluster, as far as this one knows. A leader that was silent for two election timeouts no
-    /// longer counts, and a leader that has not heard from a majority for one no longer considers itself the leader.
+    /// Returns the leader, as far as this node knows. A follower disregards a leader that has been silent for two
+    /// election timeouts. A leader stops reporting itself after one election timeout without contact with a quorum.
     pub fn leader(&self) -> Option<u64> {
         self.0.consensus.leader()
     }
@@ -373,18 +382,18 @@ impl Control {
         self.0.consensus.role()
     }
 
-    /// Returns why this node takes no part in the consensus at present, if so. It resumes once the reason has passed, or shuts
-    /// down.
+    /// Returns why this node is currently not participating in Raft, if that is the case. The node either resumes when
+    /// the cause is gone, or shuts down.
     pub fn interrupted(&self) -> Option<String> {
         self.0.consensus.interrupted()
     }
 
-    /// Returns for how long a write of the log has been waiting for the disk, if one is.
+    /// Returns how long the pending log write, if any, has been waiting for the disk.
     pub fn log_write_pending_for(&self) -> Option<Duration> {
         self.0.consensus.leading().log().pending_for()
     }
 
-    /// Waits until the control plane has stopped for a permanent reason, and returns the reason: the node has to shut down.
+    /// Waits until the control plane has failed permanently, and returns the reason. The node must then shut down.
     pub async fn stopped(&self) -> String {
         self.0.consensus.stopped().await
     }
@@ -409,13 +418,13 @@ impl Control {
     /// Stops the control plane: nothing is written to the log after this has returned.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            // Do not wait for a disk that does not answer.
+            // Do not wait indefinitely for a hung disk.
             let _ = timeout(self.0.timing.append, self.0.consensus.raft().shutdown()).await;
             self.end();
         })
     }
 
-    /// Stops it at once, whatever it is doing, as if the process had died.
+    /// Aborts the control plane immediately, as if the process had died.
     pub fn end(&self) {
         self.0.consensus.end();
         self.0.consensus.changes().happened();

@@ -28,13 +28,13 @@ use super::whereabouts::Whereabouts;
 use super::{Calls, Timing};
 use crate::state::{Command, NodeNumber};
 
-/// How many bytes of entries one call may carry. The size is halved after each call that fails, because the network may be too
-/// slow to transfer more in time, and doubled after each that succeeds.
+/// The range of the size limit for the entries in one call, in bytes. The limit is halved after each failed call,
+/// because the network may be too slow to transfer more in time, and doubled after each successful call.
 const APPEND_BYTES: Range<usize> = 32 << 10..16 << 20;
-/// The most bytes of a snapshot that one call carries.
+/// The maximum size of one snapshot piece.
 const PIECE_BYTES: usize = 4 << 20;
 
-/// The answer of a node whose log is not that of the member with its number.
+/// The response of a node whose log identity does not match the member with its number.
 pub(super) const OTHER_LOG: &str =
     "its control data is not that of the member with its number, which has to be removed";
 
@@ -45,57 +45,59 @@ pub(super) struct Message<R> {
     pub request: R,
 }
 
-/// What a node states about itself with each request. It lets others find the node before the membership has its new address: a
-/// cluster with too few reachable nodes to change its membership has to find those that have moved.
+/// The sender's identity and address, included in every request. Other nodes can thus find a node before the membership
+/// contains its new address, which is necessary when so many nodes have moved that no membership change can be
+/// committed.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Sender {
     pub number: u64,
     pub log: [u8; 16],
-    /// Where others reach it; empty if it has not been told.
+    /// The advertised address; empty if none has been set.
     pub address: String,
 }
 
-/// A request of one node to another.
+/// A request from one node to another.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
-    /// To the member `to` with the log `log`; any other node must not answer.
+    /// To the member `to` with the log identity `log`. Any other node must refuse it.
     Raft { to: u64, log: [u8; 16], rpc: Rpc },
     /// To the leader.
     Propose { command: Command, within: Duration },
-    /// To the leader: up to which index must entries be applied before a read?
+    /// To the leader: requests the index up to which entries must be applied before a read.
     ReadIndex { within: Duration },
-    /// To any node.
+    /// To any node: requests its identity and the leader that it knows.
     Who,
-    /// To the leader: renews the lease of this node. `ends`: the node is about to shut down.
+    /// To the leader: renews this node's lease. `ends` announces that the node is about to shut down.
     Renew { node: NodeNumber, start: Start, ends: bool },
-    /// To the leader: fails the devices of this node over to others. This start of the node runs nothing any more, holds no
-    /// lease, and asks for none.
+    /// To the leader: fails over this node's devices. This incarnation has stopped them, has released its lease, and
+    /// will request no other.
     Ended { node: NodeNumber, start: Start },
-    /// To the leader: this node is lost for good, and others are to take over its devices without the data that only it had.
+    /// To the leader: declares this node permanently lost. Other nodes take over its devices, without the data that
+    /// only it stored.
     Forsake { node: NodeNumber },
-    /// To any member: this node has started with these promises on its disk. Has it forgotten any? `alone`: it is the only voter
-    /// that it knows of. The previous release does not know this request, and answers that it has failed.
+    /// To any member: asks whether a starting node, which found `promises` on its disk, has lost any. `alone` is set if
+    /// the node knows of no other voter. The previous release does not know this request, and responds with a failure.
     Started { node: u64, promises: Promises, alone: bool },
 }
 
-/// Identifies a start of a node.
+/// Identifies an incarnation of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Start {
-    /// Its [`Member::incarnation`](crate::state::Member::incarnation).
+    /// The node's [`Member::incarnation`](crate::state::Member::incarnation).
     pub run: u64,
-    /// How often the node had been given up in the state from which it took its devices.
+    /// How often the node had been declared dead, according to the state from which it started its devices.
     pub given_up: u64,
 }
 
-/// The answer to a node that asks for its lease.
+/// The response to a lease request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Renewal {
-    /// The lease lasts this long from when the node asked.
+    /// The lease is valid for this duration, measured from when the node sent the request.
     Granted {
         span_us: u64,
     },
     NotNow,
-    /// The node was given up this often: other nodes may have its devices.
+    /// The node has been declared dead this many times, and other nodes may be running its devices.
     GivenUp {
         times: u64,
     },
@@ -138,21 +140,21 @@ pub(super) enum Answer {
         number: u64,
         log: [u8; 16],
         leader: Option<u64>,
-        /// Where other members are as far as this node knows: the voters, and those that are not at the address in the
-        /// membership.
+        /// The addresses that this node knows for the other voters, and for members that are not at their address in
+        /// the membership.
         elsewhere: Vec<Sender>,
     },
     /// Nothing was done: this node is not the leader.
     NotLeader,
-    /// It was begun, and the outcome is unknown.
+    /// The request was started, and its outcome is unknown.
     Unknown(String),
     /// Nothing was done, for this reason.
     Failed(String),
     Renewed(Renewal),
-    /// The leader has settled the end of that start of the node.
+    /// The leader has finished handling the shutdown of that incarnation.
     Ended,
-    /// `leader`: the node that leads, as far as this one knows. `forgotten`: what the node that has started had promised beyond
-    /// what it states, for people.
+    /// `leader` is the leader, as far as the responding node knows. `forgotten` is a human-readable description of the
+    /// promises that the starting node has lost, if any.
     Started {
         number: u64,
         leader: Option<u64>,
@@ -160,7 +162,7 @@ pub(super) enum Answer {
     },
 }
 
-/// How this node reaches others. Both openraft and the forwarding of requests go through it.
+/// This node's connections to other members, used both by openraft and for forwarding requests.
 #[derive(Clone)]
 pub(super) struct Links(Arc<Inner>);
 
@@ -169,15 +171,15 @@ struct Inner {
     dialect: Dialect,
     timing: Timing,
     leading: Arc<Leading>,
-    /// Nodes that could not be reached, or refused to answer, when last asked, and the reason.
+    /// The nodes whose last request failed or was refused, with the reason.
     silent: Mutex<BTreeMap<u64, String>>,
     whereabouts: Mutex<Whereabouts>,
     own: Mutex<Sender>,
     /// Provides the current membership with its addresses.
     raft: Mutex<Weak<Raft>>,
-    /// Nodes to which a call may carry less than the maximum, and how many bytes.
+    /// The reduced size limits for calls to some nodes, in bytes.
     room: Mutex<BTreeMap<u64, usize>>,
-    /// The last term in which this node stood for election because its leader handed over.
+    /// The last term in which this node campaigned because of a leadership transfer.
     handed_over: AtomicU64,
 }
 
@@ -196,12 +198,12 @@ impl Links {
         Links(Arc::new(Inner { calls, dialect, timing, leading, silent, whereabouts, own, raft, room, handed_over }))
     }
 
-    /// Sets the address at which others reach this node.
+    /// Sets this node's advertised address.
     pub fn advertise(&self, address: &str) {
         self.0.own.lock().address = address.into();
     }
 
-    /// Returns the address at which others reach this node; empty if it has not been told.
+    /// Returns this node's advertised address; empty if none has been set.
     pub fn own_address(&self) -> String {
         self.0.own.lock().address.clone()
     }
@@ -213,8 +215,8 @@ impl Links {
         }
     }
 
-    /// Records where a member is said to be, or was found. Ignored while the member answers at its known address, because that is
-    /// more recent.
+    /// Records an address at which a member was found, or which a third node reported. Ignored while the member
+    /// responds at its current address, because that evidence is more recent.
     pub fn heard_of(&self, sender: Sender) {
         if sender.number != self.0.own.lock().number
             && self.silence(sender.number).is_some()
@@ -228,7 +230,7 @@ impl Links {
         self.peer(sender.number).filter(|peer| peer.log == sender.log && !sender.address.is_empty())
     }
 
-    /// Returns where the other voters are, and the members that are not at the address in the membership.
+    /// Returns the addresses of the other voters, and of members that are not at their address in the membership.
     pub fn elsewhere(&self) -> Vec<Sender> {
         let Some(raft) = self.0.raft.lock().upgrade() else { return Vec::new() };
         let metrics = raft.metrics();
@@ -245,7 +247,7 @@ impl Links {
         others.collect()
     }
 
-    /// Returns the address of a member. `known`: its address in the membership, or in the agreed state.
+    /// Returns the address to use for a member. `known` is its address in the membership or in the agreed state.
     pub fn address_of(&self, number: u64, known: &str) -> String {
         self.0.whereabouts.lock().address_of(number, known).into()
     }
@@ -255,12 +257,12 @@ impl Links {
         self.0.whereabouts.lock().is_uncertain(number)
     }
 
-    /// Uses the newest membership of this Raft for addresses from now on.
+    /// Resolves addresses through this Raft instance's latest membership from now on.
     pub fn attach(&self, raft: &Arc<Raft>) {
         *self.0.raft.lock() = Arc::downgrade(raft);
     }
 
-    /// Sends a request to a member. `known`: its address in the membership.
+    /// Sends a request to a member. `known` is its address in the membership.
     pub async fn ask(&self, number: u64, known: &str, request: &Request, within: Duration) -> Result<Answer, String> {
         let address = self.address_of(number, known);
         let answer = self.ask_address(&address, request, within).await;
@@ -293,7 +295,7 @@ impl Links {
         answer
     }
 
-    /// Sends a request to the node at an address, whichever that is.
+    /// Sends a request to an address, without checking which node is there.
     pub async fn ask_address(&self, address: &str, request: &Request, within: Duration) -> Result<Answer, String> {
         let from = self.0.own.lock().clone();
         let request = self.0.dialect.encode(&Message { from, request }).map_err(|e| e.to_string())?;
@@ -302,8 +304,8 @@ impl Links {
         self.0.dialect.decode(&answer).map_err(|e| format!("its answer cannot be read: {e}"))
     }
 
-    /// Returns whether this node stood for election in this term because its leader handed over: then the voters did not wait
-    /// before they voted.
+    /// Returns whether this node campaigned in this term because of a leadership transfer, in which case the voters
+    /// skipped their waiting period.
     pub fn was_handed_over(&self, term: u64) -> bool {
         self.0.handed_over.load(SeqCst) == term
     }
@@ -318,7 +320,7 @@ impl Links {
         self.0.room.lock().get(&number).copied().unwrap_or(APPEND_BYTES.end)
     }
 
-    /// Adjusts the size of calls to a node, after a call with this many bytes arrived in time or did not.
+    /// Adjusts the size limit for calls to a node, depending on whether a call of `bytes` arrived in time.
     fn note_room(&self, number: u64, bytes: usize, arrived: bool) {
         let mut room = self.0.room.lock();
         let before = room.get(&number).copied().unwrap_or(APPEND_BYTES.end);
@@ -404,7 +406,8 @@ impl RaftNetworkV2<Types> for Link {
         mut request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        // A later acknowledgement of a heartbeat is of no use. For entries, a follower has to wait for its disk.
+        // A heartbeat acknowledgement is useless after the election timeout. Entries need longer, because the follower
+        // waits for its disk.
         let timing = self.links.0.timing;
         let within =
             if request.entries.is_empty() { timing.election_max } else { timing.append.max(option.hard_ttl()) };
@@ -438,7 +441,7 @@ impl RaftNetworkV2<Types> for Link {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        // Every election after a timeout begins here.
+        // Every election that is caused by a timeout starts here.
         if !self.links.0.leading.may_campaign() {
             return Err(unreachable("this node still waits for the leader, or for the last election".into()).into());
         }

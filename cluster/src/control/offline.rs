@@ -1,4 +1,4 @@
-//! What a node that does not run knows of its cluster, read from its log.
+//! Reads the last known cluster state from the log of a stopped node.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,21 +15,21 @@ use crate::state::{self, State};
 /// How many bytes of entries are read at once.
 const READ_BYTES_MAX: usize = 16 << 20;
 
-/// What a log says of its cluster.
+/// The cluster state that a log contains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LastKnown {
     pub state: State,
-    /// The term and the index of the last entry: of the logs of one cluster, the one with the greater pair knows more.
+    /// The term and index of the last entry. Among the logs of one cluster, the greater pair is more up to date.
     pub last: Option<(u64, u64)>,
-    /// The nodes that vote.
+    /// The voters.
     pub voters: BTreeSet<u64>,
 }
 
-/// Reads what a log says of its cluster. All of its entries count. Which of the last ones were agreed on is not known without the other
-/// nodes, and an entry that was agreed on must not be left out.
+/// Replays a log and returns the resulting cluster state. All entries are applied: without the other nodes it is
+/// unknown which of the last ones were committed, and no committed entry may be omitted.
 ///
 /// # Errors
-/// The log cannot be read, or has a version that this build does not read.
+/// If the log cannot be read, or has a version that this build does not support.
 pub fn last_known(log: &RaftLog) -> io::Result<LastKnown> {
     let dialect = Dialect::new((state::VERSION_MIN, state::VERSION));
     let mut known = LastKnown::default();
@@ -54,7 +54,7 @@ pub fn last_known(log: &RaftLog) -> io::Result<LastKnown> {
             known.last = Some(place(entry.log_id()));
             match entry.payload {
                 EntryPayload::Blank => {}
-                // What was refused is refused again.
+                // A command that was refused originally is refused again.
                 EntryPayload::Normal(proposal) => drop(known.state.apply(proposal.0)),
                 EntryPayload::Membership(membership) => known.voters = membership.voter_ids().collect(),
             }

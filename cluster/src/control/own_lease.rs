@@ -1,4 +1,4 @@
-//! What a node sees of its own lease: whether it holds it now, and why it has lost it for good.
+//! A node's view of its own lease: whether the lease is valid now, and why it was lost permanently.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub struct Lease(Arc<Shown>);
 
 struct Shown {
     network: Arc<dyn Network>,
-    /// By [`Network::steady_us`].
+    /// The expiry time, on the clock of [`Network::steady_us`].
     until_us: AtomicU64,
     granted: Notify,
 }
@@ -26,10 +26,10 @@ impl Lease {
         Lease(Arc::new(Shown { network, until_us: AtomicU64::new(0), granted: Notify::new() }))
     }
 
-    /// Returns whether the node holds the lease at this moment. Output that existed before the call may be sent: it was produced
-    /// while no other node could have the devices.
+    /// Returns whether the node holds the lease at this moment. If so, output that existed before the call may be sent,
+    /// because it was produced while no other node could run the devices.
     pub fn holds(&self) -> bool {
-        // Read before the time: a lease that is granted between the two counts the next time.
+        // Read the expiry before the clock. A lease that is granted between the two reads is seen by the next call.
         let until_us = self.0.until_us.load(SeqCst);
         let mut holds = until_us > self.0.network.steady_us();
         failpoint!(Failpoint::GoesOnWithout => holds = until_us > 0);
@@ -64,30 +64,30 @@ impl fmt::Debug for Lease {
     }
 }
 
-/// Why this start of a node has lost its lease for good.
+/// Why this incarnation has lost its lease permanently.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Dismissed {
-    /// It was given up while it was silent: its devices may run elsewhere.
+    /// The node was declared dead while it was silent, and its devices may be running elsewhere.
     #[error(
         "the node was silent for longer than its lease, and its cluster has given it up: other nodes have taken over its \
          devices. It drops them, and rejoins with devices that have no actors yet"
     )]
     GivenUp,
-    /// It is no longer a member of the cluster.
+    /// The node is no longer a member of the cluster.
     #[error(
         "the node was removed from its cluster, and ends. To join again it needs an empty data folder and another token"
     )]
     Removed,
-    /// Another process has taken this node's place: it was started later, with a copy of the data folder.
+    /// Another process, started later from a copy of the data directory, has taken this node's place.
     #[error(
         "another process runs as this node, with a copy of its data folder, and has taken over its devices: this one \
          shuts down. From now on, use only the other process's folder"
     )]
     Replaced,
-    /// `cluster recover` has replaced its cluster. The text says by which, and what to do.
+    /// `cluster recover` has replaced the node's cluster. The text names the new cluster and the remedy.
     #[error("{0}")]
     Fenced(String),
-    /// Its control plane has stopped for good.
+    /// The node's control plane has failed permanently.
     #[error("the node shuts down, because its control plane has stopped: {0}")]
     Stopped(String),
 }

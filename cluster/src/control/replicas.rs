@@ -1,9 +1,9 @@
-//! Which nodes replicate a device's checkpoints: a pure decision.
+//! Pure logic that chooses the nodes that replicate a device's checkpoints.
 //!
-//! There are as many copies as `replication_factor` demands, including the device's own, if the cluster has enough nodes. A
-//! replica normally stays where it is, because a new one has to be copied. It is replaced if its node is draining or silent, if
-//! another node is in a better zone, or if its node holds at least two replicas more than another that is just as suitable. A
-//! replaced replica is kept until its replacement is in sync.
+//! If the cluster has enough nodes, each device is stored on `replication_factor` of them, including its own. A replica
+//! normally stays where it is, because a new one requires a full copy. A replica is replaced if its node is draining or
+//! silent, if another node is in a better zone, or if its node holds at least two replicas more than an equally
+//! suitable node. The old replica is kept until its replacement is in sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,19 +11,20 @@ use std::time::Duration;
 use crate::placement;
 use crate::state::{Device, DeviceNumber, NodeNumber, State};
 
-/// Returns for how long a node must be silent before its replicas are replaced. A quick restart copies nothing.
+/// Returns how long a node must be silent before its replicas are replaced, so that a quick restart causes no copying.
 pub(super) fn lost_after(lease: Duration) -> Duration {
     2 * lease + Duration::from_secs(2)
 }
 
-/// Returns the devices whose replicas have to change, and their new replicas. `lost`: nodes that have been silent for long.
+/// Returns the devices whose replica sets must change, with the new sets. `lost` contains the nodes that have been
+/// silent for too long.
 pub fn choose(state: &State, lost: &BTreeSet<NodeNumber>) -> Vec<(DeviceNumber, Vec<NodeNumber>)> {
     let mut load = Load::new();
     let mut choices: Vec<Choice> = state.devices.values().map(|device| Choice::new(state, device, lost)).collect();
     for choice in &mut choices {
         choice.fill(&mut load);
     }
-    // Moves that are under way are found again first, so that none is abandoned for one that is no better.
+    // Prefer the moves that are already in progress, so that none is abandoned for an equivalent one.
     for only_listed in [true, false] {
         while choices.iter_mut().map(|choice| choice.even_out(&mut load, only_listed)).filter(|moved| *moved).count()
             > 0
@@ -36,7 +37,7 @@ pub fn choose(state: &State, lost: &BTreeSet<NodeNumber>) -> Vec<(DeviceNumber, 
         .collect()
 }
 
-/// How many replicas each node is to hold.
+/// The number of replicas planned for each node.
 type Load = BTreeMap<NodeNumber, usize>;
 
 fn load_of(load: &Load, node: NodeNumber) -> usize {
@@ -48,14 +49,14 @@ struct Choice<'a> {
     state: &'a State,
     device: &'a Device,
     lost: &'a BTreeSet<NodeNumber>,
-    /// The nodes that can hold a replica: the present replicas, then the others.
+    /// The nodes that can hold a replica, with the current replicas first.
     candidates: Vec<NodeNumber>,
     chosen: Vec<NodeNumber>,
 }
 
 impl<'a> Choice<'a> {
     fn new(state: &'a State, device: &'a Device, lost: &'a BTreeSet<NodeNumber>) -> Choice<'a> {
-        // A lost node may come back, and keeps its place if there is no other node for it.
+        // A lost node may return, so it keeps its replica if no other node can take it.
         let stays = |node: &NodeNumber| state.nodes.get(node).is_some_and(|member| !member.draining);
         let others = placement::replicas(state, device.node, state.nodes.len()).into_iter();
         let others = others.filter(|node| !lost.contains(node) && !device.replicas.contains(node));
@@ -63,7 +64,7 @@ impl<'a> Choice<'a> {
         Choice { state, device, lost, candidates, chosen: Vec::new() }
     }
 
-    /// Returns the drawbacks of a node as a replica, in place of the chosen replica `replaced`. Less is better.
+    /// Returns the drawbacks of using `node` as a replica instead of the chosen replica `replaced`. Lower is better.
     fn drawbacks(&self, node: NodeNumber, replaced: Option<NodeNumber>) -> (bool, bool, bool) {
         let zone = |node: NodeNumber| self.state.nodes.get(&node).map_or("", |member| member.zone.as_str());
         let fails_with = |other: NodeNumber| !zone(node).is_empty() && zone(node) == zone(other);
@@ -71,7 +72,7 @@ impl<'a> Choice<'a> {
         (self.lost.contains(&node), fails_with(self.device.node), others.any(fails_with))
     }
 
-    /// Returns how much a node would have to copy. Less is better.
+    /// Ranks a node by how much data it would have to copy. Lower is better.
     fn copying(&self, node: NodeNumber) -> (bool, bool) {
         (!self.device.in_sync.contains(&node), !self.device.replicas.contains(&node))
     }
@@ -93,8 +94,9 @@ impl<'a> Choice<'a> {
         }
     }
 
-    /// Moves one replica to a node that holds at least two fewer, and returns whether there was such a move. `only_listed`: to a
-    /// node that is a replica already. Each move lowers the sum of the squared loads, so repeating this comes to an end.
+    /// Moves one replica to a node that holds at least two fewer, and returns whether it found such a move. With
+    /// `only_listed`, the destination must already be a replica. Each move lowers the sum of the squared loads, so
+    /// repeating this terminates.
     fn even_out(&mut self, load: &mut Load, only_listed: bool) -> bool {
         let targets = || self.unchosen().filter(|to| !only_listed || self.device.replicas.contains(to));
         let moves =
@@ -112,7 +114,8 @@ impl<'a> Choice<'a> {
         true
     }
 
-    /// Returns the chosen replicas, followed by the in-sync replicas that are kept until those have everything.
+    /// Returns the chosen replicas, followed by the old in-sync replicas that are kept until the chosen ones have
+    /// caught up.
     fn finish(self) -> Vec<NodeNumber> {
         let Choice { state, device, mut chosen, .. } = self;
         chosen.sort_by_key(|node| device.replicas.iter().position(|replica| replica == node).unwrap_or(usize::MAX));

@@ -1,13 +1,15 @@
-//! Detects whether this node's log was rolled back: its data folder was restored from an older copy, or its disk has lost synced
-//! data.
+//! Detects whether this node's log was rolled back, because its data directory was restored from an older copy or its
+//! disk lost synced data.
 //!
-//! A node that has forgotten what it acknowledged could elect a leader that lacks committed entries. Its log alone does not show
-//! that. So a node that starts neither votes nor accepts entries before it has asked the others how far its log had come: each
-//! node remembers what was acknowledged to it while it led, and what was agreed while it followed. The node takes part once the
-//! leader knows of nothing more, or, if there is no leader, a majority of the voters.
+//! A node that has forgotten its acknowledgements could help elect a leader that lacks committed entries, and its own
+//! log cannot reveal the loss. So a starting node neither votes nor accepts entries until it has asked the other nodes
+//! how far its log had reached. Each node remembers the acknowledgements that it received as the leader, and the
+//! commits that it saw as a follower. The starting node participates once the leader confirms that nothing is missing
+//! or, if there is no leader, once a quorum of the voters does.
 //!
-//! A node that was the only member of its cluster when it ended has no others to ask, and takes part at once. If its log is from
-//! before others joined, those nodes call it: it then accepts nothing from them, asks them, and stops.
+//! A node whose log lists it as the only member has no peers to ask, and participates immediately. If that log predates
+//! the joining of other nodes, they will contact it. The node then rejects their entries, runs the check against them,
+//! and stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -26,51 +28,51 @@ use super::running::Consensus;
 use super::types::LogId;
 use super::{Control, Inner, Timing};
 
-/// How long a node waits for answers that it could do without: from a possible leader, or, if it is the only voter, from nodes
-/// that do not vote.
+/// How long a node waits for optional responses: from a possible leader or, if the node is the only voter, from
+/// learners.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// What a node that starts finds on its disk of its promises to others.
+/// The Raft promises that a starting node finds on its disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Promises {
-    /// The newest term in which it has voted or accepted entries.
+    /// The newest term in which the node has voted or accepted entries.
     pub term: u64,
     pub last: Option<LogId>,
 }
 
 impl Promises {
-    /// Returns whether the node had acknowledged this entry to the leader of a term, and lacks it. If the node has heard of a
-    /// later term, its leader may have truncated the entry rightfully.
+    /// Returns whether the node lacks an entry that it acknowledged to the leader of `term`. If the node has seen a
+    /// later term, that term's leader may have truncated the entry legitimately.
     fn lack(&self, term: u64, acknowledged: LogId) -> bool {
         term >= self.term && Some(acknowledged) > self.last
     }
 }
 
-/// What this node knows about its own start, and those of other nodes.
+/// The state of the rollback check, both for this node and for answering other starting nodes.
 pub(super) struct Verification {
     consensus: Arc<Consensus>,
     links: Links,
     timing: Timing,
     /// The identity of this node's log.
     identity: [u8; 16],
-    /// This node takes part.
+    /// Whether this node participates in Raft.
     done: AtomicBool,
-    /// The last entry of its log when it started, if it was the only member.
+    /// The last log entry at startup, if the node was the only member then.
     alone_at: OnceLock<Option<LogId>>,
-    /// The addresses of nodes that called before that and are not members as far as this node knows.
+    /// The addresses of unknown nodes that contacted this one before it participated, or while it was the only member.
     callers: Mutex<BTreeMap<u64, String>>,
-    /// The last entry that each node has acknowledged to this one, and the term in which this one led then.
+    /// For each node, the term in which this node was its leader and the last entry that it acknowledged then.
     acknowledged: Mutex<BTreeMap<u64, (u64, LogId)>>,
     lines: LogLimit<u64>,
 }
 
-/// What the other nodes know.
+/// The result of asking the other nodes.
 enum LogCheck {
-    /// This node reports what the starting node has forgotten.
+    /// The node with this number reports that the starting node has lost data.
     Forgotten(u64, String),
-    /// They know of nothing more: the log is complete.
+    /// No node knows of anything missing, so the log is complete.
     Whole,
-    /// Too few have answered.
+    /// Too few nodes have responded.
     Nothing,
 }
 
@@ -84,7 +86,7 @@ impl Verification {
         self.done.load(SeqCst)
     }
 
-    /// Records what others have acknowledged, if this node leads.
+    /// Records the followers' acknowledgements, if this node is the leader.
     pub fn note_acknowledged(&self) {
         let mut acknowledged = self.acknowledged.lock();
         self.consensus.metrics(|metrics| {
@@ -94,8 +96,8 @@ impl Verification {
         });
     }
 
-    /// Records a node that calls while this one does not take part yet, or that treats this one as a member although it knows of
-    /// no other.
+    /// Records an unknown caller, so that the check includes it. Applies while this node does not participate yet, and
+    /// when the caller addresses it as a member although this node knows of no other members.
     pub fn note_caller(&self, sender: &Sender, request: &Request) {
         let is_for_this_log =
             matches!(request, Request::Raft { to, log, .. } if *to == self.consensus.number() && *log == self.identity);
@@ -109,14 +111,14 @@ impl Verification {
         }
     }
 
-    /// Returns whether this node was the only member of its cluster when it started, and has added none since. Then no other node
-    /// has entries for its log, unless the log was rolled back.
+    /// Returns whether this node was the only member at startup, and has added none since. In that case, no other node
+    /// has entries for its log unless the log was rolled back.
     pub fn is_still_alone(&self) -> bool {
         let Some(last) = self.alone_at.get() else { return false };
         self.consensus.metrics(|metrics| metrics.membership_config.log_id() <= last)
     }
 
-    /// Answers a node that has started. `alone`: as far as it knows, it is the only voter.
+    /// Handles the check of a starting node. `alone` is set if that node knows of no other voter.
     pub fn answer_started(&self, node: u64, promises: Promises, alone: bool) -> Answer {
         let forgotten = self.forgotten(node, promises, alone);
         if let Some(what) = &forgotten
@@ -131,7 +133,7 @@ impl Verification {
         Answer::Started { number: self.consensus.number(), leader: self.consensus.leader(), forgotten }
     }
 
-    /// Returns what a starting node had promised beyond these promises, as far as this node knows.
+    /// Describes a promise that the starting node made and that is missing from `promises`, if this node knows of one.
     fn forgotten(&self, node: u64, promises: Promises, alone: bool) -> Option<String> {
         self.note_acknowledged();
         let ends = promises.last.map_or("is empty".into(), |last| format!("ends at entry {}", last.index()));
@@ -145,7 +147,7 @@ impl Verification {
             let (had, has) = (vote.leader_id.term, promises.term);
             return Some(format!("it had stood for election in term {had}, and knows of none after term {has}"));
         }
-        // A leader has every agreed entry on its disk.
+        // A leader stores every committed entry.
         let has_led = vote.committed && vote.leader_id.voted_for == node;
         if let Some(agreed) = agreed.filter(|agreed| has_led && promises.lack(vote.leader_id.term, *agreed)) {
             return Some(format!("its log {ends}, and entry {} was agreed on while it led", agreed.index()));
@@ -193,9 +195,9 @@ impl Verification {
         if is_known || majority && waited >= PATIENCE { LogCheck::Whole } else { LogCheck::Nothing }
     }
 
-    /// Records that the node has started without knowing of another member. Returns whether [`verify_alone`] has to run.
+    /// Records that the node has started as the only known member. Returns whether [`verify_alone`] must run.
     pub fn starts_alone(&self, promises: Promises) -> bool {
-        // A new node has no members at all yet. Set only here, so it cannot fail.
+        // A new node has no members yet. `alone_at` is set only here, so `set` cannot fail.
         !self.consensus.members().addresses.is_empty() && self.alone_at.set(promises.last).is_ok()
     }
 
@@ -210,7 +212,7 @@ impl Verification {
     }
 }
 
-/// Lets a node that has started with these promises take part once it may, or stops it.
+/// Checks the promises that this node started with, then either lets it participate or stops it.
 pub(super) async fn verify(control: Weak<Inner>, promises: Promises) {
     let began = Instant::now();
     loop {
@@ -226,7 +228,7 @@ pub(super) async fn verify(control: Weak<Inner>, promises: Promises) {
     }
 }
 
-/// Stops a node that has started with these promises as the only member, once another node knows of more. Returns when a member
+/// For a node that started as the only member: stops it if another node reports missing promises. Returns when a member
 /// is added.
 pub(super) async fn verify_alone(control: Weak<Inner>, promises: Promises) {
     loop {
@@ -238,7 +240,7 @@ pub(super) async fn verify_alone(control: Weak<Inner>, promises: Promises) {
         let is_called = !control.0.verification.callers.lock().is_empty();
         if is_called {
             let known = control.0.verification.ask_about_start(promises, PATIENCE).await;
-            // A node that was added in the meantime rightfully knows of more.
+            // A node that was added in the meantime legitimately knows of later entries.
             if let LogCheck::Forgotten(by, what) = known
                 && control.0.verification.is_still_alone()
             {

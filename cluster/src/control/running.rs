@@ -1,8 +1,8 @@
-//! The running Raft instance, and its restart once the reason for a stop has passed.
+//! The running Raft instance, and its restart after a temporary failure.
 //!
-//! openraft stops for good as soon as its log cannot be written. If the disk was full, another instance starts from the log once
-//! there is room. All handles of the control plane switch to it, and show the last agreed state until then. A permanent failure,
-//! such as a disk that has failed to sync, ends the control plane and its node: see [`Control::stopped`].
+//! openraft stops permanently as soon as a log write fails. If the disk was full, a new instance starts from the log
+//! once there is space. All control plane handles switch to the new instance, and return the last agreed state until
+//! then. A permanent failure, such as a failed sync, stops the control plane and its node: see [`Control::stopped`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -37,7 +37,7 @@ use crate::state::State;
 /// The interval between two attempts to restart.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// What a Raft instance is made of.
+/// The components from which a Raft instance is built.
 pub(super) struct Maker {
     pub number: u64,
     pub config: Config,
@@ -59,8 +59,8 @@ pub(super) struct Running {
 }
 
 impl Maker {
-    /// Starts from what is in the log. `after`: the state machine of the previous instance. The new instance asks for no votes
-    /// before [`Consensus::stand_for_election`].
+    /// Starts an instance from the log. `after` is the previous instance's state machine. The new instance requests no
+    /// votes before [`Consensus::stand_for_election`].
     pub async fn begin(&self, after: Option<&Machine>) -> io::Result<(Running, Promises)> {
         let Maker { number, log, disk, dialect, changes, links, leading, .. } = self;
         let store = Store::open(log.clone(), disk.clone(), dialect.clone(), *number, leading.log().clone()).await?;
@@ -74,7 +74,7 @@ impl Maker {
         self.network.random(&mut seed);
         let started = Raft::new(*number, config, links.clone(), store.clone(), machine.clone());
         let raft = Arc::new(life.begin(u64::from_le_bytes(seed), started).await.map_err(io::Error::other)?);
-        // This returns once the instance shows what is in its log, including the members.
+        // This returns once the instance has loaded its log, including the membership.
         raft.is_initialized().await.map_err(io::Error::other)?;
         links.attach(&raft);
         let watch = tokio::spawn(leading::watch(raft.metrics(), leading.clone(), changes.clone()));
@@ -86,11 +86,11 @@ impl Maker {
 /// The members of the cluster according to Raft.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    /// While the voters change: both the old and the new ones.
+    /// The voters. During a change, this includes both the old and the new ones.
     pub voters: BTreeSet<u64>,
-    /// They receive the log and do not vote.
+    /// The members that receive the log but do not vote.
     pub learners: BTreeSet<u64>,
-    /// Of voters and learners.
+    /// The addresses of voters and learners.
     pub addresses: BTreeMap<u64, String>,
     /// A change of the voters is in progress.
     pub changing: bool,
@@ -99,17 +99,17 @@ pub struct Members {
 /// Why Raft has halted on this node.
 #[derive(Clone, Debug)]
 enum Halt {
-    /// It restarts once the reason has passed.
+    /// A temporary failure. Raft restarts once the cause is gone.
     Passing(String),
     Final(String),
 }
 
-/// This node's part in Raft: the current instance, whether it runs, and what it knows.
+/// This node's participation in Raft: the current instance and its health.
 pub(super) struct Consensus {
     maker: Maker,
     running: Mutex<Running>,
     halt: Mutex<Option<Halt>>,
-    /// No other instance is started any more.
+    /// Set when the control plane stops, after which no new instance is started.
     over: AtomicBool,
     /// The tasks that supervise the running instance.
     tasks: Life,
@@ -121,7 +121,7 @@ impl Consensus {
         Consensus { maker, running, halt, over: AtomicBool::new(false), tasks: Life::default() }
     }
 
-    /// Ties a task to the control plane: it is aborted when that ends.
+    /// Ties a task to the control plane, so that the task is aborted when the control plane stops.
     pub fn add(&self, task: tokio::task::JoinHandle<()>) {
         self.tasks.add(task.abort_handle());
     }
@@ -161,12 +161,12 @@ impl Consensus {
         f(&self.raft().metrics().borrow_watched())
     }
 
-    /// Returns what the cluster has agreed on: see [`Control::state`].
+    /// Returns the agreed state: see [`Control::state`].
     pub fn state(&self) -> Arc<State> {
         self.machine().state()
     }
 
-    /// Returns the node that leads: see [`Control::leader`].
+    /// Returns the leader: see [`Control::leader`].
     pub fn leader(&self) -> Option<u64> {
         self.metrics(|metrics| self.maker.leading.leader(metrics))
     }
@@ -198,7 +198,7 @@ impl Consensus {
         self.metrics(|metrics| metrics.membership_config.membership().get_node(&number).cloned())
     }
 
-    /// Lets the running Raft instance ask for votes from now on. If no other node votes, it stands for election at once.
+    /// Allows the running Raft instance to campaign. A sole voter starts an election immediately.
     pub async fn stand_for_election(&self) {
         self.raft().runtime_config().elect(true);
         if self.members().voters.iter().eq([&self.maker.number])
@@ -208,7 +208,7 @@ impl Consensus {
         }
     }
 
-    /// Returns the index up to which entries must be applied before a read; `None` if this node does not lead.
+    /// Returns the index up to which entries must be applied before a read, or `None` if this node is not the leader.
     pub async fn read_index_here(&self, within: Duration) -> Result<Option<u64>, Error> {
         match timeout(within, self.raft().get_read_linearizer(ReadPolicy::ReadIndex)).await {
             Ok(Ok(linearizer)) => Ok(Some(linearizer.read_log_id().index())),
@@ -222,7 +222,7 @@ impl Consensus {
         }
     }
 
-    /// Waits until an entry is applied here; returns false if that takes longer than the deadline.
+    /// Waits until an entry is applied locally. Returns false if the deadline passes first.
     pub async fn applied_by(&self, index: u64, deadline: Instant) -> Result<bool, Error> {
         let mut seen = self.maker.changes.count();
         while self.machine().applied() < Some(index) {
@@ -246,7 +246,7 @@ impl Consensus {
         self.metrics(|metrics| metrics.running_state.as_ref().err().map(|e| e.to_string()))
     }
 
-    /// Returns the same as an error.
+    /// Returns why Raft has halted, as an error.
     pub fn interruption(&self) -> Option<Error> {
         if let Some(Halt::Final(why)) = &*self.halt.lock() {
             return Some(Error::Stopped(why.clone()));
@@ -254,7 +254,7 @@ impl Consensus {
         self.interrupted().map(Error::Interrupted)
     }
 
-    /// Waits until Raft has halted for good, and returns the reason.
+    /// Waits until Raft has halted permanently, and returns the reason.
     pub async fn stopped(&self) -> String {
         let mut seen = self.maker.changes.count();
         loop {
@@ -280,13 +280,13 @@ impl Consensus {
         Ok(())
     }
 
-    /// Returns whether the reason for which Raft has stopped, or cannot start, is temporary.
+    /// Classifies an error that stopped Raft, or kept it from starting, as temporary or permanent.
     fn halt_of(&self, error: &io::Error) -> Halt {
         let typed = error.get_ref().and_then(|error| error.downcast_ref::<raft_log::Error>());
         let can_pass = match typed {
             Some(error) => error.can_pass(),
-            // openraft reports errors as text only. A failure that has nothing to do with writing would stop the next instance as
-            // well.
+            // openraft reports errors only as text. A failure that is unrelated to writing would stop the next instance
+            // too.
             None => match self.maker.log.failure() {
                 Some(failure) if !failure.can_pass() => return Halt::Final(failure.to_string()),
                 failure => failure.is_some(),
@@ -319,12 +319,12 @@ impl Consensus {
         passes
     }
 
-    /// Stops this node's control plane for a permanent reason.
+    /// Stops this node's control plane permanently.
     pub fn stop(&self, why: String) {
         self.halt(Halt::Final(why), &LogLimit::new());
     }
 
-    /// Switches to another instance, unless the control plane has ended.
+    /// Switches to a new instance, unless the control plane has stopped.
     fn replace(&self, running: Running) {
         let mut now = self.running.lock();
         match self.over.load(SeqCst) {
@@ -352,7 +352,7 @@ pub(super) async fn maintain(control: Weak<Inner>) {
             let Some(control) = control() else { return };
             match control.0.consensus.begin_again().await {
                 Ok(()) => {
-                    // Otherwise it does so once it is known that the log was not rolled back.
+                    // Otherwise the node campaigns once the rollback check has passed.
                     if control.0.verification.is_done() {
                         control.0.consensus.stand_for_election().await;
                     }
@@ -364,7 +364,7 @@ pub(super) async fn maintain(control: Weak<Inner>) {
     }
 }
 
-/// Waits until a Raft instance has stopped, and returns the reason; `None` if it was stopped on purpose.
+/// Waits until a Raft instance has stopped. Returns the reason, or `None` if it was stopped deliberately.
 async fn end_of(mut metrics: impl WatchReceiver<Watched, RaftMetrics<Types>>) -> Option<String> {
     loop {
         let is_gone = metrics.changed().await.is_err();

@@ -1,7 +1,8 @@
-//! Finds members that are not where the membership says, in the places that the configuration names and through other members.
+//! Finds members that are not at their address in the membership, by probing the configured addresses and querying
+//! other members.
 //!
-//! Each request tells the node that gets it where its sender is. So two nodes find each other as soon as one of them reaches the
-//! other, and one that both reach tells each where the other is.
+//! Every request carries its sender's address. So two nodes find each other as soon as either reaches the other, or
+//! both reach a third node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
@@ -16,21 +17,22 @@ use super::{Control, Inner};
 
 /// The pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
-/// While no member is missing as far as this node can tell, it searches only in each so many rounds: another node may miss one.
+/// While this node reaches all members, it probes only once in this many rounds, in case another node is missing a
+/// member.
 const RESTS: u64 = 10;
-/// After so many rounds the leader says that it does not reach a member at the address that the member names.
+/// After this many rounds, the leader logs that it cannot reach a member at its advertised address.
 const SAYS_AFTER: u32 = 5;
 
-/// For how many rounds members could not be added at the addresses that they name.
+/// For each member and advertised address, the number of rounds in which the member could not be added there.
 type Unreached = BTreeMap<(u64, String), u32>;
 
 impl Control {
-    /// Names addresses at which members may be, whatever the membership says.
+    /// Sets additional addresses at which to search for members.
     pub fn look_at(&self, addresses: Vec<String>) {
         *self.0.places.lock() = addresses;
     }
 
-    /// Does one round. Does nothing in a node that has no other members.
+    /// Runs one search round. Does nothing if there are no other members.
     async fn search(&self, round: u64) {
         let (links, members, own) = (&self.0.links, self.members(), self.number());
         let others = || members.addresses.iter().filter(|(number, _)| **number != own);
@@ -43,13 +45,13 @@ impl Control {
         let mut asked = Vec::new();
         match self.leader() {
             Some(_) => {
-                // Members at these addresses are asked by the leader, or ask it.
+                // Members at these addresses are already in contact with the leader.
                 let known: BTreeSet<_> = others().map(|(number, address)| links.address_of(*number, address)).collect();
                 places.retain(|address| !known.contains(address));
                 if !misses_some && !round.is_multiple_of(RESTS) {
                     places.clear();
                 }
-                // Another member may be at the address in use, and most of its answers do not say so.
+                // A different member may be at the address in use, and most responses would not reveal that.
                 asked.extend(others().filter(|(number, _)| links.is_uncertain(**number)));
             }
             None => asked.extend(others().filter(|(number, _)| members.voters.contains(number))),
@@ -71,8 +73,8 @@ impl Control {
         }
     }
 
-    /// Logs, if this node leads, which members it does not reach at the addresses that they name. Such a member is not sent the
-    /// log, or only at a former address, and no client finds it.
+    /// On the leader, logs the members that are unreachable at their advertised addresses. Such a member receives the
+    /// log only at a former address, if at all, and clients cannot find it.
     async fn say_which_are_unreached(&self, unreached: &mut Unreached, lines: &LogLimit<u64>) {
         if self.leader() != Some(self.number()) {
             return unreached.clear();

@@ -20,7 +20,7 @@ use crate::jobs::Jobs;
 
 /// The newest entries are also kept in memory, up to this many bytes.
 const KEPT_BYTES_MAX: usize = 8 << 20;
-/// The most bytes that are read from the disk at once.
+/// The maximum size of one read from the disk.
 const READ_BYTES_MAX: usize = 16 << 20;
 
 const VOTE: &str = "vote";
@@ -37,7 +37,7 @@ pub(super) struct Store {
     watch: Arc<LogWatch>,
 }
 
-/// What is known without reading from the disk.
+/// The part of the log that is cached in memory.
 #[derive(Default)]
 struct StoredLog {
     vote: Option<Vote>,
@@ -67,10 +67,10 @@ impl StoredLog {
 }
 
 impl Store {
-    /// Reads the log's metadata. Fails if the log contradicts itself.
+    /// Reads the log's metadata. Fails if the log is inconsistent.
     ///
-    /// A node that led when it stopped does not lead any more, although openraft would let it continue in its old term: it may
-    /// have forgotten how far entries were committed, and would serve stale reads.
+    /// A node that was the leader when it stopped restarts as a follower. openraft would let it continue in its old
+    /// term, but it may have forgotten the commit index, and would then serve stale reads.
     pub async fn open(
         log: Arc<RaftLog>,
         disk: Arc<dyn Jobs>,
@@ -94,7 +94,7 @@ impl Store {
         };
         let range = log.range();
         let next = known.purged.map_or(0, |purged: LogId| purged.index() + 1);
-        // The record is written first, so the log may lag behind it, but never the other way round.
+        // The purge record is written first, so the log may lag behind the record, but never the reverse.
         if next > range.start {
             let (log, up_to) = (log.clone(), next - 1);
             disk::on(&disk, move || log.purge(up_to)).await?;
@@ -107,7 +107,7 @@ impl Store {
         known.last = last.map(|entry| entry.log_id()).or(known.purged);
         watch.set_vote(known.vote);
         let mut store = Store { log, disk, dialect, known: Arc::new(Mutex::new(known)), watch };
-        // The record may have become durable before the committed entries had arrived here.
+        // The commit record may have become durable before the committed entries arrived here.
         let committed = committed.as_deref().map(|committed| store.dialect.decode::<LogId>(committed)).transpose()?;
         if let Some(committed) = committed {
             let there = store.try_get_log_entries(committed.index()..=committed.index()).await?;
@@ -118,7 +118,7 @@ impl Store {
         Ok(store)
     }
 
-    /// Returns what this node still has of its promises.
+    /// Returns the Raft promises that this node's log contains.
     pub fn promises(&self) -> Promises {
         let known = self.known.lock();
         Promises { term: known.vote.map_or(0, |vote| vote.leader_id.term), last: known.last }
@@ -132,7 +132,7 @@ impl Store {
         disk::on(&self.disk, move || job(&log)).await
     }
 
-    /// Runs a write, for which all of openraft waits.
+    /// Runs a write. All of openraft waits for it.
     async fn write(
         &self,
         job: impl FnOnce(&RaftLog) -> Result<(), ringhold_storage::raft_log::Error> + Send + 'static,
@@ -211,7 +211,8 @@ impl RaftLogStorage<Types> for Store {
         Ok(())
     }
 
-    /// Becomes durable with the next entries: a node that forgets it only starts from a slightly older state.
+    /// The commit index becomes durable with the next entries. A node that loses it merely starts from a slightly older
+    /// state.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let Some(committed) = committed else { return Ok(()) };
         let bytes = self.dialect.encode(&committed)?;

@@ -1,7 +1,8 @@
-//! The runtime for openraft's tasks: tokio's, with three changes.
+//! The runtime for openraft's tasks: tokio, with three changes.
 //!
-//! Its randomness (election timeouts) comes from a seed, so that simulations are reproducible. And all its tasks can be aborted
-//! at once, wherever they wait, to simulate the death of a node. Finally, its timeouts for requests are longer.
+//! - Randomness (election timeouts) comes from a seed, so that simulations are reproducible.
+//! - All tasks can be aborted at once, at any await point, to simulate a node crash.
+//! - Request timeouts are longer.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -15,9 +16,9 @@ use tokio::task::AbortHandle;
 
 type Seeded = DeterministicRng<TokioRuntime>;
 
-/// The shortest timeout of openraft's requests. openraft abandons a heartbeat after one heartbeat interval and a vote after the
-/// shortest election timeout, so with slower answers no leader would be elected or acknowledged. `network.rs` sets the timeouts
-/// that apply.
+/// The minimum timeout for openraft's requests. openraft abandons a heartbeat after one heartbeat interval and a vote
+/// after the minimum election timeout, so with slower responses no leader would be elected or acknowledged.
+/// `network.rs` sets the effective timeouts.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 tokio::task_local! {
@@ -36,7 +37,7 @@ impl Life {
 
     pub fn add(&self, task: AbortHandle) {
         let mut tasks = self.0.lock();
-        // Tasks come and go with leaders, so finished ones are removed. Not on each call, for there may be many.
+        // Leader changes spawn new tasks, so remove the finished ones. There may be many, so do not scan on every call.
         if tasks.len() >= 64 && tasks.len().is_power_of_two() {
             tasks.retain(|task| !task.is_finished());
         }
@@ -50,7 +51,7 @@ impl Life {
 
 pub(super) type Watched = <Seeded as AsyncRuntime>::Watch;
 
-/// The runtime. See the module.
+/// The runtime that the module documentation describes.
 #[derive(Debug)]
 pub struct Tasks(Seeded);
 

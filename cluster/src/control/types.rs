@@ -48,10 +48,10 @@ pub struct Applied(pub Result<Outcome, Refused>);
 /// A node in the membership of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
-    /// Where others reach it: `host:port`.
+    /// The node's address: `host:port`.
     pub address: String,
-    /// Created once, with the node's log, and stored beside it. A node that has lost its log gets another, and cannot take part
-    /// as the old one: what that one had promised is no longer known.
+    /// The identity of the node's log, generated and stored with the log. A node that has lost its log gets a new
+    /// identity and cannot act as the old member, whose votes and acknowledgements are lost.
     pub log: [u8; 16],
 }
 
@@ -62,11 +62,12 @@ fn config() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<BYTES_MAX>()
 }
 
-/// The versions of the agreed state that a node reads, and the one it writes: in its log, in snapshots, and to other nodes.
+/// The versions of the agreed state that a node can read, and the version that it writes to its log, to snapshots and
+/// to other nodes. Clones share the state.
 ///
-/// It writes the newest version that it knows every member reads, because it has applied what makes that so
-/// ([`State::version`](crate::state::State::version)), or because it has read something written in that version. A node that does
-/// not know it yet writes an older version, which all members read as well. Clones share the state.
+/// A node writes the newest version that it knows every member can read. It learns that from the applied state
+/// ([`State::version`](crate::state::State::version)), or by reading a value in that version. Until then it writes an
+/// older version, which all members can also read.
 #[derive(Clone)]
 pub(super) struct Dialect {
     reads: (u16, u16),
@@ -74,18 +75,18 @@ pub(super) struct Dialect {
 }
 
 impl Dialect {
-    /// Creates the dialect of a build that reads this range of versions, both ends included.
+    /// Creates the dialect of a build that reads this inclusive range of versions.
     pub fn new(reads: (u16, u16)) -> Dialect {
         Dialect { reads, writes: Arc::new(AtomicU16::new(reads.0)) }
     }
 
-    /// Records that every member reads this version. A node that does not is no longer a member, and goes on in its own version
-    /// until it is told.
+    /// Records that every member can read this version. A node that cannot is no longer a member, and keeps using its
+    /// own version until it learns of its removal.
     pub fn all_read(&self, version: u16) {
         self.writes.fetch_max(version.min(self.reads.1), SeqCst);
     }
 
-    /// Records that there is no other node yet. Nodes that join later have to read what is there.
+    /// Records that there is no other node yet. Nodes that join later must be able to read the existing data.
     pub fn is_alone(&self) {
         self.all_read(self.reads.1);
     }
@@ -95,13 +96,13 @@ impl Dialect {
         encode(self.writes.load(SeqCst), value)
     }
 
-    /// Encodes an answer to these bytes in their version, which their sender is sure to read.
+    /// Encodes a response in the version of the request `to`, which the requester can certainly read.
     pub fn encode_answer<T: Serialize>(&self, to: &[u8], value: &T) -> io::Result<Vec<u8>> {
         let version = to.first_chunk().map_or(0, |version| u16::from_le_bytes(*version));
         encode(version.clamp(self.reads.0, self.reads.1), value)
     }
 
-    /// Decodes a value in a version that this build reads. Bytes left over are an error.
+    /// Decodes a value in any version that this build supports. Trailing bytes are an error.
     pub fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> io::Result<T> {
         let (version, bytes) = bytes.split_first_chunk().ok_or_else(|| io::Error::other("it is empty"))?;
         let (version, (oldest, newest)) = (u16::from_le_bytes(*version), self.reads);

@@ -1,51 +1,53 @@
-//! Which nodes vote: a pure decision.
+//! Pure logic that chooses the voters.
 //!
-//! The number of voters is odd, since an even number survives no more losses than the odd one below it and needs one more vote
-//! for each decision. Voters stay the same as long as they serve: during each change of voters the cluster tolerates fewer
-//! failures.
+//! The number of voters is odd, because an even number tolerates no more failures than the next lower odd number, and
+//! needs a larger quorum. Healthy voters are not replaced, because the cluster tolerates fewer failures during each
+//! change.
 //!
-//! A draining node keeps its vote until another takes its place, or it is removed. Otherwise draining one of three would leave a
-//! single voter, and the loss of that one would stop the cluster with two nodes up.
+//! A draining node keeps its vote until it is replaced or removed. Otherwise, draining one of three nodes would leave a
+//! single voter, whose loss would stop the cluster although two nodes are up.
 //!
-//! A node votes only once it has about all of the log: until then, decisions would have to wait for what it is still sent. And a
-//! majority of the new voters always [follows](follow): a change that these cannot agree on would stop the cluster.
+//! A node becomes a voter only when it has nearly the whole log, because commits would otherwise wait for it to catch
+//! up. A quorum of the new voters must always [be following](follow), because a change that they cannot commit would
+//! stop the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A voter that has been silent for longer is replaced, if there is another node to replace it.
+/// A voter that has been silent for longer than this is replaced, if a replacement is available.
 pub const LOST_AFTER: Duration = Duration::from_secs(30);
-/// The most entries by which a node may be behind and still become a voter.
+/// The maximum number of entries by which a node may lag and still become a voter.
 pub const BEHIND_MAX: u64 = 64;
 
-/// What matters about a member of the cluster here.
+/// The properties of a member that matter for choosing voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     /// The failure domain.
     pub zone: String,
-    /// It is not about to leave.
+    /// The node is not about to leave.
     pub serving: bool,
     pub presence: Presence,
 }
 
-/// Whether a member could take part in a decision now.
+/// Whether a member could take part in a commit now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Presence {
-    /// It has just answered, and is at most [`BEHIND_MAX`] entries behind.
+    /// The member has responded recently, and is at most [`BEHIND_MAX`] entries behind.
     Follows,
-    /// It is silent, or is still sent what it has missed.
+    /// The member is silent, or still catching up.
     Behind,
-    /// It has been silent for longer than [`LOST_AFTER`].
+    /// The member has been silent for longer than [`LOST_AFTER`].
     Lost,
 }
 
 impl Candidate {
-    /// Returns how urgently another node should vote in its place: lost nodes before draining ones, and 0 for none.
+    /// Returns how urgently this voter should be replaced: 2 if lost, 1 if draining, and otherwise 0.
     fn weakness(&self) -> u8 {
         if self.presence == Presence::Lost { 2 } else { u8::from(!self.serving) }
     }
 
-    /// Returns which voters are the first to go where there are to be fewer: those without which decisions are made anyway.
+    /// Ranks voters for demotion when the voter set shrinks. Voters that are not taking part in commits anyway go
+    /// first.
     fn is_dispensable(&self) -> u8 {
         match self.presence {
             Presence::Lost => 3,
@@ -55,17 +57,17 @@ impl Candidate {
     }
 }
 
-/// Returns whether a majority of these voters could agree on something now.
+/// Returns whether a quorum of these voters could commit an entry now.
 pub fn follow(members: &BTreeMap<u64, Candidate>, voters: &BTreeSet<u64>) -> bool {
     let follows = |number: &&u64| members.get(number).is_some_and(|member| member.presence == Presence::Follows);
     2 * voters.iter().filter(follows).count() > voters.len()
 }
 
-/// Returns the new voters. `present`: the current ones, which stay as long as they are members. There are at most `most` (an odd
-/// number), and never an even number. A voter that is lost or drains is replaced by a member that serves and follows; if there is
-/// none, it stays.
+/// Returns the new voter set, whose size is odd and at most `most` (an odd number). The current voters, `present`, stay
+/// as long as they are members. A lost or draining voter is replaced by a member that is serving and up to date, if
+/// there is one.
 ///
-/// If there is a choice, zones with the fewest voters come first, then low numbers.
+/// Ties are broken in favour of zones with the fewest voters, then of low node numbers.
 pub fn choose(members: &BTreeMap<u64, Candidate>, present: &BTreeSet<u64>, most: u32) -> BTreeSet<u64> {
     let weakness = |number: &u64| members[number].weakness();
     let mut chosen: BTreeSet<u64> = present.iter().copied().filter(|number| members.contains_key(number)).collect();
@@ -75,7 +77,7 @@ pub fn choose(members: &BTreeMap<u64, Candidate>, present: &BTreeSet<u64>, most:
 
     let target = odd_up_to((chosen.len() + spare.len()).min(most as usize));
     if target == 0 {
-        // There must be a voter left to agree on the removal of the last one.
+        // A voter must remain to commit the removal of the last one.
         return present.clone();
     }
     while chosen.len() < target
@@ -85,7 +87,7 @@ pub fn choose(members: &BTreeMap<u64, Candidate>, present: &BTreeSet<u64>, most:
         chosen.insert(next);
     }
     while chosen.len() > target {
-        // Then those of the fullest zone, then high numbers.
+        // Break ties by the zone with the most voters, then by the highest number.
         let worst = chosen
             .iter()
             .copied()
@@ -109,12 +111,12 @@ fn odd_up_to(count: usize) -> usize {
     if count.is_multiple_of(2) { count.saturating_sub(1) } else { count }
 }
 
-/// Returns which of `spare` is to join `chosen` first.
+/// Returns the best node in `spare` to add to `chosen`.
 fn best(members: &BTreeMap<u64, Candidate>, chosen: &BTreeSet<u64>, spare: &BTreeSet<u64>) -> Option<u64> {
     spare.iter().copied().min_by_key(|number| (crowd(members, chosen, *number), *number))
 }
 
-/// Returns how many others of `chosen` are in its zone. A node without a zone counts as alone in one.
+/// Returns how many other nodes in `chosen` share this node's zone. A node without a zone shares it with none.
 fn crowd(members: &BTreeMap<u64, Candidate>, chosen: &BTreeSet<u64>, number: u64) -> usize {
     let zone = &members[&number].zone;
     let same = |other: &&u64| **other != number && !zone.is_empty() && members[other].zone == *zone;
@@ -133,7 +135,7 @@ mod tests {
         Candidate { presence: Presence::Lost, ..live("") }
     }
 
-    /// Silent for a moment, or still without much of the log.
+    /// A member that is briefly silent, or still lacks much of the log.
     fn behind() -> Candidate {
         Candidate { presence: Presence::Behind, ..live("") }
     }
@@ -233,7 +235,7 @@ mod tests {
         assert_eq!(chosen(&nodes, &[1], 3), [1, 2, 3]);
     }
 
-    /// Every cluster of 3, 5 or 7 voters of which a majority is there, whichever of these leaves.
+    /// Covers every cluster of 3, 5 or 7 voters with a live quorum, and the removal of each live voter.
     #[test]
     fn whichever_node_is_removed_those_that_are_there_can_go_on() {
         for count in [3, 5, 7] {
@@ -262,7 +264,7 @@ mod tests {
         assert_eq!(chosen(&zones, &[1], 5), [1, 2, 3, 4, 5]);
     }
 
-    /// Every set of up to five members in five states each, and every set of present voters among them.
+    /// Covers every set of up to five members, in five states each, and every subset of them as the current voters.
     #[test]
     fn it_is_always_odd_settles_at_once_and_shrinks_for_no_node_that_is_away_or_drains() {
         let states = [live("a"), live("b"), lost(), draining(), behind()];
@@ -280,8 +282,8 @@ mod tests {
                         assert_eq!(choose(&members, &voters, most), voters, "{about}");
                         let is_well = |n: &&u64| members[n].serving && members[n].presence == Presence::Follows;
                         assert!(voters.difference(&present).all(|n| is_well(&n)), "{about}");
-                        // A healthy voter leaves only if their number shrinks, and an unhealthy one stays only if there is no
-                        // replacement.
+                        // A healthy voter leaves only if their number shrinks, and an unhealthy one stays only if there
+                        // is no replacement.
                         let gone = present.difference(&voters).filter(is_well).count();
                         assert!(gone == 0 || voters.len() < present.iter().filter(is_well).count(), "{about}");
                         let others = members.keys().filter(is_well).filter(|n| !voters.contains(n)).count();

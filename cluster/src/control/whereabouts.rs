@@ -1,13 +1,13 @@
-//! Where the members are: a pure decision about which address of a member to use next.
+//! Pure logic that chooses which of a member's addresses to use next.
 //!
-//! A member is identified by its log, and its address is no more than where it was seen last. The membership has one address of
-//! each, but it changes only by agreement, and nodes that have all moved cannot agree before they reach each other. So a node
-//! also keeps what a member reports about itself, what others report about it, and where it has found the member itself. It uses
-//! one address until nothing answers there, and then the next.
+//! A member is identified by its log, and its address is only where it was last seen. The membership stores one address
+//! per member, but changing it requires a quorum, and nodes that have all moved must reach each other first. So a node
+//! also tracks the address that a member reports, the addresses that others report for it, and the addresses at which
+//! it was found. The node uses one address until the member stops responding there, and then tries the next.
 
 use std::collections::BTreeMap;
 
-/// The most addresses that are kept of one member.
+/// The maximum number of addresses that are kept per member.
 const ADDRESSES_MAX: usize = 4;
 
 /// The addresses of the members that are, or may be, at another address than the one in the membership.
@@ -18,9 +18,9 @@ pub(super) struct Whereabouts(BTreeMap<u64, Known>);
 struct Known {
     /// The address in the membership.
     agreed: String,
-    /// What the member reported last about itself. It may be wrong: others may not reach the member there.
+    /// The address that the member last advertised. It may be wrong, or unreachable for other nodes.
     reported: Option<String>,
-    /// The first one is in use.
+    /// The candidate addresses. The first one is in use.
     addresses: Vec<String>,
 }
 
@@ -37,8 +37,8 @@ impl Known {
 }
 
 impl Whereabouts {
-    /// Returns the address to use for a member. `known`: the one that the caller has read from what was agreed. One that is not
-    /// known here is newer.
+    /// Returns the address to use for a member. `known` is the address that the caller read from the agreed state. If
+    /// that address is not tracked here, it is newer and is returned.
     pub fn address_of<'a>(&'a self, number: u64, known: &'a str) -> &'a str {
         let member = self.0.get(&number).filter(|member| member.addresses.iter().any(|address| address == known));
         member.map_or(known, |member| &member.addresses[0])
@@ -49,20 +49,20 @@ impl Whereabouts {
         self.0.contains_key(&number)
     }
 
-    /// Records what a member reports about itself. `agreed`: its address in the membership.
+    /// Records the address that a member advertises. `agreed` is its address in the membership.
     pub fn reported(&mut self, number: u64, agreed: &str, address: &str) {
         if agreed == address && !self.0.contains_key(&number) {
             return;
         }
         let member = self.member(number, agreed);
-        // It repeats this with every request, also when nothing has answered there.
+        // Only a change counts: the member repeats its address in every request, even if it is unreachable there.
         if member.reported.as_deref() != Some(address) {
             member.reported = Some(address.into());
             member.prefer(address);
         }
     }
 
-    /// Records where a member may be that does not answer at the address in use.
+    /// Records a candidate address for a member that does not respond at the address in use.
     pub fn may_be_at(&mut self, number: u64, agreed: &str, address: &str) {
         let member = self.member(number, agreed);
         if !member.addresses.iter().any(|known| known == address) {
@@ -70,7 +70,7 @@ impl Whereabouts {
         }
     }
 
-    /// Records whether a member has answered at an address.
+    /// Records whether a member responded at an address.
     pub fn asked(&mut self, number: u64, agreed: &str, address: &str, answered: bool) {
         if !self.0.contains_key(&number) {
             return;
@@ -96,7 +96,7 @@ impl Whereabouts {
             addresses: vec![agreed.into()],
         });
         if member.agreed != agreed {
-            // The membership has changed since, because the member has answered there.
+            // The membership has a new address, which it accepts only after the member has responded there.
             member.agreed = agreed.into();
             member.prefer(agreed);
         }
@@ -130,7 +130,7 @@ mod tests {
             members.reported(2, "old", "wrong");
             assert_eq!(members.address_of(2, "old"), "found");
         }
-        // What it reports is tried again once it no longer answers there.
+        // The advertised address is tried again once the member stops responding at the found one.
         members.asked(2, "old", "found", false);
         assert_ne!(members.address_of(2, "old"), "found");
     }

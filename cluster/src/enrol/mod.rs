@@ -1,15 +1,16 @@
 //! Enrolment: how a new node obtains its certificates.
 //!
-//! The new node connects to any node of the cluster with a join token's certificate ([`ringhold_wire::tls::Token`]), opens one stream
-//! ([`StreamKind::Enrol`]) and sends the public keys that it has generated. The cluster marks the token as used, and the node
-//! answers with certificates for these keys. It signs them itself if it has the authority's key, and otherwise has another node
-//! sign them. No private key leaves the new node. It receives the authority's private key only if its token says so, and only
-//! from a node that has that key.
+//! The new node connects to any member with a join token's certificate ([`ringhold_wire::tls::Token`]), opens one
+//! stream ([`StreamKind::Enrol`]) and sends the public keys that it has generated. The cluster marks the token as used,
+//! and the member responds with certificates for these keys. The member signs them itself if it has the authority's
+//! key, and otherwise asks another node to sign them. No private key leaves the new node. The new node receives the
+//! authority's private key only if its token grants that, and only from a member that has the key.
 //!
-//! Nodes of the last release give the authority's key to every node that joins, and need it themselves. So as long as any member
-//! runs that release, a new node of that release receives the key as well; afterwards such nodes can no longer join.
+//! Nodes of the previous release give the authority's key to every joining node, and need it themselves. So while any
+//! member runs that release, a new node of that release also receives the key. Afterwards such nodes can no longer
+//! join.
 //!
-//! [`enrol`] is the new node's side; [`crate::peers::Peers::enrol`] is the cluster's.
+//! [`enrol`] is the new node's side, and [`crate::peers::Peers::enrol`] is the cluster's.
 
 use std::fs;
 use std::io;
@@ -34,20 +35,20 @@ use ringhold_wire::wire::{
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-/// The request of a new node. It begins with the protocol versions in every version of the protocol.
+/// A new node's request. In every protocol version, it begins with the supported versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EnrolRequest {
     pub version_min: u16,
     pub version_max: u16,
-    /// Ed25519, raw.
+    /// A raw Ed25519 key.
     pub public_key: [u8; 32],
-    /// The signature of [`proof_of`] with the private key. It proves that the new node has that key, and is valid only on this
+    /// The signature of [`proof_of`]. It proves that the new node has the private key, and is valid only on this
     /// connection.
     pub proof: Vec<u8>,
 }
 
-/// Follows the request from version [`KEYS_SINCE`] on: two more public keys, in hexadecimal. A node that speaks an earlier
-/// version reads no further than the request.
+/// Two more public keys, in hexadecimal, which follow the request since version [`KEYS_SINCE`]. A node that speaks an
+/// earlier version stops reading after the request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MoreKeys {
     pub operator: String,
@@ -71,12 +72,12 @@ pub(crate) enum EnrolAnswer {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Certified {
     pub authority: String,
-    /// Only if the token says so.
+    /// Present only if the token grants it.
     pub authority_key: Option<String>,
     pub node: String,
     pub operator: String,
     pub client: String,
-    /// The clock of the answering node: microseconds since the Unix epoch.
+    /// The responding node's clock, in microseconds since the Unix epoch.
     pub now_us: u64,
 }
 
@@ -88,11 +89,11 @@ pub(crate) struct Enrolled {
     pub certificate: String,
 }
 
-/// A new node that was given certificates, and their serial numbers, by which they can be revoked if the machine is lost.
+/// The record of an enrolment. Its serial numbers allow the certificates to be revoked if the machine is lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Enrolment {
     pub from: SocketAddr,
-    /// The serial number of the join token, which is used now.
+    /// The serial number of the join token that was consumed.
     pub token: String,
     pub with_key: bool,
     pub node: Option<String>,
@@ -100,7 +101,7 @@ pub struct Enrolment {
     pub client: Option<String>,
 }
 
-/// Why a node may not join, and what to do. New variants are appended, and existing ones never change.
+/// Why a node may not join, with the remedy. New variants are appended, and existing ones never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum EnrolRefused {
     #[error(
@@ -125,7 +126,7 @@ pub enum EnrolRefused {
     Alone,
     #[error("the node is stopping. Use another")]
     Stopping,
-    /// All in seconds since the Unix epoch. `now_s` is the clock of the answering node.
+    /// All times are in seconds since the Unix epoch. `now_s` is the responding node's clock.
     #[error(
         "the join token is valid from {} to {}, and the clock of the node that was asked says {}. Have a node of \
          the cluster make another",
@@ -145,12 +146,12 @@ impl EnrolRefused {
     }
 }
 
-/// How a folder got its certificates.
+/// How a directory got its certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The node at this address issued them.
     Enrolled { by: String },
-    /// The folder already had certificates of the token's authority. The token was not used.
+    /// The directory already contained certificates from the token's authority. The token was not used.
     Before,
 }
 
@@ -188,10 +189,11 @@ pub enum Error {
     Answer { address: String, why: String },
 }
 
-/// Obtains certificates of the token's authority for this node, and for operators and clients on this machine, and stores them in
-/// `folder`: all or none. Connects to all the addresses, `host:port`, at once, and asks the first node that answers, then the next.
+/// Obtains certificates from the token's authority for this node, and for operators and clients on this machine, and
+/// stores either all or none of them in `folder`. Connects to all `host:port` addresses concurrently, and asks the
+/// nodes one at a time in the order in which they respond.
 ///
-/// Leaves a folder that already has certificates of that authority as it is, so that it can be called again.
+/// This is idempotent: a directory that already contains certificates from that authority is left unchanged.
 pub fn enrol<'a>(
     network: &'a Arc<dyn Network>,
     token: &'a Token,
@@ -205,7 +207,7 @@ pub fn enrol<'a>(
         let here_s = || network.wall_us() / 1_000_000;
         let mut tried = Vec::new();
         let mut refused = None;
-        // An address that does not answer holds up no other.
+        // An unresponsive address does not delay the others.
         let mut connecting: FuturesUnordered<_> =
             addresses.iter().map(|address| connect(network, token, address)).collect();
         while let Some((address, connected)) = connecting.next().await {
@@ -239,16 +241,17 @@ pub fn enrol<'a>(
                 },
             }
         }
-        // Only the nodes' judgement of the expiry counts, but it may be the reason why none let this one join.
+        // Only the members' clocks decide whether the token has expired, but the local check may explain why all
+        // attempts failed.
         tried.extend(token.check(&**network).err().map(|why| format!("by this machine's clock, {why}")));
         Err(refused.unwrap_or(Error::Unreachable { tried }))
     })
 }
 
-/// The largest difference between clocks that are synchronised.
+/// The largest difference between two clocks that still count as synchronised.
 const CLOCKS_APART_S: u64 = 60;
 
-/// Warns if this machine's clock and that of the answering node differ by more than [`CLOCKS_APART_S`].
+/// Warns if this machine's clock and the responding node's differ by more than [`CLOCKS_APART_S`].
 fn warn_of_clocks(there_s: u64, here_s: u64) {
     if there_s.abs_diff(here_s) > CLOCKS_APART_S {
         let apart = span(there_s.abs_diff(here_s));
@@ -259,7 +262,8 @@ fn warn_of_clocks(there_s: u64, here_s: u64) {
     }
 }
 
-/// Returns whether the folder already has certificates of the token's authority. Fails if it contains anything else.
+/// Returns whether the directory already contains certificates from the token's authority. Fails if it contains
+/// anything else.
 fn is_enrolled(network: &Arc<dyn Network>, token: &Token, folder: &Path) -> Result<bool, Error> {
     let ca = folder.join("ca.pem");
     if ca.exists() {
@@ -285,7 +289,7 @@ enum Failed {
     Asked(Error),
 }
 
-/// The private keys generated here, in PEM form, and the node's answer for them.
+/// The locally generated private keys, as PEM, and the member's response.
 struct NewKeys {
     node: String,
     operator: String,
@@ -333,7 +337,7 @@ async fn connect_to(network: &Arc<dyn Network>, token: &Token, to: SocketAddr) -
     }
 }
 
-/// Asks for certificates on a connection.
+/// Requests certificates on a connection.
 async fn ask(network: &Arc<dyn Network>, address: &str, connection: &Connection) -> Result<NewKeys, Failed> {
     let not_asked = |why: String| Failed::NotAsked(why);
     let tls = |e: tls::Error| Failed::Asked(e.into());
@@ -343,8 +347,8 @@ async fn ask(network: &Arc<dyn Network>, address: &str, connection: &Connection)
     let more = MoreKeys { operator: operator.public_key, client: client.public_key };
     let answer = match timeout(ANSWER_DEADLINE, exchange(connection, &key, &more)).await {
         Ok(answer) => answer.map_err(|e| match connection.close_reason().map(|reason| Lost::of(&reason)) {
-            // The request did not arrive: in TLS 1.3 this side may send before the peer has refused its certificate (RFC 8446
-            // §4.4.2).
+            // The request did not arrive: in TLS 1.3 this side may send before the peer has refused its certificate
+            // (RFC 8446 §4.4.2).
             Some(reason) if reason.is_final() => not_asked(lost(&reason)),
             reason => {
                 let why = reason.map_or(e.to_string(), |reason| lost(&reason));
@@ -365,7 +369,7 @@ async fn ask(network: &Arc<dyn Network>, address: &str, connection: &Connection)
     }
 }
 
-/// The time from the request to the answer, in which the cluster has to commit that the token is used.
+/// The timeout for the response. The cluster must commit the use of the token within this time.
 const ANSWER_DEADLINE: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// Describes a lost connection to the operator of the new node.
@@ -423,7 +427,7 @@ pub(crate) fn proof_of(connection: &Connection, public_key: &[u8; 32]) -> [u8; 3
     exported
 }
 
-/// Checks the certificates, then writes them and their keys into the folder.
+/// Checks the certificates, then writes them and their keys to the directory.
 fn store(network: &Arc<dyn Network>, token: &Token, address: &str, made: NewKeys, folder: &Path) -> Result<(), Error> {
     let unusable = |why: String| Error::Answer { address: address.into(), why };
     let issued = |certificate: String, key: String| tls::Issued { certificate, key };
@@ -436,7 +440,7 @@ fn store(network: &Arc<dyn Network>, token: &Token, address: &str, made: NewKeys
             ];
             (authority, authority_key, pairs)
         }
-        // In the last release the new node issues the other certificates itself.
+        // In the previous release, the new node issues the other certificates itself.
         EnrolAnswer::Enrolled(Enrolled { authority, authority_key, certificate }) => {
             let ours = Authority::handed(authority.clone(), &authority_key).map_err(|e| unusable(e.to_string()))?;
             let issue = |role| ours.issue(role, &**network).map_err(|e| unusable(e.to_string()));

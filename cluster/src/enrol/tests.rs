@@ -1,4 +1,4 @@
-//! Enrolment between nodes of this release and of the last one.
+//! Enrolment between nodes of this release and the previous one.
 
 use std::sync::Weak;
 
@@ -9,7 +9,7 @@ use super::*;
 use crate::peers::enrol::serve;
 use crate::peers::{PeerHello, PeerName, PeerRefused, PeerService};
 
-/// A member of a cluster in which other nodes run the last release, or do not.
+/// A cluster member. The flag is set if other members run the previous release.
 struct Upgrading(bool);
 
 impl PeerService for Upgrading {
@@ -65,7 +65,7 @@ async fn a_node_joins_through_one_of_the_last_release() {
     let address = endpoint.local_addr().unwrap().to_string();
     let former = async {
         let (connection, mut send, mut recv) = accepted(&endpoint).await;
-        // It reads no further than this, and hands over the authority.
+        // The previous release stops reading here, and hands over the authority's key.
         let request: EnrolRequest = wire::receive(&mut recv, PEER_HELLO_BYTES_MAX).await.unwrap();
         assert!(request.version_min <= 6);
         let authority = Authority::of(&identity).unwrap();

@@ -1,4 +1,4 @@
-//! A connection between nodes after the handshake, the same on both sides: its control stream, and when it ends.
+//! Watches the control stream of an established connection between nodes. Both sides run the same code.
 
 use quinn::{Connection, RecvStream, SendStream};
 use ringhold_wire::wire::Close;
@@ -9,10 +9,11 @@ use crate::fault::{Fault, silence};
 /// Keep-alive byte on a control stream. It has no content, but a live peer acknowledges it.
 const PING: u8 = 0;
 
-/// The priority of control streams; see [`quinn::SendStream::set_priority`]. Requests have 1 or 0, depending on their size.
+/// The priority of control streams; see [`quinn::SendStream::set_priority`]. Requests have 1 or 0, depending on their
+/// size.
 pub(super) const CONTROL_PRIORITY: i32 = 2;
 
-/// Waits until the connection is over. Returns how the other side violated the protocol, or `None` if it is gone.
+/// Waits until the connection is closed. Returns the peer's protocol violation, or `None` if the peer is gone.
 pub(super) async fn watch(
     connection: &Connection,
     mut send: SendStream,

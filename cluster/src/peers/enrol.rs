@@ -1,4 +1,4 @@
-//! Enrolment on the side of the node that lets another join.
+//! The cluster's side of enrolment.
 
 use std::fs;
 use std::sync::{Arc, Weak};
@@ -90,7 +90,7 @@ async fn admit(
     let shown =
         tls::shown(connection).and_then(|certificate| Facts::of(&certificate)).ok_or(EnrolRefused::NotAToken)?;
     let (new_min, new_max): (u16, u16) = wire::decode_beginning(request).map_err(invalid)?;
-    // The handshake accepts expired tokens, so that this refusal can name the clock that judged them.
+    // The TLS handshake accepts expired tokens, so that this refusal can report the clock that was used.
     let (now_s, not_before_s, not_after_s) = (network.wall_us() / 1_000_000, shown.not_before_s, shown.not_after_s);
     if !(not_before_s..=not_after_s).contains(&now_s) {
         return Err(match new_max >= KEYS_SINCE {
@@ -103,7 +103,7 @@ async fn admit(
     }
     let service = service.upgrade().ok_or(EnrolRefused::Stopping)?;
     if new_max < KEYS_SINCE && !service.has_former_members() {
-        // A node of the last release could not become a member any more.
+        // A node of the previous release could no longer become a member.
         return Err(EnrolRefused::Version { new_min, new_max, node_min: KEYS_SINCE, node_max: VERSION });
     }
     let request: EnrolRequest = wire::decode(request).map_err(invalid)?;
@@ -153,7 +153,7 @@ async fn admit(
         let authority_key = authority.key_pem();
         EnrolAnswer::Enrolled(Enrolled { authority: authority.certificate().into(), authority_key, certificate })
     };
-    // Last, so that nothing can fail after the token is used.
+    // Consume the token last, so that nothing can fail afterwards.
     service.use_token(shown.serial, not_after_s * 1_000_000).await.map_err(EnrolRefused::NotAccepted)?;
     Ok(answer)
 }

@@ -1,21 +1,22 @@
-//! How two nodes introduce themselves, and why one may refuse the other.
+//! The handshake between two nodes, and the reasons for refusing it.
 
 use ringhold_wire::tls::NODE_NAME;
 use ringhold_wire::wire::{VERSION, VERSION_MIN};
 use serde::{Deserialize, Serialize};
 
-/// The first value on a connection between nodes, sent by the one that connects. The other sends the same in its welcome.
+/// The first value on a connection between nodes, sent by the connecting node. The accepting node includes its own in
+/// the welcome.
 ///
-/// It begins with the versions in every version of the protocol: see [`ringhold_wire::wire`].
+/// In every protocol version, it begins with the supported versions: see [`ringhold_wire::wire`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerHello {
     pub version_min: u16,
     pub version_max: u16,
-    /// The program and its version, for people: `ringhold 0.1.0`.
+    /// The program and its version, for display: `ringhold 0.1.0`.
     pub release: String,
-    /// The id of the cluster it is a member of, or was told to join; `None` before it knows of one.
+    /// The id of the cluster that the node belongs to or was told to join; `None` if it knows of none yet.
     pub cluster: Option<[u8; 16]>,
-    /// For people.
+    /// For display only.
     pub cluster_name: String,
     pub node: PeerName,
 }
@@ -38,32 +39,32 @@ impl PeerHello {
 /// The identity of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerName {
-    /// Created once, and stored in the node's data folder.
+    /// Generated once, and stored in the node's data directory.
     pub id: [u8; 16],
-    /// Random, new at each start. It distinguishes two processes that run at the same time with one id.
+    /// Random, and new at each start. It distinguishes two processes that run concurrently with the same id.
     pub incarnation: u64,
-    /// Its number in the cluster; `None` before it is admitted.
+    /// The node's number in the cluster; `None` before admission.
     pub number: Option<u32>,
-    /// From the configuration, for people.
+    /// The configured name, for display.
     pub name: String,
-    /// Where others reach it.
+    /// The node's advertised address.
     pub address: String,
 }
 
-/// The answer to a hello. The order of its variants never changes.
+/// The response to a hello. The order of the variants never changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum PeerGreeting {
     Refused(PeerRefused),
     Welcome {
-        /// The version in which everything after this is encoded.
+        /// The protocol version for the rest of the connection.
         version: u16,
         hello: PeerHello,
     },
 }
 
-/// Why two nodes refuse each other, and what to do. `Display` is meant to be shown to people as it is, on either side.
+/// Why one node refuses another, with the remedy. The `Display` text is suitable for users on either side.
 ///
-/// It is sent between versions: new variants come last, and none changes.
+/// This type is exchanged between releases: new variants are appended, and existing ones never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum PeerRefused {
     #[error(
@@ -102,10 +103,10 @@ pub enum PeerRefused {
     Alone,
     #[error("the hello is not valid: {0}")]
     Hello(String),
-    /// The reason of the node's [`PeerService`](super::PeerService).
+    /// A reason given by the node's [`PeerService`](super::PeerService).
     #[error("{0}")]
     Service(String),
-    /// The node with this number is no longer a member of the cluster; `why` is for people.
+    /// The node with this number is no longer a member of the cluster. `why` is human-readable.
     #[error("{why}")]
     Removed { number: u32, why: String },
 }
@@ -114,12 +115,12 @@ fn cluster(id: &[u8; 16], name: &str) -> String {
     format!("`{name}` ({})", self::id(id))
 }
 
-/// Formats a node's or a cluster's id for people.
+/// Formats a node or cluster id for display.
 pub fn id(bytes: &[u8; 16]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Returns the newest version that both speak.
+/// Returns the newest protocol version that both nodes support.
 pub(crate) fn version((min, max): (u16, u16), node: &PeerHello) -> Result<u16, PeerRefused> {
     let version = max.min(node.version_max);
     if version < min || version < node.version_min {
@@ -129,7 +130,8 @@ pub(crate) fn version((min, max): (u16, u16), node: &PeerHello) -> Result<u16, P
     Ok(version)
 }
 
-/// Checks whether two nodes may talk, based on their hellos alone. Both sides call this. `caller` is the one that connected.
+/// Checks whether two nodes may communicate, based only on their hellos. Both sides call this. `caller` is the
+/// connecting node.
 pub(crate) fn compare(caller: &PeerHello, node: &PeerHello) -> Result<(), PeerRefused> {
     if caller.node.id == node.node.id {
         return Err(if caller.node.incarnation == node.node.incarnation {
@@ -146,7 +148,7 @@ pub(crate) fn compare(caller: &PeerHello, node: &PeerHello) -> Result<(), PeerRe
             node: b,
             node_name: node.cluster_name.clone(),
         }),
-        // A node that is not in a cluster yet may ask to be admitted; the service decides about that.
+        // A node that is not in a cluster yet may request admission, which the service decides.
         _ => Ok(()),
     }
 }

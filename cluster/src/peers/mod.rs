@@ -1,19 +1,19 @@
 //! Connections and requests between nodes.
 //!
-//! A node has one port, for clients and for other nodes. It connects to another node with its own certificate, and both sides
-//! introduce themselves on the control stream. Then each judges the other: by its certificate, cluster, versions and identity,
-//! and by what the [`PeerService`] knows. A refusal is reported on both sides.
+//! A node has one port for both clients and other nodes. It connects to a peer with its own certificate, and the two
+//! exchange hellos on the control stream. Each then validates the other's certificate, cluster, versions and identity,
+//! and consults its [`PeerService`]. A refusal is reported on both sides.
 //!
-//! After the handshake, each request has a stream of its own, so that none waits behind another. Small requests are sent before
-//! large ones, and the control stream before both. Only the side that made a connection sends requests on it: two nodes that send
-//! requests to each other have two connections. Raft and leases use further connections, which carry nothing else
+//! After the handshake, each request uses a dedicated stream, which avoids head-of-line blocking. Small requests have
+//! priority over large ones, and the control stream over both. Only the connecting side sends requests, so two nodes
+//! that call each other have two connections. Raft and leases use separate, dedicated connections
 //! ([`Peers::call_control`]).
 //!
-//! Messages from one node's actors to another's go through a stream that stays open, in batches: see [`lane`]. It is separate
-//! from requests, so neither waits for the other.
+//! Messages between actors on different nodes travel in batches on a long-lived stream: see [`lane`]. That stream is
+//! separate from requests, so neither waits for the other.
 //!
-//! [`Peers`] is both sides of this: it keeps the connections that [`Peers::call`] needs, and serves incoming ones from the node's
-//! port ([`Peers::serve`]). The service defines what requests mean.
+//! [`Peers`] implements both sides: it pools the connections for [`Peers::call`], and serves incoming connections from
+//! the node's port ([`Peers::serve`]). The service defines the meaning of requests.
 
 mod control;
 pub(crate) mod enrol;
@@ -48,51 +48,51 @@ use lane::LaneStream;
 use pool::{Link, Pool, Traffic};
 use present::Present;
 
-/// The priority of a lane's stream: that of large requests. See [`quinn::SendStream::set_priority`].
+/// The priority of a lane's stream, which equals that of large requests. See [`quinn::SendStream::set_priority`].
 const LANE_PRIORITY: i32 = 0;
 
-/// What a node offers to other nodes.
+/// The service that a node provides to its peers.
 pub trait PeerService: Send + Sync + 'static {
-    /// Returns how this node introduces itself now.
+    /// Returns this node's current hello.
     fn about(&self) -> PeerHello;
 
-    /// Checks another node beyond what this crate checks: for example, whether it was removed from the cluster. `from`: where it
-    /// connected from, or was reached at. Both sides call this.
+    /// Applies checks beyond this crate's own, such as whether the peer was removed from the cluster. `from` is the
+    /// peer's socket address. Both sides call this.
     fn judge(&self, hello: &PeerHello, from: SocketAddr) -> Result<(), PeerRefused>;
 
     /// Reports that the node at `address` belongs to another cluster, which has this id. Both sides call this.
     fn met_other_cluster(&self, _cluster: [u8; 16], _address: &str) {}
 
-    /// Answers a request of another node, or returns why not.
+    /// Handles a peer's request, and returns the response or an error text.
     ///
-    /// `from` is how that node introduced itself when it connected. Whether it has been admitted since is for the service to
-    /// know, by its id. The future is dropped when the other node gives up or disconnects.
+    /// `from` is the identity from the handshake. The peer may have been admitted since, which the service must look up
+    /// by its id. The future is dropped if the peer cancels the request or disconnects.
     fn answer(&self, from: PeerName, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, String>>;
 
-    /// Receives the messages of another node's actors from this stream, until it ends: see [`lane`]. The future is dropped when
-    /// the connection is lost.
+    /// Receives messages from a peer's actors until the stream closes: see [`lane`]. The future is dropped when the
+    /// connection is lost.
     ///
     /// # Errors
-    /// If the other node violated the protocol: its connection is closed with that reason.
+    /// If the peer violated the protocol. Its connection is then closed with that reason.
     fn take_lane(&self, _stream: LaneStream) -> BoxFuture<'_, Result<(), Fault>> {
         let text = "the node accepts no messages from actors of other nodes";
         Box::pin(async move { Err(Fault::new(Close::Preamble, text)) })
     }
 
-    /// Asks the cluster to agree that the join token with this serial number is used now, and was not before; or returns why it
-    /// may not be used. The token expires at `expires_us`, in microseconds since the Unix epoch; it may be forgotten some time
-    /// after that.
+    /// Marks the join token with this serial number as used, by consensus. Fails with a reason if the token may not be
+    /// used, for example because it was used before. The token expires at `expires_us`, in microseconds since the Unix
+    /// epoch, and may be forgotten some time later.
     fn use_token(&self, _serial: Vec<u8>, _expires_us: u64) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async { Err("the node is not in a cluster that others could join".into()) })
     }
 
-    /// Asks another node to sign these, if this one does not have the authority's key. Returns the certificates in the same
-    /// order.
+    /// Asks another node to sign these requests, when this node lacks the authority's key. Returns the certificates in
+    /// the same order.
     fn sign_elsewhere(&self, _requests: Vec<SigningRequest>) -> BoxFuture<'_, Result<Vec<String>, String>> {
         Box::pin(async { Err("no other node can be asked".into()) })
     }
 
-    /// Returns whether nodes of the previous release are members.
+    /// Returns whether any member runs the previous release.
     fn has_former_members(&self) -> bool {
         false
     }
@@ -102,7 +102,7 @@ pub trait PeerService: Send + Sync + 'static {
         false
     }
 
-    /// Records that a new node was given certificates here.
+    /// Records that this node has issued certificates to a new node.
     fn enrolled(&self, _enrolment: Enrolment) {}
 }
 
@@ -116,7 +116,7 @@ pub enum CallError {
          node joins with a token of the cluster (`ringhold cluster token`, `--token`), or with certificates of its authority"
     )]
     Stranger { address: String, why: String },
-    /// Both have certificates of one authority, and one of them has expired or is not valid yet.
+    /// Both certificates are from the same authority, but one has expired or is not valid yet.
     #[error("{whose} is not valid now: {why}. {}", tls::RENEW_NODE)]
     OutOfTime { whose: String, why: String },
     #[error("this node and the one at {address} do not talk to each other: {refused}")]
@@ -136,8 +136,8 @@ pub enum CallError {
     Stopped,
 }
 
-/// A node's connections with other nodes, in both directions. Clones share them; when the last clone is dropped, the connections
-/// that it made are closed.
+/// A node's incoming and outgoing peer connections. Clones share them, and dropping the last clone closes the outgoing
+/// connections.
 #[derive(Clone)]
 pub struct Peers(Arc<Inner>);
 
@@ -146,7 +146,7 @@ struct Inner {
     identity: Identity,
     service: Weak<dyn PeerService>,
     present: Arc<Present>,
-    /// By [`Traffic`].
+    /// Indexed by [`Traffic`].
     pools: [Mutex<Pool>; 2],
 }
 
@@ -163,18 +163,19 @@ impl fmt::Debug for Peers {
 }
 
 impl Peers {
-    /// Creates the connection pool of a node. The identity must be a node's. Once the service is dropped, no node is admitted and
-    /// no request is sent any more.
+    /// Creates a node's connection pool. `identity` must be a node's identity. Once the service is dropped, no more
+    /// peers are accepted and no more requests are sent.
     pub fn new(network: Arc<dyn Network>, identity: Identity, service: Weak<dyn PeerService>) -> Peers {
         let (present, pools) = Default::default();
         Peers(Arc::new(Inner { network, identity, service, present, pools }))
     }
 
-    /// Sends a request to the node at this address, `host:port`, and returns its answer, all within `within`. With `expect`, the
-    /// request goes only to the node with this id: another node that has the address by now does not get it.
+    /// Sends a request to the node at `host:port` and returns its response, with an overall timeout of `within`. With
+    /// `expect`, the request is sent only to the node with that id, never to another node that has taken over the
+    /// address.
     ///
-    /// The connection is made on demand, and kept. After a failed attempt, calls fail at once during the back-off, with the error
-    /// of that attempt.
+    /// The connection is opened on demand and reused. During the back-off after a failed attempt, calls fail
+    /// immediately with that attempt's error.
     pub fn call<'a>(
         &'a self,
         address: &'a str,
@@ -185,8 +186,8 @@ impl Peers {
         self.call_with(Traffic::Data, address, expect, request, within)
     }
 
-    /// Like [`Peers::call`], for the control plane: the request waits behind no message and no checkpoint. The other node answers
-    /// it on its [control runtime](Network::control_runtime), so answering must never block.
+    /// Like [`Peers::call`], but for the control plane: the request never queues behind messages or checkpoints. The
+    /// peer handles it on its [control runtime](Network::control_runtime), so the handler must never block.
     pub fn call_control<'a>(
         &'a self,
         address: &'a str,
@@ -231,11 +232,11 @@ impl Peers {
         })
     }
 
-    /// Opens a stream for messages between actors to the node at this address, `host:port`; see [`lane`]. Fails if another node
-    /// than the one with this id has the address by now.
+    /// Opens a stream for actor messages to the node at `host:port`: see [`lane`]. Fails if the node at that address
+    /// does not have the expected id.
     ///
     /// # Errors
-    /// As [`Peers::call`].
+    /// As for [`Peers::call`].
     pub fn open_lane<'a>(
         &'a self,
         address: &'a str,
@@ -274,12 +275,12 @@ impl Peers {
         Ok(link)
     }
 
-    /// Returns the incarnation of the node that this one is connected with at an address.
+    /// Returns the incarnation of the connected peer at an address.
     pub fn run_at(&self, address: &str) -> Option<u64> {
         self.0.pool(Traffic::Data).run_at(address)
     }
 
-    /// Forgets an address: closes its connection, and drops what is known of it.
+    /// Closes the connection to an address, and discards the address's state.
     pub fn forget(&self, address: &str) {
         pool::forget(&self.0, address);
     }
@@ -294,12 +295,12 @@ impl Peers {
         }
     }
 
-    /// Closes the connections of nodes that were removed: each learns so when it connects again.
+    /// Closes the connections of removed nodes. Each learns of its removal when it reconnects.
     pub fn end_removed(&self, was_removed: impl Fn(u32) -> bool) {
         self.0.present.close(was_removed, "the node was removed from the cluster");
     }
 
-    /// Closes all connections that this node has made, and makes no more.
+    /// Closes all outgoing connections, and prevents new ones.
     pub fn stop(&self) {
         pool::stop(&self.0);
     }
@@ -309,7 +310,7 @@ impl Peers {
         pool::status(&self.0)
     }
 
-    /// Serves the connection of another node until it ends. The preamble of its first stream has been read already.
+    /// Serves a peer's connection until it closes. The caller has already read the preamble of the first stream.
     pub fn serve<'a>(
         &'a self,
         connection: &'a Connection,
@@ -320,8 +321,8 @@ impl Peers {
         Box::pin(async move { serve::serve(&self.0, connection, send, recv, counters).await })
     }
 
-    /// Serves a connection that presents a join token: see [`crate::enrol`]. The preamble of its first stream has been read
-    /// already.
+    /// Serves a connection that presents a join token: see [`crate::enrol`]. The preamble of its first stream has been
+    /// read already.
     pub fn enrol<'a>(
         &'a self,
         connection: &'a Connection,
@@ -350,7 +351,7 @@ async fn open_stream(link: &Link, address: &str) -> Result<(SendStream, RecvStre
     opened.map_err(|e| CallError::Lost { address: address.into(), why: why(link, &e.into()) })
 }
 
-/// Returns why there was no answer, as far as this side knows.
+/// Returns the best available explanation for a missing response.
 fn why(link: &Link, error: &ControlError) -> String {
     match (link.connection.close_reason(), error) {
         (Some(reason), _) => Lost::of(&reason).to_string(),

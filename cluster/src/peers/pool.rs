@@ -1,5 +1,5 @@
-//! The connections that a node has made to others: one for each address and kind of [`Traffic`], made on demand, and made again
-//! after a loss.
+//! The pool of outgoing connections: one per address and kind of [`Traffic`], opened on demand and reopened after a
+//! loss.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,14 +28,15 @@ use super::{CallError, Inner, PeerService, control};
 /// The timeout from the first packet to the greeting. A live node answers sooner; after a failure, the node retries.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
 
-/// How long a node that owes an answer may be silent. Packets to an unreachable node are retransmitted at ever longer intervals,
-/// so a new connection is faster than waiting for the old one to recover.
+/// How long a peer may be silent while a response is pending. QUIC retransmits to an unreachable node with exponential
+/// back-off, so reconnecting is faster than waiting for the old connection to recover.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// The pauses between attempts to reach a node.
+/// The back-off between connection attempts.
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(50), longest: Duration::from_secs(1) };
 
-/// The kind of traffic on a connection. The two kinds share no socket on the calling side, no congestion window and no stream limit.
+/// The kind of traffic on a connection. The two kinds share no socket on the calling side, no congestion window and no
+/// stream limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Traffic {
     /// Raft and leases. On both nodes the connection runs on [`Network::control_runtime`].
@@ -69,7 +70,7 @@ impl Link {
         heard.1.elapsed()
     }
 
-    /// Records that an answer did not arrive in time. Closes the connection if nothing else has arrived either.
+    /// Records that a request timed out. Closes the connection if no other data has arrived either.
     pub fn was_late(&self) {
         if self.silent_for() >= SILENCE_MAX {
             self.connection.close(Close::TooSlow.code(), b"nothing came from the node that was asked");
@@ -77,7 +78,7 @@ impl Link {
     }
 }
 
-/// A new connection, and what is needed to keep it.
+/// A new connection, with the resources that keep it open.
 struct NewLink {
     link: Link,
     control: (SendStream, RecvStream),
@@ -98,14 +99,14 @@ struct Slot {
     address: String,
     known: Mutex<SlotState>,
     changed: Notify,
-    /// Limits the log lines about it.
+    /// Rate-limits the log lines about this address.
     lines: LogLimit<(), 10>,
 }
 
 struct SlotState {
     state: State,
     since: Instant,
-    /// Why there is no connection now, or was none before this one.
+    /// The error of the last failed attempt or lost connection.
     error: Option<CallError>,
     /// How many attempts in a row have failed.
     failures: u32,
@@ -116,7 +117,7 @@ enum State {
     Idle,
     Connecting,
     Connected(Arc<Link>),
-    /// The last attempt failed; back-off until then.
+    /// The last attempt failed, and the back-off lasts until this time.
     Waiting {
         until: Instant,
     },
@@ -229,7 +230,7 @@ pub(super) fn stop(inner: &Inner) {
     }
 }
 
-/// Returns one status for each address: of an open connection if there is one, else of one that is being made.
+/// Returns one status per address, preferring an open connection, then one that is being established.
 pub(super) fn status(inner: &Inner) -> Vec<PeerStatus> {
     let mut all: Vec<PeerStatus> = inner.pools.iter().flat_map(|pool| pool.lock().status()).collect();
     all.sort_by_key(|peer| (peer.address.clone(), peer.state != PeerState::Connected, peer.state == PeerState::Idle));
@@ -237,7 +238,7 @@ pub(super) fn status(inner: &Inner) -> Vec<PeerStatus> {
     all
 }
 
-/// Returns the connection to an address. All callers wait for the same attempt, which continues even if they give up.
+/// Returns the connection to an address. All callers share one attempt, which continues even if they are cancelled.
 pub(super) async fn link(inner: &Arc<Inner>, traffic: Traffic, address: &str) -> Result<Arc<Link>, CallError> {
     let slot = inner.pool(traffic).slot(address)?;
     loop {
@@ -264,7 +265,7 @@ pub(super) async fn link(inner: &Arc<Inner>, traffic: Traffic, address: &str) ->
     }
 }
 
-/// Makes a connection and keeps it, or records why that failed.
+/// Opens a connection and stores it in the slot, or records why the attempt failed.
 async fn attempt(inner: Arc<Inner>, traffic: Traffic, slot: Arc<Slot>) {
     let made = match timeout(CONNECT_DEADLINE, connect(&inner, traffic, &slot.address)).await {
         Ok(made) => made,
@@ -306,7 +307,7 @@ async fn attempt(inner: Arc<Inner>, traffic: Traffic, slot: Arc<Slot>) {
     slot.changed.notify_waiters();
 }
 
-/// Watches a connection until it ends.
+/// Watches a connection until it closes.
 async fn keep(slot: Arc<Slot>, link: Arc<Link>, (send, recv): (SendStream, RecvStream), presence: Presence) {
     let fault = control::watch(&link.connection, send, recv, &presence).await;
     let why = match (&fault, link.connection.close_reason()) {
@@ -340,7 +341,7 @@ async fn connect(inner: &Arc<Inner>, traffic: Traffic, address: &str) -> Result<
     while let Some(ended) = attempts.join_next().await {
         match ended {
             Ok(Ok(made)) => return Ok(made),
-            // A refusal says more than a node that did not answer.
+            // A refusal is more informative than a missing response.
             Ok(Err(error)) if !matches!(failed, CallError::Refused { .. }) => failed = error,
             Ok(Err(_)) => {}
             Err(e) => failed = unreachable(format!("connecting panicked ({e}): a bug of Ringhold")),
@@ -418,7 +419,7 @@ async fn say_hello(
     Ok(((send, recv), greeting))
 }
 
-/// Checks the node that has accepted this one.
+/// Validates the peer that has accepted this node's connection.
 async fn judge(
     inner: &Inner,
     service: &dyn PeerService,
@@ -436,7 +437,7 @@ async fn judge(
     hello::compare(about, hello)?;
     service.judge(hello, connection.remote_address())?;
     let presence = inner.present.arrive(&hello.node, connection).await?;
-    // If the certificate was revoked in the meantime, only the connections that existed then were closed.
+    // Check again: a concurrent revocation closes only the connections that were already registered.
     match super::is_revoked(service, connection) {
         true => Err(PeerRefused::Service(super::REVOKED.into())),
         false => Ok(presence),

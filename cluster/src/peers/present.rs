@@ -1,4 +1,4 @@
-//! Which nodes are connected, in either direction. Detects two nodes that run with the same identity.
+//! The registry of connected peers, in either direction. Detects two nodes that run with the same identity.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use tokio::sync::Notify;
 use super::hello::{PeerName, PeerRefused};
 use crate::fault::is_heard;
 
-/// How long a connected node has to prove that it is alive, when another one connects with its identity.
+/// How long a connected peer has to prove that it is alive when another process connects with its identity.
 ///
-/// A node that has restarted connects before the timeout of its last connection. If the old one does not answer within this time,
-/// it is closed.
+/// A restarted node reconnects before its old connection has timed out. If the old connection stays silent for this
+/// long, it is closed.
 const PROOF_OF_LIFE: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
@@ -34,11 +34,11 @@ struct Entry {
     ping: Arc<Notify>,
 }
 
-/// Keeps a node registered as present until it is dropped.
+/// A guard that keeps a peer registered until it is dropped.
 pub(super) struct Presence {
     present: Arc<Present>,
     number: u64,
-    /// Asks for a ping, to check that the node is still alive.
+    /// Requests a ping, to check that the peer is still alive.
     pub ping: Arc<Notify>,
 }
 
@@ -73,7 +73,7 @@ impl Present {
                 let (there, here) = (Box::new(node.clone()), Box::new(other.node));
                 return Err(PeerRefused::SameIdentity { there, here });
             }
-            // That start of the node is gone, so its other connections need no proof of their own.
+            // That incarnation is gone, so its other connections need no separate check.
             let is_gone =
                 |entry: &mut Entry| entry.node.id == node.id && entry.node.incarnation == other.node.incarnation;
             let gone: Vec<Entry> = self.0.lock().entries.extract_if(.., is_gone).collect();

@@ -1,5 +1,5 @@
-//! One request from a node to another, on a stream of its own. The service defines what the bytes mean. Also checks which kinds
-//! of streams another node may open.
+//! Sends and serves requests between nodes, each on a dedicated stream. The service defines the meaning of the bytes.
+//! This module also checks which kinds of streams a peer may open.
 
 use std::sync::{Arc, Weak};
 
@@ -17,14 +17,14 @@ use super::hello::PeerHello;
 use super::lane::LaneStream;
 use crate::fault::{Fault, Served, parse};
 
-/// Requests and answers up to this size are sent before larger ones, so that a heartbeat does not wait behind a snapshot.
+/// Requests and responses up to this size have priority, so that a heartbeat does not wait behind a snapshot.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
 fn priority(bytes: usize) -> i32 {
     i32::from(bytes <= SMALL_BYTES_MAX)
 }
 
-// The first byte of an answer.
+// The first byte of a response.
 const ANSWERED: u8 = 0;
 const FAILED: u8 = 1;
 
@@ -38,7 +38,7 @@ async fn write(send: &mut SendStream, head: Vec<u8>, body: Vec<u8>) -> Result<()
     Ok(())
 }
 
-/// Sends a request and reads the answer. The caller sets the deadline, and resets the stream once it has passed.
+/// Sends a request and reads the response. The caller sets the deadline, and resets the stream once it has passed.
 pub(super) async fn ask(
     (send, recv): (&mut SendStream, &mut RecvStream),
     version: u16,
@@ -49,7 +49,7 @@ pub(super) async fn ask(
     if let Err(WriteError::ConnectionLost(e)) = written {
         return Err(e.into());
     }
-    // Read the answer even if writing failed: a request that was not read to the end is answered all the same.
+    // Read the response even if writing failed: the peer may respond without reading the whole request.
     let mut outcome = [0];
     wire::read_exact(recv, &mut outcome).await?;
     let answer = wire::receive_bytes(recv, PEER_REQUEST_BYTES_MAX).await?;
@@ -72,7 +72,7 @@ pub(super) async fn serve(
     match timeout(GREETING_DEADLINE, wire::read_exact(&mut recv, &mut first)).await {
         Ok(Ok(())) => {}
         Ok(Err(ControlError::Connection(_))) => return Err(None),
-        // The node gave up before it had written the preamble.
+        // The peer cancelled the stream before it had written the preamble.
         Ok(Err(_)) => return Ok(()),
         Err(_) => {
             bump(&counters.too_slow);
@@ -94,7 +94,7 @@ pub(super) async fn serve(
             let _ = recv.stop(Close::TooMany.code());
             Err(format!("the request was not read: {e}"))
         }
-        // The node gave up while it was sending.
+        // The peer cancelled the request while sending it.
         Ok(Err(_)) => return Ok(()),
         Err(_) => {
             bump(&counters.too_slow);
@@ -118,7 +118,7 @@ pub(super) async fn serve(
             Ok(answer) => (ANSWERED, answer),
             Err(text) => (FAILED, text.into_bytes()),
         };
-        // A node that does not read the answer has given up, or will be found silent.
+        // A peer that does not read the response has cancelled the request, or will be detected as silent.
         let _ = write(&mut send, vec![outcome], answer).await;
     };
     tokio::select! {

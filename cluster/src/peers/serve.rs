@@ -70,7 +70,7 @@ struct Admitted {
     presence: Presence,
 }
 
-/// Checks a node by its certificate and its hello.
+/// Validates a peer's certificate and hello.
 async fn admit(inner: &Inner, connection: &Connection, hello: &[u8]) -> Result<Admitted, PeerRefused> {
     let invalid = |e: wire::ControlError| PeerRefused::Hello(e.to_string());
     if !tls::peer_bears(connection, NODE_NAME) {
@@ -90,7 +90,7 @@ async fn admit(inner: &Inner, connection: &Connection, hello: &[u8]) -> Result<A
     })?;
     service.judge(&peer, connection.remote_address())?;
     let presence = inner.present.arrive(&peer.node, connection).await?;
-    // If the certificate was revoked in the meantime, only the connections that existed then were closed.
+    // Check again: a concurrent revocation closes only the connections that were already registered.
     if super::is_revoked(&*service, connection) {
         return Err(PeerRefused::Service(super::REVOKED.into()));
     }
@@ -114,7 +114,7 @@ pub async fn refuse(connection: &Connection, mut send: SendStream, refused: &Pee
     connection.close(Close::Refused.code(), text.as_bytes());
 }
 
-/// Serves the streams of an accepted node until the connection ends.
+/// Serves an accepted peer's streams until the connection closes.
 async fn streams(
     inner: &Inner,
     connection: &Connection,
@@ -124,7 +124,7 @@ async fn streams(
     presence: &Presence,
     counters: &Arc<Counters>,
 ) -> Served {
-    // Dropped at the end, whatever the reason: requests in progress are cancelled with the connection.
+    // Dropping this set on any exit cancels the requests in progress along with the connection.
     let mut streams = JoinSet::new();
     let over = control::watch(connection, send, recv, presence);
     tokio::pin!(over);

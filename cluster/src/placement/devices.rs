@@ -13,18 +13,18 @@ use crate::state::{DeviceNumber, State};
 pub(super) struct Devices {
     /// The weights of the devices that may receive shards; never 0.
     pub weights: BTreeMap<DeviceNumber, u64>,
-    /// The other devices, and why they may not.
+    /// The other devices, each with the reason why it may not receive shards.
     pub barred: BTreeMap<DeviceNumber, Barred>,
 }
 
-/// What a plan may do with the shards of a device.
+/// Whether a plan may move a device's shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// They stay.
+    /// The shards must stay.
     Stays,
-    /// They may be moved.
+    /// The shards may move.
     May,
-    /// They cannot stay.
+    /// The shards must move, for this reason.
     Must(Barred),
 }
 
@@ -65,9 +65,9 @@ impl Devices {
         Devices { weights, barred }
     }
 
-    /// Returns what the plan may do with the shards of a device.
+    /// Returns whether the plan may move a device's shards.
     ///
-    /// Shards of a device that is gone stay: it may return in a moment, with all their state.
+    /// The shards of a device that is down stay, because the device may soon return with all their state.
     pub fn role(&self, device: DeviceNumber) -> Role {
         match self.barred.get(&device).copied() {
             None => Role::May,
@@ -77,7 +77,7 @@ impl Devices {
     }
 }
 
-/// Returns the weight of a device: the one set for it or for its kind, or else the number of its workers.
+/// Returns a device's weight: the value configured for the device or for its kind, or else its number of workers.
 pub(super) fn weight(state: &State, device: DeviceNumber) -> u64 {
     let (weights, about) = (&state.settings.placement.weights, &state.devices[&device].about);
     let set = weights.devices.get(&device).or_else(|| weights.kinds.get(&about.kind));

@@ -55,7 +55,7 @@ impl<'a> Draft<'a> {
         self.to.contains_key(&shard)
     }
 
-    /// Returns the devices that have shards which cannot stay there.
+    /// Returns the devices whose shards must move.
     pub fn barred(&self) -> Vec<DeviceNumber> {
         let barred = self.roles.iter().filter(|(_, role)| matches!(role, Role::Must(_))).map(|(device, _)| *device);
         barred.filter(|device| !self.shards[device].is_empty()).collect()
@@ -91,7 +91,7 @@ impl<'a> Draft<'a> {
                 near: near(self.state, from, to),
             })
             .collect();
-        // Shards that cannot stay come first, then the moves that help most: those from the fullest device.
+        // Mandatory moves come first, then the most useful ones, which leave the fullest device.
         let fullness = |device: DeviceNumber| {
             let (shards, load) = before[&device];
             let load = if self.loads.measure == Measure::Nothing { u64::from(shards) } else { load };

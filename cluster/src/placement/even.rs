@@ -1,6 +1,7 @@
-//! Even counts: how many shards each device gets, how many move between which devices, and which ones.
+//! Balances shard counts: decides each device's share, how many shards move between which devices, and which shards
+//! they are.
 //!
-//! The counts are decided first, without regard to distance, so that short distances never cost balance.
+//! The counts are decided first, regardless of distance, so that short distances never come at the cost of balance.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -29,8 +30,9 @@ pub(super) fn plan(draft: &mut Draft<'_>) {
     carry(draft, &mut counts, give, take, &shares);
 }
 
-/// Divides `total` shards among devices by weight, rounded down or up. Rounds up first where a device already has more than the
-/// rounded-down share, so that as few shards as possible move; then where rounding down loses most; then by number.
+/// Divides `total` shards among devices by weight, rounding each share up or down. To minimize moves, shares are
+/// rounded up first for devices that already own more than the rounded-down share, then by largest remainder, then by
+/// device number.
 fn shares(total: u64, counts: &Counts, weights: &Counts) -> Counts {
     let all: u128 = weights.values().map(|weight| u128::from(*weight)).sum();
     let exact = |weight: u64| u128::from(total) * u128::from(weight);
@@ -115,7 +117,7 @@ fn carry(draft: &mut Draft<'_>, counts: &mut Counts, give: Counts, take: Counts,
     }
 }
 
-/// Finds devices for shards that cannot stay, and did not fit where they were meant to go.
+/// Finds devices for shards that must move but did not fit on their intended destination.
 fn wherever(draft: &mut Draft<'_>, counts: &mut Counts, from: DeviceNumber, why: Barred, shards: VecDeque<u32>) {
     let mut none = Vec::new();
     for shard in shards {

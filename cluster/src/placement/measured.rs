@@ -17,14 +17,14 @@ const PER_SECOND_MAX: u64 = 1_000_000_000_000;
 /// The loads of all shards, in a common unit.
 pub(super) struct Loads {
     pub measure: Measure,
-    /// By shard; all 0 if loads are not known.
+    /// The load of each shard; all 0 if loads are unknown.
     pub of_shard: Vec<u64>,
     /// Devices with shards whose load is not known.
     pub unknown: Vec<DeviceNumber>,
 }
 
 impl Loads {
-    /// `shards` are those of each device.
+    /// `shards` lists the shards of each device.
     pub fn of(state: &State, view: &View, devices: &Devices, shards: &BTreeMap<DeviceNumber, Vec<u32>>) -> Loads {
         let gone = |device| matches!(devices.barred.get(device), Some(Barred::NodeGone(_) | Barred::Failed));
         let here = || shards.iter().filter(|(device, shards)| !shards.is_empty() && !gone(device));
@@ -47,7 +47,7 @@ impl Loads {
                 loads.of_shard[*shard as usize] = load;
             }
         }
-        // A device that is gone cannot be measured. Its shards are assumed to be as busy as the others.
+        // A device that is down cannot be measured, so assume that its shards have the mean load.
         let count = here().map(|(_, shards)| shards.len() as u64).sum::<u64>().max(1);
         let total: u128 = loads.of_shard.iter().map(|load| u128::from(*load)).sum();
         let mean = (total / u128::from(count)) as u64;
@@ -68,14 +68,14 @@ impl Loads {
 
 /// The free memory of devices, and the memory that shards need.
 pub(super) struct Memory {
-    /// By shard; 0 if unknown.
+    /// The memory of each shard; 0 if unknown.
     pub of_shard: Vec<u64>,
     /// The memory that is free for shards on each device. Devices whose memory is unknown are left out.
     room: BTreeMap<DeviceNumber, u64>,
 }
 
 impl Memory {
-    /// `shards` are those of each device.
+    /// `shards` lists the shards of each device.
     pub fn of(state: &State, view: &View, shards: &BTreeMap<DeviceNumber, Vec<u32>>) -> Memory {
         let mut memory = Memory { of_shard: vec![0; state.shards.len()], room: BTreeMap::new() };
         for (device, shards) in shards {
@@ -95,8 +95,8 @@ impl Memory {
         self.room.get(&device).is_none_or(|room| bytes <= *room)
     }
 
-    /// Reserves memory on a device. The device that gives the shard away does not gain memory, because it has that only after the
-    /// plan is done.
+    /// Reserves memory on a device. The source device is not credited, because its memory is freed only after the plan
+    /// has been executed.
     pub fn take(&mut self, device: DeviceNumber, bytes: u64) {
         if let Some(room) = self.room.get_mut(&device) {
             *room = room.saturating_sub(bytes);
@@ -111,8 +111,8 @@ impl Memory {
     }
 }
 
-/// Divides a total among shards: each gets its own known value, and the rest is divided evenly among the others. Returns `None`
-/// if nothing is known of any shard.
+/// Divides a total among shards. Shards with a known value get that value, and the others share the remainder evenly.
+/// Returns `None` if no value is known for any shard.
 fn spread(total: Option<u64>, shards: &[u32], known: impl Fn(&u32) -> Option<u64>) -> Option<Vec<u64>> {
     let each: Vec<Option<u64>> = shards.iter().map(known).collect();
     let sum = each.iter().flatten().fold(0u64, |sum, part| sum.saturating_add(*part));

@@ -1,8 +1,8 @@
 //! Placement: decides which shards should move to which devices.
 //!
-//! [`plan`] is a pure function of the replicated state of the cluster ([`State`]) and of measurements ([`View`]): the same input
-//! always gives the same [`Plan`]. It moves as few shards as it can, and changes nothing itself: each move in the plan is a
-//! [`Command::Move`](crate::state::Command::Move) that the caller may issue or not.
+//! [`plan`] is a pure function of the replicated state of the cluster ([`State`]) and of measurements ([`View`]): the
+//! same input always gives the same [`Plan`]. It moves as few shards as it can, and changes nothing itself: each move
+//! in the plan is a [`Command::Move`](crate::state::Command::Move) that the caller may issue or not.
 //!
 //! | idea | file |
 //! |---|---|
@@ -35,8 +35,8 @@ use draft::Draft;
 use crate::state::State;
 pub use crate::state::placement::{self as settings, Strategy};
 
-/// Plans the moves that give each device the share that its weight entitles it to, by the configured strategy. Shards of devices
-/// that are gone stay where they are.
+/// Plans the moves that give each device its weighted share, using the configured strategy. The shards of devices that
+/// are down stay where they are.
 pub fn plan(state: &State, view: &View) -> Plan {
     let mut draft = Draft::new(state, view);
     if draft.devices.weights.is_empty() {

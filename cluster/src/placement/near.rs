@@ -28,9 +28,10 @@ pub fn near(state: &State, a: DeviceNumber, b: DeviceNumber) -> Near {
     }
 }
 
-/// Returns the nodes that hold replicas of a node's devices, so that there are `factor` copies including the node's own, or fewer
-/// if there are too few nodes. Prefers zones without a copy, then other zones than the node's own, then the rest. Within each
-/// group it takes the nodes that follow by number, so that each node holds replicas for about as many others.
+/// Returns the nodes that should hold replicas of a node's devices, so that `factor` nodes store them including the
+/// owner, or fewer if the cluster is too small. Prefers zones that store no replica yet, then zones other than the
+/// owner's, then the rest. Within each group, it takes the nodes whose numbers follow the owner's, which spreads
+/// replicas about evenly.
 ///
 /// A node without a zone shares a zone with no other node. Draining nodes hold no replicas.
 pub fn replicas(state: &State, owner: NodeNumber, factor: usize) -> Vec<NodeNumber> {

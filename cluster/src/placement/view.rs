@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::state::{DeviceNumber, NodeNumber, Shard};
 
-/// What is known of the cluster at the time of a plan.
+/// The observations of the cluster at the time of a plan.
 #[derive(Clone, Debug, Default)]
 pub struct View {
     /// The time of the plan, in seconds since the Unix epoch.
     pub now_s: u32,
     /// Nodes that respond.
     pub alive: BTreeSet<NodeNumber>,
-    /// Devices that can neither give nor take shards now, although their nodes respond.
+    /// Devices that can neither release nor receive shards now, although their nodes respond.
     pub failed: BTreeSet<DeviceNumber>,
     /// Measurements of devices.
     pub devices: BTreeMap<DeviceNumber, DeviceLoad>,
-    /// Messages that shards handle per second, where that is known. The rest of a device's load is divided evenly among its other
-    /// shards.
+    /// The messages that each shard handles per second, where known. The rest of a device's load is divided evenly
+    /// among its other shards.
     pub shards: BTreeMap<u32, u64>,
 }
 
@@ -30,8 +30,8 @@ impl View {
 /// Measurements of a device; `None` if unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeviceLoad {
-    /// Messages that it handles per second.
+    /// The messages that the device handles per second.
     pub per_second: Option<u64>,
-    /// The memory that its actors use.
+    /// The memory that the device's actors use.
     pub memory_used_bytes: Option<u64>,
 }

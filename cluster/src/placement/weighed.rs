@@ -1,7 +1,7 @@
 //! Balances units of different sizes: groups of shards that stay together, or shards with different loads.
 //!
-//! Such units cannot be balanced exactly. Instead, units move from the fullest devices to the emptiest as long as the fuller of
-//! the two ends up less full than before. So the algorithm terminates, and a second plan moves nothing.
+//! Such units cannot be balanced exactly. Instead, units move from the fullest devices to the emptiest as long as the
+//! fuller of the two ends up less full than before. So the algorithm terminates, and a second plan moves nothing.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use super::draft::Draft;
 use crate::state::placement::Strategy;
 use crate::state::{DeviceNumber, ranges};
 
-/// Shards that move together.
+/// A set of shards that move together.
 struct Unit {
     shards: Vec<u32>,
     size: u64,
@@ -67,7 +67,7 @@ pub(super) fn plan(draft: &mut Draft<'_>) {
     }
 }
 
-/// Returns the device of a shard, and what the plan may do with the device's shards.
+/// Returns a shard's device, and whether the plan may move that device's shards.
 fn role(draft: &Draft<'_>, shard: u32) -> Option<(DeviceNumber, Role)> {
     let owner = draft.state.shards[shard as usize].owner?;
     draft.roles.get(&owner).map(|role| (owner, *role))
@@ -134,7 +134,7 @@ fn gather(
     }
 }
 
-/// Finds devices for shards that cannot stay, the largest units first.
+/// Finds devices for the shards that must move, largest units first.
 fn leave(draft: &mut Draft<'_>, board: &mut Board, leaving: Vec<Vec<u32>>, sizes: &[u64], units: &mut Vec<Unit>) {
     let size = |shards: &[u32]| shards.iter().map(|shard| sizes[*shard as usize]).sum::<u64>();
     let mut leaving: Vec<(u64, Vec<u32>)> = leaving.into_iter().map(|shards| (size(&shards), shards)).collect();
@@ -176,7 +176,7 @@ fn level(draft: &mut Draft<'_>, board: &mut Board, mut units: Vec<Unit>, band: u
     }
     loop {
         pour(draft, board, &mut units, &mut held, None, band);
-        // A device that had nothing, such as a new one, gets its share even if no other device is over the band.
+        // An empty device, such as a new one, receives its share even if no other device is above the band.
         let is_short = |device: &&DeviceNumber| band > 0 && begun[device] == 0 && board.is_under(**device, band);
         let short: BTreeSet<DeviceNumber> = begun.keys().filter(is_short).copied().collect();
         if short.is_empty() || !pour(draft, board, &mut units, &mut held, Some(&short), 0) {
@@ -198,7 +198,8 @@ fn level(draft: &mut Draft<'_>, board: &mut Board, mut units: Vec<Unit>, band: u
     }
 }
 
-/// Moves units from the fullest devices to the emptiest, or only to the devices in `only`. Returns whether any unit has moved.
+/// Moves units from the fullest devices to the emptiest, or only to the devices in `only`. Returns whether any unit has
+/// moved.
 fn pour(
     draft: &mut Draft<'_>,
     board: &mut Board,
@@ -208,8 +209,8 @@ fn pour(
     band: u128,
 ) -> bool {
     let (all, all_weight) = (board.total, board.weight);
-    // Without a band, devices that are too full but cannot give anything distort the mean. The others are then balanced without
-    // them, and after that all devices are considered again.
+    // Without a band, overfull devices that cannot release any unit distort the mean. The other devices are then
+    // balanced without them, after which all devices are considered again.
     let (mut moved, mut ever, mut stuck) = (false, false, BTreeSet::new());
     loop {
         let (mut moved_now, mut stuck_now) = (false, BTreeSet::new());
@@ -255,8 +256,11 @@ fn pour(
     }
 }
 
-/// Chooses the unit of a device to move, and its destination: the smallest unit that is enough and does not take the device below
-/// the mean, or else the largest one that is not enough, or else the smallest one that takes the device below the mean.
+/// Chooses a unit to move off a device, and its destination. In order of preference:
+///
+/// 1. The smallest unit that removes the excess without taking the device below the mean.
+/// 2. The largest unit that is too small to remove the excess.
+/// 3. The smallest unit that takes the device below the mean.
 fn choose(
     draft: &Draft<'_>,
     board: &Board,
@@ -270,7 +274,7 @@ fn choose(
         let over = |half_percents| board.is_over(board.loads[&to] + size, to, half_percents);
         let may = match only {
             Some(only) => only.contains(&to) && !over(0),
-            // A device must not have to give units away because of what it receives, unless there is no band.
+            // Receiving a unit must not force the destination to release units in turn, unless there is no band.
             None => band == 0 || !over(2 * band) || board.loads[&to] == 0,
         };
         may && board.is_gain(from, to, size, band)
@@ -281,7 +285,7 @@ fn choose(
     let by_load = draft.state.settings.placement.strategy == Strategy::Load;
     let least = if by_load { board.loads[&from] / (here.len().max(1) as u64 * 10) } else { 0 };
     let (smallest, _) = here.range((least, 0)..).next()?;
-    // A device keeps its last unit, because it would have to be given something in return.
+    // A device keeps its last unit, because an empty device would have to receive another one.
     if !anybody(*smallest) || by_load && board.loads[&from] == *smallest {
         return None;
     }
@@ -325,7 +329,7 @@ impl Board {
         }
     }
 
-    /// Moves load to a device, from another one or from a device that does not count.
+    /// Moves load to a device, from another device or from one that is not on the board.
     fn shift(&mut self, from: Option<DeviceNumber>, to: DeviceNumber, size: u64) {
         let from = from.filter(|from| self.loads.contains_key(from));
         if from.is_none() {
@@ -346,25 +350,25 @@ impl Board {
         self.weight -= u128::from(self.weights[&device]);
     }
 
-    /// Returns whether `load` on a device is over the mean by more than this many half percent of the mean.
+    /// Returns whether `load` on a device exceeds the mean by more than `half_percents` × 0.5 %.
     fn is_over(&self, load: u64, device: DeviceNumber, half_percents: u128) -> bool {
         u128::from(load) * self.weight * 200 > self.total * u128::from(self.weights[&device]) * (200 + half_percents)
     }
 
-    /// Returns whether a device is under the mean by more than this many percent of the mean.
+    /// Returns whether a device is below the mean by more than `percents` %.
     fn is_under(&self, device: DeviceNumber, percents: u128) -> bool {
         let least = self.total * u128::from(self.weights[&device]) * 100u128.saturating_sub(percents);
         u128::from(self.loads[&device]) * self.weight * 100 < least
     }
 
-    /// Returns the load of a device above the mean plus this many half percent of the mean.
+    /// Returns the amount by which a device's load exceeds the mean plus `half_percents` × 0.5 %.
     fn excess(&self, device: DeviceNumber, half_percents: u128) -> u64 {
         let most = self.total * u128::from(self.weights[&device]) * (200 + half_percents) / (self.weight * 200);
         u128::from(self.loads[&device]).saturating_sub(most) as u64
     }
 
-    /// Returns whether the destination of a move is then less full than the source was before, by this many half percent of the
-    /// mean.
+    /// Returns whether the destination after a move is less full than the source before it, by a margin of
+    /// `half_percents` × 0.5 % of the mean.
     fn is_gain(&self, from: DeviceNumber, to: DeviceNumber, size: u64, half_percents: u128) -> bool {
         let (of_from, of_to) = (u128::from(self.weights[&from]), u128::from(self.weights[&to]));
         let (now, then) = (u128::from(self.loads[&from]), u128::from(self.loads[&to] + size));
@@ -378,7 +382,7 @@ impl Board {
         self.order.range(..(full, 0)).map(|(_, device)| *device)
     }
 
-    /// Returns the device, among those that `may` take it, which is the least full after receiving this load.
+    /// Returns the device that would be least full after receiving this load, among the devices that `may` accepts.
     fn emptiest_with(&self, size: u64, may: impl Fn(DeviceNumber) -> bool) -> Option<DeviceNumber> {
         let mut best: Option<(Fullness, DeviceNumber)> = None;
         for (now, device) in &self.order {

@@ -1,4 +1,4 @@
-//! Admitting a node, for the first time or after a restart: what is checked, and the numbers that it and its devices get.
+//! Admission of a new or restarted node: its validation, and the assignment of node and device numbers.
 
 use std::collections::BTreeSet;
 
@@ -6,17 +6,18 @@ use super::{
     AboutDevice, Admission, Device, DeviceNumber, Layout, Member, NodeNumber, Outcome, Refused, State, id_text,
 };
 
-/// From this version on, a member may take an address that another one had: the other has moved since, or is gone.
+/// The first version in which a member may take over the address of another member, which has moved or is gone.
 const ADDRESSES_PASS_ON: u16 = 2;
-/// From this version on, nodes may have different versions of an actor type, of which the one goes on from the other's.
+/// The first version in which nodes may have different versions of an actor type, provided that one can migrate the
+/// other's actors.
 const TYPES_CHANGE: u16 = 2;
-/// The most nodes a cluster may have.
+/// The maximum number of nodes in a cluster.
 pub const NODES_MAX: usize = 4_096;
-/// The most devices a node may have.
+/// The maximum number of devices on a node.
 pub const DEVICES_MAX: usize = 64;
-/// The most actor types a node may have.
+/// The maximum number of actor types on a node.
 pub const TYPES_MAX: usize = 1_024;
-/// The longest name or address, in bytes.
+/// The maximum length of a name or address, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
 
 impl State {
@@ -49,8 +50,8 @@ impl State {
             let name = self.devices[device].about.name.clone();
             return Err(Refused::DeviceGone { name, shards: shards as u32 });
         }
-        // Nothing is refused from here on. A node that is admitted twice in the same incarnation has not lost anything in
-        // between.
+        // Nothing below can refuse the command. A node that is admitted twice with the same incarnation has lost no
+        // data in between.
         let restarted = self.nodes.get(&number).is_some_and(|before| before.incarnation != member.incarnation);
         let is_new_cluster = self.last_node == 0 && self.next_device == 0;
         self.last_node = self.last_node.max(number);
@@ -151,14 +152,16 @@ impl State {
         if !different.is_empty() {
             return Err(Refused::Layout(different));
         }
-        // A member may come back with another grade, and the others follow: there is no other way to change one.
+        // An existing member may return with a different grade, because a rolling restart is the only way to change
+        // one.
         match known {
             None => self.other_grades(member).map_or(Ok(()), Err),
             Some(_) => Ok(()),
         }
     }
 
-    /// Returns a node on which actor types have another grade than on this one, and these types.
+    /// Returns a refusal if another node has some of this member's actor types with a different grade. The refusal
+    /// names that node and the types.
     pub fn other_grades(&self, member: &Member) -> Option<Refused> {
         self.nodes.iter().filter(|(_, there)| there.id != member.id).find_map(|(other, there)| {
             let both_have = |name: &&String| member.types.contains_key(*name) && there.types.contains_key(*name);

@@ -1,7 +1,8 @@
-//! Scheduled backups: when the last good one began, and which node is making the next.
+//! The state of scheduled backups: when the last successful one began, and which node is taking the next.
 //!
-//! A node claims the next backup for a short time, and renews the claim while it works. So one node at a time makes a backup, and
-//! another takes over if it dies. The values are stored among the [tokens](State::tokens), so the state's encoding is unchanged.
+//! A node claims the next backup for a short time, and renews the claim while it works. So only one node at a time
+//! takes a backup, and another takes over if that node dies. The values are stored in the [token map](State::tokens),
+//! so the state's encoding is unchanged.
 
 use super::tokens::FACT;
 use super::{NodeNumber, Outcome, State};
@@ -10,7 +11,8 @@ use super::{NodeNumber, Outcome, State};
 pub const SCHEDULES_BACKUPS_SINCE: u16 = 4;
 /// How long a claim lasts unless it is renewed.
 pub const BACKUP_CLAIM_US: u64 = 20_000_000;
-/// A time that is further in the future comes from a wrong clock. It is ignored, because it would suspend backups until then.
+/// A timestamp further in the future than this comes from a wrong clock. It is ignored, because it would suspend
+/// backups until then.
 const AHEAD_MAX_US: u64 = 300_000_000;
 
 const LAST_GOOD_US: [u8; 2] = [FACT, 16];
@@ -18,7 +20,7 @@ const CLAIMED_BY: [u8; 2] = [FACT, 17];
 const CLAIMED_AT_US: [u8; 2] = [FACT, 18];
 
 impl State {
-    /// Returns when the last good scheduled backup began, in microseconds since the Unix epoch.
+    /// Returns when the last successful scheduled backup began, in microseconds since the Unix epoch.
     pub fn last_backup_us(&self) -> Option<u64> {
         self.tokens.get(&LAST_GOOD_US[..]).copied()
     }
@@ -80,7 +82,7 @@ mod tests {
         };
         assert_eq!([claim(1, 0), claim(2, 1), claim(1, 10)], [Some(1); 3]);
         assert_eq!([claim(2, BACKUP_CLAIM_US), claim(2, BACKUP_CLAIM_US + 10)], [Some(1), Some(2)]);
-        // The claim of a node whose clock is far ahead blocks no other.
+        // A claim from a node whose clock is far ahead blocks no other node.
         assert_eq!([claim(3, HOUR_US), claim(2, 0)], [Some(3), Some(2)]);
         state.apply(Command::ReleaseBackup { node: 1, good_us: None }).unwrap();
         assert_eq!(state.backup_claimant(0), Some(2));

@@ -1,21 +1,23 @@
-//! The setting `min_copies`: how many disks must have a commit before it is acknowledged.
+//! The setting `min_copies`: how many disks must store a commit before it is acknowledged.
 //!
-//! The setting is stored among the [tokens](State::tokens), so that [`Settings`](super::Settings) is encoded as in earlier versions.
+//! The setting is stored in the [token map](State::tokens), so that [`Settings`](super::Settings) is encoded as in
+//! earlier versions.
 //!
-//! A cluster that grows does not have its replicas at once, and a node that has joined may never come up. Commits must not stop
-//! for that. So the state also records how many copies the cluster has *reached*: the number that all devices with shards have had
-//! at one time. The minimum in force is never higher. A failure does not lower it; only a setting or a smaller membership does.
+//! A growing cluster needs time to create its replicas, and a node that has joined may never come up. Neither may block
+//! commits. So the state also records how many copies the cluster has *reached*: the number that all devices with
+//! shards have had at the same time. The effective minimum never exceeds that number. A failure does not lower it; only
+//! a changed setting or a smaller membership does.
 
 use super::tokens::FACT;
 use super::{Outcome, REPLICATION_FACTOR_MAX, Refused, Setting, State};
 
-/// The first version that has the setting, and in which nodes compare their copies of a device.
+/// The first version that has the setting, and in which nodes compare their replicas of a device.
 pub const COPIES_SINCE: u16 = 4;
 
 const SETTING_KEY: [u8; 2] = [FACT, 1];
 const REACHED_KEY: [u8; 2] = [FACT, 2];
 
-/// The settings of a new cluster: one failure neither stops commits nor leaves them on one disk.
+/// The defaults for a new cluster, with which one failure neither stops commits nor leaves them on a single disk.
 const NEW_REPLICATION_FACTOR: u32 = 3;
 const NEW_MIN_COPIES: usize = 2;
 
@@ -36,7 +38,7 @@ pub(super) fn parse(value: &str) -> Result<usize, Refused> {
 }
 
 impl State {
-    /// Returns how many in-sync copies a commit needs now, including that of the device's own node.
+    /// Returns how many in-sync copies a commit needs now, including the copy on the device's own node.
     pub fn min_copies(&self) -> usize {
         self.min_copies_possible().min(self.count(REACHED_KEY))
     }
@@ -52,9 +54,9 @@ impl State {
         self.min_copies_setting().min(self.settings.replication_factor as usize).min(members)
     }
 
-    /// Sets `min_copies`. An operator's value is in force at once, also if commits then have to wait.
+    /// Sets `min_copies`. An operator's value takes effect immediately, even if commits then have to wait.
     pub(super) fn set_min_copies(&mut self, value: &str) -> Result<Outcome, Refused> {
-        // Nodes of earlier releases give this answer, and all nodes must agree.
+        // Nodes of earlier releases return this error, and all nodes must apply a command identically.
         if self.version() < Some(COPIES_SINCE) {
             return Err(Refused::NoSuchSetting(MIN_COPIES.name.into()));
         }

@@ -7,29 +7,30 @@ use serde::{Deserialize, Serialize};
 
 use super::{COPIES_SINCE, DeviceNumber, NodeNumber, Outcome, Refused, State};
 
-/// The most replicas a device may have, beside its own node. Replicas that are being replaced count too, until their successors
-/// are in sync.
+/// The maximum number of replicas of a device, excluding its own node. Replicas that are being replaced count until
+/// their successors are in sync.
 pub const REPLICAS_MAX: usize = 8;
 
 /// A device of a node, and its replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Device {
-    /// The node that runs it.
+    /// The node that runs the device.
     pub node: NodeNumber,
     pub about: AboutDevice,
-    /// From 1; grows each time another node takes over the device, or its own node restarts without its data. Anything from an
-    /// older term is fenced off.
+    /// Starts at 1, and increases whenever another node takes over the device, or its node restarts without its data.
+    /// Anything from an older term is fenced off.
     pub term: u64,
-    /// The nodes that replicate its checkpoints, beside the one that runs it.
+    /// The nodes that replicate the device's checkpoints, excluding the node that runs it.
     pub replicas: Vec<NodeNumber>,
-    /// The nodes that have everything that is committed: the one that runs the device, and the replicas that must confirm each
-    /// commit. After a failover the former node is one of them, until the new node has checked its own copy and removes it.
+    /// The nodes that store all committed data: the node that runs the device, and the replicas that must confirm each
+    /// commit. After a failover, the former node stays in this set until the new node has verified its own replica and
+    /// removes the former node.
     pub in_sync: BTreeSet<NodeNumber>,
-    /// Grows with each change of `replicas` and each decision on which replica is in sync. A proposal names the count that it is
-    /// based on, so one that was abandoned and arrives late has no effect.
+    /// Increases with each change of `replicas` and each decision about whether a replica is in sync. A proposal
+    /// includes the count that it is based on, so an abandoned proposal that arrives late has no effect.
     pub changes: u64,
-    /// It failed over to its node from one that was given up. Its node runs it, but does not list it among its own devices when
-    /// it starts.
+    /// Whether the device is a stand-in, which failed over from a node that was declared dead. Its current node runs
+    /// it, but does not list it among its own devices at startup.
     pub adopted: bool,
 }
 
@@ -47,13 +48,13 @@ impl Device {
         }
     }
 
-    /// Returns where it is in the machine of the node that runs it. That is unknown for a device that failed over: it described
-    /// the machine that it came from.
+    /// Returns the device's location within its node's machine. The location of a stand-in is unknown, because its
+    /// description refers to the original machine.
     pub fn place(&self) -> Option<&Place> {
         (!self.adopted).then_some(&self.about.place)
     }
 
-    /// Invalidates the device's replicas, because the device has started empty: only what its own node has counts.
+    /// Invalidates the device's replicas, because the device has started empty and only its own node's data is valid.
     pub(super) fn reset_replicas(&mut self) {
         self.term += 1;
         self.in_sync = BTreeSet::from([self.node]);
@@ -64,7 +65,7 @@ impl Device {
     pub(super) fn begin_on(&mut self, node: NodeNumber) {
         match self.in_sync.contains(&node) {
             true => drop(self.in_sync.remove(&self.node)),
-            // The nodes that had everything are gone for good.
+            // All in-sync nodes are permanently lost.
             false => self.in_sync = BTreeSet::from([node]),
         }
         self.replicas.retain(|replica| *replica != node);
@@ -83,7 +84,7 @@ impl Device {
     }
 }
 
-/// What a node reports about one of its devices.
+/// A node's description of one of its devices.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AboutDevice {
     /// Unique among the devices that the node lists.
@@ -91,9 +92,10 @@ pub struct AboutDevice {
     /// `cpu`, `cuda`, `emulated`.
     pub kind: String,
     pub workers: u32,
-    /// The memory it has for actors, of which its status reports how much is used; `None` if it shares the machine's memory.
+    /// The memory available for actors, whose usage the device's status reports; `None` if the device shares the
+    /// machine's memory.
     pub memory_bytes: Option<u64>,
-    /// Where in its machine it is.
+    /// The device's location within its machine.
     pub place: Place,
 }
 
@@ -150,7 +152,8 @@ impl State {
                     device.about.name = format!("{}@{number}", device.about.name);
                 }
                 device.begin_on(*to);
-                // The copy on the new node may turn out to be damaged or behind. Then the former node may have the only good one.
+                // The new node's replica may turn out to be damaged or behind, in which case the former node may have
+                // the only good one.
                 if keeps_copy {
                     device.replicas.push(node);
                     device.in_sync.insert(node);
@@ -160,9 +163,9 @@ impl State {
                 shard.term += 1;
             }
         }
-        // Whether other devices go on without this node's replicas is proposed by the nodes that run them. If such a node has
-        // died too, no node proposes it: the replicas here are still complete, and the devices can fail over to them once this
-        // node is back. Proposals made before this point are now stale.
+        // This node's replicas of other devices stay in sync here: only the nodes that run those devices propose to
+        // drop them. If such a node has died too, the replicas remain complete, and its devices can fail over to them
+        // once this node is back. Proposals from before this point become stale.
         for device in self.devices.values_mut().filter(|device| device.node != node) {
             device.changes += u64::from(device.replicas.contains(&node));
         }
@@ -228,7 +231,7 @@ impl State {
         } else {
             device.in_sync.remove(&node);
         }
-        // Counts even if nothing changed: proposals based on the earlier state that are still in flight must have no effect.
+        // Increment even if nothing changed, to invalidate in-flight proposals that are based on the earlier state.
         device.changes += 1;
         Ok(Outcome::Done)
     }

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeviceNumber, NodeNumber, Outcome, Refused, Shard, State};
 
-/// The entry by which a node tells, among its actor types, that it goes on from this layout of one. No type has such a name.
+/// Returns the pseudo-entry in a node's type list that declares that the node can migrate actors from this former
+/// layout of a type. Its name cannot collide with a real type's.
 pub fn former_type(name: &str, layout_hash: u64) -> (String, u64) {
     (format!("{name}{FORMER}{layout_hash:016x}"), layout_hash)
 }
@@ -16,39 +17,39 @@ const FORMER: char = '\0';
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Created once and stored in the node's data folder.
+    /// Generated once, and stored in the node's data directory.
     pub id: [u8; 16],
     /// New at each start of the node.
     pub incarnation: u64,
-    /// For people; unique in the cluster.
+    /// A human-readable name, unique in the cluster.
     pub name: String,
-    /// Where others reach it: `host:port`.
+    /// The advertised address: `host:port`.
     pub address: String,
-    /// The failure domain: a rack, a room. Empty if not configured.
+    /// The failure domain, such as a rack or a room. Empty if not configured.
     pub zone: String,
-    /// The release that it runs.
+    /// The release that the node runs.
     pub release: String,
-    /// The range of versions of the state that it reads.
+    /// The range of state versions that the node can read.
     pub versions: (u16, u16),
-    /// The layout hashes of its actor types, by name.
+    /// The layout hashes of the node's actor types, by name.
     pub types: BTreeMap<String, u64>,
-    /// It is about to leave: nothing is given to it.
+    /// The node is about to leave, and is assigned no new work.
     pub draining: bool,
-    /// How long it may run its devices without hearing from the leader, in milliseconds. The same on all nodes.
+    /// How long the node may run its devices without hearing from the leader, in milliseconds. The same on all nodes.
     pub lease_ms: u32,
-    /// Its actor types of grade `committed`. All nodes that have a type must have it in the same grade, because what is promised
-    /// of an actor has to hold wherever its shard goes.
+    /// The node's actor types of grade `committed`. All nodes that have a type must use the same grade for it, because
+    /// an actor's guarantees must hold wherever its shard moves.
     pub committed: BTreeSet<String>,
 }
 
 impl Member {
-    /// Returns its actor types with their layout hashes, without the former ones.
+    /// Returns the node's actor types with their layout hashes, excluding former layouts.
     pub fn types(&self) -> impl Iterator<Item = (&String, &u64)> {
         self.types.iter().filter(|(name, _)| !name.contains(FORMER))
     }
 
-    /// Returns an actor type whose actors it cannot take over from another node, which has a newer version or another type of that
-    /// name.
+    /// Returns an actor type whose actors this node cannot take over from `other`, because `other` has a newer version
+    /// or an unrelated type of the same name.
     pub fn cannot_go_on_from<'a>(&self, other: &'a Member) -> Option<&'a str> {
         let differs = |(name, theirs): &(&String, &u64)| {
             self.types.get(*name).is_some_and(|own| own != *theirs)
@@ -59,8 +60,8 @@ impl Member {
 }
 
 impl State {
-    /// Returns the version in which the cluster runs: the newest that every node reads; `None` before there is a node. It never
-    /// decreases, because a node that does not read it is not admitted.
+    /// Returns the cluster's version: the newest that every node can read, or `None` before the first node is admitted.
+    /// The version never decreases, because a node that cannot read it is not admitted.
     pub fn version(&self) -> Option<u16> {
         self.nodes.values().map(|member| member.versions.1).min()
     }
@@ -86,9 +87,10 @@ impl State {
         types
     }
 
-    /// Returns the nodes that cannot go on from what one of `others` has: another version of an actor type. They are given nothing.
+    /// Returns the nodes that cannot take over actors from at least one of `others`, because of an incompatible version
+    /// of an actor type. Such nodes are assigned no new work.
     pub fn behind(&self, others: &BTreeSet<NodeNumber>) -> BTreeSet<NodeNumber> {
-        // There are few different ones, however many nodes there are.
+        // There are few distinct sets of types, however many nodes there are.
         let mut different: Vec<&Member> = Vec::new();
         for member in others.iter().filter_map(|node| self.nodes.get(node)) {
             if different.iter().all(|other| other.types != member.types) {

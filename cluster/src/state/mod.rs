@@ -1,15 +1,16 @@
 //! The state that the nodes of a cluster agree on: a pure state machine, identical on all of them.
 //!
-//! Raft gives every node the same commands in the same order, and [`State::apply`] has the same effect everywhere: it uses no
-//! clock, no randomness and no I/O. An invalid command is [`Refused`] on every node alike, and changes nothing.
+//! Raft gives every node the same commands in the same order, and [`State::apply`] is deterministic: it uses no clock,
+//! no randomness and no I/O. An invalid command is [`Refused`] on every node alike, and changes nothing.
 //!
-//! It holds what must be agreed on and changes rarely: members, devices, shard ownership, actor types, settings. Never messages.
+//! The state contains only metadata that needs consensus and changes rarely: members, devices, shard ownership, actor
+//! types and settings. It never contains messages.
 //!
-//! | idea | file |
+//! | topic | file |
 //! |---|---|
-//! | the commands, and why one is refused | `command.rs`, `refused.rs` |
-//! | nodes and their actor types; how a node is admitted | `members.rs`, `admission.rs` |
-//! | devices, replicas and failover; the owners of shards | `devices.rs`, `shards.rs` |
+//! | the commands, and the reasons for refusing one | `command.rs`, `refused.rs` |
+//! | nodes and their actor types; admission | `members.rs`, `admission.rs` |
+//! | devices, replicas and failover; shard ownership | `devices.rs`, `shards.rs` |
 //! | settings | `settings.rs`, `placement.rs`, `rebalance.rs`, `copies.rs` |
 //! | join tokens and revoked certificates; tenants | `tokens.rs`, `tenants.rs` |
 //! | scheduled backups | `backups.rs` |
@@ -50,42 +51,45 @@ pub use shards::Shard;
 pub use tenants::{REMOVES_TENANTS_SINCE, TENANTS_SINCE, Tenant};
 pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
 
-/// The newest version that this build knows of [`State`], of [`Command`], and of the messages between control planes.
+/// The newest version of [`State`], [`Command`] and the control plane's messages that this build supports.
 ///
-/// A cluster runs in the newest version that all of its nodes read, [`State::version`], whichever builds they run. So features of
-/// a newer version are neither sent nor used before the cluster has reached it, and [`State::apply`] never reads this constant.
+/// A cluster runs in the newest version that all of its nodes can read, [`State::version`], whichever builds they run.
+/// So features of a newer version are neither sent nor used before the cluster has reached it, and [`State::apply`]
+/// never reads this constant.
 ///
-/// Version 2 adds [`Command::Revoke`] and [`Command::SetTenant`], and lets an address pass from one member to another. Everything
-/// else is encoded as in version 1.
+/// Version 2 adds [`Command::Revoke`] and [`Command::SetTenant`], and lets an address pass from one member to another.
+/// Everything else is encoded as in version 1.
 ///
-/// Version 3 adds the setting `rebalance`, [`Command::RemoveTenant`], [`Command::LimitTenant`], and a place for
-/// [facts](State::tokens) of later versions. Everything else is encoded as in version 2.
+/// Version 3 adds the setting `rebalance`, [`Command::RemoveTenant`], [`Command::LimitTenant`], and a key range for
+/// [extension values](State::tokens) of later versions. Everything else is encoded as in version 2.
 ///
-/// Version 4 adds the setting `min_copies`, [`Command::ClaimBackup`] and [`Command::ReleaseBackup`], and keeps the former node of a
-/// device [in sync](Device::in_sync) after a failover.
+/// Version 4 adds the setting `min_copies`, [`Command::ClaimBackup`] and [`Command::ReleaseBackup`], and keeps the
+/// former node of a device [in sync](Device::in_sync) after a failover.
 pub const VERSION: u16 = 4;
-/// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all nodes read a
-/// newer one, so a build reads every version before its own.
+/// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all
+/// nodes read a newer one, so a build reads every version before its own.
 pub const VERSION_MIN: u16 = 1;
 
 /// The highest replication factor that operators may set. The device's own node counts.
 pub const REPLICATION_FACTOR_MAX: u32 = 3;
 
-/// What the cluster has agreed on.
+/// The agreed state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// `None` before the cluster is founded.
     pub cluster: Option<Cluster>,
     pub nodes: BTreeMap<NodeNumber, Member>,
     pub devices: BTreeMap<DeviceNumber, Device>,
-    /// By shard number.
+    /// Indexed by shard number.
     pub shards: Vec<Shard>,
     pub settings: Settings,
-    /// Certificates that are no longer valid, by serial number, and when they expire: seconds since the Unix epoch. These are
-    /// used join tokens, which are remembered for some time after they expire, and, behind a prefix byte, revoked certificates. Behind
-    /// another one are the [tenants](State::tenants), and behind a third one what later versions add.
+    /// The token map. It maps the serial numbers of used join tokens to their expiry, in seconds since the Unix epoch,
+    /// and remembers them for some time after they expire.
+    ///
+    /// Three prefix bytes mark other entries: revoked certificates with their expiry, the [tenants](State::tenants),
+    /// and extension values that later versions add.
     pub tokens: BTreeMap<Vec<u8>, u64>,
-    /// How often each node was given up, if it was.
+    /// How often each node was declared dead. Nodes that never were are omitted.
     given_up: BTreeMap<NodeNumber, u64>,
     last_node: NodeNumber,
     next_device: DeviceNumber,
@@ -94,13 +98,13 @@ pub struct State {
 /// The identity of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// Random, created once.
+    /// Random, and generated once.
     pub id: [u8; 16],
-    /// For people.
+    /// A human-readable name.
     pub name: String,
 }
 
-/// Formats the id of a node or cluster for people, as a UUID.
+/// Formats a node or cluster id as a UUID, for display.
 pub fn id_text(id: &[u8; 16]) -> String {
     let hex: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")

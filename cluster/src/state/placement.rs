@@ -1,4 +1,4 @@
-//! The placement settings of operators.
+//! The placement settings that operators can change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeviceNumber, Ranges, Setting};
 
-/// The longest text of a setting, in bytes.
+/// The maximum length of a setting's value, in bytes.
 const TEXT_BYTES_MAX: usize = 65_536;
 /// The largest weight of a device.
 pub const WEIGHT_MAX: u32 = 1_000_000;
@@ -20,7 +20,7 @@ pub enum Strategy {
     /// Balances the number of shards by weight.
     #[default]
     RoundRobin,
-    /// Balances the measured load by weight, once a device is off by more than a band.
+    /// Balances the measured load by weight, once a device deviates by more than a tolerance band.
     Load,
     /// Balances the number of shards by weight, and keeps groups together.
     Affinity,
@@ -143,7 +143,7 @@ impl fmt::Display for Kinds {
     }
 }
 
-/// Splits a text that may be empty.
+/// Splits a list, which may be empty.
 fn listed(text: &str, separator: char) -> impl Iterator<Item = &str> {
     let parts = (!text.trim().is_empty()).then(|| text.split(separator));
     parts.into_iter().flatten().map(str::trim)
@@ -170,7 +170,7 @@ pub struct Settings {
     pub kinds: Kinds,
     /// How far over the mean a device's load must be before shards are moved for it.
     pub load_band_percent: u32,
-    /// How long a shard that has moved is not moved again, however high the load of its device.
+    /// The cooldown after a move, during which a shard is not moved again, however high its device's load.
     pub load_rest_s: u32,
 }
 
@@ -224,7 +224,7 @@ pub const LOAD_REST: Setting = Setting {
 };
 
 impl Settings {
-    /// Returns the value of a setting as text; `None` if it is not about placement.
+    /// Returns the value of a setting as text, or `None` if it is not a placement setting.
     pub fn get(&self, name: &str) -> Option<String> {
         match name {
             "placement" => Some(self.strategy.to_string()),
@@ -237,7 +237,7 @@ impl Settings {
         }
     }
 
-    /// Sets a placement setting. Returns `None` if the value breaks its rule or the setting is not about placement.
+    /// Changes a placement setting. Returns `None` if the value is invalid or the name is not a placement setting.
     pub(super) fn set(&mut self, name: &str, value: &str) -> Option<()> {
         if value.len() > TEXT_BYTES_MAX {
             return None;

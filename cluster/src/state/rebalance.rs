@@ -1,24 +1,25 @@
-//! The setting `rebalance`: whether shards move by themselves.
+//! The setting `rebalance`: whether shards move automatically.
 //!
-//! It lies among the [tokens](State::tokens), as [tenants](super::tenants) do, so that the settings are encoded as in earlier versions.
+//! Like [tenants](super::tenants), it is stored in the [token map](State::tokens), so that the settings are encoded as
+//! in earlier versions.
 
 use std::fmt;
 
 use super::tokens::FACT;
 use super::{Outcome, Refused, Setting, State};
 
-/// The first version in which a cluster has the setting. Earlier releases know none of that name.
+/// The first version that has the setting. Earlier releases do not know its name.
 pub const REBALANCES_SINCE: u16 = 3;
 
 const KEY: [u8; 2] = [FACT, 0];
 
-/// Which moves of shards happen.
+/// Whether shards are rebalanced automatically.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Rebalance {
-    /// Those that operators ask for.
+    /// Shards move only when an operator requests it.
     #[default]
     Manual,
-    /// Also those that the leader finds useful.
+    /// The leader also moves shards when that improves the balance.
     Auto,
 }
 
@@ -46,7 +47,8 @@ impl fmt::Display for Rebalance {
 }
 
 impl State {
-    /// Returns whether shards move by themselves. A cluster that was founded before there was a choice moves none.
+    /// Returns whether shards move automatically. A cluster that was founded before the setting existed defaults to
+    /// manual.
     pub fn rebalance(&self) -> Rebalance {
         match self.tokens.contains_key(&KEY[..]) {
             true => Rebalance::Auto,
@@ -55,7 +57,7 @@ impl State {
     }
 
     pub(super) fn set_rebalance(&mut self, value: &str) -> Result<Outcome, Refused> {
-        // As nodes of earlier releases answer, while there are any.
+        // Return the same error as nodes of earlier releases, while any of them are members.
         if self.version() < Some(REBALANCES_SINCE) {
             return Err(Refused::NoSuchSetting(REBALANCE.name.into()));
         }
@@ -66,7 +68,8 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Lets shards move by themselves if the cluster is new: its first node has just been admitted, and there was no device before.
+    /// Enables automatic rebalancing for a new cluster, whose first node has just been admitted and which had no
+    /// devices before.
     pub(super) fn begin_rebalance(&mut self) {
         if self.version() >= Some(REBALANCES_SINCE) {
             self.tokens.insert(KEY.into(), 0);

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeviceNumber, NAME_BYTES_MAX, NodeNumber};
 
-/// Why a command changed nothing, and what to do. `Display` is meant to be shown to people as it is.
+/// Why a command was refused, with the remedy. The `Display` text is suitable for users.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refused {
     #[error("the cluster is founded already, as `{0}`")]
@@ -97,7 +97,7 @@ pub enum Refused {
     OtherGrades {
         /// Types that are `committed` on the joining node, and `fast` on the other.
         here: Vec<String>,
-        /// The other way round.
+        /// Types that are `fast` on the joining node, and `committed` on the other.
         there: Vec<String>,
         other: NodeNumber,
     },
@@ -116,7 +116,7 @@ pub enum Refused {
     OlderType { name: String, to: DeviceNumber, node: NodeNumber },
 }
 
-/// An actor type that two nodes were built with from different sources.
+/// An actor type whose layout differs between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     pub name: String,

@@ -1,4 +1,4 @@
-//! Founding a cluster from the state of another: that of a backup, or of one that has lost its majority.
+//! Founds a cluster from the state of another: either from a backup, or from a cluster that has lost its quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,8 +6,8 @@ use ringhold_wire::wire;
 
 use super::{Cluster, Command, DeviceNumber, NodeNumber, Outcome, Refused, State, VERSION, VERSION_MIN};
 
-/// The version that an encoded state names. Later versions have only added facts, which version 3 has a place for, so its clients can
-/// still back up a newer cluster.
+/// The version number that an encoded state carries. Later versions have only added extension values, which version 3
+/// can store, so version 3 clients can still back up a newer cluster.
 const ENCODED_AS: u16 = 3;
 
 /// Why bytes cannot be read as a state.
@@ -26,7 +26,7 @@ impl State {
     /// Encodes the version, then the state.
     ///
     /// # Errors
-    /// If it is larger than a message between nodes may be.
+    /// If the state exceeds the size limit for messages between nodes.
     pub fn to_bytes(&self) -> Result<Vec<u8>, wire::ControlError> {
         let mut bytes = wire::encode(self)?;
         // Replaces the length, which is not needed.
@@ -34,10 +34,10 @@ impl State {
         Ok(bytes)
     }
 
-    /// Decodes such bytes.
+    /// Decodes the output of `to_bytes`.
     ///
     /// # Errors
-    /// If they are not a state, or have a version that this build does not read.
+    /// If the bytes are not a valid state, or have a version that this build does not support.
     pub fn from_bytes(bytes: &[u8]) -> Result<State, Unreadable> {
         let (version, bytes) = bytes.split_first_chunk().ok_or_else(|| Unreadable::Bad("it is empty".into()))?;
         let state: State = match u16::from_le_bytes(*version) {
@@ -63,17 +63,18 @@ impl State {
         Ok(())
     }
 
-    /// Returns the initial state of a new cluster that takes over the devices of this one: all of them belong to its first node,
-    /// as if the nodes that ran them had been given up. That node has yet to join, and no other is known.
+    /// Returns the initial state of a new cluster that takes over this cluster's devices. All devices belong to the new
+    /// cluster's first node, as if their nodes had been declared dead. That node has yet to join, and there are no
+    /// other members.
     pub fn for_new_cluster(mut self, cluster: Cluster) -> State {
         self.last_node = 0;
         self.forget_tokens();
         self.founded_again(cluster)
     }
 
-    /// Does the same for a cluster that replaces this one, which has lost its majority. The certificates of this one are valid there
-    /// too, so the used join tokens stay used, and the numbers of its nodes are not given to others. `terms`: the newest term of each
-    /// device of which any copy has heard.
+    /// Like `for_new_cluster`, but for a cluster that replaces this one after the loss of its quorum. This cluster's
+    /// certificates remain valid, so used join tokens stay used and node numbers are not reused. `terms` contains the
+    /// newest term that any replica of each device has seen.
     pub fn for_recovered_cluster(mut self, cluster: Cluster, terms: &BTreeMap<DeviceNumber, u64>) -> State {
         for (number, device) in &mut self.devices {
             device.term = device.term.max(terms.get(number).copied().unwrap_or(0));

@@ -9,15 +9,15 @@ use super::{REPLICATION_FACTOR_MAX, Rebalance, Refused, placement};
 /// The settings of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// The most nodes that vote: 1, 3, 5 or 7.
+    /// The maximum number of voters: 1, 3, 5 or 7.
     pub voters_max: u32,
-    /// How many nodes have a device's checkpoints, including its own: 1 to [`REPLICATION_FACTOR_MAX`].
+    /// How many nodes store a device's checkpoints, including its own node: 1 to [`REPLICATION_FACTOR_MAX`].
     pub replication_factor: u32,
     pub placement: placement::Settings,
 }
 
-/// The settings before the first command. They are part of the format, because old logs are replayed on them. The defaults of a new
-/// cluster are applied when its first node is admitted.
+/// The settings before the first command. They are part of the format, because old logs are replayed on them. The
+/// defaults of a new cluster are applied when its first node is admitted.
 impl Default for Settings {
     fn default() -> Settings {
         Settings { voters_max: 5, replication_factor: 2, placement: placement::Settings::default() }
@@ -56,7 +56,8 @@ pub const SETTINGS: &[Setting] = &[
 ];
 
 impl Settings {
-    /// Returns the value of a setting as text; `None` if it is not among these: see [`State::setting`](super::State::setting).
+    /// Returns the value of a setting as text, or `None` if this struct does not store it: see
+    /// [`State::setting`](super::State::setting).
     pub(super) fn get(&self, name: &str) -> Option<String> {
         match name {
             "voters_max" => Some(self.voters_max.to_string()),

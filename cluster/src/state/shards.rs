@@ -12,9 +12,9 @@ use super::{DeviceNumber, Outcome, Ranges, Refused, State, ranges};
 pub struct Shard {
     /// `None` before there is a device.
     pub owner: Option<DeviceNumber>,
-    /// Grows by one with each change of owner, and each time the owning device moves to another node.
+    /// Incremented on each change of owner, and each time the owning device moves to another node.
     pub term: u64,
-    /// When it last moved to another device: seconds since the Unix epoch; 0 if it never did.
+    /// When the shard last moved to another device, in seconds since the Unix epoch; 0 if it never has.
     pub moved_s: u32,
 }
 
@@ -33,7 +33,7 @@ impl State {
         counts
     }
 
-    /// Distributes shards over these devices in turn.
+    /// Distributes shards over these devices round-robin.
     pub(super) fn deal(&mut self, devices: &[DeviceNumber], which: impl Fn(&Shard) -> bool) {
         if devices.is_empty() {
             return;
@@ -76,7 +76,7 @@ impl State {
         }
         for shard in all() {
             let shard = &mut self.shards[shard as usize];
-            // A shard that is named twice has already moved.
+            // A shard that is listed twice has already moved.
             if shard.owner != Some(to) {
                 *shard = Shard { owner: Some(to), term: shard.term + 1, moved_s: at_s };
             }

@@ -1,10 +1,11 @@
 //! The tenants that share a cluster, and their quotas.
 //!
-//! They lie among the [tokens](State::tokens), as revoked certificates do, so that the state is encoded as in earlier versions: behind a
-//! prefix byte the tenant's number, the field, and the name of the tenant, where that is the field.
+//! Like revoked certificates, tenants are stored in the [token map](State::tokens), so that the state is encoded as in
+//! earlier versions. A key consists of a prefix byte, the tenant's number and a field id. For the name field, the name
+//! follows.
 //!
-//! A removed tenant leaves a tombstone with its number and name. Checkpoints and messages know an actor's tenant by the number alone, so
-//! no other tenant may ever get it.
+//! A removed tenant leaves a tombstone with its number and name. Checkpoints and messages identify an actor's tenant
+//! only by number, so a number must never be reused.
 
 use ringhold_kernels::tenant::TENANTS_MAX;
 use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
@@ -22,13 +23,13 @@ const NAME: u8 = 0;
 const ACTORS: u8 = 1;
 const MEMORY: u8 = 2;
 const MESSAGES: u8 = 3;
-/// The tombstone: it has the name, and replaces all other fields.
+/// The tombstone field. It stores the name, and replaces all other fields.
 const REMOVED: u8 = 4;
 
 /// A tenant other than the default one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tenant {
-    /// From 1; never reused.
+    /// Starts at 1, and is never reused.
     pub number: u8,
     pub name: String,
     pub quota: Quota,
@@ -56,7 +57,7 @@ impl State {
         tenants
     }
 
-    /// Returns the tenants that were removed, by number. Their quota is no actor at all.
+    /// Returns the removed tenants, ordered by number. Their quota is zero actors.
     pub fn removed_tenants(&self) -> Vec<Tenant> {
         let quota = Quota { actors: Some(0), ..Quota::default() };
         let removed = self.tokens.range(vec![TENANT]..vec![REVOKED]).filter_map(|(key, _)| match &key[..] {
@@ -74,11 +75,11 @@ impl State {
         last.and_then(|(key, _)| key.get(1).copied()).unwrap_or(0)
     }
 
-    /// Returns the number of the tenant that a certificate names; the default one's is 0. A cluster that never had a tenant treats all
-    /// clients alike.
+    /// Returns the number of the tenant that a certificate names. The default tenant's number is 0. A cluster that has
+    /// never had a tenant treats all clients alike.
     ///
     /// # Errors
-    /// The cluster has or had tenants, and this is none of its present ones.
+    /// If the cluster has or had tenants, and `name` is not a current one.
     pub fn tenant_number(&self, name: &str) -> Result<u8, String> {
         let tenants = self.tenants();
         match tenants.iter().find(|tenant| tenant.name == name) {
@@ -91,7 +92,7 @@ impl State {
         }
     }
 
-    /// Adds a tenant, or gives it another quota.
+    /// Adds a tenant, or changes its quota.
     pub(super) fn set_tenant(&mut self, name: &str, quota: Quota) -> Result<Outcome, Refused> {
         if name == DEFAULT_TENANT {
             return Err(Refused::BadTenant(format!(
@@ -117,8 +118,8 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Replaces a tenant by its tombstone. The state does not know actors: the proposer has counted none while the quota allowed none,
-    /// and that count holds only if the quota is still the same.
+    /// Replaces a tenant with its tombstone. The state does not track actors, so the proposer verifies that the tenant
+    /// has none while its quota is zero. That check is valid only if the quota is still zero.
     pub(super) fn remove_tenant(&mut self, number: u8) -> Result<Outcome, Refused> {
         if self.removed_tenants().iter().any(|removed| removed.number == number) {
             return Ok(Outcome::Done);
@@ -133,7 +134,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Sets how many actors a tenant may have: none before its removal, or as many as before if that has failed.
+    /// Sets a tenant's actor quota: to zero before its removal, or back to the previous value if the removal failed.
     pub(super) fn limit_tenant(&mut self, number: u8, actors: Option<u64>) -> Result<Outcome, Refused> {
         let Tenant { name, quota, .. } = self.tenant_to_remove(number)?;
         self.set_tenant(&name, Quota { actors, ..quota })

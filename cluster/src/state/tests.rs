@@ -237,7 +237,7 @@ fn a_replica_is_in_sync_once_its_devices_node_has_said_so_in_its_present_term() 
     state.apply(leaves).unwrap();
     assert_eq!(state.devices[&0].in_sync, BTreeSet::from([1]));
     assert_eq!(state.devices[&0].replicas, [2, 3], "it is still a replica");
-    // A proposal that it is in sync, which is outdated by one that it is not.
+    // A proposal that the replica is in sync is superseded by one that it is not.
     let (enters, leaves) = (in_sync(&state, 0, 2, true), in_sync(&state, 0, 2, false));
     state.apply(leaves).unwrap();
     assert_eq!(state.apply(enters), Err(Refused::Changed { device: 0 }));
@@ -256,7 +256,7 @@ fn a_node_that_was_given_up_still_has_everything_of_a_device_whose_node_has_died
     let late = in_sync(&state, 0, 2, true);
     state.apply(Command::GiveUp { node: 2, times: 0, devices: BTreeMap::new() }).unwrap();
     assert_eq!(state.apply(late), Err(Refused::Changed { device: 0 }), "earlier proposals are stale");
-    // Node 1, if it is alive, proposes to go on without node 2. Here it is dead.
+    // If node 1 were alive, it would propose to continue without node 2. Here it is dead.
     assert_eq!(state.devices[&0].in_sync, BTreeSet::from([1, 2]));
     assert_eq!(failover::choose(&state, 1, &BTreeSet::from([3]), false), BTreeMap::new(), "not before it is back");
     let begins = failover::choose(&state, 1, &BTreeSet::from([2, 3]), false);
@@ -369,13 +369,13 @@ fn a_token_is_good_once_and_until_it_expires() {
     state.apply(token(1, 100, 50)).unwrap();
     assert_eq!(state.apply(token(1, 100, 51)), Err(Refused::TokenUsed));
     assert_eq!(state.apply(token(2, 100, 100)), Err(Refused::TokenExpired));
-    // It has expired by the clock of another node, but not by that of a third.
+    // The token has expired by one node's clock, but not by another's.
     state.apply(token(3, 300, 200)).unwrap();
     assert_eq!(state.apply(token(1, 100, 52)), Err(Refused::TokenUsed));
     let day = 24 * 3_600;
     state.apply(token(4, 2 * day, day + 100)).unwrap();
     assert!(state.tokens.keys().eq(&[[3u8], [4]]), "what expired a day ago is forgotten");
-    // If there is no room, whatever has expired is forgotten.
+    // When the map is full, all expired tokens are forgotten.
     state.tokens.extend((0..TOKENS_MAX as u32).map(|n| (n.to_be_bytes().to_vec(), day + 200)));
     state.apply(token(5, 2 * day, day + 200)).unwrap();
     assert!(state.tokens.keys().eq(&[[4u8], [5]]));
@@ -450,7 +450,7 @@ fn a_node_that_was_given_up_comes_back_with_devices_that_are_new() {
     assert_eq!(admit(&mut state, 1, &["a"]), Ok(Outcome::Admitted { node: 1, devices: vec![3] }));
     assert_eq!((state.shards_of(0).count(), state.shards_of(3).count()), (16, 0));
     assert_eq!(admit(&mut state, 1, &["a"]), Ok(Outcome::Admitted { node: 1, devices: vec![3] }));
-    // It can be retired once it owns nothing. A node's own devices cannot.
+    // A stand-in can be retired once it owns no shards. A node's own devices cannot.
     let (term, mut emptied) = (state.devices[&0].term, state.clone());
     let retire = |device, term| Command::Retire { device, term };
     assert!(matches!(emptied.apply(retire(0, term)), Err(Refused::CannotRetire { .. })), "it has shards");
@@ -485,7 +485,7 @@ fn a_node_that_has_ended_is_given_up_at_once_and_only_the_start_of_it_that_said_
     let lost = |run| Command::Lose { node: 1, run, times: 0, devices: BTreeMap::from([(0, 3)]) };
     assert_eq!(again.apply(lost(run)), Err(Refused::StartedAgain(1)), "it is not lost");
     assert_eq!(again, before);
-    // If a node is lost for good, the failover waits neither for it nor for other nodes that had everything.
+    // If a node is permanently lost, the failover waits neither for it nor for other in-sync nodes.
     again.apply(lost(run + 1)).unwrap();
     assert_eq!((again.devices[&0].node, &again.devices[&0].in_sync), (3, &BTreeSet::from([3])));
 
@@ -543,7 +543,7 @@ fn nodes_with_two_versions_of_a_type_are_members_and_only_the_newer_one_takes_ov
     state.apply(given_up(2)).unwrap();
 }
 
-/// Admits a node that reads the present version.
+/// Admits a node that supports the current version.
 fn admit_current(state: &mut State, number: u8) {
     let member = Member { versions: (VERSION_MIN, VERSION), ..member(number) };
     state.apply(Command::Admit(Admission { member, ..admission(number, &["a"]) })).unwrap();

@@ -1,20 +1,22 @@
-//! Used join tokens and revoked certificates, and the prefixes of what else is in [`State::tokens`].
+//! Used join tokens and revoked certificates, and the key prefixes of the other entries in [`State::tokens`].
 
 use super::{Outcome, Refused, State};
 
-/// The first version in which a certificate can be revoked: an earlier release would go on accepting it.
+/// The first version in which a certificate can be revoked. An earlier release would continue to accept it.
 pub const REVOKES_SINCE: u16 = 2;
-/// The most used join tokens that are remembered.
+/// The maximum number of used join tokens that are remembered.
 pub const TOKENS_MAX: usize = 65_536;
-/// The most revoked certificates that are remembered.
+/// The maximum number of revoked certificates that are remembered.
 pub const REVOKED_MAX: usize = 16_384;
-/// The prefix of a revoked certificate's serial number in [`State::tokens`]. No token's serial number begins with it, because
-/// serial numbers are positive (RFC 5280 §4.1.2.2).
+/// The prefix of a revoked certificate's serial number in [`State::tokens`]. No token's serial number begins with it,
+/// because serial numbers are positive (RFC 5280 §4.1.2.2).
 pub(super) const REVOKED: u8 = 0xff;
-/// The prefix of facts that version 3 and later ones add, in [`State::tokens`]. The next byte says which: 0 is the setting `rebalance`,
-/// 1 and 2 belong to `min_copies`.
+/// The prefix of the extension values that version 3 and later versions add to [`State::tokens`]. The next byte
+/// identifies the value: 0 is the setting `rebalance`, 1 and 2 belong to `min_copies`, and 16 to 18 to scheduled
+/// backups.
 pub(super) const FACT: u8 = 0xfd;
-/// How long an expired token or certificate is remembered, if there is room: a node whose clock is behind may still accept it.
+/// How long an expired token or certificate is remembered, if there is room: a node whose clock is behind may still
+/// accept it.
 const TOKEN_KEPT_S: u64 = 24 * 3_600;
 
 impl State {
@@ -46,8 +48,8 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Forgets the used join tokens, because they are not valid for any other cluster. Revoked certificates stay revoked, and tenants
-    /// and facts stay.
+    /// Forgets the used join tokens, because they are not valid for any other cluster. Revoked certificates, tenants
+    /// and extension values are kept.
     pub fn forget_tokens(&mut self) {
         self.tokens.retain(|serial, _| is_no_token(serial));
     }

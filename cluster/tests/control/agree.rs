@@ -1,4 +1,4 @@
-//! What has been agreed stays so, whoever dies or is cut off.
+//! Committed entries survive any crash or partition.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ async fn a_leader_that_is_cut_off_is_replaced_and_neither_does_nor_tells_anythin
         let old = leader_of(&nodes).await;
         world.cut_off(&[address(old.number())]);
         let rest = others(&nodes, &old);
-        // Before it knows, and when it does.
+        // Test the old leader both before and after it notices the partition.
         let early = old.propose(token(1), Duration::from_millis(300)).await;
         assert!(matches!(early, Err(Error::Unknown { .. } | Error::NoLeader { .. })), "{early:?}");
         let read = old.read(Duration::from_millis(300)).await;
@@ -100,7 +100,7 @@ async fn what_was_acknowledged_survives_the_death_of_all_nodes() {
     }
 }
 
-/// A leader that goes on in its old term after a start does not know that its last entries were committed.
+/// A leader that resumes its old term after a restart does not know that its last entries were committed.
 #[tokio::test(start_paused = true)]
 async fn what_was_acknowledged_is_read_right_after_a_restart_of_all() {
     for seed in 30..40 {
@@ -129,7 +129,7 @@ async fn a_node_that_was_away_gets_what_it_missed() {
     let mut nodes = cluster(&world, 3).await;
     let away = nodes.pop().unwrap();
     world.cut_off(&[address(3)]);
-    // More than a call has room for, in entries and, later, in a snapshot of many pieces.
+    // The data exceeds one call, first as entries and later as a snapshot of many pieces.
     let large = |n: u64| {
         let serial = [vec![n as u8; 1_500_000], n.to_be_bytes().to_vec()].concat();
         Command::UseToken { serial, expires_s: 1_000, now_s: 1 }
@@ -153,14 +153,14 @@ async fn a_node_that_was_away_gets_what_it_missed() {
     converged(&nodes).await;
     assert!(nodes[2].status().snapshot > Some(40), "it got a snapshot: {:?}", nodes[2].status());
     assert!(world.brought() - before > 14 * 1_500_000, "whole");
-    // And it is on its disk, too.
+    // The state is also on the node's disk.
     let node = nodes.pop().unwrap();
     world.crash(node).await;
     nodes.push(world.start(3, &address(3)).await.unwrap());
     converged(&nodes).await;
 }
 
-/// Whatever is too much to get there in the time that a call has.
+/// The missed data is too large to transfer within one call's timeout.
 #[tokio::test(start_paused = true)]
 async fn a_node_gets_what_it_missed_over_a_narrow_line_too() {
     let timing = Timing { snapshot_entries: 300, ..Timing::default() };
@@ -182,7 +182,7 @@ async fn a_node_gets_what_it_missed_over_a_narrow_line_too() {
     converged(&nodes).await;
     assert_eq!(status.snapshot, nodes[2].status().snapshot, "it got entries");
 
-    // Ten seconds are too few for a piece of a snapshot, too.
+    // Ten seconds are also too short for one snapshot piece.
     world.cut_off(&[address(3)]);
     world.narrow(u64::MAX);
     for n in 100..800 {
@@ -199,7 +199,7 @@ async fn a_node_without_its_disk_is_not_who_it_was() {
     let world = World::new(6, Timing::default());
     let mut nodes = cluster(&world, 3).await;
     converged(&nodes).await;
-    // Node 3 misses what nodes 1 and 2 agree on; then node 2 loses all of it.
+    // Node 3 misses an entry that nodes 1 and 2 commit. Then node 2 loses its whole log.
     world.cut_off(&[address(3)]);
     proposed(&nodes[0], token(1)).await.unwrap();
     world.crash(nodes.remove(1)).await;
@@ -207,7 +207,7 @@ async fn a_node_without_its_disk_is_not_who_it_was() {
     let empty = world.start(2, &address(2)).await.unwrap();
     world.heal();
     world.cut_off(&[address(1)]);
-    // Nodes 2 and 3 would be a majority that knows nothing of it.
+    // Nodes 2 and 3 would form a quorum that lacks the entry.
     until("node 3 misses the leader", || nodes[1].leader().is_none()).await;
     let cut = nodes[1].propose(token(2), Duration::from_secs(20)).await.unwrap_err();
     let Error::NoLeader { silent, .. } = &cut else { panic!("{cut:?}") };
@@ -217,7 +217,7 @@ async fn a_node_without_its_disk_is_not_who_it_was() {
     world.heal();
     let state = converged(&nodes).await;
     assert!(has_token(&state, 1) && !has_token(&state, 2));
-    // The leader does not take it for the old one, either; it has to come as another.
+    // The leader does not accept it as the old member either. It must join as a new node.
     let leader = leader_of(&nodes).await;
     let error = leader.add_learner(2, &address(2)).await.unwrap_err();
     assert!(matches!(error, Error::OtherLog { number: 2, .. }), "{error}");
@@ -255,7 +255,7 @@ async fn who_waits_for_a_change_is_woken_by_it() {
     let began = Instant::now();
     proposed(&nodes[0], token(5)).await.unwrap();
     assert!(waits.await.unwrap() - began < Duration::from_millis(300));
-    // And by a leader that comes or goes.
+    // A change of leader also wakes waiting tasks.
     let leader = leader_of(&nodes).await;
     let rest = others(&nodes, &leader);
     let seen = rest[0].changes();

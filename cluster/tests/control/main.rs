@@ -1,4 +1,4 @@
-//! Control planes of several nodes in one process, in time that is paused.
+//! Tests the control planes of several nodes in one process, on tokio's paused clock.
 
 mod agree;
 mod members;

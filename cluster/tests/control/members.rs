@@ -1,4 +1,4 @@
-//! Nodes come, go, move and are replaced.
+//! Nodes join, leave, change their addresses and are replaced.
 
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ async fn who_leaves_is_drained_then_removed_the_leader_too() {
     let number = leader.number();
     let refused = leader.remove(number).await.unwrap_err();
     assert!(matches!(refused, Error::Votes(n) if n == number), "{refused}");
-    // The first node's devices own the shards, so that one cannot go before they are moved.
+    // The first node's devices own the shards, so it cannot leave until they have moved.
     if number == 1 {
         let moved = Command::Move { shards: ranges(0..16), from: 0, to: 1, runs: (1, 1), at_s: 1 };
         proposed(&nodes[1], moved).await.unwrap();
@@ -80,7 +80,7 @@ async fn own_nothing(nodes: &[Control], node: u64, to: u64) {
     }
 }
 
-/// Whichever node has died, whichever leads, and whichever is removed at once.
+/// Covers every choice of the dead node, the leader, and the node that is removed immediately afterwards.
 #[tokio::test(start_paused = true)]
 async fn those_that_stay_go_on_when_a_live_node_is_removed_while_another_is_dead() {
     for (seed, count) in [(40, 3), (41, 3), (42, 3), (43, 5), (44, 5)] {
@@ -97,7 +97,7 @@ async fn those_that_stay_go_on_when_a_live_node_is_removed_while_another_is_dead
             own_nothing(&nodes, dead, stays).await;
             world.crash(nodes.remove(dead as usize - 1)).await;
             proposed(&nodes[0], Command::Remove { node: gone as u32 }).await.unwrap();
-            // It is told, and ends.
+            // The removed node learns of its removal and exits.
             let at = nodes.iter().position(|node| node.number() == gone).unwrap();
             world.crash(nodes.remove(at)).await;
             for (n, node) in (0..).zip(&nodes) {
@@ -121,7 +121,7 @@ async fn the_removal_of_a_node_whose_vote_no_other_can_take_ends_in_time() {
     proposed(&nodes[0], token(1)).await.unwrap();
 }
 
-/// Two nodes have yet to get a large state. Until they have it, the one that has everything decides alone.
+/// Two new nodes still have to copy a large state. Until they have, the first node commits alone.
 #[tokio::test(start_paused = true)]
 async fn decisions_do_not_wait_for_new_nodes_to_copy_the_state() {
     let timing = Timing { snapshot_entries: 50, ..Timing::default() };
@@ -164,7 +164,7 @@ async fn a_member_that_comes_back_elsewhere_is_found_there() {
     let leader = leader_of(&nodes).await;
     let wrong = leader.add_learner(3, &address(2)).await.unwrap_err();
     assert!(matches!(wrong, Error::OtherNode { number: 3, found, .. } if found == 2 || found == 1), "{wrong}");
-    // As the node itself would: it asks to be admitted again, and says where it is.
+    // Act as the node would: request admission again, with the new address.
     let Command::Admit(mut again) = admission(3) else { unreachable!("it is one") };
     again.member.address = "10.9.9.9:1".into();
     proposed(&back, Command::Admit(again)).await.unwrap();
@@ -187,7 +187,7 @@ async fn addresses_are_used_again_by_other_members() {
         admission.member.address = address(at);
         Command::Admit(admission)
     };
-    // Two of three come back at each other's.
+    // Two of the three nodes return with their addresses swapped.
     for node in nodes.split_off(1) {
         world.crash(node).await;
     }
@@ -204,7 +204,7 @@ async fn addresses_are_used_again_by_other_members() {
     };
     until("both are known there", || is_at(&nodes, 2, 3) && is_at(&nodes, 3, 2)).await;
     converged(&nodes).await;
-    // One dies for good, and a new node gets its address.
+    // One node dies permanently, and a new node takes its address.
     world.crash(nodes.pop().unwrap()).await;
     proposed(&nodes[0], admission_at(4, 2)).await.unwrap();
     nodes.push(world.start(4, &address(2)).await.unwrap());
@@ -212,7 +212,7 @@ async fn addresses_are_used_again_by_other_members() {
     converged(&nodes).await;
 }
 
-/// A node dies, gets an older copy of its disk, and has to end without taking part.
+/// Kills a node and restores an older copy of its disk. The node must stop without participating.
 async fn goes_back(world: &World, nodes: &mut Vec<Control>, number: u64, copy: &Content) {
     let at = nodes.iter().position(|node| node.number() == number).unwrap();
     world.crash(nodes.remove(at)).await;
@@ -283,7 +283,7 @@ async fn a_cluster_all_of_whose_nodes_come_back_elsewhere_finds_itself() {
     for node in nodes.split_off(1) {
         world.crash(node).await;
     }
-    // The one that stayed cannot agree with anybody on where the others are.
+    // The remaining node has no quorum with which to commit the others' new addresses.
     for number in 2..=3 {
         nodes.push(world.start(number, &format!("10.9.9.{number}:1")).await.unwrap());
     }
@@ -293,7 +293,8 @@ async fn a_cluster_all_of_whose_nodes_come_back_elsewhere_finds_itself() {
     converged(&nodes).await;
 }
 
-/// All are elsewhere. The first is told where the second is, the second where the third is, and the third nothing.
+/// All nodes have moved. The first is configured with the second's address, the second with the third's, and the third
+/// with none.
 #[tokio::test(start_paused = true)]
 async fn nodes_that_have_all_moved_find_each_other_through_the_configuration_of_some() {
     let world = World::new(27, Timing::default());
@@ -315,7 +316,7 @@ async fn nodes_that_have_all_moved_find_each_other_through_the_configuration_of_
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_names_a_wrong_address_is_still_reached_where_it_answers() {
-    // At the second one, another member answers.
+    // A different member responds at the second wrong address.
     for wrong in ["10.9.9.9:1", &address(1)] {
         let world = World::new(28, Timing::default());
         let mut nodes = cluster(&world, 3).await;
@@ -331,7 +332,7 @@ async fn a_member_that_names_a_wrong_address_is_still_reached_where_it_answers()
     }
 }
 
-/// The third knows where both are, and they do not know of each other.
+/// The third node knows both new addresses, while the two moved nodes do not know each other's.
 #[tokio::test(start_paused = true)]
 async fn a_leader_and_another_that_come_back_elsewhere_at_once_find_each_other() {
     for seed in 70..90 {

@@ -1,4 +1,4 @@
-//! Slow disks and slow answers make the control plane slow, and nothing else.
+//! Slow disks and slow responses only slow the control plane down, and cause no other harm.
 
 use std::time::Duration;
 

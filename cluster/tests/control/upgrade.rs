@@ -1,4 +1,4 @@
-//! Nodes are replaced one by one by those of another release. There is one version of what is agreed on yet, so that the next is made up.
+//! Rolling upgrades. The releases are simulated by restricting the state versions that each node supports.
 
 use std::time::Duration;
 
@@ -8,15 +8,15 @@ use tokio::time::timeout;
 
 use crate::world::*;
 
-/// Which versions of what is agreed on a release reads.
+/// The range of state versions that each release supports.
 const FORMER: (u16, u16) = (1, 1);
 const NEXT: (u16, u16) = (1, 2);
 
-/// Replaces a node by one of another release.
+/// Restarts a node with another release.
 async fn install(world: &World, nodes: &mut Vec<Control>, number: u64, release: (u16, u16)) {
     let at = nodes.iter().position(|node| node.number() == number).unwrap();
     world.crash(nodes.remove(at)).await;
-    // The others go on meanwhile.
+    // The other nodes keep working meanwhile.
     leader_of(nodes).await;
     for node in nodes.iter() {
         proposed(node, token(100 * number + 10 * u64::from(release.1) + node.number())).await.unwrap();
@@ -31,7 +31,7 @@ async fn install(world: &World, nodes: &mut Vec<Control>, number: u64, release: 
 #[tokio::test(start_paused = true)]
 async fn nodes_are_upgraded_one_after_the_other_and_what_is_newer_begins_with_the_last() {
     for (seed, order) in (60..).zip([[1, 2, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]]) {
-        // Some get what they have missed as a snapshot.
+        // Some nodes catch up through a snapshot.
         let timing = Timing { snapshot_entries: 8, ..Timing::default() };
         let world = World::new(seed, timing);
         let mut nodes = cluster(&world, 3).await;
@@ -45,7 +45,7 @@ async fn nodes_are_upgraded_one_after_the_other_and_what_is_newer_begins_with_th
         let state = converged(&nodes).await;
         assert_eq!((state.version(), state.tokens.len()), (Some(2), 36), "seed {seed}");
 
-        // From now on one of the former release is told that it cannot come, or come back.
+        // From now on, a node of the former release can neither join nor rejoin.
         world.install(4, FORMER);
         let refused = proposed(&nodes[0], world.admission(4)).await.unwrap_err();
         assert_eq!(refused, Refused::Version { version: 2, versions: FORMER });

@@ -1,4 +1,4 @@
-//! Nodes in one process: their control planes, disks that survive them, and the calls between them.
+//! A test cluster in one process: the nodes' control planes, their persistent disks, and the calls between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,10 +23,10 @@ use tokio::time::{Instant, sleep};
 pub const CLUSTER: [u8; 16] = [3; 16];
 pub const SOON: Duration = Duration::from_secs(10);
 
-/// What is on a disk.
+/// The contents of a disk.
 pub type Content = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// What everybody shares.
+/// The environment that all nodes share.
 #[derive(Clone)]
 pub struct World(Arc<Mutex<Inner>>);
 
@@ -34,18 +34,18 @@ struct Inner {
     random: ChaCha8Rng,
     began: Instant,
     timing: Timing,
-    /// Who is where now.
+    /// The node that is currently at each address.
     there: BTreeMap<String, Control>,
-    /// Pairs of addresses of which the first does not reach the second.
+    /// Pairs of addresses in which the first cannot reach the second.
     cut: BTreeSet<(String, String)>,
     disks: BTreeMap<String, Arc<InMemory>>,
-    /// Which versions of what is agreed on nodes read, where that is not the first alone.
+    /// The state versions that each node supports. The default is only the first version.
     builds: BTreeMap<u64, (u16, u16)>,
-    /// Bytes of requests that were brought.
+    /// The total size of the delivered requests, in bytes.
     brought: usize,
-    /// What a line takes in a second.
+    /// The bandwidth of each link.
     bytes_per_s: u64,
-    /// How much longer each message takes, and how long a job takes on each slow disk.
+    /// The extra delay of each message. `slow_disks` has the duration of a job on each slow disk.
     delay: Duration,
     slow_disks: BTreeMap<u64, Duration>,
 }
@@ -92,7 +92,7 @@ impl World {
         Ok(control)
     }
 
-    /// From its next start on a node reads these versions of what is agreed on.
+    /// Sets the state versions that a node supports from its next start.
     pub fn install(&self, number: u64, versions: (u16, u16)) {
         self.0.lock().unwrap().builds.insert(number, versions);
     }
@@ -101,14 +101,14 @@ impl World {
         self.0.lock().unwrap().builds.get(&number).copied().unwrap_or((1, 1))
     }
 
-    /// The admission of a node as it is now.
+    /// Returns the admission command for a node's current configuration.
     pub fn admission(&self, number: u64) -> Command {
         let Command::Admit(mut admission) = admission(number) else { unreachable!("it is one") };
         admission.member.versions = self.build_of(number);
         Command::Admit(admission)
     }
 
-    /// A node's process ends, and its machine loses its power.
+    /// Simulates a power failure of a node's machine.
     pub async fn crash(&self, control: Control) {
         let number = control.number();
         control.shutdown().await;
@@ -140,7 +140,7 @@ impl World {
         self.0.lock().unwrap().disks.insert(disk_name(number), Arc::new(disk));
     }
 
-    /// Nobody outside reaches these, and they reach nobody outside.
+    /// Partitions these addresses from all others, in both directions.
     pub fn cut_off(&self, addresses: &[String]) {
         let mut inner = self.0.lock().unwrap();
         let all: Vec<String> = inner.there.keys().cloned().collect();
@@ -152,7 +152,7 @@ impl World {
         }
     }
 
-    /// Has all lines take so many bytes in a second.
+    /// Limits the bandwidth of all links.
     pub fn narrow(&self, bytes_per_s: u64) {
         self.0.lock().unwrap().bytes_per_s = bytes_per_s;
     }
@@ -167,7 +167,7 @@ impl World {
         self.0.lock().unwrap().slow_disks.insert(number, job_time);
     }
 
-    /// Takes as long as a message of so many bytes does. One that does not get there takes for ever.
+    /// Waits for the transfer time of a message of this size. Never returns if the message cannot arrive.
     async fn travel(&self, from: &str, to: &str, bytes: usize) {
         let (delay, cut) = {
             let mut inner = self.0.lock().unwrap();
@@ -197,7 +197,7 @@ pub fn address(number: u64) -> String {
     format!("10.0.0.{number}:7000")
 }
 
-/// Calls of the node with this address.
+/// The outgoing calls of the node at this address.
 struct From {
     world: World,
     address: String,
@@ -234,7 +234,7 @@ impl Jobs for Disk {
     }
 }
 
-/// The machine's network, but for its randomness, and for the time, which may be tokio's.
+/// The real network, but with seeded randomness and a steady clock that follows tokio's paused time.
 struct Random(World);
 
 impl std::fmt::Debug for Random {
@@ -301,7 +301,7 @@ pub fn admission(number: u64) -> Command {
     Command::Admit(Admission { number: None, cluster: CLUSTER, member, devices: vec![device], fresh: false })
 }
 
-/// A command that shows in the state: token `n` is used.
+/// Returns a command with a visible effect on the state: it marks token `n` as used.
 pub fn token(n: u64) -> Command {
     Command::UseToken { serial: n.to_be_bytes().to_vec(), expires_s: 1_000, now_s: 1 }
 }
@@ -310,7 +310,7 @@ pub fn has_token(state: &State, n: u64) -> bool {
     state.tokens.contains_key(n.to_be_bytes().as_slice())
 }
 
-/// A cluster of so many nodes, the first of which founded it, with their voters settled.
+/// Starts a cluster of `count` nodes, founded by the first, and waits until its voter set is stable.
 pub async fn cluster(world: &World, count: u64) -> Vec<Control> {
     let first = world.start(1, &address(1)).await.unwrap();
     first.initialize(&address(1)).await.unwrap();
@@ -337,7 +337,7 @@ pub async fn cluster(world: &World, count: u64) -> Vec<Control> {
     nodes
 }
 
-/// Looks after the members for as long as the node is there.
+/// Maintains the membership for as long as the node runs.
 pub fn keep_members(node: &Control) {
     let node = node.clone();
     tokio::spawn(async move {
@@ -349,7 +349,7 @@ pub fn keep_members(node: &Control) {
     });
 }
 
-/// Waits until something is so.
+/// Waits until a condition holds.
 pub async fn until(what: &str, mut so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !so() {
@@ -358,7 +358,7 @@ pub async fn until(what: &str, mut so: impl FnMut() -> bool) {
     }
 }
 
-/// The node that leads, by the word of more than half of these.
+/// Returns the leader according to a majority of these nodes.
 pub async fn leader_of(nodes: &[Control]) -> Control {
     let mut found = None;
     until("somebody leads", || {
@@ -372,7 +372,7 @@ pub async fn leader_of(nodes: &[Control]) -> Control {
     found.unwrap().clone()
 }
 
-/// Waits until all have applied the same, and says what.
+/// Waits until all nodes have applied the same entries, and returns their state.
 pub async fn converged(nodes: &[Control]) -> Arc<State> {
     until("all agree", || {
         let applied: BTreeSet<_> = nodes.iter().map(|node| node.status().applied).collect();

@@ -1,22 +1,22 @@
-//! The leader's half of leases.
+//! The leader's side of the lease protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::at_least;
 
-/// How often per lease the leader has to check for silent nodes, at least.
+/// The minimum number of checks for silent nodes per lease duration.
 pub const LOOKS_PER_LEASE: u64 = 4;
 
-/// How many leases a node that has just become a member may take until it asks for its first.
+/// How many lease durations a new member may take to request its first lease.
 const LEASES_TO_COME: u64 = 10;
 
-/// The leases that a leader has granted. See the module.
+/// The leases that a leader has granted. See the `lease` module for the protocol.
 #[derive(Clone, Debug)]
 pub struct Grantor {
-    /// The longest lease, and how much longer a silent node is given.
+    /// The maximum lease duration. `spare_us` is the additional grace period for a silent node.
     lease_us: u64,
     spare_us: u64,
-    /// How much longer still, because the leader's machine is overloaded.
+    /// A further grace period that applies while the leader's machine is overloaded.
     patience_us: u64,
     leads: Option<Leads>,
 }
@@ -24,44 +24,46 @@ pub struct Grantor {
 #[derive(Clone, Debug)]
 struct Leads {
     term: u64,
-    /// Until when leases of earlier leaders may be held.
+    /// The time by which all leases from earlier leaders have expired.
     before_until_us: u64,
-    /// When it last checked for silent nodes, and since when it has done so without a gap.
+    /// The time of the last check for silent nodes. `attentive_us` is the time since which the checks have run without
+    /// a gap.
     looked_us: u64,
     attentive_us: u64,
     nodes: BTreeMap<u64, Note>,
-    /// It has checked once: a node that it first sees later has just joined.
+    /// Whether the first check has run. A node that first appears after it has just joined.
     met: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Note {
-    /// The start of the node that the other fields are about.
+    /// The incarnation that the other fields describe.
     run: u64,
     parting: Parting,
-    /// That start was granted its lease: it runs the node's devices, and can be given more.
+    /// Whether this incarnation was granted a lease. If so, it runs the node's devices and can be assigned more.
     is_granted: bool,
-    /// Until when this start of the node, or the one before it, may hold its lease.
+    /// The latest time until which this incarnation, or the previous one, may hold its lease.
     until_us: u64,
-    /// When it last asked.
+    /// When the node last requested its lease.
     asked_us: u64,
-    /// It was given up, and the outcome is not known yet.
+    /// The node was declared dead, and the outcome of the failover is not known yet.
     failing: bool,
 }
 
-/// What a start of a node has reported about its shutdown.
+/// The shutdown progress that an incarnation has reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Parting {
     #[default]
     Stays,
-    /// It is about to shut down: nothing more is given to it.
+    /// The node is about to shut down, and is assigned no new work.
     Ends,
-    /// It runs nothing, and holds no lease. A request that it sent earlier and that arrives late is ignored.
+    /// The node has stopped its devices and released its lease. Delayed requests from it are ignored.
     Ended,
 }
 
 impl Note {
-    /// Switches to another start of the node, which has reported nothing yet. The lease of the earlier start may still be held.
+    /// Switches to a new incarnation, which has reported nothing yet. The previous incarnation may still hold its
+    /// lease.
     fn of(&mut self, run: u64) -> &mut Note {
         if self.run != run {
             (self.run, self.parting, self.is_granted) = (run, Parting::Stays, false);
@@ -70,29 +72,29 @@ impl Note {
     }
 }
 
-/// The answer to a node that asks for its lease.
+/// The response to a lease request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Granted, for this long from when the node asked.
+    /// Granted for this duration, measured from when the node sent the request.
     Granted { span_us: u64 },
     /// Not now: the node may retry.
     NotNow,
 }
 
 impl Grantor {
-    /// Creates the state of a node that does not lead. `lease_us`: the longest lease. `spare_us`: how much longer a silent node
-    /// is given after its lease must have expired, so that a node that is only slow comes back to everything as it was.
+    /// Creates the state of a node that is not the leader. `lease_us` is the maximum lease duration. `spare_us` is a
+    /// grace period after a silent node's lease has expired, so that a node that is merely slow keeps its devices.
     pub fn new(lease_us: u64, spare_us: u64) -> Grantor {
         Grantor { lease_us, spare_us, patience_us: 0, leads: None }
     }
 
-    /// Gives silent nodes this much more time from now on.
+    /// Sets the additional grace period for silent nodes.
     pub fn set_patience(&mut self, patience_us: u64) {
         self.patience_us = patience_us;
     }
 
-    /// Records that this node leads in this term, and has applied everything that earlier leaders left. `waited_us`: how much
-    /// true time had passed, at its election, since the last message on which they based a lease.
+    /// Records that this node is the leader in this term, and has applied all entries from earlier leaders. `waited_us`
+    /// is the true time between the last message on which those leaders based a lease and this node's election.
     pub fn leads(&mut self, now_us: u64, term: u64, waited_us: u64) {
         if self.leads.as_ref().is_none_or(|leads| leads.term != term) {
             let before_until_us = now_us + at_least(self.lease_us.saturating_sub(waited_us));
@@ -102,14 +104,14 @@ impl Grantor {
         }
     }
 
-    /// Records that this node does not lead, or no longer.
+    /// Records that this node is not the leader.
     pub fn follows(&mut self) {
         self.leads = None;
     }
 
-    /// Answers a node that asks for its lease. `run`: the start of the node that asks, which must be the last one that the
-    /// cluster knows of. `age_us`: how long ago, by this node's clock, it sent the last message by which a majority has
-    /// acknowledged that it leads.
+    /// Handles a lease request. `run` is the requesting incarnation, which must be the latest that the cluster knows
+    /// of. `age_us` is the age, by this node's clock, of the last message with which a quorum acknowledged this node as
+    /// the leader.
     pub fn asked(&mut self, now_us: u64, (node, run): (u64, u64), age_us: u64) -> Verdict {
         let Some(leads) = &mut self.leads else { return Verdict::NotNow };
         let note = leads.nodes.entry(node).or_default().of(run);
@@ -126,12 +128,12 @@ impl Grantor {
         Verdict::Granted { span_us }
     }
 
-    /// Records that this start of a node is about to shut down: nothing more is given to it.
+    /// Records that this incarnation is about to shut down, and must be assigned no new work.
     pub fn ends(&mut self, node: u64, run: u64) {
         self.parts(node, run, Parting::Ends);
     }
 
-    /// Records that this start of a node runs nothing any more, holds no lease, and will ask for none: it is granted nothing.
+    /// Records that this incarnation has stopped its devices and released its lease. It is never granted another.
     pub fn ended(&mut self, node: u64, run: u64) {
         self.parts(node, run, Parting::Ended);
     }
@@ -158,13 +160,13 @@ impl Grantor {
         note.map_or(Parting::Stays, |note| note.parting)
     }
 
-    /// Returns which of these nodes, each with its last start, certainly hold no lease any more and have either been silent for
-    /// too long or shut down. They are granted nothing until [`Grantor::settled`] reports the outcome for each. Call this at
-    /// least [`LOOKS_PER_LEASE`] times per lease.
+    /// Returns the nodes to declare dead. `nodes` pairs each node with its latest incarnation. A node is returned if it
+    /// certainly holds no lease, and has either shut down or been silent for too long. It is then granted no lease
+    /// until [`Grantor::settled`] reports the outcome. Call this at least [`LOOKS_PER_LEASE`] times per lease duration.
     ///
-    /// A node that asked lately is not silent, even if it was granted nothing because there was no majority. And if this node was
-    /// silent itself, others may only have waited for it. `shows_life`: whether a node has done something else lately, so that it
-    /// may yet ask.
+    /// A node that requested a lease recently is not silent, even if the request was denied for lack of a quorum. Nor
+    /// are nodes judged right after this node was paused, because they may only have been waiting for it. `shows_life`
+    /// returns whether a node has shown other recent activity, in which case it may still request a lease.
     pub fn give_up(
         &mut self,
         now_us: u64,
@@ -188,8 +190,8 @@ impl Grantor {
         let mut given_up = Vec::new();
         for (node, run) in nodes {
             let note = leads.nodes.entry(node).or_default().of(run);
-            // A node that has never asked this leader may not know of it yet. If it is not heard from at all, other nodes have
-            // already waited long enough for it: there was an election.
+            // A node that has never sent this leader a request may not know of it yet. A node that is completely silent
+            // gets no extra time: the election has already taken long enough.
             let patience_us =
                 if note.asked_us == 0 && shows_life(node) { self.lease_us / 2 + self.spare_us } else { 0 };
             let until_us = (note.until_us + self.spare_us).max(leads.before_until_us + patience_us);
@@ -202,7 +204,7 @@ impl Grantor {
         given_up
     }
 
-    /// Records that what was decided about a node in this term has been done, or certainly never will be.
+    /// Records that this term's decision about a node has been applied, or certainly never will be.
     pub fn settled(&mut self, term: u64, node: u64) {
         if let Some(leads) = self.leads.as_mut().filter(|leads| leads.term == term)
             && let Some(note) = leads.nodes.get_mut(&node)
@@ -211,13 +213,14 @@ impl Grantor {
         }
     }
 
-    /// Returns whether what is known of a node is about this start of it.
+    /// Returns whether the record for a node describes this incarnation.
     pub fn knows(&self, node: u64, run: u64) -> bool {
         self.leads.as_ref().and_then(|leads| leads.nodes.get(&node)).is_some_and(|note| note.run == run)
     }
 
-    /// Returns the nodes to which something can be given: as far as this node knows, they hold leases and are not shutting down.
-    /// A restarted node does not count before it has asked: until then it may find that it has lost its data.
+    /// Returns the nodes that can be assigned work: as far as this node knows, they hold leases and are not shutting
+    /// down. A restarted node counts only after its first request, because until then it may find that it has lost its
+    /// data.
     pub fn holders(&self, now_us: u64) -> BTreeSet<u64> {
         let nodes = self.leads.iter().flat_map(|leads| &leads.nodes);
         let goes_on =

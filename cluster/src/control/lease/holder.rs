@@ -1,31 +1,33 @@
-//! The node's half of a lease.
+//! A node's side of the lease protocol.
 
 use super::at_most;
 
-/// Whether a node holds its lease. See the module.
+/// Whether a node holds its lease. See the `lease` module for the protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Holder {
-    /// It has never been granted one.
+    /// The node has never been granted a lease.
     #[default]
     Without,
-    /// It holds the lease until then, by the node's clock. That may be in the past.
+    /// The lease expires at this time on the node's clock, which may be in the past.
     Until(u64),
-    /// It leads and is the only voter: no other leader can be elected without it, so none can give its devices to others.
+    /// The node is the leader and the only voter. No other leader can be elected without it, so no other leader can
+    /// reassign its devices.
     Alone,
-    /// The node has shut down: it holds no lease and is granted none, whatever arrives late.
+    /// The node has shut down. It holds no lease, and ignores grants that arrive late.
     Ended,
 }
 
 /// An event that changes whether a node holds its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The lease that the node asked for at `sent_us` was granted, for this long.
+    /// The lease that the node requested at `sent_us` was granted for `span_us`.
     Granted { sent_us: u64, span_us: u64 },
-    /// The node leads and is the only voter.
+    /// The node is the leader and the only voter.
     Alone,
-    /// Other nodes are about to vote too. From now on the lease that the node has given itself lasts this long, like any other.
+    /// Other nodes are about to become voters. The node's self-granted lease now expires after `lease_us`, like any
+    /// other.
     Joined { lease_us: u64 },
-    /// The node runs nothing any more.
+    /// The node has stopped all its devices.
     Ended,
 }
 
@@ -35,7 +37,7 @@ impl Holder {
         *self = match (event, *self) {
             (Event::Ended, _) | (_, Holder::Ended) => Holder::Ended,
             (Event::Alone, _) | (Event::Granted { .. }, Holder::Alone) => Holder::Alone,
-            // An answer may arrive late, after the answer to a later request.
+            // Responses may arrive out of order.
             (Event::Granted { sent_us, span_us }, before) => {
                 Holder::Until(before.until_us().max(sent_us + at_most(span_us)))
             }
@@ -44,7 +46,7 @@ impl Holder {
         };
     }
 
-    /// Returns until when it holds the lease: 0 without one, and the end of time if it is the only voter.
+    /// Returns the lease's expiry time: 0 without a lease, and `u64::MAX` if the node is the only voter.
     pub fn until_us(&self) -> u64 {
         match *self {
             Holder::Without | Holder::Ended => 0,

@@ -1,24 +1,25 @@
-//! The encoding of messages in a batch: each header contains only what differs from the one before.
+//! The delta encoding of messages in a batch: each header contains only the fields that differ from the previous
+//! header.
 //!
-//! Most messages from one node to another go from few actors to few, so their headers are nearly the same. The cost of transport,
-//! down to encryption, is proportional to the number of bytes.
+//! Most traffic between two nodes involves few actors, so consecutive headers are nearly identical. The cost of
+//! transport, including encryption, is proportional to the number of bytes.
 //!
-//! The first message of a batch is encoded as if a header of zeros came before it. The batch is padded with zeros to a multiple
-//! of eight bytes. Numbers are little-endian. Each message is
+//! The first message of a batch is encoded relative to a header of zeros. The batch is padded with zeros to a multiple
+//! of eight bytes. Numbers are little-endian. Each message consists of:
 //!
-//! | bytes | present if its tag has | what |
+//! | bytes | present if the tag has | content |
 //! |---|---|---|
 //! | 1 | | the tag |
 //! | 12 | `TO` | the receiving actor: `key` in 8 bytes, `type` in 4 |
 //! | 12 | `FROM` | the sending actor, likewise |
 //! | 4 | `REST` | `len` in 2 bytes, `reason` and `hops` in 1 each |
 //! | 12 | `NUMBERED` | `from`, `to` and `number` of [`Numbered`]: 2, 2 and 8 bytes |
-//! | 2, 4 or 8 | | its timestamp: with `LATER_16` or `LATER_32` the difference from the previous one, else the full value |
-//! | 25 | `TRACED` | the span that it was sent in, and after how many others: see [`Header::hops`] |
+//! | 2, 4 or 8 | | the timestamp: a difference from the previous one with `LATER_16` or `LATER_32`, else in full |
+//! | 25 | `TRACED` | the sender's span, and the message's depth in the trace: see [`Header::hops`] |
 //! | `len` | | the payload |
 //!
-//! With `NEXT`, the message is numbered for the same pair of devices as the last numbered one, with the next number. With neither
-//! `NUMBERED` nor `NEXT`, it has no number.
+//! With `NEXT`, the message has the same pair of devices as the last numbered message, and the next number. With
+//! neither `NUMBERED` nor `NEXT`, the message has no number.
 
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{self, Header, Kind, Reason};
@@ -36,16 +37,16 @@ const LATER_16: u8 = 32;
 const LATER_32: u8 = 64;
 const TRACED: u8 = 128;
 
-/// The most bytes that a message takes without its payload.
+/// The maximum encoded size of a message, excluding its payload.
 pub(super) const HEAD_BYTES_MAX: usize = 1 + 12 + 12 + 4 + 12 + 8 + TRACE_BYTES + 1;
 
 /// The metadata of a message between nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Envelope {
-    /// How many nodes have forwarded it.
+    /// How many nodes have forwarded the message.
     pub hops: u8,
     pub numbered: Option<Numbered>,
-    /// Of a message that is traced: the span that it was sent in.
+    /// The span in which the message was sent, if it is traced.
     pub trace: Option<TraceContext>,
 }
 
@@ -54,7 +55,7 @@ pub struct Envelope {
 pub struct Numbered {
     pub from: u16,
     pub to: u16,
-    /// From 1.
+    /// The sequence number, starting at 1.
     pub number: u64,
 }
 
@@ -64,7 +65,7 @@ impl Numbered {
     }
 }
 
-/// The previous message, from which the next one differs.
+/// The previous message, against which the next one is encoded.
 #[derive(Clone, Copy, Debug, Default)]
 struct Before {
     header: Header,
@@ -110,7 +111,7 @@ impl Packed {
         debug_assert!(header.is(Kind::Tell) && header.len as usize == payload.len());
         self.bytes.reserve(HEAD_BYTES_MAX + payload.len());
         let (start, before) = (self.bytes.len(), &mut self.before);
-        // SAFETY: each field is put once at most, for which there is room now.
+        // SAFETY: each field is written at most once, and space for all of them has just been reserved.
         let mut head = unsafe { Head::at(self.bytes.as_mut_ptr().add(start)) };
         if header.to() != before.header.to() {
             head.put(TO, id_bytes(header.to()));
@@ -182,11 +183,12 @@ impl<'a> Messages<'a> {
         Messages { rest: body, left: count, before: Before { header, ..Before::default() } }
     }
 
-    /// Reads a batch from another node in which no message has an envelope, and writes it to `plain` as [`message::append`] does.
-    /// Returns false if one has, or may have: such a batch is for [`Messages::check`].
+    /// Fast path: decodes a peer's batch in which no message has an envelope, and writes the messages to `plain` in the
+    /// format of [`message::append`]. Returns false if any message may have an envelope. Use [`Messages::check`] for
+    /// such a batch.
     ///
     /// # Errors
-    /// If the batch is invalid, or has a message for a client.
+    /// If the batch is invalid, or contains a message for a client.
     pub fn unpack(body: &'a [u8], count: u32, plain: &mut Vec<u8>) -> Result<bool, Wrong> {
         plain.clear();
         if count > BATCH_MESSAGES_MAX {
@@ -213,11 +215,10 @@ impl<'a> Messages<'a> {
         if messages.is_over() { Ok(true) } else { Err(Wrong::Batch) }
     }
 
-    /// Reads a batch from another node, and returns whether any of its messages is numbered. The whole batch is checked before
-    /// any message is returned.
+    /// Validates a peer's whole batch, then returns its messages and whether any of them is numbered.
     ///
     /// # Errors
-    /// If the batch is invalid, or has a message for a client.
+    /// If the batch is invalid, or contains a message for a client.
     pub fn check(body: &'a [u8], count: u32) -> Result<(Messages<'a>, bool), Wrong> {
         let all = Messages::new(body, count);
         let (mut messages, mut numbered) = (all.clone(), false);
@@ -305,7 +306,7 @@ impl<'a> Messages<'a> {
         Ok(payload)
     }
 
-    /// Whether nothing is left but zeros up to a multiple of eight bytes.
+    /// Returns whether only the zero padding remains.
     fn is_over(&self) -> bool {
         self.rest.len() < 8 && self.rest.iter().all(|byte| *byte == 0)
     }

@@ -1,22 +1,24 @@
-//! A lane carries messages from one node's actors to another's. It retains, resends, acknowledges and drops them.
+//! A lane carries messages from one node's actors to another's, with acknowledgement, retransmission and deduplication.
 //!
-//! The sender packs messages into *batches*, which are numbered consecutively. It retains a batch until the receiver has
-//! acknowledged it, and resends the retained batches on each new stream ([`LaneStream`]). The receiver delivers each batch once:
-//! it remembers the last one that it accepted from this run of the sender's node, and drops those up to it. So while both nodes
-//! live, nothing is lost, duplicated or reordered, however often their connection breaks.
+//! The sender packs messages into consecutively numbered *batches*. It retains each batch until the receiver
+//! acknowledges it, and resends the retained batches on each new stream ([`LaneStream`]). The receiver remembers the
+//! last batch that it accepted from the sender's current incarnation, and drops duplicates. So while both nodes are
+//! running, no message is lost, duplicated or reordered, however often their connection breaks.
 //!
-//! This state is lost when a node ends. A receiver that has restarted accepts any batch as its first. What the sender then does
-//! about messages that the previous run had accepted depends on the message. Some are *numbered*, from device to device: the
-//! sender's devices retain them until a checkpoint of the receiver contains them, and [`Outbound::welcomed`] tells when to push
-//! them into the lane again. The others may be lost or duplicated when a node restarts.
+//! This state is lost when a node stops, and a restarted receiver accepts any batch as its first. The fate of messages
+//! that its previous incarnation had accepted depends on their kind. *Numbered* messages have a sequence number per
+//! pair of devices. The sending device retains them until a checkpoint of the receiver covers them, and
+//! [`Outbound::welcomed`] reports when to push them into the lane again. Other messages may be lost or duplicated when
+//! a node restarts.
 //!
 //! [`Outbound`] and [`Inbound`] use no sockets, tasks or clocks.
 //!
 //! # Wire format
 //!
-//! The stream consists of frames: see [`ringhold_wire::frame`]. From the sender, `mark` is the batch's number, `release` the number
-//! before the oldest batch that it retains, and the body is [messages](batch). From the receiver, at first and then whenever
-//! there is progress, `mark` is the last batch that it has accepted, the body is [`DeviceMark`]s, and `count` is zero.
+//! The stream consists of frames: see [`ringhold_wire::frame`]. In the sender's frames, `mark` is the batch's number,
+//! `release` is the number before the oldest retained batch, and the body contains [messages](batch). The receiver
+//! sends a frame at the start and whenever there is progress. Its `mark` is the last accepted batch, its body contains
+//! [`DeviceMark`]s, and its `count` is zero.
 
 pub mod batch;
 mod stream;
@@ -31,24 +33,26 @@ pub use batch::{Envelope, Messages, Numbered};
 use batch::{HEAD_BYTES_MAX, Packed};
 pub use stream::{LaneReader, LaneStream, LaneWriter};
 
-/// How many bytes a lane retains before its node accepts no more from clients, as backpressure: see `docs/overload.md`.
+/// The backpressure threshold: once a lane retains this many bytes, its node stops accepting messages from clients. See
+/// `docs/overload.md`.
 pub const LANE_BYTES_MAX: usize = 64 << 20;
-/// How often a message is forwarded between nodes because its shard has moved in the meantime. After that, the nodes' routing
+/// How often a message may be forwarded between nodes because its shard has moved. Beyond that, the nodes' routing
 /// tables have disagreed for longer than any migration takes, and the message becomes a dead letter.
 pub const HOPS_MAX: u8 = 8;
 
-/// The most messages in a batch. The receiver starts to process a batch when it is complete, and accepts nothing else meanwhile.
+/// The maximum number of messages in a batch. The receiver processes a batch only when it is complete, and accepts
+/// nothing else meanwhile.
 const BATCH_MESSAGES_MAX: u32 = 2048;
 
 /// Any message still fits after a batch that is just under the target.
 const _: () = assert!((FRAME_BYTES_TARGET + HEAD_BYTES_MAX + u16::MAX as usize).next_multiple_of(8) <= FRAME_BYTES_MAX);
 
-/// How far a receiving device has got with the numbered messages of a sending one.
+/// A receiving device's progress through the numbered messages from one sending device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeviceMark {
     pub from: u16,
     pub to: u16,
-    /// The last message that it has accepted.
+    /// The last message that the receiver has accepted.
     pub taken: u64,
     /// The last message that the sender no longer needs to retain.
     pub covered: u64,
@@ -57,7 +61,7 @@ pub struct DeviceMark {
 const DEVICE_MARK_BYTES: usize = 24;
 
 impl DeviceMark {
-    /// Appends it to the body of a receiver's frame.
+    /// Appends this mark to the body of a receiver's frame.
     pub fn push(&self, body: &mut Vec<u8>) {
         body.extend(self.from.to_le_bytes());
         body.extend(self.to.to_le_bytes());
@@ -99,22 +103,22 @@ pub enum Wrong {
 /// The sending end of a lane.
 #[derive(Debug, Default)]
 pub struct Outbound {
-    /// Batches that are not acknowledged. They are numbered consecutively up to `last`.
+    /// The unacknowledged batches, numbered consecutively up to `last`.
     kept: VecDeque<Batch>,
     /// How many of them were written to the current stream.
     written: usize,
     /// The batch that is being built.
     open: Packed,
     last: u64,
-    /// The size of everything that is retained or being built.
+    /// The total size of the retained batches and the open batch.
     bytes: usize,
-    /// The run of the other node that last accepted a stream of this lane.
+    /// The incarnation of the peer that last accepted a stream of this lane.
     welcomed_by: Option<u64>,
-    /// Numbered messages were dropped: the next receiver has to be given them again.
+    /// Whether numbered messages were dropped, and must be pushed again for the next stream.
     gave_up: bool,
-    /// Whether the other node knows what traced messages bear.
+    /// Whether the peer can decode trace contexts.
     pub traces: bool,
-    /// The most bytes by which a message may grow before it is written, because the other node knows it in a larger form.
+    /// The maximum number of bytes by which a message may grow when it is converted to the peer's version of its type.
     pub grows: usize,
 }
 
@@ -125,12 +129,12 @@ struct Batch {
 }
 
 impl Outbound {
-    /// Returns how many bytes it retains.
+    /// Returns the number of retained bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Returns whether everything that was pushed is acknowledged.
+    /// Returns whether all pushed messages have been acknowledged.
     pub fn is_empty(&self) -> bool {
         self.bytes == 0
     }
@@ -149,7 +153,7 @@ impl Outbound {
     }
 
     fn seal(&mut self) {
-        // A busy lane fills the next one as far.
+        // On a busy lane, the next batch will be about as large.
         let next = Packed::with_capacity(self.open.len());
         let open = std::mem::replace(&mut self.open, next);
         self.bytes -= open.len();
@@ -164,8 +168,9 @@ impl Outbound {
         self.last + u64::from(self.open.count() > 0)
     }
 
-    /// Returns whether everything that was ever pushed is with this run of the other node, or still to be written to it. What an
-    /// earlier run had accepted is pushed again once this one has accepted a stream.
+    /// Returns whether every message that was ever pushed has been accepted by this incarnation of the peer, or is
+    /// still queued for it. Messages that an earlier incarnation accepted are pushed again only once this one has
+    /// accepted a stream.
     pub fn is_with(&self, run: u64) -> bool {
         self.pushed_until_now() == 0 || (self.welcomed_by == Some(run) && !self.gave_up)
     }
@@ -175,13 +180,13 @@ impl Outbound {
         self.released()
     }
 
-    /// Returns the number before that of the oldest retained batch.
+    /// Returns the number just before the oldest retained batch.
     fn released(&self) -> u64 {
         self.last - self.kept.len() as u64
     }
 
-    /// Returns what to write to the current stream next: the next batch that was not written to it, or, if all were, the messages
-    /// gathered so far.
+    /// Returns the next frame for the current stream: the first batch not yet written to it or, if there is none, the
+    /// open batch.
     pub fn next_to_write(&mut self) -> Option<(FrameHeader, Bytes)> {
         if self.written == self.kept.len() && self.open.count() > 0 {
             self.seal();
@@ -193,12 +198,15 @@ impl Outbound {
         Some((FrameHeader { len, flags: 0, count, mark, release: released }, body))
     }
 
-    /// Records that there is a new stream, and what its receiver reported first: the run of its node (`by`), and the last batch
-    /// that it has accepted from this run of this node. Returns whether numbered messages must be pushed again, because the lane
-    /// has dropped those that it had: all that are retained and not covered, in their order, before any other message.
+    /// Records a new stream and the receiver's first frame: the receiver's incarnation (`by`), and the last batch that
+    /// it accepted from this node's incarnation (`taken`).
+    ///
+    /// Returns true if the lane has dropped its numbered messages, because the receiver has restarted or batches were
+    /// discarded. The caller must then push all retained numbered messages that no checkpoint covers, in order, before
+    /// any other message.
     ///
     /// # Errors
-    /// If it claims to have accepted a batch that was not sent.
+    /// If the receiver claims to have accepted a batch that was not sent.
     pub fn welcomed(&mut self, by: u64, taken: u64) -> Result<bool, Wrong> {
         self.written = self.kept.len();
         self.acked(taken)?;
@@ -229,7 +237,8 @@ impl Outbound {
         Ok(())
     }
 
-    /// Ends the batch that is being built. Returns the number of the last batch: what is pushed from now on is in later ones.
+    /// Closes the open batch and returns the number of the last batch. Messages pushed from now on go into later
+    /// batches.
     pub fn close_batch(&mut self) -> u64 {
         if self.open.count() > 0 {
             self.seal();
@@ -237,8 +246,8 @@ impl Outbound {
         self.last
     }
 
-    /// Drops the batches up to this one. Messages that are not numbered are passed to `letter`. The numbered ones are pushed
-    /// again by the devices that retain them, when [`Outbound::welcomed`] says so.
+    /// Drops the batches up to `until`, and passes their unnumbered messages to `letter`. Numbered messages are pushed
+    /// again by the devices that retain them, when [`Outbound::welcomed`] returns true.
     pub fn give_up(&mut self, until: u64, mut letter: impl FnMut(&Envelope, &Header, &[u8])) {
         while self.released() < until
             && let Some(batch) = self.kept.pop_front()
@@ -259,8 +268,8 @@ impl Outbound {
         self.rebuild(|envelope, header, payload| !goes(&envelope, header, payload));
     }
 
-    /// Packs the messages that `stays` selects into new batches. These continue the numbering, so that the receiver does not
-    /// mistake them for old ones.
+    /// Packs the messages that `stays` selects into new batches. These continue the numbering, so that the receiver
+    /// does not mistake them for old ones.
     fn rebuild(&mut self, mut stays: impl FnMut(Envelope, &Header, &[u8]) -> bool) {
         let batches = std::mem::take(&mut self.kept);
         let open = std::mem::take(&mut self.open);
@@ -274,7 +283,8 @@ impl Outbound {
     }
 }
 
-/// Returns a batch in which each message has the payload that `each` returns, or its own where that is `None`.
+/// Rebuilds a batch, replacing each payload with the result of `each`. A message keeps its payload if `each` returns
+/// `None`.
 pub fn with_payloads(
     header: FrameHeader,
     body: &Bytes,
@@ -297,27 +307,28 @@ pub fn with_payloads(
 /// The receiving end of a lane.
 #[derive(Debug, Default)]
 pub struct Inbound {
-    /// The run of the other node that this is about.
+    /// The incarnation of the peer that this state belongs to.
     run: u64,
     /// The last batch that was accepted; `None` if there was none.
     taken: Option<u64>,
-    /// How many streams have begun.
+    /// The number of streams opened so far.
     streams: u64,
 }
 
-/// What to do with a batch.
+/// The action to take for a received batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Taken {
-    /// Deliver it.
+    /// The batch is new: deliver it.
     New,
-    /// It was delivered before.
+    /// The batch is a duplicate.
     Before,
-    /// Another stream has begun since: the batch is resent there, and this stream is over.
+    /// A newer stream has superseded this one, and the batch will be resent there.
     Over,
 }
 
 impl Inbound {
-    /// Records that a stream of this run of the other node has begun, which ends any earlier one. Returns its number.
+    /// Records a new stream from this incarnation of the peer, which supersedes any earlier stream. Returns the
+    /// stream's number.
     pub fn begins(&mut self, run: u64) -> u64 {
         if self.run != run {
             (self.run, self.taken) = (run, None);
@@ -331,10 +342,10 @@ impl Inbound {
         self.taken.unwrap_or(0)
     }
 
-    /// Decides what to do with a batch from a stream. A new one counts as accepted.
+    /// Classifies a batch from a stream, and marks a new batch as accepted.
     ///
     /// # Errors
-    /// If a batch before it is missing.
+    /// If an earlier batch is missing.
     pub fn takes(&mut self, stream: u64, header: &FrameHeader) -> Result<Taken, Wrong> {
         if stream != self.streams {
             return Ok(Taken::Over);

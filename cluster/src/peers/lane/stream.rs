@@ -9,7 +9,7 @@ use crate::peers::PeerName;
 /// A stream between two nodes that carries a lane's messages.
 #[derive(Debug)]
 pub struct LaneStream {
-    /// The other node, as it introduced itself when the connection was made.
+    /// The peer's identity from the handshake.
     pub node: PeerName,
     /// The protocol version of the connection.
     pub version: u16,
@@ -32,10 +32,10 @@ impl LaneStream {
 }
 
 impl LaneWriter {
-    /// Writes a frame. Returns once there was room for all of it.
+    /// Writes a frame. Returns once the stream has accepted all of it.
     ///
     /// # Errors
-    /// If the stream is over.
+    /// If the stream is closed.
     pub async fn write(&mut self, header: FrameHeader, body: Bytes) -> Result<(), LaneError> {
         debug_assert_eq!(header.len as usize, body.len());
         let head = Bytes::copy_from_slice(&header.to_bytes());
@@ -48,10 +48,10 @@ impl LaneWriter {
 }
 
 impl LaneReader {
-    /// Returns the next frame, or `None` if the other side has finished. Cancel-safe.
+    /// Returns the next frame, or `None` if the peer has finished the stream. Cancel-safe.
     ///
     /// # Errors
-    /// If the stream is over, or the data is not a frame.
+    /// If the stream is broken, or the data is not a valid frame.
     pub async fn next(&mut self) -> Result<Option<(FrameHeader, &mut [u8])>, LaneError> {
         self.1.next(&mut self.0).await
     }

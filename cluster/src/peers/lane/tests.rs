@@ -35,14 +35,14 @@ fn push(out: &mut Outbound, envelope: Envelope, value: u64) {
     out.push(envelope, &header(8), &value.to_le_bytes());
 }
 
-/// The receiving node: what it has delivered, and how much of that is durable.
+/// The receiving node: its delivered messages, and how many of them are durable.
 #[derive(Default)]
 struct Receiver {
     run: u64,
     inbound: Inbound,
     plain: Vec<u64>,
     numbered: Vec<u64>,
-    /// The mark of its device, and that of the device's last checkpoint.
+    /// The last message that the device accepted, and the last that its checkpoint covers.
     taken: u64,
     covered: u64,
 }
@@ -90,8 +90,8 @@ impl Receiver {
     }
 }
 
-/// Streams break at any moment and lose frames and acknowledgements, and the receiver restarts from checkpoints. While the
-/// receiver lives, everything arrives once and in order. Numbered messages do so in any case.
+/// Streams break at any moment and lose frames and acknowledgements, and the receiver restarts from checkpoints.
+/// Without a restart, every message arrives exactly once and in order. Numbered messages do so even across restarts.
 #[test]
 fn what_streams_lose_arrives_once_and_in_order() {
     for seed in 0..300 {
@@ -168,7 +168,7 @@ fn what_streams_lose_arrives_once_and_in_order() {
         if run_began == 0 && to.run == 0 {
             assert!(to.plain.iter().copied().eq(1..=plain), "seed {seed}: {:?}", to.plain);
         } else {
-            // After a restart: some of what was sent before, and everything sent after it, once and in order.
+            // After a restart, some of the earlier messages and all later ones have arrived, once and in order.
             let tail: Vec<u64> = to.plain.iter().copied().filter(|value| *value > run_began).collect();
             assert!(tail.iter().copied().eq(run_began + 1..=plain), "seed {seed}: {:?}", to.plain);
             assert!(to.plain.is_sorted_by(|a, b| a < b), "seed {seed}: {:?}", to.plain);
@@ -313,7 +313,7 @@ fn what_is_no_batch_is_refused() {
     assert_eq!(DeviceMark::read(&body[1..]), Err(Wrong::Marks));
 }
 
-/// A batch returns exactly what was pushed, however similar or different the headers are.
+/// A batch decodes to exactly the pushed messages, however similar or different their headers are.
 #[test]
 fn a_batch_gives_back_what_was_pushed() {
     let mut random = Random(5);

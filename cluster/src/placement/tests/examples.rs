@@ -59,7 +59,7 @@ fn a_stand_in_is_emptied_where_there_is_another_device_and_nobody_has_set_its_we
     let rebalance = plan(&state, &view);
     assert_eq!(counts(&state, &rebalance), [0, 12]);
     assert_eq!(rebalance.moves[0].why, Why::Barred(Barred::StandsIn));
-    // The stand-in keeps them if the node's own device cannot take any.
+    // The stand-in keeps its shards if the node's own device cannot take any.
     let broken = View { failed: [1].into(), ..view.clone() };
     assert!(plan(&state, &broken).moves.is_empty());
     set(&mut state, "weights", "cpu=1");

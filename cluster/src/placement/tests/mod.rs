@@ -66,17 +66,17 @@ fn set(state: &mut State, name: &str, value: &str) {
     state.apply(Command::Set { name: name.into(), value: value.into() }).unwrap();
 }
 
-/// Returns a view in which every node works and nothing is measured.
+/// Returns a view in which every node is alive and nothing is measured.
 fn well(state: &State) -> View {
     View { alive: state.nodes.keys().copied().collect(), ..View::default() }
 }
 
-/// Returns the state after a plan was carried out, so long ago that no shard rests any more.
+/// Returns the state long after a plan was executed, when no shard is in its cooldown any more.
 fn done(state: &State, plan: &Plan) -> State {
     done_at(0, state, plan)
 }
 
-/// Returns the state after a plan was carried out at this time.
+/// Returns the state after a plan was executed at this time.
 fn done_at(at_s: u32, state: &State, plan: &Plan) -> State {
     let mut state = state.clone();
     for Move { shards, from, to, .. } in plan.moves.iter().cloned() {

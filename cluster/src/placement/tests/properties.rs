@@ -72,7 +72,7 @@ fn even_counts_are_within_one_of_the_share_and_as_few_shards_move_as_can_be() {
             let (has, share) = (u64::from(after[device]) * weight, total * own);
             assert!(has.abs_diff(share) < weight, "device {device} has {} of {total}", after[device]);
         }
-        // A device must give away what it has above its rounded-down share, except for one shard if its share is rounded up.
+        // A device must release all shards above its rounded-down share, except for one if its share is rounded up.
         let floor = |device: &DeviceNumber| total * open[device] / weight;
         let spare = total - open.keys().map(floor).sum::<u64>();
         let rounded = |device: &&DeviceNumber| !(total * open[*device]).is_multiple_of(weight);
@@ -91,7 +91,7 @@ fn a_second_plan_right_after_the_first_is_empty() {
             let first = plan(state, view);
             let second = plan(&done(state, &first), view);
             assert!(second.moves.is_empty(), "first {first}, then {second}");
-            // Resting shards do not cause others to move.
+            // Shards in their cooldown do not cause others to move.
             let third = plan(&done_at(1, state, &first), &View { now_s: 1 + SETTLED_S, ..view.clone() });
             assert!(third.moves.is_empty(), "first {first}, then {third}");
         });
@@ -246,7 +246,7 @@ fn copies_are_on_other_nodes_and_in_as_many_zones_as_there_are() {
             assert_eq!(replicas.len(), others.len().min(factor.saturating_sub(1)));
             assert_eq!(replicas.iter().collect::<BTreeSet<_>>().len(), replicas.len());
             assert!(replicas.iter().all(|node| node != owner && !state.nodes[node].draining));
-            // A node without a zone counts as a zone of its own.
+            // Each node without a zone counts as a separate zone.
             let zones = |nodes: &mut dyn Iterator<Item = NodeNumber>| -> usize {
                 let zone = |node: NodeNumber| match state.nodes[&node].zone.as_str() {
                     "" => node.to_string(),

@@ -1,5 +1,5 @@
-//! Runs many random histories. Clocks drift, nodes pause, calls are lost and delayed, and leaders are replaced without knowing
-//! it. At no moment of true time may two nodes believe that they hold the same device.
+//! Runs many random histories in which clocks drift, nodes pause, calls are lost or delayed, and leaders are replaced
+//! without knowing it. Two nodes must never believe, at the same true time, that they hold the same device.
 
 use std::collections::BTreeMap;
 
@@ -10,39 +10,39 @@ use super::{LEASE_US, SPARE_US};
 use crate::control::lease::{DRIFT_PER_MILLE, Event, Grantor, Holder, Verdict, Voter, at_least, at_most};
 
 const SILENCE_US: u64 = LEASE_US / 2;
-/// Any three nodes are a majority, and two majorities may have only one node in common.
+/// Any three nodes form a quorum, so two quorums may overlap in only one node.
 const NODES: u64 = 5;
 const DEVICES: usize = 4;
 
 /// An injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mistake {
-    /// A lease counts from when the answer arrived.
+    /// A lease is measured from the arrival of the response.
     CountsFromTheAnswer,
     /// A new leader assumes that the leases of earlier leaders have expired.
     DoesNotWait,
-    /// A leader that was replaced grants leases as before.
+    /// A deposed leader continues to grant leases.
     GrantsWithoutMajority,
-    /// Clocks drift by more than is assumed.
+    /// Clocks drift more than the protocol assumes.
     DriftsMore,
-    /// The leader does not check how often the node knows to have been given up.
+    /// The leader does not check the node's count of how often it was declared dead.
     GrantsTheGivenUp,
-    /// Voters do not wait, and the new leader relies on it that they did.
+    /// Voters do not wait, but the new leader assumes that they did.
     ElectsAtOnce,
-    /// A leader that was elected because another handed over relies on it that its voters have waited.
+    /// A leader that was elected by a leadership transfer assumes that its voters waited.
     CountsWithoutWaiting,
     /// A restarted voter assumes that it has acknowledged nothing before.
     ForgetsWhatItHeard,
-    /// A node reports that it has shut down, and still holds its lease.
+    /// A node reports its shutdown while it still holds its lease.
     EndsTooEarly,
-    /// What one start of a node has reported is applied to the next.
+    /// One incarnation's report is applied to the next incarnation.
     TakesStartsForOne,
 }
 
 /// A scheduled event.
 #[derive(Clone, Debug)]
 enum Next {
-    /// A node asks the node that it takes for the leader.
+    /// A node requests its lease from the node that it believes to be the leader.
     Asks(u64),
     Arrives {
         from: u64,
@@ -56,7 +56,7 @@ enum Next {
         sent_us: u64,
         span_us: u64,
     },
-    /// One of the nodes shuts down in good order.
+    /// One of the nodes shuts down gracefully.
     Ends,
     /// The report of a shutdown arrives.
     EndArrives {
@@ -68,8 +68,8 @@ enum Next {
     Starts(u64),
     /// The leader checks for silent nodes.
     Looks(u64),
-    /// What a leader decided in a term about a start of a node is committed, if it still leads. `ended`: whether that start had
-    /// reported its shutdown.
+    /// A leader's decision about an incarnation is committed, if that leader is still in office. `ended` is set if the
+    /// incarnation had reported its shutdown.
     Agreed {
         term: u64,
         leader: u64,
@@ -78,18 +78,18 @@ enum Next {
         ended: bool,
         to: u64,
     },
-    /// A node learns what has been committed.
+    /// A node learns of the committed decisions.
     Learns {
         node: u64,
         agreed: usize,
     },
-    /// A majority acknowledges what the leader of a term sent at this moment.
+    /// A quorum acknowledges the message that this term's leader sent at `sent`.
     Acknowledged {
         term: u64,
         sent: u64,
     },
     Elected,
-    /// A leader that was replaced learns about it.
+    /// A leader learns that it was deposed.
     Deposed {
         node: u64,
         term: u64,
@@ -106,7 +106,7 @@ enum Decision {
     Started(u64),
 }
 
-/// Identifies a start of a node. `given_up`: how often the node had been given up, as far as it knows.
+/// Identifies an incarnation. `given_up` is the node's own count of how often it was declared dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Start {
     run: u64,
@@ -114,18 +114,19 @@ struct Start {
 }
 
 struct Node {
-    /// How often it has restarted, and whether it has shut down since.
+    /// How often the node has restarted, and whether it has shut down since.
     run: u64,
     has_ended: bool,
-    /// Its clock: the start value, and by how many thousandths it advances per thousandth of true time.
+    /// The node's clock: its initial value, and its rate in thousandths of true time.
     began_us: u64,
     rate_per_mille: f64,
     holder: Holder,
     grantor: Grantor,
     voter: Voter,
-    /// The term in which it believes that it leads, and when it sent the last message that a majority has acknowledged.
+    /// The term in which the node believes it is the leader, and the send time of the last message that a quorum
+    /// acknowledged.
     leads: Option<(u64, u64)>,
-    /// How many of the decisions it knows.
+    /// How many of the decisions the node knows.
     knows: usize,
     paused_until: u64,
 }
@@ -135,13 +136,13 @@ struct World {
     failpoint: Option<Mistake>,
     now: u64,
     nodes: Vec<Node>,
-    /// By due time, then in the order in which they were scheduled.
+    /// Ordered by due time, then by scheduling order.
     next: BTreeMap<(u64, u64), Next>,
     planned: u64,
     /// The last elected leader, and its term.
     leader: u64,
     term: u64,
-    /// In the order in which they were committed.
+    /// The decisions, in commit order.
     agreed: Vec<Decision>,
     /// How many times devices moved because their node had shut down.
     handed_on: usize,
@@ -198,7 +199,7 @@ impl World {
         self.next.insert((self.now + after, self.planned), next);
     }
 
-    /// Returns how long a message takes: usually not long, sometimes very long.
+    /// Returns a message delay: usually short, sometimes very long.
     fn delay(&mut self) -> u64 {
         match self.below(10) {
             0 => self.below(600_000),
@@ -223,7 +224,7 @@ impl World {
         owners
     }
 
-    /// Returns the last start of a node after this many decisions.
+    /// Returns a node's latest incarnation after this many decisions.
     fn start_of(&self, node: u64, agreed: usize) -> Start {
         let mut start = Start { run: 0, given_up: 0 };
         for decision in &self.agreed[..agreed] {
@@ -235,7 +236,7 @@ impl World {
         start
     }
 
-    /// Returns what a node knows about its own start.
+    /// Returns a node's own view of its incarnation.
     fn own_start(&self, node: u64) -> Start {
         let about = &self.nodes[node as usize];
         Start { run: about.run, ..self.start_of(node, about.knows) }
@@ -263,7 +264,7 @@ impl World {
             Next::Starts(node) => Some(*node),
             Next::Agreed { .. } | Next::Acknowledged { .. } | Next::Elected | Next::Pauses | Next::Ends => None,
         };
-        // A paused node processes it when it resumes.
+        // A paused node processes the event when it resumes.
         if let Some(left) =
             of.and_then(|node| self.nodes[node as usize].paused_until.checked_sub(self.now)).filter(|l| *l > 0)
         {
@@ -272,7 +273,7 @@ impl World {
         match next {
             Next::Asks(node) => self.asks(node),
             Next::Arrives { from, at, sent_us, start } => self.arrives(from, at, sent_us, start),
-            // An earlier start of the node had asked.
+            // The request came from an earlier incarnation.
             Next::Answered { node, run, .. } if self.nodes[node as usize].run != run => {}
             Next::Answered { node, sent_us, span_us, .. } => {
                 let now_us = self.clock(node);
@@ -347,7 +348,7 @@ impl World {
             return;
         }
         let (sent_us, start) = (self.clock(node), self.own_start(node));
-        // It may still ask a leader that was replaced.
+        // The request may go to a deposed leader.
         let at = if self.below(4) == 0 { self.below(NODES) } else { self.leader };
         if self.below(10) > 0 {
             let delay = self.delay();
@@ -413,7 +414,7 @@ impl World {
         }
     }
 
-    /// Returns a random majority that includes this node.
+    /// Returns a random quorum that includes this node.
     fn majority(&mut self, node: u64) -> Vec<u64> {
         let mut others: Vec<u64> = (0..NODES).filter(|other| *other != node).collect();
         while others.len() > NODES as usize / 2 {
@@ -447,8 +448,8 @@ impl World {
         }
     }
 
-    /// Lets a random node stand for election, on its own or because the leader hands over. It is elected if its voters may elect
-    /// it.
+    /// Lets a random node campaign, after a timeout or a leadership transfer. The node wins if its voters are allowed
+    /// to vote.
     fn is_elected(&mut self) {
         let candidate = self.below(NODES);
         let handed_over = self.below(4) == 0;
@@ -474,7 +475,7 @@ impl World {
         if self.failpoint == Some(Mistake::DoesNotWait) {
             now_us = now_us.saturating_sub(at_least(LEASE_US) + SPARE_US);
         }
-        // It has applied what earlier leaders left, and was elected just now.
+        // The new leader has applied all entries from earlier leaders.
         self.nodes[leader].knows = agreed;
         self.nodes[leader].leads = Some((self.term, self.now));
         let waited_us = match self.failpoint {
@@ -496,8 +497,8 @@ impl World {
     }
 }
 
-/// Returns whether a device was ever held twice in any of this many histories, and how often nodes were failed over because they
-/// were silent and because they had shut down.
+/// Returns whether two nodes ever held one device in any of `seeds` histories, and the numbers of failovers caused by
+/// silence and by shutdown.
 fn held_twice(seeds: u64, failpoint: Option<Mistake>) -> (bool, [usize; 2]) {
     let mut moved = [0; 2];
     for seed in 0..seeds {

@@ -1,4 +1,4 @@
-//! The rules of leases, one at a time; `histories.rs` tests them together.
+//! Tests each lease rule in isolation. `histories.rs` tests them together.
 
 mod histories;
 
@@ -24,7 +24,7 @@ fn a_lease_ends_by_the_clock_of_its_holder_counted_from_the_question() {
     assert_eq!(holder.until_us(), 0);
     holder.step(150_000, Event::Granted { sent_us: 100_000, span_us: 400_000 });
     assert_eq!(holder.until_us(), 496_000);
-    // An answer to an earlier request, which arrives later.
+    // The response to an earlier request arrives out of order.
     holder.step(160_000, Event::Granted { sent_us: 50_000, span_us: 400_000 });
     assert_eq!(holder.until_us(), 496_000);
 }
@@ -55,7 +55,8 @@ fn who_has_ended_holds_no_lease_whatever_comes_late() {
     }
 }
 
-/// Checks for silent nodes as often as required, from one moment to another. Returns which nodes were given up, and when.
+/// Checks for silent nodes at the required interval throughout a time range. Returns the nodes that were declared dead,
+/// and when.
 fn look(grantor: &mut Grantor, from_us: u64, until_us: u64) -> Vec<(u64, u64)> {
     let moments = (from_us..=until_us).step_by(10_000);
     moments
@@ -74,7 +75,7 @@ fn a_silent_node_is_given_up_once_and_granted_nothing_until_that_is_settled() {
     assert!(look(&mut grantor, 0, 300_000).is_empty());
     assert_eq!(grantor.asked(300_000, (1, 0), 100_000), Verdict::Granted { span_us: 298_000 });
     assert_eq!(grantor.asked(300_000, (2, 0), 400_000), Verdict::NotNow, "no majority has acknowledged for too long");
-    // The leader does not know what earlier leaders had granted to node 2, and node 2 has asked just before.
+    // The leader does not know which lease earlier leaders granted to node 2, which sent a request just before.
     let (before, last) = (at_least(LEASE_US) + SPARE_US, 300_000 + at_least(298_000) + SPARE_US);
     let given_up = look(&mut grantor, 310_000, 1_000_000);
     let wanted = [(2, before.max(500_000)), (1, last)];
@@ -112,7 +113,7 @@ fn nobody_is_given_up_for_what_was_the_leaders_own_silence() {
     assert!(look(&mut grantor, resumed, resumed + 90_000).is_empty());
     grantor.asked(resumed + 95_000, (2, 0), 0);
     assert!(look(&mut grantor, resumed + 100_000, resumed + 300_000).is_empty());
-    // Without a majority nothing is granted, but a node that asks is not silent.
+    // Without a quorum no lease is granted, but a node that sends requests does not count as silent.
     for now_us in (resumed + 300_000..resumed + 2_000_000).step_by(100_000) {
         for node in [1, 2] {
             assert_eq!(grantor.asked(now_us, (node, 0), 10_000_000), Verdict::NotNow);
@@ -140,7 +141,7 @@ fn what_a_node_says_of_its_end_is_good_for_that_start_of_it() {
     assert!(grantor.is_ending(1) && holders(&grantor, 4) == [2]);
     assert_eq!(grantor.asked(5, (1, 6), 0), Verdict::Granted { span_us: LEASE_US }, "it has restarted");
     assert!(!grantor.is_ending(1) && holders(&grantor, 6) == [1, 2]);
-    // A failover that was not possible at once is tried again until it is.
+    // A failover that was not possible immediately is retried until it succeeds.
     grantor.ended(1, 6);
     assert_eq!(grantor.give_up(7, [(1, 6), (2, 5)], |_| false), [1]);
     assert!(grantor.give_up(8, [(1, 6), (2, 5)], |_| false).is_empty(), "that is in progress");
