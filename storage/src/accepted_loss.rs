@@ -1,7 +1,7 @@
-//! An operator's decision that a device may continue from a copy that lacks committed data.
+//! An operator's decision that a device may continue from a replica that lacks committed data.
 //!
-//! The decision is an empty file in the data directory, because the node that waits for it may not serve requests yet. It names one
-//! device, is used once, and expires, so that it cannot apply to a later failure.
+//! The decision is stored as an empty file in the data directory, because the node that waits for it may not be serving
+//! requests yet. It applies to one device, is used once, and expires, so that it cannot apply to a later failure.
 
 use std::fs::{self, File};
 use std::io;
@@ -27,9 +27,9 @@ pub fn is_recorded(data_dir: &Path, device: u16) -> bool {
     modified.is_ok_and(|at| at.elapsed().unwrap_or_else(|ahead| ahead.duration()) < VALID_FOR)
 }
 
-/// Removes the decision, once the device has a copy to start from.
+/// Removes the decision, once the device has a replica to start from.
 pub fn clear(data_dir: &Path, device: u16) {
-    // There is normally none, and one that cannot be removed expires.
+    // The file normally does not exist, and a decision that cannot be removed expires anyway.
     let _ = fs::remove_file(path(data_dir, device));
 }
 

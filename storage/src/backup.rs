@@ -1,23 +1,23 @@
-//! Files of a backup of a whole cluster: one for each device, and one for what the cluster has agreed on.
+//! The file format of a cluster backup, which has one file per device and one for the cluster's agreed state.
 //!
-//! Each has a head of 20 bytes, then frames; all numbers are little-endian:
+//! Each file consists of a 20-byte header followed by frames. All numbers are little-endian.
 //!
-//! | offset | bytes | head |
+//! | offset | bytes | header |
 //! |---|---|---|
 //! | 0 | 8 | `rhbackup` |
 //! | 8 | 4 | format version |
 //! | 12 | 4 | the owner: a device's number, or `0xffffffff` for the cluster's agreed state |
-//! | 16 | 4 | crc32 of the bytes before |
+//! | 16 | 4 | crc32 of the preceding bytes |
 //!
 //! | offset | bytes | frame |
 //! |---|---|---|
-//! | 0 | 4 | crc32 of the frame's number in the file (u64, from 0) and of all that follows |
-//! | 4 | 4 | bytes of the content; 0 in the last frame, which ends the file |
+//! | 0 | 4 | crc32 of the frame's number in the file (u64, from 0) and of the rest of the frame |
+//! | 4 | 4 | the length of the content; 0 in the last frame, which ends the file |
 //! | 8 | | the content |
 //!
-//! A device's frames are [`Item`]s. First comes the chain of its newest checkpoint, oldest first, each checkpoint in the form in
-//! which it is sent to a replica. Then come the device's adoptions. Unlike an [`export`](crate::export), which needs a stopped
-//! node, a backup can be taken while the device runs, and includes adoptions.
+//! A device's frames are [`Item`]s. The chain of its newest checkpoint comes first, oldest first, with each checkpoint
+//! in the form in which it is sent to a replica. The device's adoptions follow. Unlike an [`export`](crate::export),
+//! which requires a stopped node, a backup can be taken while the device runs, and includes adoptions.
 
 use std::io::{self, Read, Write};
 
@@ -31,11 +31,11 @@ pub const AGREED: u32 = u32::MAX;
 const MAGIC: &[u8; 8] = b"rhbackup";
 const HEAD_BYTES: usize = 20;
 const FRAME_BYTES: usize = 8;
-/// Larger than any item, and than a cluster's agreed state.
+/// The size limit of a frame, which exceeds any item and any cluster's agreed state.
 const CONTENT_BYTES_MAX: usize = 64 << 20;
 const READ_STEP_BYTES: usize = 1 << 20;
 
-/// What can go wrong with a file.
+/// An error in reading or restoring a backup file.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -62,7 +62,7 @@ pub fn crc32(bytes: &[u8]) -> u32 {
     crc32fast::hash(bytes)
 }
 
-/// Writes a file.
+/// Writes a backup file.
 pub struct Writer<W> {
     out: W,
     number: u64,
@@ -71,7 +71,7 @@ pub struct Writer<W> {
 }
 
 impl<W: Write> Writer<W> {
-    /// Begins a file. `of` is a device's number, or [`AGREED`].
+    /// Writes the header. `of` is a device's number, or [`AGREED`].
     pub fn begin(out: W, of: u32) -> io::Result<Writer<W>> {
         let mut head = [MAGIC.as_slice(), &FORMAT.to_le_bytes(), &of.to_le_bytes()].concat();
         head.extend(crc32fast::hash(&head).to_le_bytes());
@@ -89,7 +89,7 @@ impl<W: Write> Writer<W> {
         self.write(content)
     }
 
-    /// Ends the file.
+    /// Writes the final frame.
     pub fn end(mut self) -> io::Result<(W, Sum)> {
         self.put(&[])?;
         Ok((self.out, Sum { bytes: self.bytes, crc32: self.hasher.finalize() }))
@@ -111,7 +111,7 @@ pub fn read(from: &mut impl Read, of: u32, each: &mut dyn FnMut(&[u8]) -> Result
     if !head.starts_with(MAGIC) {
         return Err(Error::Foreign);
     }
-    // The format is checked first, because nothing else is known about another format.
+    // Check the version first, because the rest of the header may differ in another version.
     if field(8) != FORMAT {
         return Err(Error::OtherFormat(field(8)));
     }
@@ -183,8 +183,8 @@ pub fn look(from: &mut impl Read, device: u16, progress: &mut dyn FnMut(u64)) ->
     Ok(Contents { sum, mark, types })
 }
 
-/// Restores a device's file as a replica of its checkpoints, from which the device can start in this term. Check the file with
-/// [`look`] first. Calls `progress` with the bytes done.
+/// Restores a device's file as a replica of its checkpoints, from which the device can start in this term. Check the
+/// file with [`look`] first. Calls `progress` with the bytes processed.
 pub fn restore(
     store: &Checkpoints,
     device: u16,
@@ -215,7 +215,7 @@ pub fn restore(
     Ok(())
 }
 
-/// A source whose bytes are counted and checksummed.
+/// A reader that counts and checksums its bytes.
 struct Summed<'a, R> {
     from: &'a mut R,
     sum: Sum,

@@ -1,32 +1,32 @@
-//! Checkpoints in one file, to keep them elsewhere or to move a node to another machine.
+//! Exports a node's checkpoints to a single file, to store them elsewhere or to move the node to another machine.
 //!
-//! The file has a head of 40 bytes, then frames; all numbers are little-endian:
+//! The file consists of a 40-byte header followed by frames. All numbers are little-endian.
 //!
-//! | offset | bytes | head |
+//! | offset | bytes | header |
 //! |---|---|---|
 //! | 0 | 8 | `rhexport` |
 //! | 8 | 4 | format version |
-//! | 12 | 4 | checkpoints in the file |
+//! | 12 | 4 | the number of checkpoints in the file |
 //! | 16 | 16 | the node's id |
-//! | 32 | 4 | 0, or 1 if the node had more than is in the file |
-//! | 36 | 4 | crc32 of the bytes before |
+//! | 32 | 4 | 0, or 1 if the node had more data than the file contains |
+//! | 36 | 4 | crc32 of the preceding bytes |
 //!
 //! | offset | bytes | frame |
 //! |---|---|---|
-//! | 0 | 4 | crc32 of the frame's number in the file (u64, from 0) and of all that follows |
-//! | 4 | 4 | what it holds |
+//! | 0 | 4 | crc32 of the frame's number in the file (u64, from 0) and of the rest of the frame |
+//! | 4 | 4 | the frame's kind |
 //! | 8 | 4 | `len`, at most 65,536 |
 //! | 12 | `len` | the content |
 //!
-//! | holds | content |
+//! | kind | content |
 //! |---|---|
-//! | `0xffffffff` | a checkpoint begins: epoch u64, time u64 (µs since the Unix epoch), ring pairs u32; the device's name |
+//! | `0xffffffff` | a checkpoint begins: epoch u64, time u64 (µs since the Unix epoch), ring pairs u32; device name |
 //! | 0, 1, 2 + n | its metadata, the node's part, the part of ring pair n: see `docs/internals/storage.md` |
 //! | `0xfffffffe` | the checkpoint ends |
 //! | `0xfffffffd` | the file ends |
 //!
-//! Each checkpoint is self-contained: a chain is exported as one equivalent full checkpoint. The frames of a part are in order.
-//! Frames of different parts may be interleaved.
+//! Each checkpoint is self-contained: a chain is exported as one equivalent full checkpoint. The frames of a part are
+//! in order. Frames of different parts may be interleaved.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -46,7 +46,7 @@ const BEGINS: u32 = u32::MAX;
 const ENDS: u32 = u32::MAX - 1;
 const FILE_ENDS: u32 = u32::MAX - 2;
 
-/// What can go wrong with a file.
+/// An error in writing, reading or importing an export file.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -68,21 +68,21 @@ pub struct Exported {
     pub epoch: u64,
     pub at_us: u64,
     pub ring_pairs: u32,
-    /// Bytes of its records.
+    /// The total size of the checkpoint's records.
     pub bytes: u64,
 }
 
-/// What is in a file.
+/// The contents of an export file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contents {
     pub node_id: Uuid,
-    /// Whether it is all that the node had.
+    /// Whether the file contains all of the node's data.
     pub whole: bool,
     pub checkpoints: Vec<Exported>,
 }
 
-/// Writes the checkpoints, each as a full one. `whole` says whether they are all that the node has. Calls `progress` with the
-/// bytes of records written.
+/// Writes the checkpoints, each as a full one. `whole` records whether they are all of the node's data. Calls
+/// `progress` with the bytes of records written.
 pub fn write(
     store: &Checkpoints,
     node_id: Uuid,
@@ -150,9 +150,9 @@ pub fn look(from: &mut impl Read, progress: &mut dyn FnMut(u64)) -> Result<Conte
     Ok(Contents { node_id, whole, checkpoints: found })
 }
 
-/// Imports each checkpoint of a file in place of all that the store has of its device. If the file turns out to be damaged
-/// further on, the imported checkpoints stay, so check it with [`look`] first. Calls `progress` with the bytes of records
-/// written.
+/// Imports each checkpoint in a file, replacing the store's data for its device. If the file turns out to be damaged
+/// further on, the checkpoints imported so far remain, so check it with [`look`] first. Calls `progress` with the bytes
+/// of records written.
 pub fn import(store: &Checkpoints, from: &mut impl Read, progress: &mut dyn FnMut(u64)) -> Result<(), Error> {
     let mut draft = None;
     let mut done = 0;
@@ -177,7 +177,8 @@ enum Event<'a> {
     Ends(About),
 }
 
-/// Passes the contents of a file to `each`. Returns the id of the file's node, and whether the file has all that the node had.
+/// Passes the contents of a file to `each`. Returns the node's id, and whether the file contains all of the node's
+/// data.
 fn read(from: &mut impl Read, each: &mut dyn FnMut(Event<'_>) -> Result<(), Error>) -> Result<(Uuid, bool), Error> {
     let mut head = [0; HEAD_BYTES];
     let (magic, rest) = head.split_at_mut(MAGIC.len());
@@ -190,7 +191,7 @@ fn read(from: &mut impl Read, each: &mut dyn FnMut(Event<'_>) -> Result<(), Erro
     let mut fields = Reader(&head[MAGIC.len()..]);
     let mut field = || fields.u32().expect("the head has its length");
     let (format, count) = (field(), field());
-    // The format is checked first, because nothing else is known about another format.
+    // Check the version first, because the rest of the header may differ in another version.
     if format != FORMAT {
         return Err(Error::OtherFormat(format));
     }

@@ -1,23 +1,23 @@
-//! The node's data folder.
+//! The node's data directory.
 //!
-//! | name | what |
+//! | name | contents |
 //! |---|---|
-//! | `VERSION` | the format of everything beside it |
-//! | `LOCK` | locked while a node uses the folder; holds its process id |
-//! | `NODE_ID` | this node's identity, for as long as the folder exists |
+//! | `VERSION` | the format version of the directory |
+//! | `LOCK` | locked while a node uses the directory; contains its process id |
+//! | `NODE_ID` | this node's identity, for as long as the directory exists |
 //! | `tls/` | certificates and keys |
 //! | `dead-letters/` | sled: see [`crate::dead_letters`] |
 //! | `checkpoints/` | sled: see [`crate::checkpoints`] |
 //! | `checkpoints.damaged/` | the same, after it was [set aside](DataFolder::set_checkpoints_aside) |
 //! | `ACCEPT_LOSS.N` | see [`crate::accepted_loss`] |
-//! | `control/` | sled: what the cluster has agreed on, see [`crate::raft_log`] |
-//! | `control.new/`, `control.old/` | the same, before and after it [takes the place](DataFolder::replace_control) of another |
+//! | `control/` | sled: the cluster's Raft log, see [`crate::raft_log`] |
+//! | `control.new/`, `control.old/` | the new and the old log of a [replacement](DataFolder::replace_control) |
 //! | `kernels/` | compiled kernels: see [`crate::kernels`] |
 //!
-//! Opening refuses rather than repairs: a folder of another version, of another program, or in use is left unchanged. The
-//! exceptions are version 1, which had no checkpoints, and version 2, which had no control plane. They are upgraded to version 3,
-//! which changes only the number. An older build then refuses the folder. Otherwise it would silently restart the actors from
-//! nothing, or run shards that have moved.
+//! Opening never repairs a directory. One that has another version, belongs to another program or is in use is refused
+//! and left unchanged. The exceptions are version 1, which had no checkpoints, and version 2, which had no control
+//! plane. They are upgraded to version 3, which changes only the version number. An older build then refuses the
+//! directory, instead of silently restarting the actors from nothing or running shards that have moved.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Read, Write};
@@ -42,22 +42,22 @@ const PROBE_FILE: &str = "PROBE";
 const CONTROL: &str = "control";
 const NEXT_CONTROL: &str = "control.new";
 const OLD_CONTROL: &str = "control.old";
-/// A node that cannot write this much has no room to start.
+/// The size of the write probe. A node that cannot write this much has too little space to start.
 const PROBE_BYTES: usize = 64 * 1024;
-/// A process that was just killed, or that is between fork and exec, still has the lock for a moment.
+/// Locking is retried, because a process that was just killed, or is between fork and exec, holds the lock briefly.
 const LOCK_ATTEMPTS: u32 = 20;
 const LOCK_PAUSE: Duration = Duration::from_millis(10);
 
-/// An open data folder. This process owns it until the value is dropped.
+/// An open data directory. This process has exclusive use of it until the value is dropped.
 #[derive(Debug)]
 pub struct DataFolder {
     path: PathBuf,
     node_id: Uuid,
-    /// Held for its lock, which the system releases however the process ends.
+    /// Kept open for its lock, which the system releases however the process exits.
     _lock: File,
 }
 
-/// Why a data folder cannot be used. Nothing in it was changed.
+/// Why a data directory cannot be used. Nothing in it was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("the data folder {} is a file, not a folder: move it away, or choose another folder", .0.display())]
@@ -110,9 +110,9 @@ pub enum Error {
 }
 
 impl DataFolder {
-    /// Opens the folder, and creates it if it does not exist. Keeps it locked until the value is dropped.
+    /// Opens the directory, and creates it if it does not exist. Keeps it locked until the value is dropped.
     ///
-    /// `random` provides the node id of a new folder.
+    /// `random` provides the node id for a new directory.
     pub fn open(path: &Path, random: impl FnOnce() -> [u8; 16]) -> Result<DataFolder, Error> {
         create(path)?;
         let path = &fs::canonicalize(path).map_err(at("resolve", path))?;
@@ -121,7 +121,7 @@ impl DataFolder {
         let found = read_version(path)?;
         probe(path)?;
         if found.is_none() {
-            // The version is written last. Without it, whatever an interrupted start has left is ignored.
+            // The version is written last. Without it, the leftovers of an interrupted start are ignored.
             let node_id = uuid::Builder::from_random_bytes(random()).into_uuid();
             write_durably(&path.join(NODE_ID_FILE), format!("{node_id}\n").as_bytes())?;
         }
@@ -133,7 +133,8 @@ impl DataFolder {
         Ok(DataFolder { path: path.clone(), node_id, _lock: lock })
     }
 
-    /// Checks, without changing anything, whether a folder can be opened. A missing folder passes, because it can be created.
+    /// Checks whether a directory can be opened, without changing anything. A missing directory passes, because it can
+    /// be created.
     pub fn check(path: &Path) -> Result<(), Error> {
         match fs::metadata(path) {
             Ok(metadata) if !metadata.is_dir() => return Err(Error::NotAFolder(path.into())),
@@ -178,12 +179,12 @@ impl DataFolder {
         self.path.join(NEXT_CONTROL)
     }
 
-    /// Replaces `control/` with `control.new/`, which must be complete and closed. The old one stays as `control.old/`. After a
-    /// crash in the middle, opening the folder completes the replacement.
+    /// Replaces `control/` with `control.new/`, which must be complete and closed. The old log is kept as
+    /// `control.old/`. If a crash interrupts the replacement, the next open completes it.
     pub fn replace_control(&self) -> Result<(), Error> {
         let (control, old) = (self.control_path(), self.path.join(OLD_CONTROL));
         for log in [&control, &self.next_control_path()] {
-            // If this fails, the folder is not a node's log.
+            // If this fails, the directory is not a node's log.
             let _ = File::open(log.join("sled/db")).map(|file| wait_until_closed(&file));
         }
         if old.exists() {
@@ -193,7 +194,8 @@ impl DataFolder {
         complete_replacement(&self.path)
     }
 
-    /// Renames `checkpoints/`, which must be closed, to `checkpoints.damaged/` in place of an earlier one. Returns the new path.
+    /// Renames `checkpoints/`, which must be closed, to `checkpoints.damaged/`, replacing any earlier one. Returns the
+    /// new path.
     pub fn set_checkpoints_aside(&self) -> Result<PathBuf, Error> {
         let (checkpoints, aside) = (self.checkpoints_path(), self.path.join("checkpoints.damaged"));
         if aside.exists() {
@@ -214,7 +216,8 @@ fn complete_replacement(folder: &Path) -> Result<(), Error> {
     File::open(folder).and_then(|folder| folder.sync_all()).map_err(at("sync", folder))
 }
 
-/// Replaces a file as a whole: after a crash it is the old one or the new one. Only its owner can read it.
+/// Replaces a file atomically and durably: after a crash, it has either the old or the new content. Only its owner can
+/// read it.
 pub fn write_durably(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     let new = path.with_extension("new");
     let mut options = OpenOptions::new();
@@ -236,12 +239,12 @@ fn create(path: &Path) -> Result<(), Error> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(at("create", path))
 }
 
-/// Returns whether a folder without a version is still empty. Another program's files are an error.
+/// Returns whether a directory without a version is still empty. Fails if it contains another program's files.
 fn is_new(path: &Path) -> Result<bool, Error> {
     let mut new = true;
     for entry in fs::read_dir(path).map_err(at("list", path))? {
         let name = entry.map_err(at("list", path))?.file_name();
-        // What an interrupted first start leaves, and what a fresh ext4 volume holds.
+        // The leftovers of an interrupted first start, and the contents of a fresh ext4 volume.
         let start = ["LOCK", "PROBE", "NODE_ID", "NODE_ID.new", "VERSION.new", "lost+found"];
         if !start.iter().any(|known| name == *known) {
             return Err(Error::NotOurs(path.into()));
@@ -251,15 +254,15 @@ fn is_new(path: &Path) -> Result<bool, Error> {
     Ok(new)
 }
 
-/// Checks that the folder is a data folder, or free to become one.
+/// Checks that the directory is a data directory, or can become one.
 fn check_ours(path: &Path) -> Result<(), Error> {
     if path.join(VERSION_FILE).exists() {
         return Ok(());
     }
     let new = is_new(path)?;
     if new {
-        // The folder will hold keys. A mounted volume may belong to another user and be shared by group. The keys' own
-        // permissions must then suffice.
+        // The directory will contain keys. This may fail on a mounted volume that belongs to another user and is shared
+        // by group, in which case the keys' own permissions must suffice.
         let _ = fs::set_permissions(path, Permissions::from_mode(0o700));
     }
     Ok(())
@@ -296,7 +299,7 @@ fn lock(folder: &Path) -> Result<File, Error> {
     Ok(file)
 }
 
-/// Describes the process that holds the lock. It may be on another machine that mounts the folder by NFS.
+/// Describes the process that holds the lock, which may be on another machine that mounts the directory over NFS.
 fn holder(lock: &mut File) -> Option<String> {
     let mut text = String::new();
     lock.read_to_string(&mut text).ok()?;
@@ -313,7 +316,8 @@ fn machine() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// Returns the folder's version, or `None` if it has none yet. Fails if this build can neither read nor upgrade that version.
+/// Returns the directory's version, or `None` if it has none yet. Fails if this build can neither read nor upgrade that
+/// version.
 fn read_version(folder: &Path) -> Result<Option<u32>, Error> {
     let path = folder.join(VERSION_FILE);
     let bytes = match fs::read(&path) {
@@ -340,7 +344,7 @@ fn damaged(path: PathBuf, found: &str, expected: &'static str) -> Error {
     Error::Damaged { path, found: found.chars().take(40).collect(), expected }
 }
 
-/// Tests that the folder is writable, so that a problem gets a clear error now instead of in the middle of the work.
+/// Tests that the directory is writable, so that a problem causes a clear error at startup instead of later.
 fn probe(folder: &Path) -> Result<(), Error> {
     let path = folder.join(PROBE_FILE);
     let mut options = OpenOptions::new();
@@ -352,7 +356,7 @@ fn probe(folder: &Path) -> Result<(), Error> {
     removed.map_err(at("remove", &path))
 }
 
-/// Maps the I/O errors that have a remedy to variants of their own.
+/// Maps the I/O errors that have a remedy to dedicated variants.
 fn at(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     let path = path.to_path_buf();
     move |source| match source.kind() {
@@ -449,7 +453,7 @@ mod tests {
         for before in ["1\n", "2\n"] {
             fs::write(scratch.path().join("VERSION"), before).unwrap();
             assert_eq!(open(scratch.path()).unwrap().node_id(), first);
-            // The version number now makes an older build refuse it.
+            // The version number now makes an older build refuse the directory.
             assert_eq!(fs::read_to_string(scratch.path().join("VERSION")).unwrap(), "3\n");
         }
     }
@@ -483,7 +487,7 @@ mod tests {
         assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 1);
     }
 
-    /// Not a test by itself: the next test runs it as its second process.
+    /// Not a real test: the next test runs it as a child process.
     #[test]
     fn holds_the_folder_named_in_the_environment() {
         let Some(path) = std::env::var_os("RINGHOLD_TEST_HOLD") else { return };
@@ -567,7 +571,7 @@ mod tests {
     fn no_permission_is_said_so() {
         let scratch = scratch();
         if user() == 0 {
-            // Root may write everywhere but in the kernel's own folders.
+            // Root may write anywhere except in the kernel's own file systems.
             let text = open(Path::new("/proc/ringhold")).unwrap_err().to_string();
             assert!(text.contains("/proc/ringhold"), "{text}");
         } else {

@@ -1,11 +1,11 @@
 //! A cache of compiled kernels, so that a device starts without running its compiler again.
 //!
-//! A file's name is the hash of everything that determines its content: the program's text, the compiler's options and version,
-//! and the architecture. The file also holds the hash of its content, which is checked before use. A file that was truncated,
-//! changed or misplaced is recompiled and replaced. The hash is not a signature: write access to the folder decides what runs, so
-//! only the node's own user has it.
+//! A file's name is the hash of all inputs that determine its content: the source, the compiler's options and version,
+//! and the architecture. The file also stores the hash of its content, which is checked before use. A truncated,
+//! modified or misplaced file is recompiled and replaced. The hash is not a signature: anyone who can write to the
+//! directory controls the code that runs, so only the node's own user may.
 //!
-//! It is a cache. A folder that cannot be read or written costs time and nothing else.
+//! A directory that cannot be read or written only costs compilation time.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
@@ -37,7 +37,7 @@ pub struct Recipe<'a> {
     pub architecture: u32,
 }
 
-/// The folder of compiled kernels.
+/// The cache directory for compiled kernels.
 #[derive(Clone, Debug)]
 pub struct Kernels {
     folder: PathBuf,
@@ -47,14 +47,14 @@ pub struct Kernels {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kernel {
     pub code: Vec<u8>,
-    /// Whether it had been compiled before.
+    /// Whether the code came from the cache.
     pub cached: bool,
-    /// What is wrong with the folder, for the log.
+    /// Problems with the cache directory, for the log.
     pub notes: Vec<String>,
 }
 
 impl Recipe<'_> {
-    /// Returns its SHA-256, in hexadecimal digits.
+    /// Returns the recipe's SHA-256, in hexadecimal.
     pub fn key(&self) -> String {
         hex(self.digest().as_ref())
     }
@@ -81,7 +81,7 @@ impl Kernels {
         Kernels { folder: folder.into() }
     }
 
-    /// Returns the recipe's machine code from the cache, or makes it now and caches it.
+    /// Returns the recipe's machine code from the cache, or builds it with `make` and caches it.
     ///
     /// # Errors
     /// Only if `make` fails.
@@ -119,7 +119,8 @@ impl Kernels {
         self.forget_the_oldest()
     }
 
-    /// Replaces a file atomically: after a crash it is the old one or the new one. Several processes may do this at once.
+    /// Replaces a file atomically: after a crash, it has either the old or the new content. Several processes may do
+    /// this concurrently.
     fn replace(&self, path: &Path, parts: &[&[u8]]) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
         let mut file = tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(&self.folder)?;
@@ -283,7 +284,7 @@ mod tests {
     fn a_folder_that_cannot_be_used_costs_only_the_cache() {
         let (folder, _) = folder();
         let compiler = Fake::default();
-        // A file in place of the folder also blocks root, which ignores permissions.
+        // A file in place of the directory also blocks root, which ignores permissions.
         let blocked = Kernels::new(folder.path().join("blocked"));
         fs::write(&blocked.folder, "").unwrap();
         for _ in 0..2 {

@@ -1,15 +1,16 @@
-//! What must survive a restart.
+//! A node's persistent storage.
 //!
-//! [`folder::DataFolder`] is the node's folder: one process at a time, one format version, one node id.
-//! [`dead_letters::DeadLetters`] keeps the messages that were not handled, in sled or, for simulation, in memory.
-//! [`checkpoints::Checkpoints`] keeps what devices recover from: increments in the [`commit_log`], and snapshots behind the narrow
-//! trait [`blocks::Blocks`], in sled or in memory.
-//! [`export`] writes checkpoints to a file and reads them back, and [`backup`] does so for a running cluster.
-//! [`raft_log::RaftLog`] keeps what nodes agree on, over the same trait.
-//! [`scrub`] finds and repairs damage in both while they are in use.
-//! [`kernels::Kernels`] caches compiled GPU code.
+//! - [`folder::DataFolder`] is the node's data directory, with its lock, format version and node id.
+//! - [`dead_letters::DeadLetters`] stores the messages that were not handled, in sled or, for simulation, in memory.
+//! - [`checkpoints::Checkpoints`] stores the state that devices recover from: increments in the [`commit_log`], and
+//!   snapshots behind the narrow trait [`blocks::Blocks`], in sled or in memory.
+//! - [`raft_log::RaftLog`] stores the cluster's Raft log, on the same trait.
+//! - [`scrub`] finds and repairs damage in the checkpoints and the Raft log while they are in use.
+//! - [`export`] writes checkpoints to a file and reads them back, and [`backup`] does so for a running cluster.
+//! - [`kernels::Kernels`] caches compiled GPU code.
 //!
-//! This layer knows messages but not their senders: no networks, no devices, no clocks. Time and randomness are arguments.
+//! This layer knows the message format, but nothing of networks, devices or clocks. Time and randomness are passed in
+//! as arguments.
 
 pub mod accepted_loss;
 pub mod backup;

@@ -1,4 +1,4 @@
-//! Opens sled's folders. It retries transient failures, and checks first whether the system is short of resources.
+//! Opens sled databases. Checks first that the system has enough resources, and retries transient failures.
 
 use std::fs::File;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use crate::shortage::check_threads;
 
-/// How often, and after what pause, to retry a folder that another handle may still be closing.
+/// The number of attempts to open a database that another handle may still be closing, and the pause between them.
 const ATTEMPTS: u32 = 40;
 const PAUSE: Duration = Duration::from_millis(50);
-/// Threads that sled starts once. If any of them cannot start, sled waits for ever.
+/// The threads that sled starts once per process. If any of them cannot start, sled hangs.
 const THREADS_ONCE: usize = 7;
-/// Threads that each store has: sled's and ours.
+/// The threads per store, counting both sled's and ours.
 const THREADS_EACH: usize = 2;
 
-/// Opens a sled folder that another handle may still be closing.
+/// Opens a sled database that another handle may still be closing.
 pub(crate) fn open_patiently(config: &sled::Config) -> Result<sled::Db, sled::Error> {
     static HAS_THREADS: AtomicBool = AtomicBool::new(false);
     check_threads(THREADS_EACH + if HAS_THREADS.load(Ordering::Relaxed) { 0 } else { THREADS_ONCE })?;
@@ -32,7 +32,7 @@ pub(crate) fn open_patiently(config: &sled::Config) -> Result<sled::Db, sled::Er
     }
 }
 
-/// Waits until no handle has a sled folder open any more. Sled holds the lock of its file until its last write.
+/// Waits until all handles to a sled database are closed. sled holds its file lock until its last write.
 pub(crate) fn wait_until_closed(file: &File) {
     let mut attempts = 1;
     while file.try_lock().is_err() && attempts < ATTEMPTS {
@@ -41,7 +41,7 @@ pub(crate) fn wait_until_closed(file: &File) {
     }
 }
 
-/// Returns whether another handle has the folder open. sled has no error kind for that, only a text.
+/// Returns whether another handle has the database open. sled has no error kind for that, only a message.
 pub(crate) fn is_locked(error: &sled::Error) -> bool {
     matches!(error, sled::Error::Io(error) if error.to_string().starts_with("could not acquire lock"))
 }

@@ -1,5 +1,5 @@
-//! The owner of the files in a data folder. A node may run as a user of its own. It could not start if a command that ran as root
-//! had left root's files there.
+//! Preserves the ownership of the files in a data directory. A node that runs as a dedicated user could not start if a
+//! command run by root had left root-owned files there.
 
 use std::fs::{self, File};
 use std::io;
@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Dir, FileType, Mode, OFlags, fstat, openat};
 
-/// When dropped, gives the folder's owner the files that this process, running as root, has left in the folder.
+/// A guard for a process that runs as root. When dropped, it transfers root's files in a directory to the directory's
+/// owner.
 pub struct Handover {
     folder: PathBuf,
     user: u32,
@@ -17,8 +18,8 @@ pub struct Handover {
 }
 
 impl Handover {
-    /// Notes the owner of a folder, or of its nearest ancestor if it does not exist yet. Returns `None` if there is nothing to
-    /// hand over, because the process does not run as root or root owns the folder.
+    /// Records the owner of a directory, or of its nearest ancestor if it does not exist yet. Returns `None` if there
+    /// is nothing to transfer, because the process does not run as root or root owns the directory.
     pub fn to_owner_of(folder: &Path) -> Option<Handover> {
         if !rustix::process::geteuid().is_root() {
             return None;
@@ -29,8 +30,8 @@ impl Handover {
         (user != 0).then_some(Handover { folder: absolute, user, group })
     }
 
-    /// Hands over all files and folders that root owns. It neither follows nor touches links. It also skips files with several
-    /// names, which may belong elsewhere.
+    /// Transfers all files and directories that root owns. Symbolic links are neither followed nor changed. Files with
+    /// several hard links are skipped, because they may belong elsewhere.
     fn hand_over(&self, entry: &File) -> io::Result<()> {
         let about = fstat(entry)?;
         let is_folder = FileType::from_raw_mode(about.st_mode).is_dir();
@@ -46,7 +47,7 @@ impl Handover {
                 continue;
             }
             let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-            // A link, a socket, or a file that is gone by now.
+            // A symbolic link, a socket, or a file that has just been removed.
             let Ok(inner) = openat(entry, name.file_name(), flags, Mode::empty()) else { continue };
             self.hand_over(&File::from(inner))?;
         }
@@ -56,7 +57,7 @@ impl Handover {
 
 impl Drop for Handover {
     fn drop(&mut self) {
-        // If this fails, the node reports which file it may not open.
+        // If this fails, the node later reports which file it cannot open.
         let _ = File::open(&self.folder).and_then(|folder| self.hand_over(&folder));
     }
 }
@@ -95,7 +96,7 @@ mod tests {
         );
         assert_eq!([of(&outside), of(&folder.join("link"))], [(0, 0); 2]);
 
-        // A folder that replaces it, or is created in it, goes to the same owner.
+        // A directory that replaces this one, or is created in it, goes to the same owner.
         let new = folder.join("new/data");
         {
             let _handover = [Handover::to_owner_of(&folder).unwrap(), Handover::to_owner_of(&new).unwrap()];

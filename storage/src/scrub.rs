@@ -1,7 +1,8 @@
 //! Finds and repairs damage in stores that are in use. The caller sets the pace: each check reads a few MiB at most.
 //!
-//! There are two levels. [`Files`] checks the bytes of a store on the disk, and repairs them by writing new files. [`ChainCheck`]
-//! checks that the checkpoints of one device or replica are complete. Its [`Findings`] need another copy to be repaired.
+//! There are two levels. [`Files`] checks a store's bytes on the disk, and repairs them by writing new files.
+//! [`ChainCheck`] checks that the checkpoints of one device or replica are complete. Repairing its [`Findings`]
+//! requires another replica.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,17 +21,19 @@ pub struct Files {
 }
 
 impl Files {
-    /// Checks a part of the files, bypassing all caches. Parts are numbered from 0. Returns `None` after the last one, and for a
-    /// store without files.
+    /// Checks a part of the files, bypassing all caches. Parts are numbered from 0. Returns `None` after the last one,
+    /// and for a store without files.
     pub fn check(&self, part: u64) -> Result<Option<Checked>, Error> {
         self.blocks.on_disk().map_or(Ok(None), |store| store.check(part))
     }
 
-    /// Replaces the files by new ones with all values that can still be read, from the disk or from a cache. Returns whether
-    /// values were lost: then every chain has to be checked. `progress` receives the bytes done, and may sleep.
+    /// Rewrites the files with all values that can still be read from the disk or from a cache. Returns whether any
+    /// values were lost, in which case every chain must be checked. `progress` receives the bytes processed, and may
+    /// sleep.
     ///
     /// # Errors
-    /// If the disk fails or has no room for a second copy, or if the Raft log would lose values. The old files stay in use.
+    /// If the disk fails or has no space for a second copy, or if the Raft log would lose values. The old files stay in
+    /// use.
     pub fn rewrite(&self, progress: &mut dyn FnMut(u64)) -> Result<bool, Error> {
         let Some(store) = self.blocks.on_disk() else { return Ok(false) };
         match &self.checkpoints {

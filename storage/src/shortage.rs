@@ -1,4 +1,4 @@
-//! Resources that the system can refuse a process even though its files are intact: threads, open files, memory.
+//! Detects and explains the exhaustion of system resources: threads, open files and memory.
 
 use std::any::Any;
 use std::path::Path;
@@ -33,7 +33,7 @@ impl Shortage {
 
     fn of_code(code: i32) -> Option<Shortage> {
         match Errno::from_raw_os_error(code) {
-            // Files are never opened in a way that could give this.
+            // Files are never opened in a way that could return `EAGAIN`.
             Errno::AGAIN => Some(Shortage::Threads),
             Errno::MFILE | Errno::NFILE => Some(Shortage::Files),
             Errno::NOMEM => Some(Shortage::Memory),
@@ -42,7 +42,7 @@ impl Shortage {
     }
 }
 
-/// Checks that `count` more threads can run at once. A library that cannot start a thread may panic, or wait for it for ever.
+/// Checks that `count` more threads can run at once. A library that cannot start a thread may panic or hang.
 pub(crate) fn check_threads(count: usize) -> io::Result<()> {
     let gate = Mutex::new(());
     thread::scope(|scope| {
@@ -79,8 +79,9 @@ impl fmt::Display for Shortage {
     }
 }
 
-/// Returns the lowest limit on processes and threads among the control groups that `own` (`/proc/self/cgroup`) names, and their
-/// parents. In a container, the name may be the one outside it. The visible root is then the container's own group.
+/// Returns the lowest limit on processes and threads among the control groups named in `own` (`/proc/self/cgroup`) and
+/// their parents. In a container, the name may be the host's name for the group, and the visible root is then the
+/// container's own group.
 fn group_limit(groups: &Path, own: &str) -> Option<u64> {
     let path = own.lines().find_map(|line| line.strip_prefix("0::"))?.trim_start_matches('/');
     let limits = Path::new(path).ancestors().map(|group| fs::read_to_string(groups.join(group).join("pids.max")));

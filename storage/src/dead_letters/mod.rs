@@ -1,7 +1,8 @@
-//! Messages that were not handled, stored with the reason in a bounded queue that evicts the oldest.
+//! Dead letters: messages that were not handled, stored with the reason in a bounded queue that evicts the oldest.
 //!
-//! A letter leaves the queue in one of three ways: it is evicted by newer ones, resent, or dropped on request. All three are
-//! counted. [`Store`] keeps the queue in a folder. [`InMemory`] is for simulation, and for nodes without a folder.
+//! A letter leaves the queue in one of three ways: it is evicted by newer ones, resent, or dropped on request. All
+//! three are counted. [`Store`] keeps the queue in a directory. [`InMemory`] is for simulation, and for nodes without a
+//! data directory.
 
 mod store;
 
@@ -17,7 +18,7 @@ use crate::shortage::Shortage;
 
 pub use store::Store;
 
-/// The largest letter: its payload, the device's name, its history and 60 bytes.
+/// The maximum stored size of a letter, which consists of its payload, the device's name, its history and 60 bytes.
 pub const LETTER_BYTES_MAX: usize = 64 * 1024;
 
 /// A message that was not handled.
@@ -26,24 +27,24 @@ pub struct DeadLetter {
     pub header: Header,
     pub payload: Vec<u8>,
     pub reason: Reason,
-    /// Wall time when it was given up, microseconds since the Unix epoch.
+    /// When the message became a dead letter, in microseconds since the Unix epoch.
     pub at_us: u64,
-    /// The device that gave it up; empty if none had it.
+    /// The device on which the message became a dead letter; empty if it reached none.
     pub device: String,
-    /// The device hosts that it ended, oldest first.
+    /// The device hosts that died while handling the message, oldest first.
     pub history: Vec<Strike>,
-    /// The layout of the actor's type when the message was given up, if known.
+    /// The layout hash of the actor's type at that time, if known.
     pub layout: Option<u64>,
 }
 
-/// A device host that ended while it was handling a message.
+/// A device host that died while it was handling a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Strike {
     /// Wall time, microseconds since the Unix epoch.
     pub at_us: u64,
-    /// Which of its device's hosts, counted from the node's start.
+    /// The host's sequence number for its device, counted from the node's start.
     pub term: u64,
-    /// How it ended, as readable text.
+    /// How the host died, as human-readable text.
     pub how: String,
 }
 
@@ -70,7 +71,7 @@ impl Filter {
             && self.reason.is_none_or(|reason| letter.reason == reason)
     }
 
-    /// Returns whether it selects by number alone, so that no letter has to be read.
+    /// Returns whether the filter selects only by number, so that no letter has to be read.
     fn takes_any(&self) -> bool {
         self.to_type.is_none() && self.reason.is_none()
     }
@@ -81,29 +82,29 @@ impl Filter {
 pub struct Listed {
     /// The numbers of all matching letters, newest first.
     pub numbers: Vec<u64>,
-    /// The newest of them with their numbers, the newest first.
+    /// The newest matching letters with their numbers, newest first.
     pub letters: Vec<(u64, DeadLetter)>,
 }
 
-/// Why letters are taken out of the queue.
+/// Why letters are removed from the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removal {
-    /// They have been sent again.
+    /// The letters were resent.
     Retried,
-    /// They are no longer wanted.
+    /// The letters were dropped on request.
     Dropped,
 }
 
-/// What a queue of dead letters has seen since the data folder was made.
+/// A dead letter queue's counters since the data directory was created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Letters appended, by reason; those that have left the queue included.
+    /// Appended letters by reason, including letters that have since left the queue.
     pub by_reason: BTreeMap<Reason, u64>,
-    /// Letters that left the queue for newer ones.
+    /// Letters that were evicted by newer ones.
     pub evicted: u64,
     pub retried: u64,
     pub dropped: u64,
-    /// Letters that could not be kept, and are in none of the other counts.
+    /// Letters that could not be stored. They appear in none of the other counts.
     pub lost: u64,
 }
 
@@ -113,32 +114,33 @@ impl Totals {
     }
 }
 
-/// A bounded queue of dead letters. Numbers grow by one a letter and are never used again.
+/// A bounded queue of dead letters. Letters are numbered consecutively, and numbers are never reused.
 pub trait DeadLetters: Send + Sync {
     /// Appends the letters, oldest first, and evicts the oldest ones that exceed the bound. Does not wait for a disk.
     fn append(&self, letters: &[DeadLetter]) -> Result<(), Error>;
 
-    /// Returns how many letters are kept now.
+    /// Returns the current number of letters in the queue.
     fn count(&self) -> u64;
 
     /// Finds the letters that match the filter, and reads the newest `limit` of them. May wait for a disk.
     fn list(&self, filter: &Filter, limit: usize) -> Result<Listed, Error>;
 
-    /// Takes letters out of the queue. Returns how many of them were still there.
+    /// Removes letters from the queue. Returns how many of them were still present.
     fn remove(&self, numbers: &BTreeSet<u64>, why: Removal) -> u64;
 
     fn totals(&self) -> Totals;
 
-    /// Returns why the disk does not accept letters now, if so. They wait in memory meanwhile.
+    /// Returns why the disk currently rejects writes, if it does. Letters are buffered in memory meanwhile.
     fn failed(&self) -> Option<String> {
         None
     }
 
-    /// Hands everything to the operating system, and waits for that. The letters then survive a killed process. Does not fsync.
+    /// Waits until all letters have been handed to the operating system, after which they survive a killed process.
+    /// Does not fsync.
     fn flush(&self) -> Result<(), Error>;
 }
 
-/// What can go wrong with the queue.
+/// An error of the dead letter queue.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("the dead letters in {} could not be {doing}: {source}", path.display())]
@@ -158,10 +160,10 @@ pub enum Error {
     NotFlushed { path: PathBuf, why: String, waiting: u64 },
 }
 
-/// The counts of a queue, which both implementations keep in the same way.
+/// The bookkeeping of a queue, shared by both implementations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Position {
-    /// The numbers of the letters that are kept.
+    /// The numbers of the letters in the queue.
     numbers: BTreeSet<u64>,
     /// The number of the next letter.
     next: u64,
@@ -184,7 +186,7 @@ impl Position {
         (0..out).filter_map(|_| self.numbers.pop_first()).collect()
     }
 
-    /// Removes those of the letters that are in the queue. Returns their numbers.
+    /// Removes these letters, and returns the numbers that were present.
     fn remove(&mut self, numbers: &BTreeSet<u64>, why: Removal) -> Vec<u64> {
         let out: Vec<u64> = numbers.iter().copied().filter(|number| self.numbers.remove(number)).collect();
         *match why {
@@ -203,7 +205,7 @@ fn check(letters: &[DeadLetter]) -> Result<(), Error> {
     }
 }
 
-/// The queue in memory: for simulation, and for nodes without a data folder.
+/// An in-memory queue, for simulation and for nodes without a data directory.
 #[derive(Debug)]
 pub struct InMemory {
     kept_max: u64,
@@ -261,8 +263,8 @@ impl DeadLetters for InMemory {
     }
 }
 
-/// The fixed fields: `at_us`, the header, the reason, and the length of the device's name. The name follows, then the layout and
-/// the history if present, then the payload.
+/// The fixed fields: `at_us`, the header, the reason, and the length of the device's name. The name follows, then the
+/// layout and the history if present, then the payload.
 const FIXED_BYTES: usize = 8 + HEADER_BYTES + 1 + 4;
 /// A flag in the reason's byte: a history follows. Releases that kept no history never set it.
 const HAS_HISTORY: u8 = 0x80;
@@ -272,7 +274,7 @@ const HAS_LAYOUT: u8 = 0x40;
 const STRIKE_BYTES: usize = 8 + 8 + 4;
 
 impl DeadLetter {
-    /// Returns its stored size.
+    /// Returns the letter's stored size.
     fn bytes(&self) -> usize {
         let strikes: usize = self.history.iter().map(|strike| STRIKE_BYTES + strike.how.len()).sum();
         let history = if self.history.is_empty() { 0 } else { 1 + strikes };

@@ -1,13 +1,13 @@
-//! The queue in a folder, in sled 0.34. This module hides these quirks of sled:
+//! The persistent queue, stored in sled 0.34. This module works around these quirks of sled:
 //!
-//! - Values over 64 KiB leak space, so a letter has a limit of its own.
+//! - Values over 64 KiB leak space, so the size of a letter is limited.
 //! - Opening fails while an earlier handle is still closing, so it is retried.
-//! - A write reaches the operating system with `flush`, and then survives a killed process. That is not an fsync on Linux, so a
-//!   power cut may lose the last letters. The queue itself stays readable.
+//! - A write reaches the operating system with `flush`, and then survives a killed process. That is not an fsync on
+//!   Linux, so a power failure may lose the last letters. The queue itself stays readable.
 //! - After a failed write, sled refuses everything, so it is reopened.
 //!
-//! A background thread writes. An append leaves its letters in memory and returns. They stay there until they are flushed, so a
-//! slow or full disk blocks no caller, and loses no letter as long as memory allows.
+//! A background thread does the writing. An append only buffers its letters in memory, where they stay until they are
+//! flushed. So a slow or full disk blocks no caller, and loses no letter until the buffer is full.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,7 +23,7 @@ use crate::blocks::hold;
 use crate::opening::open_patiently;
 use crate::shortage::Shortage;
 
-/// The queue in a folder. See the module's documentation.
+/// A queue that is stored in a directory. See the module's documentation.
 pub struct Store {
     shared: Arc<Shared>,
     writer: Option<JoinHandle<()>>,
@@ -34,11 +34,11 @@ struct Shared {
     kept_max: u64,
     waiting_bytes_max: usize,
     state: Mutex<State>,
-    /// There is something to write, or the store closes.
+    /// Signalled when there are changes to write, or the store is closing.
     wake: Condvar,
-    /// Something has been written, or could not be.
+    /// Signalled when a write has finished or failed.
     written: Condvar,
-    /// `None` after a failure, until it is reopened.
+    /// `None` after a failure, until the database is reopened.
     db: Mutex<Option<sled::Db>>,
 }
 
@@ -60,17 +60,18 @@ struct State {
 const POSITION_KEY: &[u8] = b"queue position";
 const TOTALS_KEY: &[u8] = b"queue totals";
 const CACHE_BYTES: u64 = 16 << 20;
-/// The most bytes that wait in memory for a disk that accepts nothing.
+/// The maximum number of bytes that are buffered while the disk rejects writes.
 const WAITING_BYTES_MAX: usize = 64 << 20;
-/// The most letters that are written at a time.
+/// The maximum number of letters per write.
 const BATCH_LETTERS: usize = 4_096;
-/// How often a failed disk is retried.
+/// The interval between retries of a failed disk.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// How long a flush waits for the disk.
 const FLUSH_LIMIT: Duration = Duration::from_secs(10);
 
 impl Store {
-    /// Opens the queue, and creates it if it does not exist. If it holds more than `kept_max` letters, evicts the oldest.
+    /// Opens the queue, and creates it if it does not exist. If it holds more than `kept_max` letters, evicts the
+    /// oldest.
     pub fn open(path: &Path, kept_max: u64) -> Result<Store, Error> {
         Store::open_sized(path, kept_max, WAITING_BYTES_MAX)
     }
@@ -121,7 +122,7 @@ impl Shared {
         }
     }
 
-    /// Waits until there is something to write and the disk may be tried. Returns true once the store closes.
+    /// Waits until there are changes to write and any retry delay has passed. Returns true once the store is closing.
     fn wait(&self, not_before: Option<Instant>) -> bool {
         let mut state = hold(&self.state);
         loop {
@@ -136,7 +137,7 @@ impl Shared {
         }
     }
 
-    /// Writes a batch, and returns whether there is more. Records a failure in the state too.
+    /// Writes a batch, and returns whether more changes are pending. A failure is also recorded in the state.
     fn write(&self) -> Result<bool, ()> {
         let (position, letters, removed) = {
             let state = hold(&self.state);
@@ -182,7 +183,7 @@ impl Shared {
         more
     }
 
-    /// Runs `what` on the database, and reopens that first if it has failed.
+    /// Runs the closure on the database, after reopening the database if it has failed.
     fn with_db<T>(
         &self,
         what: impl FnOnce(&sled::Db) -> Result<T, sled::Error>,
@@ -210,7 +211,7 @@ impl DeadLetters for Store {
         let mut state = hold(&shared.state);
         let mut lost = 0;
         for letter in letters {
-            // This many letters wait only if the disk does not accept them.
+            // The buffer fills up only if the disk rejects writes.
             if state.waiting_bytes + letter.bytes() > shared.waiting_bytes_max {
                 lost += 1;
                 continue;
@@ -257,7 +258,7 @@ impl DeadLetters for Store {
                 None => match shared.with_db(|db| db.get(number.to_be_bytes()), "read")? {
                     Some(bytes) => DeadLetter::from_bytes(&bytes)
                         .ok_or_else(|| damaged(&shared.path, format!("number {number}")))?,
-                    // It has left the queue since.
+                    // The letter has left the queue in the meantime.
                     None if !hold(&shared.state).position.numbers.contains(&number) => continue,
                     None => return Err(damaged(&shared.path, format!("number {number} is missing"))),
                 },
@@ -361,7 +362,7 @@ impl Position {
     }
 
     fn to_bytes(&self) -> Vec<u8> {
-        // Releases that removed letters only from the front of the queue used the first word to know which letters exist.
+        // Earlier releases removed letters only from the front, and use the first word to tell which letters exist.
         let first = self.numbers.first().copied().unwrap_or(self.next);
         let counts = self.totals.by_reason.iter().flat_map(|(reason, count)| [*reason as u64, *count]);
         [first, self.next, self.totals.evicted].into_iter().chain(counts).flat_map(u64::to_le_bytes).collect()

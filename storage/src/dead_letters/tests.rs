@@ -39,7 +39,7 @@ fn keeps_the_newest(queue: &dyn DeadLetters) {
     queue.append(&letters(3..12)).unwrap();
     check(queue, 12, 10);
     queue.append(&[]).unwrap();
-    // More letters at once than the queue keeps. Those in the middle are counted and never stored.
+    // Append more letters at once than the queue holds. The excess is counted but never stored.
     queue.append(&letters(12..55)).unwrap();
     check(queue, 55, 10);
     let two = queue.list(&Filter::default(), 2).unwrap();

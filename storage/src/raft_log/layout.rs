@@ -1,14 +1,15 @@
-//! How a log is laid out in [`Blocks`](crate::blocks::Blocks): keys, seals, pieces. The table is in `mod.rs`.
+//! The layout of a log in [`Blocks`](crate::blocks::Blocks): keys, checksums and pieces. `mod.rs` has the table of
+//! keys.
 
 use crate::blocks::VALUE_BYTES_MAX;
 
 /// The format this build reads and writes.
 pub const FORMAT: u32 = 1;
-/// The largest entry.
+/// The maximum size of an entry.
 pub const ENTRY_BYTES_MAX: usize = 8 << 20;
-/// The largest record.
+/// The maximum size of a record.
 pub const RECORD_BYTES_MAX: usize = VALUE_BYTES_MAX - CRC_BYTES - 1;
-/// The largest snapshot.
+/// The maximum size of a snapshot.
 pub const SNAPSHOT_BYTES_MAX: usize = 64 << 20;
 
 pub(super) const FORMAT_KEY: &[u8] = b"F";
@@ -76,12 +77,12 @@ fn checksum(key: &[u8], rest: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Which entries exist.
+/// The range of entries that exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Bounds {
     pub first: u64,
-    /// In memory: the index after the last entry. On the disk: that index when the bounds were last written. Later entries count
-    /// if they are intact and of this generation.
+    /// The index after the last entry. The stored value dates from when the bounds were last written, and later entries
+    /// are valid if they are intact and of this generation.
     pub end: u64,
     pub generation: u64,
 }
@@ -109,7 +110,7 @@ pub(super) struct Piece {
     pub generation: u64,
     /// Every entry before this index was durable when this one was written.
     pub durable: u64,
-    /// Bytes of the whole entry.
+    /// The size of the whole entry, in bytes.
     pub whole: u32,
     pub bytes: Vec<u8>,
 }

@@ -1,32 +1,41 @@
-//! A log that is agreed on with other nodes: entries by index, small named records, one snapshot.
+//! Storage for a Raft log: entries by index, small named records, and one snapshot.
 //!
-//! It treats their contents as opaque. What a call has made durable survives a power failure. An interrupted call may or may not
-//! take effect, and an interrupted append may leave any prefix of its entries.
+//! All contents are opaque to this module. Data that a call has made durable survives a power failure. An interrupted
+//! call may or may not take effect, and an interrupted append may leave any prefix of its entries.
 //!
-//! How a torn write is distinguished from damage: every value has a checksum over its key and its contents, and every piece of an
-//! entry records which index was durable when it was written. Entries up to the greatest such index must be present and intact.
-//! If one is not, that is damage, reported as [`Error::Damaged`]. Bad entries after that index were never acknowledged, and are
-//! ignored. For the last append before a power failure, the two cases cannot be distinguished (Alagappan et al., *Protocol-Aware
-//! Recovery for Consensus-Based Storage*, FAST 2018, §3.3.3, explains why). But sled checks its own file, and
-//! [`Blocks::lost_syncs`] reports what it has lost.
+//! # Torn writes and damage
 //!
-//! How truncated entries stay removed: a *cut* raises the log's *generation*, which every later entry carries. Leftovers of an
-//! older generation are ignored, whether or not the disk has removed them. Opening is a cut, too.
+//! Every value has a checksum over its key and its contents, and every piece of an entry records which index was
+//! durable when it was written. Entries up to the greatest such index must be present and intact, or the log reports
+//! [`Error::Damaged`]. Bad entries after that index were never acknowledged, and are ignored. For the last append
+//! before a power failure, damage cannot be distinguished from a torn write (Alagappan et al., *Protocol-Aware Recovery
+//! for Consensus-Based Storage*, FAST 2018, §3.3.3, explains why). But sled checks its own file, and
+//! [`Blocks::lost_syncs`] reports any loss.
 //!
-//! After a failed write, as on a full disk, nothing more is written until [`RaftLog::reopen`] has read what is on the disk. After
-//! a failed *sync*, or any other disk error, reopening never succeeds: what the log shows may not be on the disk, yet later syncs
-//! would succeed. The process has to end.
+//! # Truncation
+//!
+//! A *cut* increments the log's *generation*, which every later entry carries. Leftover entries of an older generation
+//! are ignored, whether or not the disk has removed them, so truncated entries never reappear. Opening the log is also
+//! a cut.
+//!
+//! # Write failures
+//!
+//! After a failed write, for example on a full disk, nothing more is written until [`RaftLog::reopen`] has reread the
+//! disk. After a failed *sync*, or any other disk error, reopening never succeeds, because data that the log returns
+//! may not be on the disk although later syncs would succeed. The process must exit.
+//!
+//! # Format
 //!
 //! | key | value, after its crc32 |
 //! |---|---|
 //! | `F` | the format, u32: 1 |
 //! | `B` | the *bounds*: first u64, end u64, generation u64 |
-//! | `e`, index u64, piece u32 | generation u64, durable u64, bytes of the entry u32, the piece |
+//! | `e`, index u64, piece u32 | generation u64, durable u64, size of the entry u32, the piece |
 //! | `n`, a name | 1, the record; empty if there never was one |
 //! | `s`, number u64, piece u32 | a piece of a snapshot |
 //!
-//! Numbers in keys are big-endian, so that they sort. Numbers in values are little-endian. The record `snapshot` holds the number
-//! of the snapshot, u64, and its size, u64.
+//! Numbers in keys are big-endian, so that they sort. Numbers in values are little-endian. The record `snapshot` holds
+//! the number of the snapshot, u64, and its size, u64.
 
 mod layout;
 
@@ -39,10 +48,10 @@ use crate::blocks::{self, Blocks, hold};
 use layout::{Bounds, Piece, SNAPSHOT, entry_key, record_key, seal, snapshot_key, unseal};
 pub use layout::{ENTRY_BYTES_MAX, FORMAT, RECORD_BYTES_MAX, SNAPSHOT_BYTES_MAX};
 
-/// A log on a disk. Every call blocks on the disk; those that write take turns.
+/// A persistent Raft log. Every call blocks on the disk, and writes are serialized.
 pub struct RaftLog {
     blocks: Arc<dyn Blocks>,
-    /// Its location, for error messages.
+    /// The log's location, for error messages.
     place: PathBuf,
     /// How often the disk had been reopened when the log was opened.
     reopened: AtomicU64,
@@ -58,7 +67,7 @@ pub struct RaftLog {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Writing {
     Works,
-    /// A write has failed, and what is on the disk is unknown until the log is reopened.
+    /// A write has failed, and the disk's contents are unknown until the log is reopened.
     Failed,
     /// A sync has failed, or may have.
     NotSynced,
@@ -67,7 +76,7 @@ enum Writing {
 impl Writing {
     fn after(self, error: &Error) -> Writing {
         match error {
-            // sled also syncs by itself, and reports a failure of that only as an I/O error.
+            // sled also syncs in the background, and reports a failure of such a sync only as an I/O error.
             Error::Blocks(blocks::Error::NotSynced { .. } | blocks::Error::Io { .. }) => Writing::NotSynced,
             Error::Blocks(_) | Error::Failed(_) => Writing::Failed,
             _ => self,
@@ -81,7 +90,7 @@ struct Snapshot {
     bytes: u64,
 }
 
-/// What can go wrong with the log.
+/// An error of the Raft log.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -151,7 +160,7 @@ impl RaftLog {
         self.check_usable().err()
     }
 
-    /// Rereads the disk after a failed write, and continues from its contents. They include everything that a call has made
+    /// Rereads the disk after a failed write, and continues from its contents, which include all data that was made
     /// durable.
     ///
     /// # Errors
@@ -171,7 +180,7 @@ impl RaftLog {
         Ok(())
     }
 
-    /// Reads what is on the disk, makes it durable, and returns the current snapshot.
+    /// Reads the log from the disk, makes it durable, and returns the current snapshot.
     fn read_anew(&self) -> Result<Option<Snapshot>, Error> {
         let lost = self.blocks.lost_syncs();
         if lost > 0 {
@@ -194,8 +203,8 @@ impl RaftLog {
         bounds.first..bounds.end
     }
 
-    /// Appends entries, which are all durable on return. `first` is the index of the first one, and must follow the log's last
-    /// entry.
+    /// Appends entries, which are all durable on return. `first` is the index of the first one, and must follow the
+    /// log's last entry.
     pub fn append(&self, first: u64, entries: &[Vec<u8>]) -> Result<(), Error> {
         if let Some(entry) = entries.iter().find(|entry| entry.len() > ENTRY_BYTES_MAX) {
             return Err(Error::TooLarge { what: "an entry", bytes: entry.len(), most: ENTRY_BYTES_MAX });
@@ -229,7 +238,8 @@ impl RaftLog {
         })
     }
 
-    /// Durably removes the entry `up_to` and all before it. If the log ends earlier, its next entry is the one after `up_to`.
+    /// Durably removes the entry `up_to` and all before it. If the log ends earlier, its next entry is the one after
+    /// `up_to`.
     pub fn purge(&self, up_to: u64) -> Result<(), Error> {
         self.write(|| {
             let old = *hold(&self.bounds);
@@ -249,7 +259,7 @@ impl RaftLog {
         for index in range.start.max(there.start)..range.end.min(there.end) {
             let entry = match self.read_entry(index) {
                 Ok(entry) => entry.bytes,
-                // It was removed meanwhile.
+                // The entry was removed in the meantime.
                 Err(Error::Damaged { .. }) if !self.range().contains(&index) => break,
                 Err(e) => return Err(e),
             };
@@ -273,7 +283,7 @@ impl RaftLog {
         }
     }
 
-    /// Replaces the record of a name as a whole. It is durable once this has returned.
+    /// Replaces a named record atomically. The record is durable on return.
     pub fn set_record(&self, name: &str, record: &[u8]) -> Result<(), Error> {
         self.write(|| {
             self.put_record(name, record)?;
@@ -281,8 +291,8 @@ impl RaftLog {
         })
     }
 
-    /// Replaces a record like [`RaftLog::set_record`], but it becomes durable only with the next durable write. Until then, a
-    /// power failure may leave the previous record.
+    /// Replaces a record like [`RaftLog::set_record`], but it becomes durable only with the next durable write. Until
+    /// then, a power failure may leave the previous record.
     pub fn note_record(&self, name: &str, record: &[u8]) -> Result<(), Error> {
         self.write(|| self.put_record(name, record))
     }
@@ -304,7 +314,7 @@ impl RaftLog {
         Ok(Some(content))
     }
 
-    /// Replaces the snapshot as a whole. It is durable once this has returned.
+    /// Replaces the snapshot atomically. The snapshot is durable on return.
     pub fn set_snapshot(&self, content: &[u8]) -> Result<(), Error> {
         if content.len() > SNAPSHOT_BYTES_MAX {
             return Err(Error::TooLarge { what: "a snapshot", bytes: content.len(), most: SNAPSHOT_BYTES_MAX });
@@ -345,7 +355,7 @@ impl RaftLog {
     fn recover(&self, old: Bounds) -> Result<Option<Snapshot>, Error> {
         let mut durable = old.end;
         let mut end = old.first;
-        // Collects, in order, the entries that are intact and not leftovers. A gap ends them.
+        // Collect the intact entries in order, skipping leftovers and stopping at the first gap.
         let mut whole = true;
         let mut loose = Vec::new();
         let mut from = entry_key(0, 0);
@@ -356,7 +366,7 @@ impl RaftLog {
                 Err(Error::Damaged { .. }) => None,
                 Err(e) => return Err(e),
             };
-            // A leftover is ignored, whatever it claims.
+            // A leftover from an older generation is ignored, including its durable index.
             let counts = |entry: &Piece| index < old.end || entry.generation == old.generation;
             match entry.filter(|entry| index >= old.first && counts(entry)) {
                 Some(entry) => {
@@ -401,7 +411,7 @@ impl RaftLog {
         Ok(current)
     }
 
-    /// Reads an entry, and checks that it is whole.
+    /// Reads an entry, and checks that it is complete.
     fn read_entry(&self, index: u64) -> Result<Piece, Error> {
         let damaged = || self.damaged(format!("entry {index}"));
         let mut entry: Option<Piece> = None;
@@ -426,7 +436,7 @@ impl RaftLog {
         entry.ok_or_else(damaged)
     }
 
-    /// Removes whatever exists of these entries. It does not matter when the removal reaches the disk.
+    /// Removes any stored pieces of these entries. The removal need not be durable.
     fn remove_entries(&self, range: Range<u64>) -> Result<(), Error> {
         for index in range {
             // This scans the keys instead of relying on the first piece, which may be gone.
@@ -454,7 +464,8 @@ impl RaftLog {
         }
         let key = record_key(name);
         if self.blocks.get(&key)?.is_none() {
-            // A new value may be torn, but a replaced one is not. This new value is too small to tear.
+            // A new value may be torn, but a replacement is atomic. So first write a placeholder that is too small to
+            // tear.
             self.blocks.put(&key, &seal(&key, &[]))?;
             self.sync()?;
         }
@@ -481,7 +492,8 @@ impl RaftLog {
         }
     }
 
-    /// Syncs what was written since the log was opened. Fails if the disk was reopened meanwhile, because some of it may be lost.
+    /// Syncs the pending writes. Fails if the disk was reopened since the log was opened, because some writes may be
+    /// lost.
     fn sync(&self) -> Result<(), Error> {
         self.blocks.sync()?;
         match self.blocks.reopened() == self.reopened.load(Ordering::SeqCst) {

@@ -1,7 +1,8 @@
 //! A seeded mutation fuzzer for readers of stored and received bytes. The tests of `ringhold` include this file too.
 //!
-//! A target builds a valid input, changes it with a [`Mutator`], repairs the checksums, and passes it to the readers. [`run`] fails if
-//! a reader panics, hangs, or allocates far more than any input justifies. `RINGHOLD_FUZZ_SEEDS=1..100` runs other seeds than 0.
+//! A target builds a valid input, changes it with a [`Mutator`], repairs the checksums, and passes it to the readers.
+//! [`run`] fails if a reader panics, hangs, or allocates far more than any input justifies.
+//! `RINGHOLD_FUZZ_SEEDS=1..100` runs other seeds than 0.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -19,7 +20,8 @@ const CASE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs `cases` cases for each seed. A case returns whether the readers accepted its input.
 ///
-/// Some inputs must be accepted and some rejected. Otherwise the target no longer repairs a checksum, or no longer changes its input.
+/// Some inputs must be accepted and some rejected. Otherwise the target has stopped repairing a checksum or changing
+/// its input.
 pub fn run(cases: u64, mut case: impl FnMut(&mut Mutator) -> bool) {
     let (started, watched) = channel();
     let test = std::thread::current().name().unwrap_or_default().to_owned();
@@ -84,7 +86,7 @@ impl Mutator {
         (self.word() % bound as u64) as usize
     }
 
-    /// Returns a number at which checks of lengths and counters tend to fail.
+    /// Returns a boundary value, at which checks of lengths and counters tend to fail.
     pub fn edge(&mut self) -> u64 {
         let power = 1u64 << self.below(64);
         [0, 1, self.word() % 32, power, power - 1, u32::MAX.into(), u64::MAX - 1, u64::MAX][self.below(8)]

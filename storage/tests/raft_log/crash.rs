@@ -1,4 +1,4 @@
-//! A power failure at any call of any operation.
+//! Tests a power failure at every disk call of every operation.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,7 +12,7 @@ use crate::disk::{Disk, Random};
 
 const NAMES: [&str; 3] = ["vote", "committed", "identity"];
 
-/// What a log holds.
+/// The contents of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Content {
     first: u64,
@@ -49,11 +49,11 @@ impl Content {
     }
 }
 
-/// What may be there after a power failure.
+/// The states that a log may be in after a power failure.
 struct Tracked {
-    /// What has been acknowledged, and must survive.
+    /// The acknowledged contents, which must survive.
     content: Content,
-    /// The other possible states: those that the failed call could have left.
+    /// The other states that the interrupted call could have left.
     begun: Vec<Content>,
     /// Records that were noted and need not be durable yet, the oldest first.
     noted: BTreeMap<&'static str, Vec<Vec<u8>>>,
@@ -67,7 +67,7 @@ impl Tracked {
         match random.below(12) {
             0..=4 => {
                 let entries: Vec<_> = (0..random.below(5)).map(|_| some_bytes(random)).collect();
-                // Any number of them may be there.
+                // Any prefix of the entries may survive.
                 for entry in &entries {
                     new.entries.push(entry.clone());
                     self.begun.push(new.clone());
@@ -160,13 +160,13 @@ fn open(disk: &Disk, calls: usize) -> Result<RaftLog, Error> {
     RaftLog::open(Arc::new(disk.clone()), Path::new("the folder"))
 }
 
-/// Works on a log with power failures, and returns how many there were.
+/// Runs random operations on a log with power failures, and returns the number of failures.
 fn run(seed: u64, disk: &Disk) -> usize {
     let random = &mut Random::new(seed);
     let mut tracked = Tracked { content: Content::default(), begun: Vec::new(), noted: BTreeMap::new() };
     let mut failures = 0;
     for _ in 0..8 {
-        // Half of the failures come while everything is quiet.
+        // Half of the failures happen while the log is idle.
         let calls = if random.below(2) == 0 { 150 } else { 100_000 };
         let calls = random.below(calls);
         let outcome = open(disk, calls).and_then(|log| {
@@ -216,7 +216,7 @@ fn nothing_is_written_once_a_write_has_failed() {
     disk.power(100);
     log.reopen().unwrap();
     assert!(log.failure().is_none());
-    // What was not acknowledged may be there.
+    // An unacknowledged entry may have survived.
     let end = log.range().end;
     log.append(end, &[b"2".to_vec()]).unwrap();
     log.set_snapshot(b"all").unwrap();

@@ -1,4 +1,4 @@
-//! A value that is damaged or gone.
+//! Tests damaged and missing values.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use ringhold_storage::raft_log::{Error, RaftLog};
 
 use crate::disk::Disk;
 
-/// Creates a log whose entries 3 to 7 are known to be durable. Entry 7 has several pieces, and entry 8 is appended last.
+/// Creates a log whose entries 3 to 7 are known to be durable. Entry 7 has several pieces, and entry 8 is appended
+/// last.
 fn disk() -> Disk {
     let disk = Disk::default();
     disk.power(usize::MAX);

@@ -7,7 +7,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use ringhold_storage::blocks::{Blocks, Error};
 
-/// Numbers that a seed determines.
+/// A seeded random number generator.
 pub struct Random(ChaCha8Rng);
 
 impl Random {
@@ -27,7 +27,7 @@ pub struct Disk(Arc<Mutex<Inner>>);
 struct Inner {
     synced: BTreeMap<Vec<u8>, Vec<u8>>,
     unsynced: BTreeMap<Vec<u8>, Vec<Option<Vec<u8>>>>,
-    /// How many calls it has power for.
+    /// The number of calls until the power fails.
     left: usize,
     /// A deliberate bug: a sync does nothing.
     forgetful: bool,

@@ -1,4 +1,4 @@
-//! The log against a plain model of it, on a disk that fails.
+//! Compares the log with a simple model, on a disk that fails.
 
 mod crash;
 mod damage;
