@@ -1,7 +1,8 @@
-//! Device hosts as tasks: the production workers in simulated time, with the mishaps of real hosts.
+//! Simulated device hosts: tasks that run the production workers in simulated time, and fail as real hosts do.
 //!
-//! A host can die between two steps of a worker, in the middle of a handler, or in the middle of a step when a worker rings a
-//! bell. Its own memory is then lost, and the segment survives. A host can also hang, for a while or forever, or fail to start.
+//! A host can die between two steps of a worker, in the middle of a handler, or in the middle of a step when a worker
+//! rings a bell. The host's private memory is then lost, and the segment survives. A host can also hang, temporarily or
+//! forever, or fail to start.
 
 use std::collections::VecDeque;
 use std::io;
@@ -33,13 +34,14 @@ use crate::trace::Trace;
 /// How a device behaves.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// How many in a thousand busy steps of a worker are followed by a pause of up to `pause_max`.
+    /// The per-mille probability that a worker's busy step is followed by a pause of up to `pause_max`.
     pub pause_per_mille: u64,
     pub pause_max: Duration,
     /// The mishap of each host in turn. Later hosts have none.
     pub mishaps: VecDeque<Mishap>,
     pub fallback: Option<Fallback>,
-    /// Its own hosts cannot switch shard tables, like those of a ring kernel: the device quiesces while its shards move.
+    /// Like a ring kernel, the device's own hosts cannot switch shard tables, so the device quiesces while its shards
+    /// move.
     pub stands: bool,
 }
 
@@ -53,11 +55,11 @@ pub struct Fallback {
     pub untrusted: bool,
 }
 
-/// What happens to one host of a device.
+/// A failure of one host of a device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mishap {
     None,
-    /// It dies on reaching this point.
+    /// The host dies on reaching this point.
     Crash(Point),
     /// A worker stops just before the `step`-th step of its host, for a while or forever.
     Hang {
@@ -65,7 +67,7 @@ pub enum Mishap {
         pause: Option<Duration>,
     },
     FailsToStart,
-    /// It starts, but dies before its workers are up.
+    /// The host starts, but dies before its workers are up.
     DiesStarting,
 }
 
@@ -93,7 +95,7 @@ pub struct SimDevices {
     shared: Arc<Mutex<Shared>>,
 }
 
-/// What is known of all devices.
+/// The state that all devices share.
 struct Shared {
     /// How many hosts each device has had.
     terms: Vec<u32>,
@@ -240,7 +242,7 @@ impl Running {
     }
 }
 
-/// What the workers of one host share: its fate.
+/// The lifecycle state that the workers of one host share.
 pub struct Life {
     device: u16,
     term: u32,
@@ -258,7 +260,7 @@ struct Counts {
     death: Option<String>,
 }
 
-/// The cause of death of a host that was asked to end.
+/// The cause of death of a host that was asked to exit.
 const LEFT: &str = "left";
 
 /// The payload with which a worker unwinds when its host dies.
@@ -299,7 +301,8 @@ impl Life {
         }
     }
 
-    /// Ends the host at its node's request: to quiesce the device, or because the host hangs. A hang counts as a crash.
+    /// Stops the host at its node's request, either to quiesce the device or because the host hangs. A hang counts as a
+    /// crash.
     fn leave(&self) {
         let mut inner = self.inner.lock();
         inner.death.get_or_insert_with(|| LEFT.into());
@@ -437,7 +440,7 @@ impl DeviceHost for SimHost {
                     }
                 }
             };
-            // Drop the workers and their memory before anything inspects what they left.
+            // Drop the workers and their memory before anything inspects the segment.
             running.tasks.shutdown().await;
             self.running = None;
             Over { remedy, ..how.into() }
@@ -524,7 +527,7 @@ impl Runner {
             Mishap::Crash(Point::Step(at)) if at == step => self.life.die("between two steps"),
             Mishap::Hang { step: at, pause } if at == step => {
                 self.life.trace.event(format_args!("device {} hangs for {pause:?}", self.life.device));
-                // This is what the segment shows when a worker has begun a step and does not finish it.
+                // This is the segment's state when a worker has begun a step and does not finish it.
                 self.segment.worker(worker).telemetry.pulse.store(Pulse::Busy as u32, Relaxed);
                 match pause {
                     Some(pause) => sleep(pause).await,

@@ -1,7 +1,8 @@
-//! A simulated disk for checkpoints and logs that loses data in power failures, and the jobs that wait for it.
+//! A simulated disk for checkpoints and logs, which loses data in power failures, and the executor for its jobs.
 //!
-//! Until a sync, each write is lost or kept independently, and the value of a new key may be torn. The disk can fail at any write
-//! in the middle of a checkpoint, and it can be full for a while, hang, or lose what was synced ([`Fault`]).
+//! Until a sync, each write is lost or kept independently, and the value of a new key may be torn. The power can fail
+//! at any write in the middle of a checkpoint. The disk can also be temporarily full, hang, or lose synced data
+//! ([`Fault`]).
 
 mod damage;
 
@@ -30,7 +31,7 @@ pub struct SimDisk {
     inner: Arc<Mutex<DiskState>>,
     /// Notified when the power fails at a write.
     failed: Arc<Notify>,
-    /// Notified when a hold ends.
+    /// Notified when the disk's jobs may resume.
     goes_on: Arc<Notify>,
 }
 
@@ -58,14 +59,14 @@ struct DiskState {
     unsynced: BTreeMap<Vec<u8>, Vec<Option<Vec<u8>>>>,
     /// The contents that `Plan::goes_back` rolls back to.
     before: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// How often the disk was powered on. Handles from earlier times are dead.
+    /// How often the disk was powered on. Handles from before the last power-on are invalid.
     life: u64,
     powered: bool,
-    /// It runs no jobs, because its machine is paused.
+    /// The disk runs no jobs, because its machine is paused.
     held: bool,
-    /// It runs no jobs, while the rest of its machine works.
+    /// The disk runs no jobs, while the rest of its machine works.
     hung: bool,
-    /// The syncs that each folder has lost to a truncation, until the folder is synced again.
+    /// The syncs that each directory has lost to a truncation, until the directory is synced again.
     lost_syncs: BTreeMap<Vec<u8>, u64>,
     /// The power fails after this many more writes.
     fails_after: Option<u64>,
@@ -77,11 +78,11 @@ struct DiskState {
     figures: Figures,
 }
 
-/// What happened to the disk.
+/// The disk's counters.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Figures {
     pub syncs: u64,
-    /// Writes that a power failure lost. `torn` counts those that it left incomplete.
+    /// Writes that a power failure lost. `torn` counts the writes that it left incomplete.
     pub lost: u64,
     pub torn: u64,
     pub full: u64,
@@ -127,13 +128,13 @@ impl SimDisk {
         self.inner.lock().fails_after = Some(writes);
     }
 
-    /// Suspends the disk's jobs, or resumes those that wait.
+    /// Suspends or resumes the disk's jobs.
     pub fn hold(&self, hold: bool) {
         self.inner.lock().held = hold;
         self.goes_on.notify_waiters();
     }
 
-    /// Makes the disk hang, or ends that. A hang outlasts power failures.
+    /// Starts or ends a hang of the disk. A hang outlasts power failures.
     pub fn hang(&self, hung: bool) {
         self.inner.lock().hung = hung;
         self.goes_on.notify_waiters();
@@ -166,7 +167,7 @@ impl SimDisk {
         self.inner.lock().powered
     }
 
-    /// Resolves once it has no power.
+    /// Resolves once the disk has lost power.
     pub async fn failure(&self) {
         while self.has_power() {
             self.failed.notified().await;
@@ -216,8 +217,8 @@ impl DiskState {
                     self.synced.remove(&key);
                 }
                 Some(mut value) => {
-                    // A value is replaced atomically, but a new one may be torn. The format marker is written before anything
-                    // else, and is too small to be torn.
+                    // A value is replaced atomically, but a new one may be torn. The format marker is written before
+                    // anything else, and is too small to be torn.
                     if !self.synced.contains_key(&key) && value.len() > 8 && self.random.per_mille(200) {
                         value.truncate(self.random.below(value.len() as u64) as usize);
                         self.figures.torn += 1;
@@ -233,7 +234,8 @@ impl DiskState {
         (self.off)();
     }
 
-    /// Records that a checkpoint was reported as durable. Only a snapshot may repeat an epoch, as the result of a compaction.
+    /// Records that a checkpoint was reported as durable. Only a snapshot may repeat an epoch, as the result of a
+    /// compaction.
     fn note_durable(&mut self, device: &[u8], epoch: u64, is_snapshot: bool) {
         let epochs = self.epochs.entry(device.to_vec()).or_default();
         let newest = epochs.last().copied().unwrap_or(0);
@@ -250,7 +252,7 @@ impl DiskState {
         }
     }
 
-    /// Makes the writes to the keys of a folder durable: those with a prefix, or else all but the pages of commit logs.
+    /// Makes a directory's writes durable: the keys with `prefix`, or without one, all keys except commit log pages.
     fn sync(&mut self, folder: &[u8], prefix: Option<&[u8]>) {
         self.figures.syncs += 1;
         if prefix.is_none() {
@@ -343,7 +345,7 @@ impl Handle {
     }
 }
 
-/// A folder of a disk, which is synced separately.
+/// A directory on a disk. Each directory is synced separately.
 pub struct Folder {
     disk: Handle,
     prefix: &'static str,
@@ -351,7 +353,7 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// Opens the folder whose keys begin with `prefix`. No other folder's keys may.
+    /// Opens the directory whose keys begin with `prefix`. No other directory's keys may begin with it.
     pub fn open(disk: Handle, prefix: &'static str) -> Folder {
         let lost_syncs = disk.disk.inner.lock().lost_syncs.get(prefix.as_bytes()).copied().unwrap_or(0);
         Folder { disk, prefix, lost_syncs }
@@ -446,7 +448,7 @@ impl Blocks for Handle {
     }
 }
 
-/// A job runs in one go after a delay, and never without power.
+/// A job runs uninterrupted after a delay, and only while the disk has power.
 impl Jobs for Handle {
     fn run(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
         let handle = self.clone();

@@ -1,14 +1,17 @@
-//! Runs whole nodes in one thread, in simulated time. A seed determines a run.
+//! A deterministic simulator that runs whole nodes on one thread, in simulated time. A seed determines a run.
 //!
-//! The simulator runs the production code: node, router, server, client, QUIC with TLS, rings and workers. It simulates what lies
-//! outside that code: time, the network, randomness, and the processes that serve devices.
+//! The simulator runs the production code: node, router, server, client, QUIC with TLS, rings and workers. It simulates
+//! that code's environment: time, the network, randomness, and the device host processes.
 //!
-//! There are four scenarios. In [`scenario`], a node serves its clients over a bad network while devices crash. In [`recovery`],
-//! a node recovers from its checkpoints after device crashes and power failures. In [`cluster`], the control planes of several
-//! nodes must agree through crashes and partitions. In [`nodes`], whole nodes take over each other's devices.
+//! There are four scenarios:
 //!
-//! Read [`scenario::run`] first, which runs a seed and reports the violations. Then read [`scenario::check`], which finds them,
-//! and [`network::Net`], [`devices::SimDevices`] and [`disk::SimDisk`], which make up the simulated world.
+//! - [`scenario`]: a node serves its clients over a bad network while devices crash.
+//! - [`recovery`]: a node recovers from its checkpoints after device crashes and power failures.
+//! - [`cluster`]: the control planes of several nodes must agree through crashes and partitions.
+//! - [`nodes`]: whole nodes take over each other's devices.
+//!
+//! Start with [`scenario::run`], which runs a seed and reports the violations. Then read [`scenario::check`], which
+//! finds them, and [`network::Net`], [`devices::SimDevices`] and [`disk::SimDisk`], which make up the simulated world.
 
 // The code that `#[ringhold::actor]` generates names this crate.
 extern crate ringhold_client as ringhold;

@@ -53,7 +53,7 @@ struct Arguments {
     json: bool,
 }
 
-/// What a run did, by name.
+/// The counters of a run, by name.
 type Figures = Vec<(&'static str, u64)>;
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]

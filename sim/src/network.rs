@@ -26,7 +26,7 @@ use crate::trace::{Trace, fnv1a};
 /// The wall time at which every simulation begins: 2026-01-01 00:00 UTC.
 pub const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 
-/// What the network does to datagrams.
+/// The network conditions: delay, loss, duplication and MTU.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Weather {
     /// A datagram's delay is between `delay_min` and `delay_max`, which is why datagrams overtake each other.
@@ -34,7 +34,7 @@ pub struct Weather {
     pub delay_max: Duration,
     pub loss_per_mille: u64,
     pub duplicate_per_mille: u64,
-    /// How many in a thousand datagrams are delayed by an extra `straggle`.
+    /// The per-mille probability that a datagram is delayed by an extra `straggle`.
     pub straggle_per_mille: u64,
     pub straggle: Duration,
     /// Larger datagrams vanish, as they do on a path with a small MTU.
@@ -54,7 +54,7 @@ struct NetState {
     cut: BTreeSet<(IpAddr, IpAddr)>,
     /// The extra delay of datagrams from and to a machine.
     slow: BTreeMap<IpAddr, Duration>,
-    /// Paused machines, each with the datagrams that it was sent or has sent meanwhile.
+    /// Paused machines, each with the incoming and outgoing datagrams that are held back meanwhile.
     held: BTreeMap<IpAddr, Vec<Datagram>>,
     /// Datagrams in flight, by arrival time and then by send order.
     flying: BTreeMap<(Instant, u64), Datagram>,
@@ -144,8 +144,8 @@ impl Net {
         inner.slow.insert(machine.address, by);
     }
 
-    /// Cuts a machine's power. Its sockets no longer send or receive, although their program may not know it yet. New sockets can
-    /// be bound in their place.
+    /// Cuts a machine's power. Its sockets no longer send or receive, although their program may not know it yet. New
+    /// sockets can be bound in their place.
     pub fn power_off(&self, machine: &Machine) {
         let mut inner = self.0.lock();
         inner.sockets.retain(|address, _| address.ip() != machine.address);
@@ -154,8 +154,8 @@ impl Net {
         }
     }
 
-    /// Pauses or resumes a machine, as other machines see it: datagrams from and to it wait until it resumes. Its tasks keep
-    /// running, because all machines share a thread.
+    /// Pauses or resumes a machine, as other machines see it: datagrams from and to it wait until it resumes. Its tasks
+    /// keep running, because all machines share a thread.
     pub fn hold(&self, machine: &Machine, hold: bool) {
         let mut inner = self.0.lock();
         inner.trace.event(format_args!("{} {}", machine.address, if hold { "stands still" } else { "goes on" }));
@@ -199,7 +199,7 @@ impl fmt::Debug for Net {
     }
 }
 
-/// What became of a datagram when it was sent.
+/// The fate of a datagram, decided when it is sent.
 #[derive(Clone, Copy, Debug)]
 enum Fate {
     Flies,
@@ -269,26 +269,27 @@ impl NetState {
     }
 }
 
-/// One simulated machine: an address, a clock.
+/// One simulated machine, with an address and a clock.
 #[derive(Debug)]
 pub struct Machine {
     net: Net,
     address: IpAddr,
-    /// How far its wall clock is ahead of the world's: now, and when its process started.
+    /// How far the machine's wall clock is ahead of the world's. `steady_skew_us` is the value when its process
+    /// started.
     skew_us: AtomicI64,
     steady_skew_us: AtomicI64,
-    /// How much its clock runs fast, in parts per thousand. A negative value means slow.
+    /// How much the machine's clock runs fast, in parts per thousand. A negative value means slow.
     fast_per_mille: AtomicI64,
     started: Instant,
 }
 
 impl Machine {
-    /// Makes its steady clock run faster or slower than the world's, in parts per thousand.
+    /// Makes the machine's steady clock run faster or slower than the world's, in parts per thousand.
     pub fn set_drift(&self, fast_per_mille: i64) {
         self.fast_per_mille.store(fast_per_mille, Relaxed);
     }
 
-    /// Moves its wall clock forward or back.
+    /// Moves the machine's wall clock forward or back.
     pub fn set_clock(&self, by_us: i64) {
         self.skew_us.fetch_add(by_us, Relaxed);
     }

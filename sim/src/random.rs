@@ -1,8 +1,8 @@
 //! The source of every choice in a run: its seed.
 //!
-//! Each part of the world draws from its own stream, so that a change in one part (a device that takes one more step) does not
-//! shift the choices of the others. TLS gets its randomness through statics, so that stream is thread-local: a thread runs one
-//! simulation at a time.
+//! Each part of the world draws from its own stream, so that a change in one part (a device that takes one more step)
+//! does not shift the choices of the others. TLS gets its randomness through statics, so that stream is thread-local: a
+//! thread runs one simulation at a time.
 
 use std::cell::RefCell;
 
@@ -18,7 +18,7 @@ pub enum Stream {
     Device = 3,
     Plan = 4,
     Disk = 5,
-    /// What happens to nodes, and when.
+    /// The mishaps of nodes, and their times.
     Chaos = 6,
     /// Messages between nodes, when they do not travel as datagrams.
     Wires = 7,
@@ -26,13 +26,13 @@ pub enum Stream {
     Moves = 2 << 32,
     /// Clients; each adds its own number.
     Client = 1 << 32,
-    /// What clients look at. Each adds its own number.
+    /// The clients' reads of journals. Each client adds its own number.
     ObservedTime = 3 << 32,
     /// Snapshots, feeds and edits. Each adds its own number.
     Tables = 4 << 32,
 }
 
-/// Numbers that a seed and a stream determine.
+/// A random number generator, determined by a seed and a stream.
 #[derive(Clone, Debug)]
 pub struct Random(ChaCha8Rng);
 
@@ -53,7 +53,7 @@ impl Random {
 
     /// Returns a number from 0 up to, but not including, `bound`, which must not be 0.
     pub fn below(&mut self, bound: u64) -> u64 {
-        // The modulo bias is far below what any scenario could notice.
+        // The modulo bias is too small for any scenario to notice.
         self.0.next_u64() % bound
     }
 

@@ -1,4 +1,4 @@
-//! What happened in a run, as a running hash and optionally as text.
+//! The events of a run, recorded as a running hash and optionally as text.
 
 use std::fmt::{self, Write as _};
 use std::io::Write as _;
@@ -88,7 +88,7 @@ pub fn fnv1a(hash: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3))
 }
 
-/// Adds what the node and the clients log to the trace.
+/// Adds the log events of the node and the clients to the trace.
 struct Logs(Trace);
 
 impl Subscriber for Logs {

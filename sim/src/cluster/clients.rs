@@ -1,4 +1,4 @@
-//! The clients of the control plane. They record each call and its answer in the history.
+//! The clients of the control plane. They record each call and its response in the history.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -40,7 +40,7 @@ pub(super) async fn client(world: Arc<World>, number: u64) {
                 let to = (from + random.between(1, STAYS - 1) as u16) % STAYS as u16;
                 Ask::Move { shard, from, to }
             }
-            // A token of any client, so that others may use it too.
+            // Pick any client's token, so that clients compete for tokens.
             4 if random.per_mille(300) => {
                 Ask::Use { token: (random.below(world.plan.clients) << 32) + random.below(TOKENS) }
             }

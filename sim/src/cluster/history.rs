@@ -1,4 +1,5 @@
-//! The history of clients' calls to the control plane, as operations on objects, and what was observed of the nodes.
+//! The history of the clients' calls to the control plane, modelled as operations on objects, and the observations of
+//! the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -9,10 +10,10 @@ use ringhold_cluster::state::{Command, DeviceNumber, Outcome, Refused, State};
 use super::linear::{self, Call, Operation, Verdict};
 use super::plan::SHARDS;
 
-/// The most configurations that the search for a linearization may visit.
+/// The maximum number of configurations that the search for a linearization may visit.
 const STEPS_MAX: usize = 400_000;
 
-/// What a client asks.
+/// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ask {
     /// Replaces a shard's owner, if the owner is the expected one.
@@ -28,16 +29,16 @@ pub enum Ask {
     Read,
 }
 
-/// The answer that a client received.
+/// The response that a client received.
 #[derive(Clone, Debug)]
 pub enum Heard {
     Done,
-    /// The current state did not allow it.
+    /// The command was refused because of the current state.
     Refused,
     Read(Box<Seen>),
-    /// It may or may not have been done.
+    /// The command may or may not have been applied.
     Unknown,
-    /// It was not done.
+    /// The command was not applied.
     Failed,
 }
 
@@ -76,7 +77,8 @@ pub fn digest(state: &State) -> u64 {
 }
 
 impl Ask {
-    /// Returns the command for this call, or `None` if the call changes nothing. `state` is what its client knows.
+    /// Returns the command for this call, or `None` if the call changes nothing. `state` is the client's view of the
+    /// state.
     pub fn command(&self, state: &State) -> Option<Command> {
         match *self {
             Ask::Move { shard, from, to } => {
@@ -93,13 +95,13 @@ impl Ask {
     }
 }
 
-/// Classifies the answer to a command. An answer that none of these commands can get is a violation.
+/// Classifies the response to a command. A response that none of these commands should get is a violation.
 pub fn heard(answer: Result<Result<Outcome, Refused>, Error>) -> Result<Heard, String> {
     match answer {
         Ok(Ok(Outcome::Done)) => Ok(Heard::Done),
         Ok(Err(Refused::NotOwner { .. } | Refused::TokenUsed)) => Ok(Heard::Refused),
-        // The target device's node may be draining, or may have left while the device had no shards. A node may also have
-        // restarted since the client last heard of it.
+        // The target device's node may be draining, or may have left while the device had no shards. A node may also
+        // have restarted since the client last heard of it.
         Ok(Err(Refused::ToDraining { .. } | Refused::NoSuchDevice(_) | Refused::StartedAgain(_))) => Ok(Heard::Failed),
         Ok(other) => Err(format!("a client was answered {other:?}")),
         Err(Error::Unknown { .. }) => Ok(Heard::Unknown),
@@ -115,7 +117,7 @@ enum OfShard {
         to: DeviceNumber,
         done: Option<bool>,
     },
-    /// A read. The number says how often the term may also have grown because the shard's device failed over.
+    /// A read. The number is how many further term increments failovers of the shard's device may have caused.
     Read(Shard, u64),
 }
 
@@ -172,7 +174,7 @@ impl History {
     pub fn add(&mut self, began: u64, ask: Ask, heard: Heard) {
         let ended = match heard {
             Heard::Failed => return,
-            // A read without an answer has no effect.
+            // A read without a response has no effect.
             Heard::Unknown if ask == Ask::Read => return,
             Heard::Unknown => None,
             Heard::Done | Heard::Refused | Heard::Read(_) => Some(self.now()),
@@ -188,8 +190,8 @@ impl History {
         self.calls.iter().filter(|(_, ended, ..)| ended.is_none()).count()
     }
 
-    /// Returns the violations of linearizability, and the number of objects for which the search gave up. `failovers` is how
-    /// often a device has started on another node.
+    /// Returns the violations of linearizability, and the number of objects for which the search reached its step
+    /// limit. `failovers` is the total number of device failovers.
     pub fn judge(&self, start: &Seen, failovers: u64) -> (Vec<String>, u64) {
         let (mut violations, mut undecided) = (Vec::new(), 0);
         let mut note = |what: String, verdict: Verdict| match verdict {
@@ -247,7 +249,7 @@ fn asked_token(ask: &Ask) -> Option<u64> {
     }
 }
 
-/// Returns whether the command was done, if that is known.
+/// Returns whether the command was applied, if that is known.
 fn done(heard: &Heard) -> Option<bool> {
     match heard {
         Heard::Done => Some(true),
@@ -293,7 +295,7 @@ impl Nodes {
         }
     }
 
-    /// Returns how often a device has started on another node.
+    /// Returns the total number of device failovers.
     pub fn failovers(&self) -> u64 {
         self.terms_of.values().map(|term| term - 1).sum()
     }

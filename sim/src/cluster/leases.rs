@@ -1,4 +1,5 @@
-//! Node leases: how each node keeps its own, and checks that no two nodes hold a device and that a dead node's devices fail over.
+//! Runs the lease protocol on each node, and checks that no two nodes hold one device and that a dead node's devices
+//! fail over.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,15 +19,15 @@ const LOOK: Duration = Duration::from_millis(5);
 const REPLICATE: Duration = Duration::from_millis(300);
 /// How long to wait for three voters and for in-sync replicas once the faults have stopped.
 const REPLICATED_BUDGET: Duration = Duration::from_secs(10);
-/// The delay before a process restarts that ended because its node was given up.
+/// The restart delay for a process that exited because its node was declared dead.
 const RESTART: Duration = Duration::from_millis(200);
-/// How long a node that has ended has to report it.
+/// The timeout for a node to report its shutdown.
 const ENDED_LIMIT: Duration = Duration::from_millis(1_500);
 /// A dead node's device must fail over within this time after the lease expires, if the leader stays the same.
 const FAILOVER_BUDGET: Duration = Duration::from_millis(600);
 /// The extra time for a failover if another leader is elected meanwhile.
 const ELECTION_BUDGET: Duration = Duration::from_secs(4);
-/// The extra time for a failover if calls get lost: Raft waits a second for an answer before it retries.
+/// The extra time for a failover if calls get lost, because Raft waits a second for a response before it retries.
 const LOSS_BUDGET: Duration = Duration::from_secs(10);
 
 /// Runs a node's part of the lease protocol for as long as the node lives.
@@ -55,7 +56,7 @@ fn start(site: &Site, node: &Control) -> Start {
     Start { run: site.run(), given_up: node.state().times_given_up(site.number as NodeNumber) }
 }
 
-/// Readmits a node that has ended, as a new incarnation, unless it was removed meanwhile.
+/// Readmits a node after a graceful shutdown, as a new incarnation, unless it was removed meanwhile.
 async fn readmit(site: &Site, world: &World, node: &Control) {
     let number = site.number as NodeNumber;
     while node.state().nodes.get(&number).is_some_and(|member| member.incarnation != site.run()) {
@@ -64,7 +65,7 @@ async fn readmit(site: &Site, world: &World, node: &Control) {
     }
 }
 
-/// Shuts a node down gracefully: nothing runs on it from then on, and the leader is told so.
+/// Shuts a node down gracefully, and reports to the leader that it no longer runs any device.
 pub async fn end(site: &Site, world: &World, node: &Control) {
     let start = start(site, node);
     node.will_end();
@@ -90,7 +91,7 @@ async fn replicate(node: &Control) {
                     node: *late,
                     in_sync: true,
                 };
-                // A command that is refused or lost is retried later, with the state of that time.
+                // A refused or lost command is retried later, based on the state at that time.
                 let _ = node.propose(command, PATIENCE).await;
             }
         }
@@ -118,8 +119,8 @@ pub fn check(world: &World) {
     }
 }
 
-/// Kills a node that runs a device with an in-sync replica, once the faults have stopped, and checks that the device fails over
-/// soon.
+/// Kills a node that runs a device with an in-sync replica, once the faults have stopped, and checks that the device
+/// fails over soon.
 pub async fn check_failover(world: &Arc<World>) {
     let live = |number: NodeNumber| {
         let site = world.all().into_iter().find(|site| site.number == u64::from(number))?;
@@ -132,8 +133,8 @@ pub async fn check_failover(world: &Arc<World>) {
     let since = Instant::now();
     let (number, site) = loop {
         let state = world.read_somewhere().await;
-        // The loss of the only voter is fatal. That also holds during a change from one voter to three, until all nodes know that
-        // the change is complete.
+        // The loss of the only voter is fatal. That also holds during a change from one voter to three, until all nodes
+        // know that the change is complete.
         let three = |members: Members| members.voters.len() >= 3 && !members.changing;
         let survives = world.all().iter().all(|site| site.node().is_none_or(|node| three(node.members())));
         if let Some(found) = state.and_then(|state| state.devices.iter().find_map(replicated)).filter(|_| survives) {

@@ -1,28 +1,28 @@
-//! Checks that the history of an object is linearizable: that its calls can be put in a sequence in which each takes effect at
-//! some moment between its start and its end.
+//! Checks that the history of an object is linearizable: that its calls can be put in a sequence in which each takes
+//! effect at some moment between its start and its end.
 //!
-//! J. Wing and C. Gong, *Testing and Verifying Concurrent Objects* (1993): try every call that may come next, and backtrack if
-//! none fits. G. Lowe, *Testing for linearizability* (2017): skip configurations that were already tried. A configuration is the
-//! set of linearized calls and the state after them.
+//! J. Wing and C. Gong, *Testing and Verifying Concurrent Objects* (1993): try every call that may come next, and
+//! backtrack if none fits. G. Lowe, *Testing for linearizability* (2017): skip configurations that were already tried.
+//! A configuration is the set of linearized calls and the state after them.
 
 use std::collections::HashSet;
 use std::fmt::Debug;
 use std::hash::Hash;
 
-/// What a call does to an object.
+/// The effect of a call on an object.
 pub trait Operation: Debug {
     type State: Clone + Debug + Eq + Hash;
 
-    /// Returns the state after the operation, or `None` if its observed result is impossible in `state`. For a call without an
-    /// answer, returns the state that it would leave.
+    /// Returns the state after the operation, or `None` if its observed result is impossible in `state`. For a call
+    /// without a response, returns the state that it would leave.
     fn step(&self, state: &Self::State) -> Option<Self::State>;
 }
 
-/// A call of a client. Moments are numbered in their order.
+/// A client's call. Times are logical: events are numbered in the order in which they happened.
 #[derive(Clone, Debug)]
 pub struct Call<O> {
     pub began: u64,
-    /// `None` if no answer arrived: the call may have taken effect at any later moment, or never.
+    /// `None` if no response arrived: the call may have taken effect at any later time, or never.
     pub ended: Option<u64>,
     pub operation: O,
 }
@@ -39,10 +39,10 @@ pub enum Verdict {
 /// The calls that are linearized so far, and the state after them.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Prefix<S> {
-    /// The linearized calls that have an end, indexed in order of their starts: all below `first`, and those in `others`.
+    /// The linearized calls that completed, indexed by start order: all below `first`, plus `others`.
     first: usize,
     others: Vec<usize>,
-    /// The linearized calls that have no end.
+    /// The linearized calls that never completed.
     open: Vec<usize>,
     state: S,
 }
@@ -84,7 +84,7 @@ pub fn check<O: Operation>(start: &O::State, calls: &[Call<O>], steps_max: usize
                 format!("{count} of {all} calls can be told, up to {state:?}, and then none of {next:?}"),
             ));
         }
-        // The last one pushed is tried first: so calls with an end come first, in order of their starts.
+        // The last one pushed is tried first, so completed calls come first, in start order.
         let mut try_later = |told: Prefix<O::State>| {
             if seen.insert(told.clone()) {
                 untried.push(told);

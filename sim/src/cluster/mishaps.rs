@@ -57,13 +57,13 @@ pub(super) async fn inject(world: Arc<World>, mishap: Mishap) {
             let (leader, lease) = (world.pick(0).number, world.plan.timing.lease);
             let all: Vec<u64> = world.all().iter().map(|site| site.number).collect();
             let Some(one) = all.iter().copied().find(|number| *number != leader) else { return };
-            // A node asks four times per lease, so with this delay a grant is always on its way.
+            // A node requests its lease four times per lease duration, so with this delay a grant is always in flight.
             world.wires.slow_down(one, lease * 3 / 10);
             sleep(lease).await;
             world.wires.slow_down(one, Duration::ZERO);
             world.figures.lock().paused += 1;
             world.wires.pause(one, span);
-            // The cut outlasts the pause, so that the node does not learn at once that it was declared dead.
+            // The partition outlasts the pause, so that the node does not learn immediately that it was declared dead.
             cut(all.iter().flat_map(|other| [(one, *other), (*other, one)]).collect(), span + lease).await;
         }
         Mishap::Move { node, down } => {
@@ -150,7 +150,8 @@ fn crash(world: &World, site: &Site, order: Order) {
 
 async fn join(world: &Arc<World>) {
     let newest = world.sites.lock().last_key_value().map_or(0, |(number, _)| *number);
-    // The id and the address derive from the number that the node is likely to get. The cluster assigns the actual number.
+    // The id and the address derive from the number that the node is likely to get. The cluster assigns the actual
+    // number.
     let id = newest as u8 + 1;
     if id > 60 {
         return;
@@ -180,7 +181,7 @@ async fn leave(world: &Arc<World>, site: &Arc<Site>) {
     while votes() && began.elapsed() < Duration::from_secs(40) {
         sleep(Duration::from_millis(500)).await;
     }
-    // This may be refused because an earlier attempt succeeded and its answer was lost.
+    // This may be refused because an earlier attempt succeeded and its response was lost.
     let removed = world.settle(Command::Remove { node }).await.is_some();
     let gone = async || world.read_somewhere().await.is_some_and(|state| !state.nodes.contains_key(&node));
     if (removed || gone().await) && world.sites.lock().remove(&site.number).is_some() {

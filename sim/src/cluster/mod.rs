@@ -32,14 +32,14 @@ use crate::network::{Net, Weather};
 use crate::scenario::{Report, in_runtime};
 use crate::trace::Trace;
 
-/// How a seed is run.
+/// The options for running a seed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
     /// Print the trace as it grows.
     pub print: bool,
     /// Plant a fault, to test that the checks detect it.
     pub plant: Option<Plant>,
-    /// Construct this situation instead of the seed's mishaps.
+    /// Construct this situation instead of injecting the seed's mishaps.
     pub situation: Option<Situation>,
 }
 
@@ -56,19 +56,19 @@ pub enum Plant {
     ReadsTheLeader,
     /// Reads use the local state of any node.
     ReadsAnyNode,
-    /// A command that may have been done is reported as failed.
+    /// A command that may have been applied is reported as failed.
     DeniesTheUnknown,
     /// A node that has lost its disk keeps its old identity.
     SameIdentity,
     /// One node receives a different command from the others.
     AltersCommands,
-    /// A client is told that its command was done before it was.
+    /// A client is told that its command was applied before it was.
     AnswersEarly,
     /// A node makes a mistake in the lease protocol.
     Leases(Failpoint),
 }
 
-/// What happened in a run, which shows whether it was worth running.
+/// The counters of a run, which show how much it exercised.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     pub operations: u64,
@@ -87,7 +87,7 @@ pub struct Figures {
     pub paused: u64,
     /// Nodes that shut down gracefully and whose notice the others received.
     pub ended: u64,
-    /// Devices that started on another node.
+    /// Devices that failed over to another node.
     pub failovers: u64,
     /// The longest time for which a dead node's device had no holder, in the final check.
     pub failover_ms: u64,
@@ -127,7 +127,7 @@ const SERVES_BUDGET: Duration = Duration::from_secs(30);
 const AGREE_BUDGET: Duration = Duration::from_secs(90);
 /// A whole run must end within this simulated time.
 const RUN_BUDGET: Duration = Duration::from_secs(900);
-/// How long a client waits.
+/// A client's request timeout.
 const PATIENCE: Duration = Duration::from_secs(3);
 const CLUSTER: [u8; 16] = [9; 16];
 
@@ -304,7 +304,7 @@ impl World {
         let found = Command::Found { cluster: Cluster { id: CLUSTER, name }, shards: 16 };
         loop {
             if let Some(node) = first.node() {
-                // This may already have been done, if the node crashed during an earlier attempt.
+                // The cluster may already be initialized, if the node crashed during an earlier attempt.
                 let _ = node.initialize(&first.address()).await;
                 if node.propose(found.clone(), PATIENCE).await.is_ok() {
                     break;
@@ -393,7 +393,7 @@ impl World {
         None
     }
 
-    /// Checks, once the faults have stopped, that all nodes converge on a state that matches what the clients were told.
+    /// After the faults have stopped, checks that all nodes converge on a state that matches the clients' responses.
     async fn end(self: &Arc<World>, start: &Seen) {
         let (last, failovers) = match self.await_agreement().await {
             Ok(state) => (Some(Seen::of(&state)), self.nodes.lock().failovers()),
@@ -459,7 +459,8 @@ impl World {
         self.read_somewhere().await.ok_or_else(|| "nothing can be read from a cluster that is well".into())
     }
 
-    /// Checks that all nodes have applied the same entries and know the same leader and members. The error says what differs.
+    /// Checks that all nodes have applied the same entries and know the same leader and members. The error describes
+    /// the difference.
     fn agree(&self) -> Result<(), String> {
         let mut first = None;
         for site in self.all().into_iter().filter(|site| !site.wiped.load(Relaxed)) {

@@ -1,4 +1,4 @@
-//! What a seed determines: the nodes, their wires and disks, their mishaps, and what the clients do.
+//! The plan that a seed determines: the nodes, their network and disks, the mishaps, and the clients' workload.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ pub const STAYS: u64 = 3;
 /// The number of shards that clients move.
 pub const SHARDS: u32 = 4;
 
-/// Everything that is decided before a run begins.
+/// All parameters that are chosen before a run begins.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The initial number of nodes.
@@ -22,7 +22,7 @@ pub struct Plan {
     pub timing: Timing,
     /// The longest time that a disk job takes.
     pub job_max: Duration,
-    /// How many in a thousand starts of a node end in a power failure at one of its disk writes.
+    /// The per-mille probability that a node's start ends in a power failure during one of its disk writes.
     pub failing_per_mille: u64,
     pub clients: u64,
     /// The longest time that a client waits between two calls.
@@ -37,28 +37,29 @@ pub struct Plan {
     pub ends: Vec<(Duration, u64, Duration)>,
 }
 
-/// What happens to nodes. A number picks the node from those that exist at the time.
+/// A fault or a membership change. `node` is a random number that picks one of the nodes that exist at the time.
 #[derive(Clone, Copy, Debug)]
 pub enum Mishap {
-    /// Its power fails, and comes back after a while.
+    /// The node loses power for a while.
     Crash { node: u64, down: Duration },
     /// The power of all nodes fails at once.
     CrashAll { down: Duration },
-    /// It cannot reach the other nodes, or they cannot reach it, or both.
+    /// The node cannot reach the other nodes, or they cannot reach it, or both.
     CutOff { node: u64, deaf: bool, mute: bool, span: Duration },
     /// Half of the nodes are partitioned from the others. That half starts at `node` and wraps around.
     Split { node: u64, span: Duration },
     /// Two nodes lose their connection repeatedly.
     Flap { node: u64, other: u64, times: u32, span: Duration },
-    /// Its messages take longer.
+    /// The node's messages are delayed.
     Slow { node: u64, by: Duration, span: Duration },
-    /// A follower is paused and cut off while the grant of its lease is on its way to it.
+    /// A follower is paused and partitioned while the grant of its lease is in flight.
     PauseBeforeGrant { span: Duration },
-    /// It comes back at another address.
+    /// The node restarts at another address.
     Move { node: u64, down: Duration },
-    /// All nodes come back at other addresses at once, and each is given the address of one other node.
+    /// All nodes restart at other addresses at once, and each is given the address of one other node.
     MoveAll { down: Duration },
-    /// Its disk is lost, and it comes back under its old number with an empty one. Later it is removed, and a new node joins.
+    /// The node loses its disk, and restarts under its old number with an empty one. Later it is removed, and a new
+    /// node joins.
     Wipe { node: u64 },
     /// The maximum number of voters changes.
     Voters { most: u32 },
@@ -68,12 +69,12 @@ pub enum Mishap {
     Leave { node: u64 },
 }
 
-/// A race about a lease that is too rare among random mishaps.
+/// A lease race that is too rare among random mishaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Situation {
     /// A follower reads the grant of its lease only after its device has failed over.
     LateGrant,
-    /// The leader is cut off, and another is elected long before the old leases expire.
+    /// The leader is partitioned, and another is elected long before the old leases expire.
     IsolatedLeader,
 }
 
@@ -146,13 +147,14 @@ impl Plan {
                 (ms(r.between(0, 5_000)), mishap)
             })
             .collect();
-        // If all nodes come back at other addresses while they are cut off from each other, they never find each other again.
+        // If all nodes come back at other addresses while they are cut off from each other, they never find each other
+        // again.
         let mut moves = 0;
         mishaps.retain(|(_, mishap)| {
             moves += u64::from(matches!(mishap, Mishap::Move { .. }));
             !matches!(mishap, Mishap::Move { .. }) || moves <= (nodes - 1) / 2
         });
-        // Only some seeds get this, from a separate stream, so that the other seeds keep their meaning.
+        // Only some seeds get this, from a separate stream, so that the other seeds' plans stay unchanged.
         if seed % 6 == 4 {
             let mut random = Random::new(seed, Stream::Plan, 6);
             let all = Mishap::MoveAll { down: ms(random.between(100, 3_000)) };
@@ -173,12 +175,12 @@ impl Plan {
         }
     }
 
-    /// Returns the timing of a seed. Some seeds whose weather allows it get long leases and quick elections, so that leases from
-    /// earlier leaders are still in force.
+    /// Returns the timing for a seed. Some seeds with a good enough network get long leases and quick elections, so
+    /// that leases from earlier leaders are still in force after an election.
     fn timing(seed: u64, weather: &Weather) -> Timing {
         let ms = Duration::from_millis;
         let near = weather.loss_per_mille == 0 && weather.delay_max <= ms(5);
-        // The timing that real nodes use. Only some seeds get it, so that the other seeds keep their meaning.
+        // The timing that real nodes use. Only some seeds get it, so that the other seeds' plans stay unchanged.
         if near && seed.is_multiple_of(5) {
             return Timing::of_lease(Timing::default().lease);
         }
@@ -205,7 +207,7 @@ impl Plan {
         (0..random.between(2, 8)).map(|_| pause(&mut random)).collect()
     }
 
-    /// Plans graceful shutdowns. Only some seeds get them, so that the other seeds keep their meaning.
+    /// Plans graceful shutdowns. Only some seeds get them, so that the other seeds' plans stay unchanged.
     fn ends(seed: u64) -> Vec<(Duration, u64, Duration)> {
         if seed % 4 != 3 {
             return Vec::new();

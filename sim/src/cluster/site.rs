@@ -1,4 +1,4 @@
-//! A node's machine: what survives a power failure, and the loop that restarts the node on it.
+//! A node's machine: the state that survives a power failure, and the loop that restarts the node.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub struct Site {
     /// Notified when the node dies.
     dead: Notify,
     ordered: Notify,
-    /// Its disk was lost, so it must no longer take part.
+    /// The node's disk was lost, so the node must no longer participate.
     pub wiped: AtomicBool,
 }
 
@@ -38,14 +38,14 @@ struct State {
     address: String,
     moves: u16,
     disk: SimDisk,
-    /// The figures of disks that were lost.
+    /// The counters of disks that were lost.
     figures: Vec<Figures>,
     node: Option<Control>,
     order: Option<Order>,
     random: Random,
 }
 
-/// What should happen to a node.
+/// An instruction to stop a node.
 #[derive(Clone, Copy, Debug)]
 pub enum Order {
     Crash {
@@ -183,9 +183,9 @@ impl Site {
             if let Order::End { down } = order {
                 if let Some(node) = self.node() {
                     world.wires.while_awake(self.number, leases::end(self, world, &node)).await;
-                    // Its notice applies to this incarnation, even if no node received it.
+                    // The shutdown report applies to this incarnation even if no node received it, so start a new one.
                     self.run.fetch_add(1, Relaxed);
-                    // The node may have learned that it was given up. That does not apply to its next start.
+                    // The node may have learned that it was declared dead. That does not apply to its next start.
                     self.state.lock().order.take_if(|order| matches!(order, Order::Crash { .. }));
                 }
                 return Some(down);
@@ -214,7 +214,7 @@ impl Site {
         let log = RaftLog::open(Arc::new(handle.clone()), Path::new("the simulated disk")).map_err(|e| e.to_string());
         let log = match log {
             Ok(log) => log,
-            // Its power has failed in the meantime.
+            // The power has failed in the meantime.
             Err(_) if !handle.has_power() => return std::future::pending().await,
             Err(e) => return Err(e),
         };
@@ -242,7 +242,7 @@ impl Site {
     }
 }
 
-/// Checks every change of a node.
+/// Checks the invariants after every change on a node.
 async fn watch(site: Arc<Site>, world: Arc<World>, node: Control) {
     let empty = site.wiped.load(Relaxed);
     let look = async {

@@ -1,6 +1,7 @@
-//! Calls between nodes in simulated time. They are delayed, get lost, and may get through in one direction only.
+//! Calls between nodes in simulated time. Calls may be delayed or lost, or get through in only one direction.
 //!
-//! This replaces `ringhold_cluster::peers` in a node. A message is a whole call or a whole answer: there are no datagrams.
+//! This module replaces `ringhold_cluster::peers`. A message is a whole request or a whole response: there are no
+//! datagrams.
 
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
@@ -18,12 +19,12 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use crate::random::{Random, Stream};
 use crate::trace::{Trace, fnv1a};
 
-/// What happens to messages.
+/// The network conditions: delay and loss.
 #[derive(Clone, Copy, Debug)]
 pub struct Weather {
     pub delay_min: Duration,
     pub delay_max: Duration,
-    /// Applies once to a call and once to its answer. The wires do not resend a lost call: its caller does.
+    /// Applies separately to a request and to its response. The caller must retry a lost call.
     pub loss_per_mille: u64,
 }
 
@@ -75,7 +76,7 @@ impl Wires {
         self.0.lock().there.retain(|_, (there, _)| *there != number);
     }
 
-    /// Blocks messages from one node to the other, until each cut has been mended.
+    /// Blocks messages from one node to the other, until every such cut has been mended.
     pub fn cut(&self, from: u64, to: u64) {
         *self.0.lock().cut.entry((from, to)).or_default() += 1;
     }
@@ -158,7 +159,7 @@ impl Wires {
     }
 }
 
-/// The calls of one node.
+/// The outgoing calls of one node.
 pub struct NodeCalls {
     pub wires: Wires,
     pub number: u64,
@@ -180,7 +181,8 @@ impl Calls for NodeCalls {
                 inner.there.get(address).map(|(number, _)| *number)
             };
             let Some(to) = there else {
-                // The machine refuses the call, or stays silent. The address belongs to no node, so no cut applies to it.
+                // The machine refuses the call, or stays silent. The address belongs to no node, so no cut applies to
+                // it.
                 let says = wires.travel(from, 0, "call", &request).await;
                 return if says { Err("connection refused".into()) } else { std::future::pending().await };
             };
@@ -196,7 +198,7 @@ impl Calls for NodeCalls {
                 inner.there.get(address).map(|(_, control)| control.clone())
             };
             let Some(there) = there else { return Err("connection lost".into()) };
-            // A call that has started runs to its end, even if the caller no longer waits.
+            // A call that has started runs to completion, even if the caller no longer waits.
             let (done, answer) = oneshot::channel();
             tokio::spawn(async move {
                 let _ = done.send(there.answer(request).await);

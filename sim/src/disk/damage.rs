@@ -20,13 +20,14 @@ pub struct Image {
 pub enum Fault {
     /// One bit is flipped in each of a few values.
     FlipBits,
-    /// A few values are cut short.
+    /// A few values are truncated.
     TruncateValues,
-    /// The store's file is cut short. All writes since the image are gone, and the store reports lost syncs when it is opened.
+    /// The store's file is truncated. All writes since the image are gone, and the store reports lost syncs when it is
+    /// opened.
     TruncateFile,
     /// Some of the writes since the image are gone.
     LoseWrites,
-    /// All writes since the image are gone, and nothing shows it.
+    /// All writes since the image are silently lost.
     RollBack,
 }
 
@@ -76,7 +77,7 @@ impl SimDisk {
         inner.lost_syncs.clear();
     }
 
-    /// Returns a copy of the durable values with this prefix, under their keys without it.
+    /// Returns a copy of the durable values with this prefix, with the prefix stripped from their keys.
     pub fn copy_of(&self, prefix: &str) -> InMemory {
         let copy = InMemory::default();
         for (key, value) in &self.inner.lock().synced {

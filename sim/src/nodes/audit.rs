@@ -1,6 +1,6 @@
-//! Reads the nodes' disks directly, to find out which copies of a device's checkpoints are good.
+//! Reads the nodes' disks directly, to find out which copies of a device's checkpoints are intact.
 //!
-//! The cluster's own account is not enough: a node counts as in sync until its damage is noticed.
+//! The cluster's own state is not enough, because a node counts as in sync until its damage is detected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,10 +47,10 @@ impl World {
         copies
     }
 
-    /// Waits until all is well, and all in-sync copies of each device have been seen intact and equal.
+    /// Waits until the cluster is healthy, and all in-sync copies of each device have been seen intact and equal.
     pub(super) async fn intact_within(&self, budget: Duration) -> Result<(), String> {
         let since = Instant::now();
-        // Busy devices are rarely all between two commits at once, so each is verified at a moment of its own.
+        // Busy devices are rarely all between two commits at once, so each is verified at a different time.
         let mut verified = BTreeSet::new();
         loop {
             match self.well().and_then(|()| self.audit(&mut verified)) {
@@ -61,7 +61,8 @@ impl World {
         }
     }
 
-    /// Adds the devices whose copies are intact and equal to `verified`. The error describes a device that is still missing.
+    /// Adds the devices whose copies are intact and equal to the set `verified`. The error describes a device that is
+    /// not verified yet.
     fn audit(&self, verified: &mut BTreeSet<DeviceNumber>) -> Result<(), String> {
         let state = self.newest().ok_or("no node runs")?;
         let mut devices: BTreeMap<DeviceNumber, BTreeMap<NodeNumber, Stored>> = BTreeMap::new();

@@ -1,9 +1,9 @@
 //! Disks that lose durable data, and disks that hang.
 //!
-//! No fault may take the last good copy of anything. So [`damage`] begins only after an audit has found all in-sync copies intact,
-//! and then damages one disk: from that audit on, the cluster promises two disks for every commit. A second disk is damaged only
-//! while all nodes are down and a third one is in sync with every device. A Raft log is damaged while all nodes are down only if
-//! two other nodes are in sync with every device.
+//! No fault may destroy the last good copy of any data. So [`damage`] begins only after an audit has found all in-sync
+//! copies intact, and then damages one disk: from that audit on, the cluster guarantees two disks for every commit. A
+//! second disk is damaged only while all nodes are down and a third disk is in sync with every device. A Raft log is
+//! damaged while all nodes are down only if two other nodes are in sync with every device.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,7 +22,7 @@ use crate::random::Random;
 pub const BRIEFLY: Duration = Duration::from_millis(30);
 /// A node that is down for this long is declared dead, and its devices fail over.
 pub const PAST_LEASE: Duration = Duration::from_secs(3);
-/// The quorum keeps the Raft log through the loss of one voter's log only if there are at least this many voters.
+/// The minimum number of voters with which the Raft log survives the loss of one voter's copy.
 const VOTERS_MIN: usize = 3;
 /// How long a fault waits for the replicas on a node that has just joined or returned.
 const REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,10 +33,10 @@ pub struct Damage {
     /// Selects the node, as in every mishap.
     pub node: u64,
     pub fault: Fault,
-    /// The fault includes the Raft log, as when a snapshot of a virtual machine is restored. A node that notices must stop,
-    /// and is replaced.
+    /// The fault includes the Raft log, as when a virtual machine's snapshot is restored. A node that detects this must
+    /// stop, and is replaced.
     pub whole_disk: bool,
-    /// The time from the image, to which the disk may go back, to the fault.
+    /// The time between taking the image, to which the disk may roll back, and the fault.
     pub age: Duration,
     pub moment: Moment,
 }
@@ -54,7 +54,8 @@ pub enum Moment {
     Down(Duration),
     /// The node is down briefly. Another node has been down since the image was taken, and returns later.
     Degraded,
-    /// The node is down briefly, and two other nodes cannot reach each other for a while. Among three, no new leader is elected.
+    /// The node is down briefly, while two other nodes are partitioned from each other. With three nodes, no new leader
+    /// is elected.
     WithoutElection,
     /// All nodes are down. With `two`, a second node's checkpoints are damaged too.
     Blackout { two: bool },
@@ -70,7 +71,7 @@ impl Damage {
         for fault in [Fault::FlipBits, Fault::TruncateValues, Fault::LoseWrites, Fault::RollBack] {
             cases.extend(running.into_iter().chain(down.clone()).map(|moment| (fault, false, moment)));
         }
-        // The others take effect when the stores are opened.
+        // The remaining faults take effect when the stores are opened.
         cases.extend(down.clone().map(|moment| (Fault::TruncateFile, false, moment)));
         cases.extend(down.filter(|moment| *moment != Moment::Degraded).map(|moment| (Fault::RollBack, true, moment)));
         for fault in [Fault::FlipBits, Fault::TruncateFile] {
@@ -106,8 +107,8 @@ pub async fn damage(world: &World, damage: Damage) {
     sleep(damage.age).await;
     let mut whole_disk = damage.whole_disk;
     if whole_disk && matches!(damage.moment, Moment::Blackout { .. }) {
-        // The node may never return. After a restart of all nodes a single copy cannot be told from one that was rolled back, so
-        // its device would rightly wait for an operator.
+        // The node may never return. After a restart of all nodes, a single copy is indistinguishable from a
+        // rolled-back one, so its device would correctly wait for an operator.
         whole_disk = timeout(REPLICAS_TIMEOUT, world.until_two_other_copies(site)).await.is_ok();
     }
     // This comes last, so that all voters also have the entries that added those copies.
@@ -184,8 +185,8 @@ pub async fn hang_until_served(world: &World, node: u64) {
 }
 
 impl World {
-    /// Cuts the power of these nodes at once, each for at least `down`. Returns whether all of them are off now: a node that is
-    /// just starting keeps its power.
+    /// Cuts the power of these nodes at once, each for at least `down`. Returns whether all of them are off now: a node
+    /// that is just starting keeps its power.
     pub(super) async fn power_off(&self, sites: &[&Arc<Site>], down: Duration) -> bool {
         let running: Vec<_> = sites.iter().filter_map(|site| Some((site, site.node()?))).collect();
         for (site, _) in &running {
@@ -199,8 +200,8 @@ impl World {
         sites.iter().all(|site| !site.disk.has_power())
     }
 
-    /// Returns whether one node may lose the end of its Raft log now. Raft tolerates that only while the other voters have every
-    /// committed entry and nothing else goes wrong.
+    /// Returns whether one node may lose the tail of its Raft log now. Raft tolerates that only while the other voters
+    /// store every committed entry and there is no other fault.
     async fn raft_log_is_redundant(&self) -> bool {
         self.plan.one_by_one && self.members().len() >= VOTERS_MIN && self.well_within(PAST_LEASE).await.is_ok()
     }

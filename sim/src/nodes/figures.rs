@@ -1,6 +1,6 @@
-//! Counts what happened in a run.
+//! The counters of a run.
 
-/// What happened in a run. It shows whether the run was worthwhile.
+/// The counters of a run, which show how much it exercised.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     pub answers: u64,
@@ -17,7 +17,7 @@ pub struct Figures {
     /// Nodes that joined later, and nodes that were removed.
     pub joined: u64,
     pub left: u64,
-    /// Nodes that were given up while they were alive.
+    /// Nodes that were declared dead while they were alive.
     pub given_up: u64,
     /// Devices that failed over to another node.
     pub failovers: u64,
@@ -36,13 +36,13 @@ pub struct Figures {
     pub changes: u64,
     /// Imports and deletions that were acknowledged.
     pub edits: u64,
-    /// The longest wait for all answers, among the clients that started after a node had died for good.
+    /// The longest wait for all replies, among the clients that started after a node had died permanently.
     pub failover_ms: u64,
     pub disks: DiskFigures,
 }
 
 impl Figures {
-    /// Returns all figures except those of `disks`.
+    /// Returns all counters except `disks`.
     pub fn named(&self) -> [(&'static str, u64); 25] {
         [
             ("answers", self.answers),
@@ -88,7 +88,7 @@ pub struct DiskFigures {
     /// Copies that lost their newest state, on the device's own node and on its replicas.
     pub owners_damaged: u64,
     pub replicas_damaged: u64,
-    /// Nodes that stopped because of their Raft log, and joined again with an empty disk.
+    /// Nodes that stopped because their Raft log was damaged, and rejoined with an empty disk.
     pub replaced: u64,
     pub hangs: u64,
     pub step_downs: u64,

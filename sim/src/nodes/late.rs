@@ -1,8 +1,9 @@
 //! A client that learns of a failover only after the shards have moved on to another device of the new node.
 //!
-//! The client's later messages then reach that device on the old connection, before the client resends the earlier ones that the
-//! dead node never received. The device must not mistake the earlier ones for duplicates. Clients poll for a new owner every 50 ms,
-//! which is less than a failover and a move take. So this order practically never arises unless the client's datagrams are held.
+//! The client's later messages then reach that device on the old connection, before the client resends the earlier ones
+//! that the dead node never received. The device must not mistake the earlier ones for duplicates. Clients poll for a
+//! new owner every 50 ms, which is less than a failover and a move take. So this order practically never arises unless
+//! the client's datagrams are held.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use super::{LOOK, World};
 use crate::recovery::clients::connect;
 use crate::recovery::plan::{self, SHARED};
 
-/// It only tells, so it keeps sending while it hears nothing.
+/// This client sends only tells, so it keeps sending while it receives nothing.
 const CLIENT: plan::Client = plan::Client {
     operations: 120,
     asks_per_mille: 0,
@@ -29,7 +30,8 @@ const CLIENT: plan::Client = plan::Client {
 /// After this many operations the client is connected to every node.
 const WARM_UP_OPERATIONS: usize = 60;
 
-/// Kills the node that runs the shard of `key`, and holds a client's datagrams until the shards of its device have moved on.
+/// Kills the node that runs the shard of `key`, and holds a client's datagrams until the shards of its device have
+/// moved on.
 pub async fn miss_failover(world: &World, key: u64) {
     let operator = connect(world.client_options(true)).await;
     let devices: Vec<DeviceNumber> = world.newest().iter().flat_map(|state| state.devices.keys().copied()).collect();
@@ -52,7 +54,7 @@ pub async fn miss_failover(world: &World, key: u64) {
     world.finish(&mut working).await;
 }
 
-/// Kills the node that runs a shard, and moves all shards of that device to the own device of the node that takes it over.
+/// Kills the node that runs a shard. After the failover, moves all shards of the stand-in to its new node's own device.
 async fn fail_over_and_move(world: &World, shard: usize) -> Option<()> {
     let before = world.newest()?;
     let device = before.shards[shard].owner?;

@@ -1,4 +1,4 @@
-//! Mishaps that happen to nodes, and the shard moves that go on meanwhile.
+//! Injects mishaps into nodes, and moves shards concurrently.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,7 +20,7 @@ use crate::random::{Random, Stream};
 use crate::recovery::clients::connect;
 use crate::recovery::plan::{Moves, SHARED};
 
-/// If a disk is not written to, it fails after this long anyway.
+/// How long a power failure waits for a disk write before it happens anyway.
 const WRITE_LIMIT: Duration = Duration::from_secs(3);
 /// With fewer nodes, a split would only cut off one node.
 const SPLIT_MIN: usize = 4;
@@ -47,7 +47,7 @@ impl World {
     }
 }
 
-/// Makes a mishap happen, and waits until it is over.
+/// Injects a mishap, and waits until it is over.
 pub async fn inject(world: Arc<World>, mishap: Mishap) {
     match mishap {
         Mishap::Crash { node, write, down } => {
@@ -165,7 +165,8 @@ impl World {
         self.members().into_iter().map(|site| site.machine.clone()).collect()
     }
 
-    /// Returns the number that the cluster has given to a node, if it is a member. If no node is running, it waits until one is.
+    /// Returns the number that the cluster has assigned to a node, if it is a member. Waits until at least one node is
+    /// running.
     async fn number_of(&self, name: &str) -> Option<NodeNumber> {
         let state = loop {
             match self.newest() {
@@ -222,7 +223,7 @@ async fn join(world: &World) {
     };
     site.join();
     while site.node().is_none() {
-        // Removed before it had started.
+        // The node was removed before it had started.
         if site.absent.load(Relaxed) {
             return;
         }
@@ -244,10 +245,11 @@ async fn join(world: &World) {
     let _ = client.close().await;
 }
 
-/// Removes a node for good, as an operator does: drains it, moves its shards away, and removes it.
+/// Removes a node permanently, as an operator does: drains it, moves its shards away, and removes it.
 async fn leave(world: &World, site: &Site) {
     let client = connect(world.client_options(true)).await;
-    // Retry a refused request, because shards may have come back to the node when others died. Retry an unanswered one too.
+    // Retry a refused request, because shards may have come back to the node when others died. Retry an unanswered one
+    // too.
     while let Some(node) = world.number_of(&site.name()).await {
         if world.ask(&client, admin::Request::Drain { node, draining: true }).await {
             world.move_away(&client, node).await;
@@ -261,7 +263,8 @@ async fn leave(world: &World, site: &Site) {
     let _ = client.close().await;
 }
 
-/// Removes a node that has stopped for good, as an operator does. That is refused until its devices have failed over.
+/// Removes a node that has stopped permanently, as an operator does. The removal is refused until its devices have
+/// failed over.
 pub async fn remove(world: &World, site: &Site) {
     let client = connect(world.client_options(true)).await;
     while let Some(node) = world.number_of(&site.name()).await

@@ -48,12 +48,12 @@ use crate::scenario::plan::PORT;
 use crate::scenario::{Report, in_runtime};
 use crate::trace::Trace;
 
-/// How a seed is run.
+/// The options for running a seed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
     /// Print the trace as it grows.
     pub print: bool,
-    /// Plant a fault, to see that it is noticed.
+    /// Plant a fault, to test that the checks detect it.
     pub plant: Option<Plant>,
     /// Make a situation likely.
     pub bias: Option<Bias>,
@@ -68,36 +68,38 @@ pub enum Plant {
     Node(Failpoint),
     /// A fault in the handling of leases.
     Leases(about_leases::Failpoint),
-    /// A node never gives up its devices because of a hung disk. It has two ways to notice one, and both are disabled.
+    /// A node never releases its devices because of a hung disk. Both of its ways to detect a hang are disabled.
     IgnoresHangs,
     /// A fault in the balancer.
     Balancer(balancer::Failpoint),
-    /// A handler's run is recorded with a stamp that is far too old.
+    /// A handler run is recorded with a timestamp that is far too old.
     Stamp,
 }
 
-/// Which handler run gets the wrong stamp, if that fault is planted.
+/// Which handler run gets the wrong timestamp, if that fault is planted.
 const STAMPED_WRONG: u64 = 60;
 
-/// In simulated time: everything is handled within this.
+/// All messages must be handled within this simulated time.
 const SETTLE_BUDGET: Duration = Duration::from_secs(60);
-/// In simulated time: within this after the last mishap, all nodes are up, hold their leases, and have replicas.
+/// Within this simulated time after the last mishap, all nodes must be up, hold their leases, and have replicas.
 const WELL_BUDGET: Duration = Duration::from_secs(60);
-/// In simulated time: a client that starts after a node has died for good has all its answers within this, plus the lease.
+/// A client that starts after a node has died permanently must get all replies within this simulated time plus the
+/// lease.
 const FAILOVER_BUDGET: Duration = Duration::from_secs(8);
 /// The extra time that such a client gets if datagrams are lost.
 const LOSS_BUDGET: Duration = Duration::from_secs(10);
-/// In simulated time: once all is well, the balancer evens out the shards within `EVEN_BUDGET`. They then stay put for `REST`.
+/// Once the cluster is healthy, the balancer must even out the shards within `EVEN_BUDGET` of simulated time. They must
+/// then stay put for `REST`.
 const EVEN_BUDGET: Duration = Duration::from_secs(60);
 const REST: Duration = Duration::from_secs(60);
-/// In simulated time: a whole run ends within this.
+/// A whole run must finish within this simulated time.
 const RUN_BUDGET: Duration = Duration::from_secs(1_800);
-/// How often a condition is polled.
+/// The interval at which conditions are polled.
 const LOOK: Duration = Duration::from_millis(5);
-/// How long an operator waits.
+/// The timeout for an operator's request.
 const ADMIN_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Runs one seed. A panic anywhere in it is one of its violations.
+/// Runs one seed. Any panic during the run counts as a violation.
 pub fn run(seed: u64, options: Options) -> Report<Figures> {
     let (node, leases, balancer) = match options.plant {
         Some(Plant::Node(failpoint)) => (Some(failpoint), None, None),
@@ -173,17 +175,17 @@ pub struct World {
     sites: Vec<Arc<Site>>,
     /// The clients' machines.
     machines: Mutex<Vec<Arc<Machine>>>,
-    /// What each client has done and heard.
+    /// Each client's operations and their outcomes.
     logs: Mutex<Vec<Log>>,
-    /// When they did so.
+    /// When the operations began and ended.
     moments: Arc<Mutex<Moments>>,
-    /// Clients that have all their answers. They stay connected, to resend what a node loses.
+    /// Clients that have received all their replies. They stay connected, to resend messages that a node loses.
     finished: Mutex<Vec<Client>>,
     violations: Mutex<Vec<String>>,
     figures: Mutex<Figures>,
-    /// Nothing goes wrong any more.
+    /// The faults have stopped.
     calm: AtomicBool,
-    /// No more shards are to move.
+    /// Set to stop moving shards.
     stays: AtomicBool,
 }
 
@@ -234,7 +236,7 @@ impl World {
                 self.violation(format!("after {} s of peace {why}", WELL_BUDGET.as_secs()));
                 break;
             }
-            // These may not overlap with damage that is not repaired yet, or they could take the last good copy.
+            // These mishaps must not overlap with unrepaired damage, or they could destroy the last good copy.
             let has_damage = self.plan.mishaps.iter().any(|(_, other)| matches!(other, Mishap::Damage(_)));
             let takes_copies = match mishap {
                 Mishap::Damage(_) => true,
@@ -275,7 +277,7 @@ impl World {
             self.violation(why);
         }
         if let Some(moving) = moving {
-            // An abandoned move would go on.
+            // Wait for the move in progress, which would continue even if its task were aborted.
             self.stays.store(true, Relaxed);
             moving.await.expect("a panic is noted where it happens");
         }
@@ -306,7 +308,7 @@ impl World {
         let state = || self.newest().ok_or("no node runs");
         let before = state()?;
         let since = Instant::now();
-        // A node that has failed again and again gets its shards later.
+        // A node that has failed repeatedly receives its shards after a back-off.
         let failovers = before.nodes.keys().map(|node| before.times_given_up(*node)).max().unwrap_or(0);
         let budget = EVEN_BUDGET + balancer::backoff(failovers);
         loop {
@@ -335,7 +337,7 @@ impl World {
         self.sites.iter().filter(|site| !site.absent.load(Relaxed)).collect()
     }
 
-    /// Waits until all initial nodes are members, and all is well.
+    /// Waits until all initial nodes are members, and the cluster is healthy.
     async fn await_members(&self) -> Result<(), String> {
         let founders = usize::from(self.plan.nodes);
         let all = || {
@@ -352,7 +354,7 @@ impl World {
         self.well_within(WELL_BUDGET).await
     }
 
-    /// Restarts the nodes that still have the first release, one after the other.
+    /// Restarts the nodes that still run the first release, one at a time.
     async fn upgrade_rest(&self) {
         for site in self.sites.iter().filter(|site| site.devices().len() == 1) {
             if let Err(why) = self.well_within(WELL_BUDGET).await {
@@ -375,7 +377,7 @@ impl World {
         let devices = usize::from(self.plan.nodes) * usize::from(self.plan.devices);
         for device in 1..devices {
             let shards = ranges((0..SHARDS as u32).filter(|shard| *shard as usize % devices == device));
-            // At first they are all on the first node's devices, round-robin.
+            // Initially, the shards are all on the first node's devices, round-robin.
             for _ in 0..20 {
                 let owners = self.newest().map(|state| state.shards.clone()).unwrap_or_default();
                 let mut of: BTreeMap<DeviceNumber, Vec<u32>> = BTreeMap::new();
@@ -430,7 +432,7 @@ impl World {
         (self.machines.lock().last().expect("the client has just been given a machine").clone(), log)
     }
 
-    /// Waits until these clients have all their answers.
+    /// Waits until these clients have received all their replies.
     async fn finish(&self, working: &mut JoinSet<Client>) {
         while let Some(client) = working.join_next().await {
             self.finished.lock().push(client.expect("a client's panic is noted where it happens"));
@@ -472,7 +474,7 @@ impl World {
         self.sites.iter().find(|site| site.name() == member.name)
     }
 
-    /// Waits until all is well, ignoring lost nodes. The error says what is wrong.
+    /// Waits until the cluster is healthy, ignoring lost nodes. The error describes the problem.
     async fn well_within(&self, budget: Duration) -> Result<(), String> {
         let since = Instant::now();
         loop {
@@ -524,7 +526,7 @@ impl World {
         Ok(())
     }
 
-    /// Kills a node for good, and checks that a new client is served soon.
+    /// Kills a node permanently, and checks that a new client is served soon.
     async fn lose_one(&self, number: u64) {
         let members = self.members();
         // With two nodes, only one votes.
@@ -549,16 +551,16 @@ impl World {
         figures.failover_ms = took.max(figures.failover_ms);
     }
 
-    /// Returns how long a new client may wait for all its answers after a node has failed.
+    /// Returns how long a new client may wait for all its replies after a node has failed.
     fn failover_budget(&self) -> Duration {
         let loss = if self.plan.weather.loss_per_mille > 0 { LOSS_BUDGET } else { Duration::ZERO };
         self.plan.config.node.lease * 4 + FAILOVER_BUDGET + loss
     }
 
-    /// Checks the final state, and returns all that was observed.
+    /// Checks the final state, and returns all observations.
     async fn end(&self, clients: Vec<Client>) -> Evidence {
-        // A client resends what a node accepted and then lost in a power failure. It must notice the failure first, and may have
-        // heard nothing since.
+        // A client resends the messages that a node accepted and then lost in a power failure. It must first notice the
+        // failure, which may take the whole idle timeout.
         sleep(IDLE_TIMEOUT + Duration::from_secs(1)).await;
         for client in &clients {
             match timeout(SETTLE_BUDGET, client.flush()).await {
@@ -602,7 +604,7 @@ impl World {
         figures.failovers = newest.iter().flat_map(|state| state.devices.values()).map(|device| device.term - 1).sum();
         *self.figures.lock() = figures;
         let mut refused: BTreeSet<u32> = BTreeSet::new();
-        // A node that stopped gracefully refused what it had not admitted yet.
+        // A node that stopped gracefully refused the messages that it had not admitted yet.
         for reason in [Reason::Overloaded, Reason::Stopping] {
             refused.extend(self.sites.iter().flat_map(|site| clients::refused(&*site.letters, reason)));
         }
@@ -633,7 +635,7 @@ impl World {
         evidence
     }
 
-    /// Waits for the cluster to settle. Once a client is told that all is done, nothing more may be handled.
+    /// Waits for the cluster to settle. Once a client is told that it has settled, no more messages may be handled.
     async fn settle_for(&self, client: &Client) {
         match client.settle(SETTLE_BUDGET).await {
             Ok(settled) if settled.settled => {}
@@ -661,7 +663,7 @@ impl World {
     }
 }
 
-/// Keeps checking that no two nodes hold the same device. It never returns.
+/// Keeps checking that no two nodes hold the same device. Never returns.
 async fn watch(world: Arc<World>) {
     loop {
         let mut held: BTreeMap<DeviceNumber, NodeNumber> = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! What a seed stands for: the nodes, their disks, devices and network, what happens to them, and what the clients do.
+//! The plan that a seed determines: the nodes, their disks, devices and network, the mishaps, and the clients'
+//! workload.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,12 +19,12 @@ use crate::random::{Random, Stream};
 use crate::recovery::plan::{Client, Moves, SHARED, postpone_hangs};
 use crate::scenario::plan::{PORT, mishaps};
 
-/// Everything that is decided before a run begins.
+/// All parameters that are chosen before a run begins.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Nodes that it begins with.
+    /// The initial number of nodes.
     pub nodes: u8,
-    /// Nodes that may join later.
+    /// The number of nodes that may join later.
     pub joining: u8,
     /// Devices per node.
     pub devices: u16,
@@ -37,19 +38,19 @@ pub struct Plan {
     pub clients: Vec<Client>,
     /// The client that starts with each mishap.
     pub newcomer: Client,
-    /// Clients look at journals too.
+    /// Clients also read the journals.
     pub looks: bool,
-    /// Actors other than the one that was asked may answer.
+    /// Actors may delegate their replies to other actors.
     pub hands: bool,
     /// How shards move between all devices, if they do.
     pub moves: Option<Moves>,
     /// Shards move only between the devices of one node. A node has several if other nodes have died.
     pub moves_within_nodes: bool,
-    /// Shards move one at a time, and only those that have actors.
+    /// Only shards that have actors move, one at a time.
     pub moves_one: bool,
     /// The balancer moves shards, rather than an operator.
     pub balances: bool,
-    /// In how many of a thousand node starts a device has mishaps of its own.
+    /// The per-mille probability that a device has its own mishaps during one start of a node.
     pub unlucky_per_mille: u64,
     pub pause_per_mille: u64,
     pub pause_max: Duration,
@@ -57,46 +58,49 @@ pub struct Plan {
     pub mishaps: Vec<(Duration, Mishap)>,
     /// Each mishap waits until the cluster has recovered from the previous one.
     pub one_by_one: bool,
-    /// At the end, a node whose replicas are in sync dies for good.
+    /// At the end, a node whose replicas are in sync dies permanently.
     pub failover: Option<u64>,
     /// Each node runs the next release from its first restart on: see `upgrade.rs`.
     pub upgrades: bool,
-    /// A client makes actors pass a ball, and waits until all is done: see `rally.rs`.
+    /// A client makes actors pass a ball, and waits until the cluster has settled: see `rally.rs`.
     pub rallies: bool,
     /// A client reads tables and follows changes: see `tables/`.
     pub tables: Option<tables::Plan>,
 }
 
-/// What happens to nodes. A number selects the node among those that exist at the time.
+/// A fault or a membership change. `node` is a random number that picks one of the nodes that exist at the time.
 #[derive(Clone, Copy, Debug)]
 pub enum Mishap {
-    /// Its power fails, and comes back after a while. With `write`, it fails at a write to its disk.
+    /// The node loses power for a while. With `write`, the power fails during a disk write.
     Crash { node: u64, write: Option<u64>, down: Duration },
-    /// It reaches no other node, or none reaches it, or both. With `clients`, the same goes for clients.
+    /// The node cannot reach the other nodes, or they cannot reach it, or both. With `clients`, this also applies to
+    /// clients.
     CutOff { node: u64, deaf: bool, mute: bool, clients: bool, span: Duration },
     /// Two nodes repeatedly lose contact.
     Flap { node: u64, other: u64, times: u32, span: Duration },
-    /// It is stopped gracefully, and restarted.
+    /// The node is stopped gracefully, and restarted.
     Stop { node: u64, down: Duration },
-    /// It gets no new shards for a while, and its shards are moved away.
+    /// The node receives no new shards for a while, and its shards are moved away.
     Drain { node: u64, span: Duration },
-    /// It is paused for a while, and then continues as if nothing had happened.
+    /// The node is paused for a while, and then continues as if nothing had happened.
     Pause { node: u64, span: Duration },
-    /// All nodes lose power at once. Each gets it back within `down`.
+    /// All nodes lose power at once. Each regains it within `down`.
     Blackout { down: Duration },
-    /// Its traffic is delayed in both directions.
+    /// The node's traffic is delayed in both directions.
     Slow { node: u64, by: Duration, span: Duration },
-    /// Half of the nodes cannot reach the others. That half starts at `node` and wraps around. It takes four or more nodes.
+    /// Half of the nodes cannot reach the others. That half starts at `node` and wraps around. Requires four or more
+    /// nodes.
     Split { node: u64, span: Duration },
     /// A new node joins, and is given shards.
     Join,
     /// A node is drained, and then removed.
     Leave { node: u64 },
-    /// Its disk loses durable data.
+    /// The node's disk loses durable data.
     Damage(Damage),
-    /// Its disk hangs for a while. With `restart`, the node is restarted on the hung disk.
+    /// The node's disk hangs for a while. With `restart`, the node is restarted on the hung disk.
     Hang { node: u64, span: Duration, restart: bool },
-    /// Its disk hangs until the other nodes have served a new client. It takes three nodes, and no other mishap meanwhile.
+    /// The node's disk hangs until the other nodes have served a new client. Requires three nodes, and no concurrent
+    /// mishap.
     HangUntilServed { node: u64 },
     /// The node that runs the actors with this key dies, and a client learns of it late: see `late.rs`.
     MissedFailover { key: u64 },
@@ -192,7 +196,7 @@ impl Bias {
         if self == Bias::Tables {
             plan.tables = Some(tables::Plan { pause_max: ms(30), edits: r.per_mille(500) });
             plan.moves = Some(Moves { pause_max: ms(r.pick(&[300, 3_000])), shards_per_mille: 300 });
-            // Most is sent during the mishaps.
+            // Most messages are sent during the mishaps.
             plan.newcomer = Client { asks_per_mille: 900, pause_max: ms(20), ..plan.clients[0].clone() };
             if r.per_mille(500) {
                 plan.config.actors.committed.clear();
@@ -231,7 +235,7 @@ impl Bias {
                 Bias::Cuts => Mishap::CutOff { node, deaf: true, mute: true, clients: false, span },
                 Bias::Late => Mishap::MissedFailover { key: node % SHARED },
                 Bias::Rollbacks => rollback(EACH_OF_THREE[turn], span, Moment::Down(BRIEFLY)),
-                // The first node is the only voter, so it can go on without the second.
+                // The first node is the only voter, so it can continue without the second.
                 Bias::Degraded => rollback(EACH_OF_THREE[0], PAST_LEASE, Moment::Degraded),
                 Bias::Snapshots => {
                     let moment = Moment::WithoutElection;
@@ -248,7 +252,8 @@ impl Bias {
         };
         plan.mishaps = (0..count).map(&mut mishap).collect();
         if self == Bias::Tables {
-            // The leader's calls reach one node late, while clients reach it at once. So devices are cut at different times.
+            // The leader's calls reach one node late, while clients reach it immediately, so the devices' checkpoint
+            // cuts happen at different times.
             let flap = Mishap::Flap { node: 0, other: SECOND, times: 60, span: ms(15) };
             plan.mishaps.insert(0, (Duration::ZERO, flap));
         }
@@ -270,7 +275,7 @@ impl Plan {
             None if seed % 10 == 1 => plan.move_one_by_one(),
             None => {}
         }
-        // Eleven, so that tables meet everything else that a seed's remainders select.
+        // Eleven is coprime to the other moduli, so tables are combined with every other feature that a seed selects.
         if bias.is_none() && matches!(seed % 11, 3 | 8 | 9) {
             let r = &mut Random::new(seed, Stream::Plan, 8);
             let pause_max = Duration::from_millis(r.pick(&[30, 100, 400]));
@@ -320,7 +325,7 @@ impl Plan {
         self.for_disk_faults(r)
     }
 
-    /// Gives the disks something to lose, and lets nodes scrub them often.
+    /// Ensures that the disks have recent data to lose, and makes nodes scrub them often.
     fn for_disk_faults(mut self, r: &mut Random) -> Plan {
         let ms = Duration::from_millis;
         // Commits must go on between the image of a disk and its damage.
@@ -330,8 +335,8 @@ impl Plan {
         self
     }
 
-    /// Moves a shard with actors repeatedly. Clients send bursts of messages, and pause for longer than a move takes, so each
-    /// client knows of some moves and misses others.
+    /// Moves a shard with actors repeatedly. Clients send bursts of messages, and pause for longer than a move takes,
+    /// so each client knows of some moves and misses others.
     fn move_one_by_one(&mut self) {
         let ms = Duration::from_millis;
         self.moves = Some(Moves { pause_max: ms(1), shards_per_mille: 0 });
@@ -340,7 +345,8 @@ impl Plan {
         self.clients = vec![in_bursts; 10];
     }
 
-    /// Enlarges the cluster, and lets nodes join and leave it. This was added later too.
+    /// Enlarges the cluster, and lets nodes join and leave it. Uses a separate random stream, so that other choices
+    /// stay unchanged.
     fn grow(&mut self, seed: u64) {
         let r = &mut Random::new(seed, Stream::Plan, 6);
         let ms = Duration::from_millis;
@@ -428,7 +434,7 @@ impl Plan {
         let newcomer =
             Client { operations: 12, asks_per_mille: 900, pause_per_mille: 0, pause_max: Duration::ZERO, asks_max: 12 };
         let mut mishaps: Vec<_> = (0..r.between(1, 4)).map(|_| (ms(r.between(0, 1_500)), mishap(r))).collect();
-        // These were added later, so the other seeds must keep their meaning.
+        // Only some seeds get these, from a separate stream, so that the other seeds' plans stay unchanged.
         if seed % 5 == 1 {
             let later = &mut Random::new(seed, Stream::Plan, 5);
             for _ in 0..later.between(1, 2) {

@@ -1,4 +1,5 @@
-//! A client that makes actors on all nodes pass a ball, and waits until all is done. Once it is told so, the rally must be over.
+//! A client that makes actors on all nodes pass a ball, and waits for the cluster to settle. Once the client is told
+//! that it has settled, the rally must be over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::recovery::clients::connect;
 
 const PLAYERS: u64 = 16;
 
-/// Counts the balls that it gets, and passes them on.
+/// Counts the balls that it receives, and passes them on.
 #[ringhold::actor]
 pub mod player {
     pub struct State {
@@ -54,13 +55,13 @@ pub fn has(run: &Run) -> bool {
     run.id.type_id == player::Actor::TYPE
 }
 
-/// Plays one rally after the other, until nothing goes wrong any more.
+/// Plays one rally after another, until the faults have stopped.
 pub async fn play(world: Arc<World>) {
     let client = connect(world.client_options(false).with::<player::Actor>()).await;
     let mut random = Random::new(world.seed, Stream::Plan, 7);
     let (mut rally, mut passes) = (0, 0);
     while !world.is_calm() {
-        // A short rally may be over, and lost with a node, before any of it is durable.
+        // A short rally may finish, and be lost with a node, before any of it is durable.
         let left = random.pick(&[0, 1, 3, 12]);
         rally += 1;
         passes += u64::from(left) + 1;
@@ -103,7 +104,8 @@ async fn play_one(
         match client.ask_all(0..PLAYERS, player::Message::Count, SETTLE_BUDGET, count).await {
             Err(error) => return Err(error.to_string()),
             Ok(()) if counted == passes => return Ok(()),
-            // A node that fails after it was last polled repeats what is not in its checkpoint, possibly after these asks.
+            // A node that fails after it was last polled replays the messages since its checkpoint, possibly after
+            // these asks.
             Ok(()) if counted < passes && failures() > before => {}
             Ok(()) => {
                 return Err(format!("a client was told that all was done, and found {counted} of {passes} passes"));

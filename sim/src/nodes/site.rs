@@ -1,4 +1,4 @@
-//! A node's machine: what survives a power failure, and the node that is repeatedly started on it.
+//! A node's machine: the state that survives a power failure, and the loop that restarts the node.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -27,7 +27,7 @@ use crate::disk::{self, Folder, Handle, SimDisk};
 use crate::network::Machine;
 use crate::recovery::clients::registry;
 
-/// See the module.
+/// A node's machine.
 pub struct Site {
     pub number: u8,
     pub machine: Arc<Machine>,
@@ -35,15 +35,15 @@ pub struct Site {
     pub disk: SimDisk,
     pub letters: Arc<InMemory>,
     state: Mutex<State>,
-    /// Notified when a node starts or ends on it.
+    /// Notified when the node starts or stops.
     changed: Notify,
     ordered: Notify,
-    /// It is not started again.
+    /// The node is never restarted.
     pub lost: AtomicBool,
-    /// It is not a member of the cluster: not yet, or no longer.
+    /// The node has not joined the cluster yet, or has left it.
     pub absent: AtomicBool,
     called: Notify,
-    /// Its Raft log was damaged, so its node may refuse to take part.
+    /// The node's Raft log was damaged, so the node may refuse to participate.
     pub log_damaged: AtomicBool,
 }
 
@@ -53,20 +53,20 @@ struct State {
     order: Option<Order>,
     /// The devices of each start.
     devices: Vec<Arc<SimDevices>>,
-    /// Its node has stopped because of its Raft log.
+    /// The node has stopped because its Raft log is damaged.
     needs_replacement: bool,
-    /// How often its node was replaced by a new one.
+    /// How often the node was replaced by a new one.
     replacements: u8,
 }
 
-/// What others see of a node that runs.
+/// The handles to a running node.
 #[derive(Clone)]
 pub struct Running {
     pub router: Arc<Router>,
     pub cluster: Arc<Cluster>,
 }
 
-/// What should happen to a node. `down` is how long it stays down; `None` means forever.
+/// An instruction to stop a node. `down` is how long it stays down; `None` means forever.
 #[derive(Clone, Copy, Debug)]
 pub enum Order {
     Crash {
@@ -78,14 +78,14 @@ pub enum Order {
     },
 }
 
-/// The prefixes of the keys in the two folders of a disk.
+/// The key prefixes of a disk's two directories.
 pub const CHECKPOINTS: &str = "checkpoints/";
 pub const CONTROL: &str = "control/";
-/// How long a node tolerates a disk that takes no checkpoints before it steps down.
+/// How long a node tolerates a disk that accepts no checkpoints before it steps down.
 pub const STEP_DOWN_AFTER: Duration = Duration::from_secs(5);
 /// How soon a process supervisor restarts a node.
 const RESTART: Duration = Duration::from_millis(200);
-/// In simulated time: a node that reaches the others is up within this after its start.
+/// A node that can reach the others must be up within this simulated time after its start.
 const UP_BUDGET: Duration = Duration::from_secs(20);
 
 impl Site {
@@ -133,7 +133,7 @@ impl Site {
         self.ordered.notify_one();
     }
 
-    /// Starts a node on it that joins the others.
+    /// Starts a node on this machine that joins the cluster.
     pub fn join(&self) {
         self.absent.store(false, Relaxed);
         self.called.notify_one();
@@ -147,7 +147,7 @@ impl Site {
         self.disk.hold(paused);
     }
 
-    /// Makes the disk hang, or ends that.
+    /// Starts or ends a hang of the disk.
     pub fn hang(&self, world: &World, hung: bool) {
         world.trace.event(format_args!("the disk of node {} {}", self.number, if hung { "hangs" } else { "responds" }));
         self.disk.hang(hung);
@@ -158,7 +158,7 @@ impl Site {
         self.state.lock().devices.clone()
     }
 
-    /// Resolves once this node has ended or been replaced.
+    /// Resolves once this node has stopped or been replaced.
     pub async fn death(&self, node: &Running) {
         loop {
             let changed = self.changed.notified();
@@ -169,7 +169,7 @@ impl Site {
         }
     }
 
-    /// Starts the node, and restarts it whenever it ends, until it is gone for good.
+    /// Starts the node, and restarts it whenever it stops, until it is permanently gone.
     pub async fn supervise(self: Arc<Site>, world: Arc<World>) {
         if self.absent.load(Relaxed) {
             self.called.notified().await;
@@ -198,7 +198,7 @@ impl Site {
         }
     }
 
-    /// Follows the advice of a node whose Raft log is damaged: removes it, so that it joins as a new node with an empty disk.
+    /// Applies the remedy for a damaged Raft log: removes the node, so that it joins as a new node with an empty disk.
     async fn replace(&self, world: &World) {
         mishaps::remove(world, self).await;
         world.trace.event(format_args!("node {} was removed, and gets an empty disk", self.number));
@@ -209,7 +209,7 @@ impl Site {
         *self.identity.lock() = world.authority.identity(Role::Node, &*self.machine).expect("an identity can be made");
     }
 
-    /// Handles a node whose control plane cannot go on. That is a violation unless its Raft log was damaged.
+    /// Handles a node whose control plane has failed permanently. That is a violation unless its Raft log was damaged.
     fn takes_no_part(&self, world: &World, why: &dyn Display) -> Option<Duration> {
         let what = format!("node {} takes no part any more: {why}", self.number);
         if self.log_damaged.load(Relaxed) {
@@ -271,7 +271,7 @@ impl Site {
         }
     }
 
-    /// Handles the node's dismissal, which ends it.
+    /// Handles the permanent loss of the node's lease, which stops the node.
     fn dismissed(&self, world: &World, why: Dismissed) -> Option<Duration> {
         match why {
             Dismissed::Removed => return self.leaves(world),

@@ -1,4 +1,5 @@
-//! The next release of the nodes, in which actor states have another layout: [`Next`] wraps an actor type and adds a field.
+//! The next release of the nodes, in which actor states have another layout: [`Next`] wraps an actor type and adds a
+//! field.
 //!
 //! Clients stay on the first release. A node runs the next one from its first restart on.
 
@@ -14,10 +15,10 @@ use ringhold_kernels::schema::{Field, Schema, Struct, Type};
 use crate::observed::{self, Observed};
 use crate::recovery::actors::{journal, sketch};
 
-/// What the conversion puts into the new field.
+/// The value that the conversion stores in the new field.
 const CONVERTED: u64 = 0x5eed;
 
-/// The state of the next version: the previous version's state, and whether it was converted from that.
+/// The state of the next version: the previous version's state, and a marker for whether it was converted.
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct State<S> {
@@ -29,7 +30,7 @@ impl<S: Plain> State<S> {
     const CONVERTED_AT: usize = S::SIZE.next_multiple_of(8);
 }
 
-// SAFETY: the one field is plain, and the other lies behind it at the next multiple of eight.
+// SAFETY: the first field is `Plain`, and the second follows it at the next multiple of eight.
 unsafe impl<S: Plain> Plain for State<S> {
     const SIZE: usize = Self::CONVERTED_AT + 8;
     const ALIGN: usize = 8;
@@ -47,7 +48,7 @@ unsafe impl<S: Plain> Plain for State<S> {
     }
 
     unsafe fn write(&self, to: *mut u8) {
-        // SAFETY: the caller's: `to` has `SIZE` bytes.
+        // SAFETY: the caller guarantees that `to` has `SIZE` bytes.
         unsafe {
             self.before.write(to);
             self.converted.write(to.add(Self::CONVERTED_AT));
@@ -55,7 +56,7 @@ unsafe impl<S: Plain> Plain for State<S> {
     }
 
     unsafe fn read(from: *const u8) -> Option<Self> {
-        // SAFETY: the caller's: `from` has `SIZE` bytes.
+        // SAFETY: the caller guarantees that `from` has `SIZE` bytes.
         unsafe { Some(State { before: S::read(from)?, converted: u64::read(from.add(Self::CONVERTED_AT))? }) }
     }
 }
@@ -63,12 +64,12 @@ unsafe impl<S: Plain> Plain for State<S> {
 /// The next version of an actor type.
 pub struct Next<A>(PhantomData<fn(A)>);
 
-/// Its message: the same bytes.
+/// The next version's message, which has the same bytes.
 #[derive(Clone, Copy)]
 #[repr(transparent)]
 pub struct Message<M>(M);
 
-// SAFETY: it is `M` and says so in every respect.
+// SAFETY: this is a transparent wrapper that delegates every item to `M`.
 unsafe impl<M: Plain> Plain for Message<M> {
     const SIZE: usize = M::SIZE;
     const ALIGN: usize = M::ALIGN;
@@ -78,12 +79,12 @@ unsafe impl<M: Plain> Plain for Message<M> {
     }
 
     unsafe fn write(&self, to: *mut u8) {
-        // SAFETY: the caller's.
+        // SAFETY: the caller upholds the same contract as for `M`.
         unsafe { self.0.write(to) }
     }
 
     unsafe fn read(from: *const u8) -> Option<Self> {
-        // SAFETY: the caller's.
+        // SAFETY: the caller upholds the same contract as for `M`.
         unsafe { M::read(from) }.map(Message)
     }
 }

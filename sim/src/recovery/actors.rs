@@ -1,7 +1,7 @@
 //! The actors of the scenario. Each logs everything that it receives, in order.
 //!
-//! Two types behave alike, and one of them is `committed` in most runs. A log entry is a word that identifies a client and one of
-//! its operations. The follow-up of an operation is that word plus one (see [`what`]).
+//! Two types behave alike, and one of them is `committed` in most runs. A log entry is a word that identifies a client
+//! and one of its operations. The follow-up of an operation is that word plus one (see [`what`]).
 
 use ringhold::actor;
 
@@ -10,7 +10,7 @@ pub fn what(source: u32, seq: u32) -> u32 {
     source << 24 | seq << 1
 }
 
-/// The type that is usually `committed`: what it acknowledges is durable.
+/// The type that is usually `committed`, so that its replies imply durability.
 #[actor]
 pub mod journal {
     use super::sketch;

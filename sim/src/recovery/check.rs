@@ -1,4 +1,4 @@
-//! Checks the guarantees of a run against the clients' answers and the actors' final logs.
+//! Checks the guarantees of a run against the clients' replies and the actors' final logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub struct Evidence {
     pub committed: BTreeSet<TypeId>,
     /// The number of devices over which the shards were statically distributed, or `None` if shards may have moved.
     pub devices: Option<usize>,
-    /// Each client's operations in order, with their answers.
+    /// Each client's operations in order, with their outcomes.
     pub operations: Vec<Vec<(Operation, ClientOutcome)>>,
     /// When the calls began and ended.
     pub moments: Moments,
@@ -36,9 +36,10 @@ pub struct Evidence {
     pub refused: BTreeSet<u32>,
     /// Each actor's final state, or `None` if the actor does not exist.
     pub states: Vec<(ActorId, Option<Vec<u8>>)>,
-    /// How often a node's power failed. `crashed` says whether a device's host died.
+    /// How often a node's power failed. `crashed` is set if a device's host died.
     pub failures: u64,
-    /// Nodes were stopped gracefully while clients kept working. Such a node refuses what it cannot admit in time.
+    /// Nodes were stopped gracefully while clients kept working. Such a node refuses messages that it cannot admit in
+    /// time.
     pub stops: bool,
     pub crashed: bool,
     /// When a node's wall clock jumped, and by how many microseconds.
@@ -53,7 +54,8 @@ pub(crate) struct Log {
     pub(super) trails: Vec<u64>,
 }
 
-/// A follow-up message: its cause's position in the sender's log, its own position in the receiver's log, and the cause's word.
+/// A follow-up message: its cause's position in the sender's log, its own position in the receiver's log, and the
+/// cause's word.
 type Sent = (usize, usize, u32);
 
 impl Log {
@@ -95,7 +97,7 @@ struct Judge<'a> {
     violations: Vec<String>,
 }
 
-/// The most violations reported for one run. The first ones are the informative ones.
+/// The maximum number of violations reported for one run. The first ones are the most informative.
 const VIOLATIONS_MAX: usize = 12;
 
 /// Checks a run and returns its violations.
@@ -142,8 +144,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Returns whether the follow-up may be lost or duplicated. That can happen to what an uncommitted type sends to another
-    /// device, if a node's power fails or a host dies.
+    /// Returns whether the follow-up may be lost or duplicated. That can happen to messages from a `fast` type to
+    /// another device, if a node's power fails or a host dies.
     fn is_between_devices(&self, operation: &Operation) -> bool {
         let Does::Follow(next) = operation.does else { return false };
         let held = self.evidence.committed.contains(&operation.to.type_id);
@@ -157,7 +159,7 @@ impl Judge<'_> {
         !kept && apart
     }
 
-    /// Returns whether the answer comes from another device and may be lost in either direction.
+    /// Returns whether the reply comes from another device, and either the delegation or the reply may be lost.
     fn may_be_lost(&self, operation: &Operation) -> bool {
         let Does::Follow(next) = operation.does else { return false };
         let back = Operation { to: next, does: Does::Follow(operation.to), ..operation.clone() };
@@ -208,7 +210,7 @@ impl Judge<'_> {
         wrong.into_iter().for_each(|wrong| self.violated(wrong));
     }
 
-    /// Returns the actor and the word that an operation's answer refers to, given the position that the answer reports.
+    /// Returns the actor and the word that an operation's reply refers to, given the position that the reply reports.
     fn about(&self, operation: &Operation, at: u32) -> (ActorId, u32) {
         let (itself, next) = ((operation.to, operation.what), operation.what + 1);
         match (operation.does, operation.answered) {
@@ -222,7 +224,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Checks that each answered operation is in the log where that was promised, and matches its answer.
+    /// Checks that each answered operation is in the log unless it may legitimately be lost, and that it matches its
+    /// reply.
     fn answers(&mut self) {
         let evidence = self.evidence;
         let mut wrong = Vec::new();
@@ -232,7 +235,7 @@ impl Judge<'_> {
             let (at, trail) = match said {
                 ClientOutcome::Deadline if lost => continue,
                 ClientOutcome::Told | ClientOutcome::NotSent | ClientOutcome::Error(Reason::Overloaded) => continue,
-                // It was not admitted, or it was on its way to another node, which may have received it.
+                // The message was not admitted, or was on its way to another node, which may have received it.
                 ClientOutcome::Error(Reason::Stopping) if evidence.stops => continue,
                 ClientOutcome::Reply(bytes) => match journal::Reply::from_bytes(bytes) {
                     Some(journal::Reply::Put { at, trail }) => (at, trail),
@@ -324,11 +327,12 @@ impl Judge<'_> {
         wrong.into_iter().for_each(|wrong| self.violated(wrong));
     }
 
-    /// Checks the actors that have a single client and stop now and then: each must hold what came after its last stop.
+    /// Checks the actors that have a single client and stop occasionally: each must contain the words since its last
+    /// stop.
     fn own(&mut self) {
         let mut wrong = Vec::new();
-        // An operation that was refused before a power failure may be resent after it. A stop leaves no entry, only a handler
-        // run.
+        // An operation that was refused before a power failure may be resent after it. A stop leaves no entry, only a
+        // handler run.
         let ran: BTreeSet<u32> = self.evidence.runs.iter().filter_map(|run| word_of(&run.message)).collect();
         for (id, _) in self.evidence.states.iter().filter(|(id, _)| id.key >= Key(OWN)) {
             let entries = self.logs.get(&place_of(*id)).map(|log| log.entries.as_slice()).unwrap_or_default();
@@ -383,12 +387,12 @@ impl Judge<'_> {
         wrong.into_iter().for_each(|wrong| self.violated(wrong));
     }
 
-    /// Checks that whatever follows from a handler run has a later stamp, wherever it runs: the messages that it sent, and its
-    /// actor's next run. The only exception is a clock that was set back: see [`clock_explains`].
+    /// Checks that every effect of a handler run has a later timestamp, wherever it runs. The effects are the messages
+    /// that it sent and its actor's next run. The only exception is a clock that was set back: see [`clock_explains`].
     fn stamps(&mut self) {
         let mut wrong = Vec::new();
-        // The earliest run of each word, and the earliest that left an actor with each hash. Some runs were repeated after a
-        // crash.
+        // The earliest run of each word, and the earliest that left an actor with each hash. Some runs were repeated
+        // after a crash.
         let mut of_words: BTreeMap<u32, u64> = BTreeMap::new();
         let mut of_states: BTreeMap<(ActorAddress, u64), u64> = BTreeMap::new();
         for run in &self.evidence.runs {
@@ -419,8 +423,9 @@ impl Judge<'_> {
     }
 }
 
-/// Returns whether a handler that ran at the time `at` may have a stamp before that of its cause. A node replaces stamps that are
-/// more than [`APART_MAX`] ahead of its clock, so the clock must have been set back before, and at least as far as the stamp.
+/// Returns whether a handler that ran at the time `at` may have an earlier timestamp than its cause. A node replaces
+/// timestamps that are more than [`APART_MAX`] ahead of its clock. So the clock must have been set back before `at`, by
+/// at least the difference between the two timestamps.
 fn clock_explains(jumps: &[(Duration, i64)], at: Duration, cause: Hlc, stamp: Hlc) -> bool {
     let set_back = jumps.iter().filter(|(when, by_us)| *when <= at && *by_us < 0);
     let set_back_us: u64 = set_back.map(|(_, by_us)| by_us.unsigned_abs()).sum();

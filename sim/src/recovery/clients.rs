@@ -1,4 +1,4 @@
-//! The clients of journals and sketches, and how to inspect these actors, on one node or on several.
+//! The clients of journals and sketches, and functions that inspect these actors on one or several nodes.
 
 use std::collections::BTreeSet;
 use std::future::{Future, poll_fn};
@@ -27,14 +27,14 @@ use crate::scenario::check::ClientOutcome;
 use crate::scenario::{ask_node, said};
 use crate::trace::Trace;
 
-/// The most attempts to inspect an actor whose shard is moving.
+/// The maximum number of attempts to inspect an actor whose shard is moving.
 const LOOKS_MAX: u32 = 20;
-/// How many in a thousand operations are followed by a look, for a client that looks at journals.
+/// The per-mille probability that an operation is followed by a `Look`, for a client that reads journals.
 const LOOKS_PER_MILLE: u64 = 300;
-/// How long an ask waits.
+/// The timeout of an ask.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// A client's operations and their answers.
+/// A client's operations and their outcomes.
 pub type Log = Arc<Mutex<Vec<(Operation, ClientOutcome)>>>;
 
 /// Returns the words of the messages that became dead letters for this reason.
@@ -70,7 +70,7 @@ pub async fn look(client: &Client, clients: u64) -> Vec<Result<(ActorId, Option<
         let answer = loop {
             tries += 1;
             match ask_node(client, request.clone()).await {
-                // Its shard has just moved, or is about to move until the move is aborted.
+                // The actor's shard has just moved, or is frozen for a move that has not been aborted yet.
                 Err(Error::Failed(failed))
                     if matches!(failed.reason(), Some(Reason::NoDevice | Reason::DeadlineExceeded))
                         && tries < LOOKS_MAX =>
@@ -82,7 +82,7 @@ pub async fn look(client: &Client, clients: u64) -> Vec<Result<(ActorId, Option<
         };
         states.push(match answer {
             Ok(Response::Inspected(mut found)) => {
-                // The checks ignore what the next release appends to the state.
+                // The checks ignore the field that the next release appends to the state.
                 found.state.truncate(journal::State::SIZE);
                 Ok((id, Some(found.state)))
             }
@@ -100,7 +100,7 @@ pub fn registry() -> Registry {
     registry
 }
 
-/// Connects, and retries until it succeeds: a node that is down comes up again.
+/// Connects, and retries until it succeeds, because a node that is down always restarts.
 pub async fn connect(options: ClientOptions) -> Client {
     loop {
         match Client::connect(options.clone()).await {
@@ -118,9 +118,9 @@ pub struct Driver {
     pub log: Log,
     /// Shared by all clients.
     pub moments: Arc<Mutex<Moments>>,
-    /// If set, the client also looks at journals between its operations.
+    /// If set, the client also reads journals between its operations.
     pub looks: Option<Random>,
-    /// Its asks may be answered by an actor other than the one that it asked.
+    /// The client's asks may be answered by an actor other than the one that it asked.
     pub hands: bool,
     pub trace: Trace,
 }
@@ -128,7 +128,7 @@ pub struct Driver {
 type Asking = Pin<Box<dyn Future<Output = ClientOutcome> + Send>>;
 
 impl Driver {
-    /// Performs all operations and waits for their answers.
+    /// Performs all operations and waits for their replies.
     pub async fn run(mut self, options: ClientOptions) -> Client {
         let client = connect(options).await;
         let mut asks = JoinSet::new();
@@ -157,7 +157,7 @@ impl Driver {
         client
     }
 
-    /// Sends one message, in call order, and spawns a task to wait for its answer.
+    /// Sends one message, in call order, and spawns a task to wait for its reply.
     async fn perform(&mut self, client: &Client, operation: Operation, payload: Vec<u8>, asks: &mut JoinSet<()>) {
         let (what, to) = (operation.what, operation.to);
         self.trace.event(format_args!("client {} sends {operation:?}", self.source));
@@ -171,7 +171,7 @@ impl Driver {
             return self.log.lock().push((operation, said));
         }
         let client = client.clone();
-        // An ask that an uncommitted type delegates to another device may be lost.
+        // An ask that a `fast` type delegates to another device may be lost.
         let patience = match operation.answered {
             Answered::WhatFollows if to.type_id == sketch::Actor::TYPE => PATIENCE / 10,
             _ => PATIENCE,
@@ -194,7 +194,8 @@ impl Driver {
         });
     }
 
-    /// Looks at a journal concurrently with other asks. A failure is ignored: the operations already check whether asks may fail.
+    /// Reads a journal concurrently with other asks. A failure is ignored: the operations already check whether asks
+    /// may fail.
     fn look(&self, client: &Client, at: ActorId, asks: &mut JoinSet<()>) {
         let (client, moments, trace) = (client.clone(), self.moments.clone(), self.trace.clone());
         let source = self.source;

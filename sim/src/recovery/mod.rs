@@ -43,7 +43,7 @@ use crate::scenario::check::ClientOutcome;
 use crate::scenario::{NODE_ID, Report, ask_node, in_runtime};
 use crate::trace::Trace;
 
-/// How a seed is run.
+/// The options for running a seed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
     /// Print the trace as it grows.
@@ -55,17 +55,17 @@ pub struct Options {
 /// A planted fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
-    /// In the node.
+    /// A fault in the node.
     Node(Failpoint),
     /// The manifest of a checkpoint is durable before its chunks are.
     ManifestsFirst,
     /// A record of the commit log counts as durable without a sync.
     LogNotSynced,
-    /// Every look at an actor returns what the first look saw.
+    /// Every read of an actor returns the result of the first read.
     LooksBack,
 }
 
-/// What happened in a run, which shows whether it was worth running.
+/// The counters of a run, which show how much it exercised.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     pub answers: u64,
@@ -168,7 +168,7 @@ struct World {
     devices: Vec<Arc<SimDevices>>,
     /// The log of each client.
     logs: Vec<Log>,
-    /// Clients that have finished their operations. They resend what they retain if the node dies.
+    /// Clients that have finished their operations. They resend their retained messages if the node dies.
     clients: Vec<Client>,
     /// How many shard moves succeeded, and how many were aborted.
     moves: Arc<Mutex<(u64, u64)>>,
@@ -178,7 +178,7 @@ struct World {
     figures: Figures,
 }
 
-/// The node's machine, and what survives its power failures.
+/// The node's machine, and the state that survives its power failures.
 struct Site {
     machine: Arc<Machine>,
     authority: Authority,
@@ -273,7 +273,8 @@ impl World {
             self.clients.push(client.expect("a client's panic is noted where it happens"));
         }
         for client in &self.clients {
-            // An answer shows that the client has reached this node. The flush then shows that its retained messages have too.
+            // A response shows that the client has reached this node. The flush then shows that its retained messages
+            // have too.
             let request = Request::Inspect { type_id: sketch::id(0).type_id, key: sketch::id(0).key.into() };
             match ask_node(client, request).await {
                 Ok(_) | Err(Error::Failed(_)) => {}
@@ -406,7 +407,7 @@ impl World {
             answer
         };
         match timeout(UP_BUDGET, served).await {
-            // "No such actor" and "too busy to be inspected" also count as answers from the node.
+            // "No such actor" and "too busy to be inspected" also count as responses from the node.
             Ok(Ok(_) | Err(Error::Failed(_))) => {}
             other => self.violations.push(format!("a node that had started did not serve a new client: {other:?}")),
         }

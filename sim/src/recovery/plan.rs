@@ -1,4 +1,4 @@
-//! What a seed determines: the node, its disk, when its power fails, and what the clients do.
+//! The plan that a seed determines: the node, its disk, its power failures, and the clients' workload.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::network::Weather;
 use crate::random::{Random, Stream};
 use crate::scenario::plan::{PORT, mishaps};
 
-/// Everything that is decided before a run begins.
+/// All parameters that are chosen before a run begins.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub config: Config,
@@ -30,7 +30,7 @@ pub struct Plan {
     pub clients: Vec<Client>,
     /// The client that arrives at each restart of the node.
     pub newcomer: Client,
-    /// Clients look at journals too.
+    /// Clients also read the journals.
     pub looks: bool,
     /// Actors may delegate their replies to other actors.
     pub hands: bool,
@@ -42,14 +42,14 @@ pub struct Plan {
 #[derive(Clone, Copy, Debug)]
 pub struct Moves {
     pub pause_max: Duration,
-    /// How many in a thousand shards of a device move at a time.
+    /// The per-mille share of a device's shards that move at a time.
     pub shards_per_mille: u64,
 }
 
 /// When the power of the node's machine fails.
 #[derive(Clone, Copy, Debug)]
 pub enum Failure {
-    /// This long after it came on.
+    /// This long after power-on.
     After(Duration),
     /// At this write to the disk.
     Write(u64),
@@ -58,16 +58,16 @@ pub enum Failure {
 #[derive(Clone, Debug)]
 pub struct Client {
     pub operations: u32,
-    /// How many in a thousand operations are asks.
+    /// The per-mille share of operations that are asks.
     pub asks_per_mille: u64,
-    /// How many in a thousand operations are followed by a pause of up to `pause_max`.
+    /// The per-mille probability that an operation is followed by a pause of up to `pause_max`.
     pub pause_per_mille: u64,
     pub pause_max: Duration,
     pub asks_max: usize,
 }
 
-/// The number of actors of each type that all clients send to. Each client also has a private actor of each type, which it stops
-/// now and then.
+/// The number of actors of each type that all clients send to. Each client also has a private actor of each type, which
+/// it stops now and then.
 pub const SHARED: u64 = 4;
 /// The key of the first private actor.
 pub const OWN: u64 = 100;
@@ -85,7 +85,7 @@ impl Plan {
             devices = m.pick(&[2, 2, 3]);
             Moves { pause_max: ms(m.pick(&[5, 50, 300])), shards_per_mille: m.pick(&[200, 500, 1_000]) }
         });
-        // The devices that quiesce for a move, as those with a ring kernel do.
+        // The devices that quiesce for a move, as devices with a ring kernel do.
         let k = &mut Random::new(seed, Stream::Plan, 3);
         let stand: Vec<bool> = (0..devices).map(|_| moves.is_some() && k.per_mille(400)).collect();
         let interval = ms(r.pick(&[5, 10, 30, 80, 200]));
@@ -192,7 +192,7 @@ impl Plan {
             .collect();
         let newcomer =
             Client { operations: 12, asks_per_mille: 900, pause_per_mille: 0, pause_max: Duration::ZERO, asks_max: 12 };
-        // Only some seeds get these, so that the other seeds keep their meaning.
+        // Only some seeds get these, so that the other seeds' plans stay unchanged.
         let looks = seed % 7 == 3;
         let hands = seed % 5 == 2;
         Plan { config, failures, devices, disk, clock_jumps, weather, clients, newcomer, looks, hands, moves }
@@ -204,7 +204,8 @@ impl Plan {
     }
 }
 
-/// Postpones hangs: a node is not expected to recover, within its time to start, a host that hangs forever before it is up.
+/// Postpones hangs. If a host hangs forever before it is up, the node cannot be expected to recover within its startup
+/// budget.
 pub fn postpone_hangs(mut mishaps: VecDeque<Mishap>) -> VecDeque<Mishap> {
     for mishap in &mut mishaps {
         if let Mishap::Hang { step, .. } = mishap {
@@ -214,7 +215,7 @@ pub fn postpone_hangs(mut mishaps: VecDeque<Mishap>) -> VecDeque<Mishap> {
     mishaps
 }
 
-/// One thing a client does.
+/// One operation of a client.
 #[derive(Clone, Debug)]
 pub struct Operation {
     pub what: u32,
@@ -224,7 +225,7 @@ pub struct Operation {
     pub answered: Answered,
 }
 
-/// What the answer to an operation is about.
+/// Whether an operation's reply refers to the operation itself or to its follow-up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answered {
     Itself,
@@ -232,7 +233,7 @@ pub enum Answered {
     Either,
 }
 
-/// What an operation does besides being logged.
+/// An operation's effect, besides being logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Does {
     Put,

@@ -1,8 +1,8 @@
 //! Checks that the asks to an actor of a `committed` type are linearizable.
 //!
-//! It uses the same search as the control plane's scenario ([`linear`]). The actor's final log fixes the position of each call,
-//! so there is only one order to try. The search only has to find a call that would take effect before it began or after it
-//! ended.
+//! It uses the same search as the control plane's scenario ([`linear`]). The actor's final log fixes the position of
+//! each call, so there is only one order to try. The search only has to find a call that would take effect before it
+//! began or after it ended.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +11,21 @@ use ringhold::ActorId;
 use super::check::{Log, word};
 use crate::cluster::linear::{self, Call, Operation, Verdict};
 
-/// The most configurations that a search may visit: a few for each of an actor's calls.
+/// The maximum number of configurations that a search may visit. It needs a few for each of an actor's calls.
 const STEPS_MAX: usize = 100_000;
 
 /// When the calls of all clients in a run began and ended, numbered in one sequence.
 #[derive(Clone, Debug, Default)]
 pub struct Moments {
     last: u64,
-    /// The start and the end of each operation, by its word. An operation ends with its answer.
+    /// The start and the end of each operation, by its word. An operation ends with its reply.
     spans: BTreeMap<u32, (u64, Option<u64>)>,
     looks: Vec<Look>,
-    /// A planted fault: every look at an actor returns what the first look saw.
+    /// A planted fault: every read of an actor returns the result of the first read.
     pub stale: bool,
 }
 
-/// What a client saw of an actor.
+/// A client's read of an actor.
 #[derive(Clone, Debug)]
 struct Look {
     at: ActorId,
@@ -34,7 +34,7 @@ struct Look {
     seen: Seen,
 }
 
-/// How many words an actor has, and the hash of them all.
+/// The number of words in an actor's log, and their hash.
 pub type Seen = (usize, u64);
 
 impl Moments {
@@ -62,7 +62,7 @@ impl Moments {
         self.spans.get(&what).copied()
     }
 
-    /// Records what a client saw in a look at an actor that started at `began`.
+    /// Records the result of a read that started at `began`.
     pub fn saw(&mut self, at: ActorId, began: u64, seen: Seen) {
         let first = self.looks.iter().find(|look| self.stale && look.at == at);
         let (seen, ended) = (first.map_or(seen, |first| first.seen), self.now());
@@ -72,7 +72,7 @@ impl Moments {
     /// Searches for a linearization that ends with this log. `answers` has each word's reported position and hash.
     pub(super) fn check(&self, id: ActorId, log: &Log, answers: &BTreeMap<u32, Seen>) -> Verdict {
         let mut looks: Vec<&Look> = self.looks.iter().filter(|look| look.at == id).collect();
-        // Looks that saw the same state do not affect each other.
+        // Reads that saw the same state do not affect each other.
         looks.sort_by_key(|look| (look.seen.0, look.began));
         let mut looks = looks.into_iter().peekable();
         let mut calls = Vec::new();
@@ -128,7 +128,7 @@ mod tests {
     use super::super::actors::{journal, what};
     use super::*;
 
-    /// Checks a history in which clients log two words in sequence, and then a client looks.
+    /// Checks a history in which clients log two words in sequence, and then a client reads the actor.
     fn looked(second_ends: bool, seen: usize) -> Verdict {
         let (first, second) = (what(0, 1), what(1, 1));
         let log = Log::of(vec![first, second]);

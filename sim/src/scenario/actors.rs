@@ -1,11 +1,12 @@
-//! The actors of the scenario, written to make trouble: chains across devices, bursts, faults, timers, stops.
+//! The actors of the scenario, designed to stress the runtime with chains across devices, bursts, faults, timers and
+//! stops.
 //!
-//! Every message carries the client that started it (`source`) and the number of that client's operation (`seq`). A message that
-//! another one caused also carries an index (`part`, `hop`). Together these identify each message.
+//! Every message carries the client that started it (`source`) and the number of that client's operation (`seq`). A
+//! message that another one caused also carries an index (`part`, `hop`). Together these identify each message.
 
 use ringhold::actor;
 
-/// Money that moves, and everything that can go wrong with it.
+/// An account that transfers money, with messages that trigger each kind of failure.
 #[actor]
 pub mod ledger {
     use super::sequencer;
@@ -49,7 +50,7 @@ pub mod ledger {
             part: u32,
             amount: i64,
         },
-        /// Tells a sequencer first, and then divides. A division by zero undoes all of it.
+        /// Tells a sequencer first, and then divides. A division by zero rolls back both.
         Divide {
             source: u32,
             seq: u32,
@@ -61,7 +62,7 @@ pub mod ledger {
             seq: u32,
             at: u32,
         },
-        /// Sends a sequencer's message to whatever `to` is.
+        /// Sends a sequencer's message to `to`, regardless of its actor type.
         Note {
             source: u32,
             seq: u32,

@@ -1,8 +1,8 @@
 //! Checks the guarantees of a run against everything that was observed in it.
 //!
-//! The handler runs, in the order in which they happened, are one valid serialization of the whole run. The model replays them
-//! one by one, and predicts the result of each and the messages that it sends. Afterwards, each sent message must have had
-//! exactly one fate.
+//! The handler runs, in the order in which they happened, are one valid serialization of the whole run. The model
+//! replays them one by one, and predicts the result of each and the messages that it sends. Afterwards, each sent
+//! message must have had exactly one fate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,12 +20,12 @@ use super::model::{Id, Message, State};
 use super::plan::{Operation, PATIENCE, Plan, SendMode, UNKNOWN};
 use crate::observed::Run;
 
-/// What a client learned about one of its messages.
+/// The outcome of a message, as its client saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientOutcome {
     /// A tell that the client accepted.
     Told,
-    /// The client refused it.
+    /// The client refused to send the message.
     NotSent,
     Reply(Vec<u8>),
     Error(Reason),
@@ -39,20 +39,20 @@ pub enum ClientOutcome {
 /// Everything that was observed in a run.
 pub struct Evidence<'a> {
     pub plan: &'a Plan,
-    /// Each client's operations in order, with their answers.
+    /// Each client's operations in order, with their outcomes.
     pub operations: Vec<Vec<(Operation, ClientOutcome)>>,
     pub stats: Vec<Stats>,
     pub runs: Vec<Run>,
     pub letters: Vec<DeadLetter>,
-    /// What the node reported as lost with device hosts.
+    /// The number of messages and timers that the node reported as lost with device hosts.
     pub reported_lost: u64,
     /// How many hosts each device had.
     pub terms: Vec<u32>,
-    /// For each device, whether one of its hosts ended unexpectedly.
+    /// For each device, whether one of its hosts died unexpectedly.
     pub crashed: Vec<bool>,
     /// Each actor's final state, or `None` if the actor does not exist. Empty if the states could not be inspected.
     pub states: Vec<(ActorId, Option<Vec<u8>>)>,
-    /// The model is wrong on purpose.
+    /// A planted fault makes the model wrong.
     pub wrong_model: bool,
 }
 
@@ -63,21 +63,22 @@ enum Sender {
     Actor(u32, u64),
 }
 
-/// One message, and what became of it.
+/// One message and its fate.
 struct Sent {
     by: Sender,
-    /// The device that sent it.
+    /// The sending device.
     from_device: Option<u16>,
-    /// It was certainly sent: by a handler whose step completed, or by a client.
+    /// The message was certainly sent, either by a client or by a handler whose step completed.
     certain: bool,
-    /// Its position among the messages from its sender to its receiver, or `None` for a timer.
+    /// The message's position among the messages from its sender to its receiver, or `None` for a timer.
     order: Option<u64>,
-    /// It must be handled after this stamp, and not before `not_before`.
+    /// The message must be handled after this timestamp, and not before `not_before`.
     stamp: u64,
     not_before: Duration,
     wrong_type: bool,
     is_ask: bool,
-    /// Runs that completed without a fault. `faulted` counts those with a fault, and `broken` those that did not complete.
+    /// Runs that completed without a fault. `faulted` counts runs with a fault, and `broken` runs that did not
+    /// complete.
     handled: u32,
     faulted: u32,
     broken: u32,
@@ -104,13 +105,13 @@ struct Judge<'a> {
     states: BTreeMap<ActorAddress, (State, u16, u32)>,
     /// How many messages each actor has sent to each other actor so far.
     pairs: BTreeMap<(ActorAddress, ActorAddress), u64>,
-    /// How far each receiver has got with each sender's messages.
+    /// Each receiver's position in each sender's messages.
     orders: BTreeMap<(Sender, ActorAddress), u64>,
     stamps: BTreeMap<(u16, u32, usize), u64>,
     violations: Vec<String>,
 }
 
-/// The most violations reported for one run. The first ones are the informative ones.
+/// The maximum number of violations reported for one run. The first ones are the most informative.
 const VIOLATIONS_MAX: usize = 12;
 
 /// Checks a run and returns its violations.
@@ -151,7 +152,7 @@ impl Judge<'_> {
         self.evidence.crashed[device]
     }
 
-    /// Records what the clients sent.
+    /// Records the messages that the clients sent.
     fn begin(&mut self) {
         for (operation, said) in self.evidence.operations.iter().flatten() {
             let root = Sent {
@@ -190,7 +191,7 @@ impl Judge<'_> {
             self.violated(format!("{what} has stamp {:x}, and its worker was at {last:x} before", run.stamp));
         }
 
-        // The state-lost rule: a new host has new actors.
+        // Without checkpoints, a new host starts with new actors.
         let (mut state, ..) = match self.states.remove(&actor(run.id)) {
             Some(held) if (held.1, held.2) == place => held,
             _ => (State::new(run.id), 0, 0),
@@ -319,7 +320,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Checks that each asker's answer matches what happened.
+    /// Checks that each ask's outcome matches the handler runs.
     fn answers(&mut self) {
         let policy = self.evidence.plan.config.queues.overflow;
         for (operation, said) in self.evidence.operations.iter().flatten() {
@@ -356,7 +357,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Checks that each message had one fate, and that those without one are among the reported losses.
+    /// Checks that each message had exactly one fate, or else is among the reported losses.
     fn fates(&mut self) {
         let lost_with_connections: Vec<u64> = self.evidence.stats.iter().map(|s| s.unconfirmed).collect();
         let (mut missing_from_clients, mut missing) = (vec![0; lost_with_connections.len()], 0);

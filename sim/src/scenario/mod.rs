@@ -37,7 +37,7 @@ use crate::observed::{self, Observed, PlantedFault};
 use crate::random::{Random, Stream, seed_secrets};
 use crate::trace::Trace;
 
-/// How a seed is run.
+/// The options for running a seed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
     /// Print the trace as it grows.
@@ -49,7 +49,7 @@ pub struct Options {
 /// A planted fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
-    /// A handler is skipped, run twice, or run with a very old stamp.
+    /// A handler is skipped, run twice, or run with a very old timestamp.
     Handler(PlantedFault),
     /// A dead letter is not kept.
     Undelivered,
@@ -77,14 +77,14 @@ pub struct Report<F = Figures> {
 }
 
 impl<F> Report<F> {
-    /// Returns the same report with other figures.
+    /// Returns the same report with other counters.
     pub fn with<G>(self, figures: G) -> Report<G> {
         let Report { seed, violations, hash, events, simulated, .. } = self;
         Report { seed, violations, hash, events, simulated, figures }
     }
 }
 
-/// What happened in a run, which shows whether it was worth running.
+/// The counters of a run, which show how much it exercised.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     pub handled: u64,
@@ -131,7 +131,8 @@ thread_local! {
     static PANICS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
-/// Installs a hook, once per process, that collects panics on simulation threads for their reports instead of printing them.
+/// Installs a hook, once per process, that collects panics on simulation threads for their reports instead of printing
+/// them.
 fn watch_panics() {
     static ONCE: std::sync::Once = std::sync::Once::new();
     ONCE.call_once(|| {
@@ -211,7 +212,7 @@ async fn simulate(seed: u64, options: Options) -> Report {
     }
 }
 
-/// Runs jobs at once: they never wait for a disk.
+/// Runs jobs immediately, because they never wait for a disk.
 struct AtOnce;
 
 impl Jobs for AtOnce {
@@ -232,7 +233,7 @@ struct World {
     violations: Vec<String>,
 }
 
-/// A client's operations and their answers.
+/// A client's operations and their outcomes.
 type Log = Arc<Mutex<Vec<(Operation, ClientOutcome)>>>;
 
 impl World {
@@ -454,7 +455,7 @@ struct Driver {
     plan: plan::Client,
     random: Random,
     log: Log,
-    /// Mistakes made on purpose.
+    /// Planted faults.
     swaps: bool,
     garbles: bool,
     trace: Trace,
@@ -507,7 +508,7 @@ impl Driver {
         }
     }
 
-    /// Sends one message, in call order, and spawns a task to wait for its answer.
+    /// Sends one message, in call order, and spawns a task to wait for its reply.
     async fn perform(&mut self, operation: Operation, asks: &mut JoinSet<()>) {
         let (id, to, payload) = (operation.id, operation.to, operation.payload.clone());
         self.trace.event(format_args!("client {} {:?} {id:?} to {to:?}", self.source, operation.wish));

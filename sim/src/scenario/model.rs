@@ -1,4 +1,4 @@
-//! A second, plain implementation of the actors: one message at a time, without a device.
+//! A simple reference implementation of the actors, which handles one message at a time without a device.
 
 use ringhold::ActorId;
 use ringhold_kernels::actor::Actor;

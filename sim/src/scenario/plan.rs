@@ -1,4 +1,5 @@
-//! What a seed determines: the node, its devices, the network's weather, the mishaps, and what the clients do.
+//! The plan that a seed determines: the node, its devices, the network conditions, the mishaps, and the clients'
+//! workload.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::devices::{self, Mishap, Point};
 use crate::network::Weather;
 use crate::random::{Random, Stream};
 
-/// Everything that is decided before a run begins.
+/// All parameters that are chosen before a run begins.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub config: Config,
@@ -31,7 +32,7 @@ pub struct Plan {
 #[derive(Clone, Debug)]
 pub struct Client {
     pub operations: u64,
-    /// How many in a thousand operations are followed by a pause of up to `pause_max`.
+    /// The per-mille probability that an operation is followed by a pause of up to `pause_max`.
     pub pause_per_mille: u64,
     pub pause_max: Duration,
     pub asks_max: usize,
@@ -151,7 +152,7 @@ fn client(r: &mut Random) -> Client {
     }
 }
 
-/// One thing a client does.
+/// One operation of a client.
 pub struct Operation {
     pub id: Id,
     pub to: ActorId,
@@ -196,7 +197,8 @@ pub fn operation(r: &mut Random, source: u32, seq: u32) -> Operation {
     let (to, message) = match r.below(1000) {
         0..300 => at_ledger(L::Post { source, seq, amount }),
         300..480 => {
-            // Twelve of the sixteen values of a nibble name a ledger that also receives posts. The others are valid actors too.
+            // Twelve of the sixteen values of a nibble name a ledger that also receives posts. The others are valid
+            // actors too.
             let (hops, route) = (r.between(1, 7) as u32, r.word());
             at_ledger(L::Transfer { source, seq, hop: 0, hops, amount, route })
         }

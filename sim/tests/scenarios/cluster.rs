@@ -1,4 +1,4 @@
-//! The scenario of a cluster's control plane keeps its promises: seeds repeat, seeds pass, and mistakes are noticed.
+//! Tests the control plane scenario: seeds are reproducible and pass, and planted faults are detected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -41,8 +41,8 @@ fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
     }
 }
 
-/// Seeds that once failed. A restarted leader continued in its term, and served reads from before its last entries. A log whose
-/// node had not voted yet was treated as damaged.
+/// Seeds that once failed. A restarted leader continued in its term, and served reads from before its last entries. A
+/// log whose node had not voted yet was treated as damaged.
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn seeds_that_once_failed_pass() {
@@ -72,7 +72,8 @@ fn planted_mistakes_are_noticed() {
     }
 }
 
-/// Two nodes must hold one lease at the same moment, which few random seeds bring about. So the situations are constructed.
+/// Detection requires two nodes to hold one device at the same time, which few random seeds cause. So the situations
+/// are constructed.
 #[test]
 fn planted_mistakes_about_leases_are_noticed() {
     let mistakes = [

@@ -1,4 +1,4 @@
-//! Whole clusters lose nothing to damaged and hung disks, and the simulator notices when they do.
+//! Tests that whole clusters lose no data to damaged or hung disks, and that the simulator detects such losses.
 
 use std::collections::BTreeMap;
 

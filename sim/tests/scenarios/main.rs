@@ -1,4 +1,4 @@
-//! Each scenario keeps its promises: seeds repeat, seeds pass, and mistakes that are made on purpose are noticed.
+//! Tests each scenario: seeds are reproducible and pass, and planted faults are detected.
 //!
 //! To run the tests that take minutes: `cargo test --workspace --test scenarios -- --ignored`
 

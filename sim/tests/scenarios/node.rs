@@ -1,4 +1,4 @@
-//! The simulator keeps its promises: seeds repeat, seeds pass, and mistakes are noticed.
+//! Tests the single-node scenario: seeds are reproducible and pass, and planted faults are detected.
 
 use std::process::Command;
 
@@ -29,8 +29,8 @@ fn the_same_seed_gives_the_same_trace_in_another_process() {
     }
 }
 
-/// Seeds that once failed. 1795468941: a client that was cut off held a drain open, because its last acknowledgement came so late
-/// that QUIC took its path for a slow one and waited half a minute.
+/// Seeds that once failed. 1795468941: a partitioned client delayed a drain, because its last acknowledgement came so
+/// late that QUIC estimated a slow path and waited half a minute.
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn seeds_that_once_failed_pass() {

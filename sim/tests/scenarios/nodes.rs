@@ -1,4 +1,4 @@
-//! The scenario of whole clusters keeps its promises: seeds repeat, seeds pass, and mistakes are noticed.
+//! Tests the whole-cluster scenario: seeds are reproducible and pass, and planted faults are detected.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -70,20 +70,35 @@ fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
     }
 }
 
-/// Seeds that once failed. A node that joined while its cluster was being founded got the founder's number (17). What a client
-/// sent to a device that had just started beside others was mistaken for what those had received (92, 122). A closing client
-/// waited for a dead node (122). A client whose ask was durable but unanswered did not come back for the answer (109). Shards had
-/// no owner after they were given to a device that started on the very node that gave them (13). A node that had been given up
-/// forwarded a message for its device without its number, so it arrived twice (1227). A node held its messages to some shards
-/// forever, because the node that had asked for that had restarted (1920). A node that was given up just as another died no
-/// longer counted as in sync for that node's devices, so they never got an owner (10226). A node that stopped without its lease
-/// refused a message and kept it as a dead letter, although the client had it handled by the node that ran those devices by then
-/// (11677). With shards that moved one by one: shards that came with a device shared a client's mark (200391); an answer did not
-/// follow a shard that moved twice (200601); another node's message to a shard that moved within a node was handled twice
-/// (200721); and an actor's message arrived after its next one (300381). The scenario itself wrongly rejected two things: a node
-/// that is cut off and stops refuses what it cannot admit (298), and a client does not know that its node is gone until it
-/// notices (1148).
-/// An idle device made no checkpoint for a message that it had only passed on, so the cluster never settled (50013).
+/// Seeds that once failed:
+///
+/// - 17: a node that joined while its cluster was being founded got the founder's number.
+/// - 92, 122: a client's messages to a device that had just started beside others were mistaken for messages that the
+///   other devices had received.
+/// - 122: a closing client waited for a dead node.
+/// - 109: a client whose ask was durable but unanswered did not come back for the reply.
+/// - 13: shards had no owner after they moved to a device that then started on the source node.
+/// - 1227: a node that had been declared dead forwarded a message for its device without its number, so it arrived
+///   twice.
+/// - 1920: a node held back its messages to some shards forever, because the node that had requested that had
+///   restarted.
+/// - 10226: a node that was declared dead just as another died no longer counted as in sync for that node's devices, so
+///   they never got an owner.
+/// - 11677: a node that stopped without its lease refused a message and stored it as a dead letter, although the
+///   devices' new node had handled it for the client.
+/// - 50013: an idle device made no checkpoint for a message that it had only forwarded, so the cluster never settled.
+///
+/// With shards that moved one by one:
+///
+/// - 200391: shards that arrived with a device shared a client's mark.
+/// - 200601: a reply did not follow a shard that moved twice.
+/// - 200721: another node's message to a shard that moved within a node was handled twice.
+/// - 300381: an actor's message arrived after its next one.
+///
+/// The scenario itself wrongly rejected two behaviours:
+///
+/// - 298: a partitioned node that stops refuses the messages that it cannot admit.
+/// - 1148: a client takes time to notice that its node is gone.
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn seeds_that_once_failed_pass() {
@@ -104,8 +119,8 @@ fn a_stamp_before_that_of_its_cause_is_noticed() {
     assert!(noticed);
 }
 
-/// A planted fault makes seeds fail that pass without it. Each fault runs with the bias under which it is likely to matter. There
-/// at least one seed in six notices it (fewer with `Singles`), so a change in timing cannot hide a fault from all seeds.
+/// A planted fault makes seeds fail that pass without it. Each fault runs with the bias under which it is likely to
+/// matter, and at least one of the first 200 seeds must detect it.
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn planted_mistakes_are_noticed() {
@@ -127,8 +142,8 @@ fn planted_mistakes_are_noticed() {
     }
 }
 
-/// Asserts that the first seeds pass with this bias, and that each of them fails with the planted fault, for an expected reason.
-/// The bias must construct the situation in which the fault matters.
+/// Asserts that the first seeds pass with this bias, and that each of them fails with the planted fault, for an
+/// expected reason. The bias must construct the situation in which the fault matters.
 pub fn assert_every_seed_notices(plant: Plant, bias: Bias, expected: &[&str]) {
     for seed in 0..2 {
         let of = |plant| run(seed, Options { plant, bias: Some(bias), stop_early: true, ..Options::default() });

@@ -1,4 +1,4 @@
-//! Nodes that talk to each other over the simulated network, in bad weather. The same seed gives the same trace.
+//! Tests connections between nodes over a lossy simulated network. The same seed gives the same trace.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -85,7 +85,7 @@ impl Node {
         answer
     }
 
-    /// Asks until it gets an answer, and returns how long that took.
+    /// Retries a request until it gets a response, and returns how long that took.
     async fn ask_until_answered(&self, other: &Node) -> Duration {
         let started = Instant::now();
         while self.ask(other, b"are you there").await.is_err() {
@@ -126,7 +126,7 @@ async fn scenario(seed: u64) -> (u64, Duration) {
     };
     all(&nodes).await;
 
-    // A cut: calls end at their deadline, and nodes find each other again when it is mended.
+    // During a partition, calls time out at their deadline. The nodes reconnect when it heals.
     net.cut(&nodes[0].machine, &nodes[1].machine, true);
     let error = nodes[0].ask(&nodes[1], b"x").await.unwrap_err();
     trace.event(format_args!("{error}"));
@@ -140,7 +140,7 @@ async fn scenario(seed: u64) -> (u64, Duration) {
     net.cut(&nodes[0].machine, &nodes[1].machine, false);
     let mended = nodes[0].ask_until_answered(&nodes[1]).await;
 
-    // One node hears the other but cannot reach it. What it sends meanwhile is resent at growing intervals.
+    // One node receives from the other but cannot reach it. Its packets are retransmitted at growing intervals.
     net.cut_one_way(&nodes[0].machine, &nodes[1].machine, true);
     let cut = Instant::now();
     while cut.elapsed() < Duration::from_millis(10_500) {

@@ -1,4 +1,4 @@
-//! The scenario of recovery keeps its promises: seeds repeat, seeds pass, and mistakes in what recovery depends on are noticed.
+//! Tests the recovery scenario: seeds are reproducible and pass, and faults planted in recovery are detected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -39,9 +39,10 @@ fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
     }
 }
 
-/// Seeds that once failed. A client that connected after a restart got an earlier client's answers, because their sessions had
-/// the same number. A resent message was refused because the node was short of a resource, although it had been answered (8478).
-/// After the wall clock was set forward, a restarted host replaced the node's own stamps with earlier ones (1).
+/// Seeds that once failed. A client that connected after a restart got an earlier client's answers, because their
+/// sessions had the same number. A resent message was refused because the node was short of a resource, although it had
+/// been answered (8478). After the wall clock was set forward, a restarted host replaced the node's own stamps with
+/// earlier ones (1).
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn seeds_that_once_failed_pass() {

@@ -1,6 +1,6 @@
-//! Actors that get no messages: a client imports, replaces and deletes them, a deck at a time.
+//! Cards are actors that receive no messages. A client imports, replaces and deletes them, one deck at a time.
 //!
-//! They are spread over many shards, so a table that misses a shard misses some of them.
+//! Cards are spread over many shards, so a table that misses a shard also misses some cards.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,10 +22,10 @@ pub const DECK: u64 = 24;
 pub const DECKS: u64 = 6;
 /// The longest pause between two edits.
 const PAUSE_MAX: Duration = Duration::from_millis(800);
-/// The pause before a failed edit is repeated.
+/// The pause before a failed edit is retried.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// Knows its deck, and how often it was imported.
+/// Stores its deck, and how often it was imported.
 #[ringhold::actor]
 pub mod card {
     pub struct State {
@@ -52,7 +52,7 @@ pub fn register(registry: &mut Registry) {
     registry.register::<card::Actor>().expect("it has a name of its own");
 }
 
-/// The count of a deck's cards after each of its edits: they are created, replaced, deleted and created again.
+/// The `count` field of a deck's cards after each of its edits: they are created, replaced, deleted and created again.
 const STAGES: [Option<u32>; 4] = [Some(1), Some(2), None, Some(3)];
 
 /// The edits of each deck, in the order of [`STAGES`].
@@ -68,7 +68,8 @@ struct Edit {
 }
 
 impl Edits {
-    /// Returns the counts that a card may have at some moment in this span. `None` is no card.
+    /// Returns the counts that a card may have at some time between `from` and `to`. `None` means that the card does
+    /// not exist.
     pub fn possible(&self, key: u64, from: u64, to: u64) -> Vec<Option<u32>> {
         let edits = self.0.get((key / DECK) as usize).map_or(&[][..], Vec::as_slice);
         let done = edits.iter().filter(|edit| edit.acknowledged.is_some_and(|at| at < from)).count();
@@ -87,7 +88,7 @@ pub fn state(key: u64, count: u32) -> Vec<u8> {
     card::State { deck: (key / DECK) as u32, count }.to_bytes()
 }
 
-/// Edits one deck after the other, and repeats each edit until it is acknowledged.
+/// Edits one deck after another, and retries each edit until it is acknowledged.
 pub async fn keep_editing(shared: Arc<Shared>, client: Client) {
     let world = &shared.world;
     let mut random = Random::new(world.seed, Stream::Tables, 1);

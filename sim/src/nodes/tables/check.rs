@@ -1,8 +1,9 @@
 //! Compares tables and changes with the sequential model.
 //!
-//! The model of a journal or a sketch is the order of its messages. Its final log shows that order; for a private actor, which
-//! stops now and then, it is the order in which its one client sent them. A row must be the state after some of these messages,
-//! and the rows of a snapshot together must be one moment.
+//! The model of a journal or a sketch is the order of its messages, which its final log shows. For a private actor,
+//! which stops occasionally, the model is the order in which its only client sent the messages. Each row must be the
+//! state after a prefix of these messages, and the rows of a snapshot must together be consistent with one point in
+//! time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,23 +19,23 @@ use crate::recovery::check::{Evidence, Log, word};
 use crate::recovery::clients::word_of;
 use crate::recovery::plan::{Answered, Does, OWN, Operation};
 
-/// The most violations reported for one run.
+/// The maximum number of violations reported for one run.
 const VIOLATIONS_MAX: usize = 6;
 
 type Address = (Kind, u64);
 
-/// What is known of one actor's past.
+/// The known history of one actor.
 #[derive(Default)]
 struct History<'a> {
-    /// The words that it logged, in order. For a private actor they span all its lives.
+    /// The words that the actor logged, in order. For a private actor they span all its lifetimes.
     words: Vec<u32>,
-    /// The positions in `words` at which it did not exist: at first, and after each stop.
+    /// The positions in `words` at which the actor did not exist: initially, and after each stop.
     absent_at: Vec<usize>,
-    /// Every state in which a run of its handler left it.
+    /// Every state in which a handler run left the actor.
     states: BTreeSet<&'a [u8]>,
     /// How many runs of its handler logged nothing.
     looks: u64,
-    /// It is private, and one of its messages was refused. Whether that one counts is unknown.
+    /// The actor is private and one of its messages was refused, so it is unknown whether that message took effect.
     is_uncertain: bool,
 }
 
@@ -124,12 +125,12 @@ impl<'a> TableJudge<'a> {
         self.evidence.operations.iter().flatten().map(|(operation, _)| operation)
     }
 
-    /// Returns when the operation began that a word belongs to.
+    /// Returns the start time of the operation that a word belongs to.
     fn began(&self, what: u32) -> u64 {
         self.evidence.moments.span(what & !1).map_or(u64::MAX, |(began, _)| began)
     }
 
-    /// Returns after how many of its words the model has this row's state, or `None` if the model is uncertain.
+    /// Returns the number of words after which the model has this row's state, or `None` if the model is uncertain.
     fn position(&self, (kind, key): Address, row: &Found) -> Result<Option<usize>, String> {
         let history = self.histories.get(&(kind, key)).ok_or(format!("{kind:?} {key} never existed"))?;
         let log = Log::read(kind.id(key), &row.state).filter(|_| history.states.contains(row.state.as_slice()));
@@ -152,7 +153,7 @@ impl<'a> TableJudge<'a> {
         }
     }
 
-    /// Checks each row by itself.
+    /// Checks each row individually.
     fn rows(&self, taken: &Taken) -> Result<(), String> {
         for (kind, table) in &taken.tables {
             for (key, row) in table {
@@ -167,7 +168,7 @@ impl<'a> TableJudge<'a> {
         Ok(())
     }
 
-    /// Returns the words whose effects a snapshot has, for each actor that it covers.
+    /// Returns the words whose effects a snapshot contains, for each actor that it covers.
     fn words(&self, taken: &Taken) -> Result<BTreeMap<Address, &[u32]>, String> {
         let mut words = BTreeMap::new();
         for ((kind, key), history) in &self.histories {
@@ -175,7 +176,7 @@ impl<'a> TableJudge<'a> {
             let position = match table.get(key) {
                 Some(row) => self.position((*kind, *key), row)?,
                 None if history.is_uncertain => None,
-                // It may have stopped several times. The latest stop that is possible explains the most.
+                // The actor may have stopped several times. The latest possible stop explains the most words.
                 None => {
                     let is_possible = |at: &usize| *at == 0 || self.began(history.words[at - 1]) < taken.returned;
                     history.absent_at.iter().copied().rfind(is_possible)
@@ -186,11 +187,11 @@ impl<'a> TableJudge<'a> {
         Ok(words)
     }
 
-    /// Checks that the rows are one moment, which lies between the call and its return.
+    /// Checks that the rows are consistent with one point in time between the call and its return.
     fn moment(&self, taken: &Taken) -> Result<(), String> {
         let words = self.words(taken)?;
         let has = |id, what| words.get(&address(id)).map(|words| words.contains(&what));
-        // The moment is no earlier than the sending of anything that is in a row.
+        // That point is no earlier than the sending of any word that appears in a row.
         let in_rows = words.iter().filter(|((kind, key), _)| taken.tables[kind].contains_key(key));
         let latest = in_rows.flat_map(|(_, words)| *words).map(|what| (self.began(*what), *what)).max();
         if let Some((_, what)) = latest.filter(|(began, _)| *began > taken.returned) {
@@ -225,7 +226,7 @@ impl<'a> TableJudge<'a> {
         self.last(taken, &words)
     }
 
-    /// Checks that a snapshot of the cluster at rest has every word.
+    /// Checks that a snapshot of the idle cluster contains every word.
     fn last(&self, taken: &Taken, words: &BTreeMap<Address, &[u32]>) -> Result<(), String> {
         let is_short = |(actor, words): &(&Address, &&[u32])| words.len() < self.histories[*actor].words.len();
         match words.iter().find(is_short).filter(|_| taken.is_last) {
@@ -238,19 +239,19 @@ impl<'a> TableJudge<'a> {
         self.evidence.committed.contains(&id.type_id)
     }
 
-    /// Returns whether no failure made an actor lose a word, for good or until it was handled again.
+    /// Returns whether no failure made an actor lose a word, either permanently or until it was handled again.
     fn is_never_undone(&self, id: ActorId, what: u32) -> bool {
         self.runs.get(&what) == Some(&1) && self.histories[&address(id)].words.contains(&what)
     }
 
-    /// Checks that a snapshot has exactly the cards that the edits allow, in the shards that it does not lack.
+    /// Checks that a snapshot contains exactly the cards that the edits allow, in the shards that it covers.
     fn cards(&self, taken: &Taken) -> Result<(), String> {
         let Some(table) = taken.tables.get(&Kind::Card) else { return Ok(()) };
         let mut keys = (0..DECKS * DECK).chain(table.keys().copied()).filter(|key| !taken.lacks(*key));
         keys.try_for_each(|key| self.card(key, table.get(&key), taken.began, taken.returned))
     }
 
-    /// Checks that a card was like this at some moment in a span.
+    /// Checks that a card matched this row at some time between `from` and `to`.
     fn card(&self, key: u64, row: Option<&Found>, from: u64, to: u64) -> Result<(), String> {
         let (count, possible) = (row.map(|row| row.count), self.edits.possible(key, from, to));
         let is_as_imported =

@@ -1,4 +1,5 @@
-//! A client that builds a mirror of a type from its changes. Now and then it breaks off, and goes on from a stored cursor.
+//! A client that builds a mirror of an actor type from its change feed. It occasionally disconnects, and resumes from a
+//! stored cursor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +13,12 @@ use super::{Shared, Taken, span};
 use crate::nodes::LOOK;
 use crate::random::{Random, Stream};
 
-/// In simulated time: a mirror of a cluster at rest is complete within this.
+/// A mirror of an idle cluster must be complete within this simulated time.
 const MIRROR_BUDGET: Duration = Duration::from_secs(30);
 /// The pause after an error.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// What a feed has reported.
+/// The state built from a change feed.
 pub struct Mirror {
     pub kind: Kind,
     /// If set, the feed has a filter: it leaves out actors whose count is in this range.
@@ -31,11 +32,11 @@ pub struct Heard {
     /// On the scale of `Moments`.
     pub at: u64,
     pub key: u64,
-    /// `None` if it was deleted.
+    /// `None` if the actor was deleted.
     pub row: Option<Found>,
 }
 
-/// What a program stores to go on later: the cursor as text, and the mirror of that moment.
+/// The data that a program stores to resume later: the cursor as text, and the mirror at that point.
 #[derive(Default)]
 struct Stored {
     cursor: Option<String>,
@@ -60,7 +61,7 @@ impl Mirror {
     }
 }
 
-/// Follows the changes of the mirror's type. It never returns.
+/// Follows the changes of the mirror's type. Never returns.
 pub async fn follow(shared: Arc<Shared>, client: Client) {
     let (world, kind) = (&shared.world, shared.mirror.lock().kind);
     let mut random = Random::new(world.seed, Stream::Tables, 2);
@@ -106,7 +107,7 @@ async fn start(
     feed.start(start).await
 }
 
-/// Applies changes to the mirror, until it is time to break off.
+/// Applies changes to the mirror until the next planned interruption.
 async fn apply(
     shared: &Shared,
     mut changes: Changes<Untyped>,
@@ -149,7 +150,7 @@ async fn apply(
             }
         }
     }
-    // A program may also keep what it has applied since the last `Progress`.
+    // A program may also store the changes that it has applied since the last `Progress`.
     if random.per_mille(500) {
         *stored = Stored::of(&changes, &shared.mirror.lock());
     }

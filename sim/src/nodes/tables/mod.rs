@@ -1,6 +1,6 @@
 //! Clients that read tables, follow changes and edit actors while nodes fail and shards move.
 //!
-//! They record what they see. At the end `check.rs` compares it with the sequential model.
+//! The clients record their observations, and `check.rs` compares these with the sequential model at the end.
 
 mod cards;
 mod check;
@@ -30,14 +30,14 @@ use crate::random::{Random, Stream};
 use crate::recovery::check::Evidence;
 use crate::recovery::clients::connect;
 
-/// In simulated time: a snapshot is taken and read, or has failed, within this.
+/// Taking and reading a snapshot must succeed or fail within this simulated time.
 const READ_BUDGET: Duration = Duration::from_secs(180);
 /// The longest pause between two snapshots while no client sends.
 const IDLE_PAUSE_MAX: Duration = Duration::from_millis(1_500);
-/// The most snapshots that are being read at a time.
+/// The maximum number of snapshots that are read concurrently.
 const OPEN_MAX: usize = 4;
 
-/// What a seed determines about tables.
+/// The table workload that a seed determines.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     /// The longest pause between two snapshots while clients send.
@@ -55,10 +55,10 @@ impl Plan {
 
 /// A snapshot, and the tables that could be read from it.
 struct Taken {
-    /// When it was asked for and when it was returned, on the scale of `Moments`.
+    /// When the snapshot was requested and when it was returned, on the scale of `Moments`.
     began: u64,
     returned: u64,
-    /// Nothing happened after it.
+    /// Nothing happened after this snapshot.
     is_last: bool,
     lacking: Vec<Range<u32>>,
     tables: BTreeMap<Kind, Contents>,
@@ -70,18 +70,18 @@ impl Taken {
     }
 }
 
-/// What these clients share.
+/// The state that these clients share.
 struct Shared {
     world: Arc<World>,
     plan: Plan,
     taken: Mutex<Vec<Taken>>,
     mirror: Mutex<Mirror>,
     edits: Mutex<cards::Edits>,
-    /// No more snapshots or edits are to begin.
+    /// Set to stop new snapshots and edits.
     stops: AtomicBool,
 }
 
-/// See the module.
+/// The clients that read tables, follow changes and edit actors.
 pub struct Tables {
     shared: Arc<Shared>,
     client: Client,
@@ -110,13 +110,13 @@ impl Tables {
         Tables { shared, client, working, following }
     }
 
-    /// Waits for the snapshots and edits that have begun, and begins no more. The feed goes on.
+    /// Waits for the snapshots and edits in progress, and starts no more. The feed continues.
     pub async fn stop(&mut self) {
         self.shared.stops.store(true, Relaxed);
         while self.working.join_next().await.is_some() {}
     }
 
-    /// Takes a last table of the cluster at rest, which must succeed, and checks all that was read.
+    /// Takes a final snapshot of the idle cluster, which must succeed, and checks all data that was read.
     pub async fn end(self, evidence: &Evidence) {
         let (shared, world) = (&self.shared, &self.shared.world);
         match shared.read_last(&self.client).await {
@@ -149,12 +149,12 @@ impl Shared {
         self.taken.lock().push(taken);
     }
 
-    /// Takes one snapshot after the other. Slow reads of one overlap with the next.
+    /// Takes one snapshot after another. Slow reads of one overlap with the next.
     async fn keep_reading(self: Arc<Shared>, client: Client, mut random: Random) {
         let mut reading = JoinSet::new();
         let sent = || self.world.logs.lock().iter().map(|log| log.lock().len()).sum::<usize>();
         for number in 0.. {
-            // The pause ends early enough for a client that begins to send.
+            // Cut the pause short when a client begins to send.
             let (before, mut left) = (sent(), span(&mut random, IDLE_PAUSE_MAX));
             while !left.is_zero() && sent() == before {
                 let pause = span(&mut random, self.plan.pause_max);
@@ -177,7 +177,7 @@ impl Shared {
         while reading.join_next().await.is_some() {}
     }
 
-    /// Takes a snapshot, and reads each type: whole, and then again in some way.
+    /// Takes a snapshot, and reads each type twice: first in full, then with a random query.
     async fn read_one(&self, client: &Client, number: u64) {
         let r = &mut Random::new(self.world.seed, Stream::Tables, 16 + number);
         let limit = r.per_mille(400).then(|| Duration::from_millis(r.pick(&[300, 1_000, 3_000])));
@@ -221,7 +221,7 @@ impl Shared {
         Ok(taken)
     }
 
-    /// Takes a snapshot. With a limit it may be partial.
+    /// Takes a snapshot. With a time limit, the snapshot may be partial.
     async fn take(&self, client: &Client, limit: Option<Duration>) -> Result<(Snapshot, Taken), TableError> {
         let began = self.now();
         let snapshot = match limit {
@@ -253,7 +253,7 @@ impl Shared {
         Ok((release, table))
     }
 
-    /// Records an error. Only those that a fault can cause are allowed.
+    /// Records an error. Only errors that a fault can cause are allowed.
     fn failed(&self, number: u64, error: &TableError) {
         self.world.trace.event(format_args!("snapshot {number} failed: {error}"));
         self.world.figures.lock().tables_failed += 1;
@@ -263,7 +263,7 @@ impl Shared {
     }
 }
 
-/// Draws a time of up to `max`.
+/// Draws a duration of up to `max`.
 fn span(random: &mut Random, max: Duration) -> Duration {
     Duration::from_millis(random.between(0, max.as_millis() as u64))
 }

@@ -69,7 +69,7 @@ impl Query {
         }
     }
 
-    /// Reads and counts the rows. Returns what is wrong with them, if anything.
+    /// Reads and counts the rows, and describes any mismatch with the first read.
     pub async fn compare(
         self,
         snapshot: &Snapshot,
@@ -88,7 +88,7 @@ impl Query {
         match self.sort {
             Some(Direction::Ascending) => matching.sort_by_key(|(key, row)| (row.count, *key)),
             Some(Direction::Descending) => matching.sort_by_key(|(key, row)| (Reverse(row.count), *key)),
-            // Without a sort the order is open, and so is which rows a limit leaves.
+            // Without a sort, the order is unspecified, and so are the rows that a limit keeps.
             None => {
                 rows.sort_by_key(|(key, _)| *key);
                 matching.retain(|(key, _)| rows.iter().any(|(found, _)| found == key));

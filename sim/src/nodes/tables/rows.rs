@@ -92,13 +92,13 @@ impl Kind {
     }
 }
 
-/// Returns a state's count, and its bytes without what the next release appends, and with zeros as padding.
+/// Returns a state's count and its bytes, without the field that the next release appends and with zeroed padding.
 fn first_release<S: Plain>(bytes: &[u8], count: impl Fn(&S) -> u32) -> (u32, Vec<u8>) {
     let state = S::from_bytes(&bytes[..S::SIZE]).expect("a row holds a valid state");
     (count(&state), state.to_bytes())
 }
 
-/// Returns whether a node refused to be read because its layout of the type is not the reader's.
+/// Returns whether a node refused a read because its layout of the type differs from the reader's.
 pub fn is_other_layout(error: &TableError) -> bool {
     error.to_string().contains("has another layout")
 }
