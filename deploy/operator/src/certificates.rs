@@ -1,10 +1,11 @@
-//! The certificates of a cluster. The operator has the authority's key, in a secret that no pod mounts; so nodes need no tokens to join.
+//! Issues and renews a cluster's certificates. The operator keeps the authority's key in a secret that no pod mounts,
+//! so nodes need no join tokens.
 //!
-//! | secret | has the certificates of |
+//! | secret | certificates |
 //! |---|---|
-//! | `NAME-authority` | the authority, with its key |
-//! | `NAME-nodes` | nodes, and an operator's as `client.pem` |
-//! | `NAME-client` | clients; `NAME-client-TENANT` those of a tenant |
+//! | `NAME-authority` | the authority's, with its key |
+//! | `NAME-nodes` | the nodes', and an operator's as `client.pem` |
+//! | `NAME-client` | the clients'; a tenant's are in `NAME-client-TENANT` |
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,18 +23,19 @@ use serde_json::{Value, json};
 use crate::objects::{Names, RENEW};
 use crate::reconcile::{Error, Round};
 
-/// How long certificates are valid, and how long they are used. Nodes and clients take new ones without a restart.
+/// The validity of a certificate. It is renewed after `USED`, and nodes and clients load the new one without a restart.
 const VALID: &str = "2160h";
 const USED: Duration = Duration::from_secs(60 * 86_400);
 
-/// What one of the certificates in a secret is for.
+/// The role and tenant of a certificate in a secret.
 struct For<'a> {
     role: &'a str,
     tenant: &'a str,
 }
 
 impl Round<'_> {
-    /// Makes sure that all certificates exist and are not about to expire. Writes those of the nodes to the folder `nodes`.
+    /// Ensures that all certificates exist and are not about to expire. Writes the nodes' certificates to the directory
+    /// `nodes`.
     pub async fn certificates(&self) -> Result<(), Error> {
         let names = &self.names;
         let secrets: Api<Secret> = Api::namespaced(self.client.clone(), &names.namespace);
@@ -72,7 +74,7 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Returns a folder with the authority's certificate and key. Creates the authority of a new cluster.
+    /// Returns a directory with the authority's certificate and key. Creates the authority if the cluster is new.
     async fn authority(&self, secrets: &Api<Secret>) -> Result<PathBuf, Error> {
         let (name, folder) = (format!("{}-authority", self.names.cluster), self.folder("authority"));
         if folder.exists() {
@@ -96,7 +98,7 @@ impl Round<'_> {
         let secret =
             serde_json::from_value(secret_of(&self.names, &name, &folder, None)?).expect("a secret was written");
         match secrets.create(&PostParams::default(), &secret).await {
-            // Another operator, which is about to end, has made one in the meantime. A cluster has one authority.
+            // Another operator instance, about to exit, has created the authority first. A cluster has only one.
             Err(kube::Error::Api(why)) if why.code == 409 => write(&folder, &secrets.get(&name).await?)?,
             created => drop(created?),
         }
@@ -104,7 +106,7 @@ impl Round<'_> {
     }
 }
 
-/// Returns a secret with the files of a folder.
+/// Returns a secret that contains the files of a directory.
 fn secret_of(names: &Names, name: &str, folder: &Path, renew: Option<Timestamp>) -> io::Result<Value> {
     let mut files = BTreeMap::new();
     for entry in fs::read_dir(folder)? {
@@ -114,7 +116,7 @@ fn secret_of(names: &Names, name: &str, folder: &Path, renew: Option<Timestamp>)
     Ok(names.secret(name, json!(files), renew))
 }
 
-/// Writes the files of a secret to a new folder. The folder above it is readable by this user alone.
+/// Writes a secret's files to a new directory. Only this user can read the parent directory.
 fn write(folder: &Path, secret: &Secret) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     for (name, ByteString(bytes)) in secret.data.iter().flatten() {

@@ -1,4 +1,4 @@
-//! Talks to a cluster by the `ringhold` command. Its JSON and its exit codes stay the same from release to release.
+//! Controls a cluster through the `ringhold` command, whose JSON output and exit codes are stable across releases.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,12 +9,12 @@ use serde_json::Value;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// How long any command may take: shards may have to move.
+/// The timeout for any command. It is long because shards may have to move.
 const LIMIT: Duration = Duration::from_secs(300);
-/// The exit code for wrong arguments or a wrong configuration.
+/// The exit code for invalid arguments or an invalid configuration.
 const USAGE: i32 = 2;
 
-/// The program, and what it needs to reach a cluster.
+/// The `ringhold` program, and its settings for reaching a cluster.
 #[derive(Clone, Debug)]
 pub struct Ringhold {
     pub program: PathBuf,
@@ -24,7 +24,7 @@ pub struct Ringhold {
 pub enum Error {
     #[error("{} cannot be run: {why}. Name the program with --ringhold", program.display())]
     Run { program: PathBuf, why: io::Error },
-    /// Its message is for people.
+    /// The command failed. The message is human-readable.
     #[error("{message}")]
     Failed { code: i32, message: String },
     #[error("`ringhold {command}` did not end within {} s", LIMIT.as_secs())]
@@ -34,14 +34,14 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns whether the user's configuration is wrong.
+    /// Returns whether the user's configuration is invalid.
     pub fn is_usage(&self) -> bool {
         matches!(self, Error::Failed { code: USAGE, .. })
     }
 }
 
 impl Ringhold {
-    /// Runs a command to its end, and returns what it printed. A command that did only a part of what it was to do is no error.
+    /// Runs a command to completion, and returns its parsed output. Partial success is not an error.
     pub async fn run<T: DeserializeOwned>(&self, folder: &Path, args: &[&str]) -> Result<T, Error> {
         let command = args.join(" ");
         let mut process = Command::new(&self.program);

@@ -1,13 +1,13 @@
-//! Runs Ringhold clusters on Kubernetes: one pod for each node, restarted, replaced and scaled without losing what they hold.
+//! The Kubernetes operator. It runs each node in a pod, and restarts, replaces and scales the pods without losing data.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | `resource.rs` | the resource `RingholdCluster` |
-//! | `next.rs` | decides on the next step, from what was observed |
-//! | `reconcile.rs` | observes, and takes the step |
-//! | `objects.rs` | writes pods, services and configurations |
+//! | `resource.rs` | defines the custom resource `RingholdCluster` |
+//! | `next.rs` | chooses the next step from the observed state |
+//! | `reconcile.rs` | observes the cluster and executes the step |
+//! | `objects.rs` | builds pods, services and configurations |
 //! | `certificates.rs` | issues and renews certificates |
-//! | `command.rs` | talks to nodes, by the `ringhold` command |
+//! | `command.rs` | controls nodes through the `ringhold` command |
 
 mod certificates;
 mod command;

@@ -1,8 +1,8 @@
-//! Merging JSON, and comparing it with what an API server has.
+//! Merges JSON objects, and compares them with the objects that an API server returns.
 
 use serde_json::Value;
 
-/// Adds `more` to `base`. Objects are merged, lists of named things by name; anything else is replaced.
+/// Merges `more` into `base`. Objects are merged by key, and lists of named items by name. Any other value is replaced.
 pub fn merge(base: &mut Value, more: &Value) {
     match (base, more) {
         (Value::Object(base), Value::Object(more)) => {
@@ -26,7 +26,8 @@ fn is_named(list: &[Value]) -> bool {
     !list.is_empty() && list.iter().all(|one| one["name"].is_string())
 }
 
-/// Returns whether `actual` has all that is `wanted`. An API server adds fields with their defaults.
+/// Returns whether `actual` contains everything in `wanted`. Extra fields are allowed, because an API server adds
+/// defaults.
 pub fn has(actual: &Value, wanted: &Value) -> bool {
     match (actual, wanted) {
         (Value::Object(actual), Value::Object(wanted)) => {

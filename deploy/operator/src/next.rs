@@ -1,13 +1,13 @@
-//! Decides what to do next for a cluster, from what was observed. One step at a time, and each can be repeated: the operator may end at
-//! any moment and start again.
+//! Chooses the next reconciliation step from a cluster's observed state. Steps run one at a time, and each is
+//! idempotent, because the operator may be restarted at any moment.
 
 /// A pod of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pod {
     pub ordinal: u32,
-    /// It has the newest image and configuration.
+    /// The pod has the latest image and configuration.
     pub is_current: bool,
-    /// Its container runs. One that cannot be pulled, or crashes again and again, does not.
+    /// The pod's container is running. This is false if the image cannot be pulled or the container is in a crash loop.
     pub is_running: bool,
     pub is_ready: bool,
     pub is_ending: bool,
@@ -17,7 +17,7 @@ pub struct Pod {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub number: u32,
-    /// The pod at its address.
+    /// The ordinal of the pod at the member's address.
     pub ordinal: Option<u32>,
     pub is_up: bool,
     pub is_draining: bool,
@@ -29,57 +29,58 @@ pub struct Member {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disk {
     pub ordinal: u32,
-    /// Its volume is gone.
+    /// The disk's volume is gone.
     pub is_lost: bool,
 }
 
-/// What is there, and what is wanted.
+/// The observed and the desired state of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observed {
-    /// How many nodes the user wants, and how many pods the stateful set was told to have.
+    /// The number of nodes that the user wants. `replicas` is the stateful set's current replica count.
     pub wanted: u32,
     pub replicas: u32,
     pub pods: Vec<Pod>,
-    /// `None` if no node answers, or no majority agrees.
+    /// `None` if no node responds, or there is no quorum.
     pub members: Option<Vec<Member>>,
     pub disks: Vec<Disk>,
-    /// The pods whose nodes the operator has drained, to restart them or to remove them. Users drain nodes too.
+    /// The pods whose nodes the operator has drained in order to restart or remove them. Excludes nodes that users have
+    /// drained.
     pub drained: Vec<u32>,
 }
 
-/// What to do.
+/// A reconciliation step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Change the number of pods.
     Resize(u32),
-    /// Give a pod a new disk in place of one that is lost.
+    /// Replace a pod's lost disk with a new one.
     ReplaceDisk(u32),
     /// Delete the disk of a node that is no longer a member.
     DeleteDisk(u32),
-    /// Move everything away from a node, then remove its pod for good.
+    /// Move all shards off a node, then remove its pod permanently.
     Shrink {
         ordinal: u32,
         member: u32,
     },
-    /// Restart a pod with the newest image and configuration, after its node was drained if it is a member.
+    /// Restart a pod with the latest image and configuration. If its node is a member, drain the node first.
     Restart {
         ordinal: u32,
         member: Option<u32>,
     },
-    /// Give a node shards again after its restart, or because it stays after all.
+    /// Cancel a node's drain after its restart, or because the node is no longer to be removed.
     Undrain {
         ordinal: u32,
         member: u32,
     },
-    /// End the membership of a node that will not come back.
+    /// Remove a member that will not return.
     Forget {
         member: u32,
     },
-    /// Spread the shards: a node has none.
+    /// Rebalance the shards, because a node owns none.
     Rebalance,
-    /// Something has to happen first.
+    /// Wait for the described condition.
     Wait(String),
-    /// A person has to decide.
+    /// A human must intervene.
     Stuck(String),
     Settled,
 }
@@ -89,7 +90,7 @@ impl Observed {
         self.pods.iter().find(|pod| pod.ordinal == ordinal)
     }
 
-    /// Returns what to do next.
+    /// Returns the next step.
     pub fn next(&self) -> Step {
         let lost: Vec<u32> = self
             .disks
@@ -111,7 +112,7 @@ impl Observed {
                 return Step::Stuck(what.into());
             }
         }
-        // A pod that was made while its old disk was being deleted gets no other: only the next one does.
+        // A pod that was created while its old disk was being deleted never gets a disk. Only its successor does.
         let has_disk = |pod: &Pod| self.disks.iter().any(|disk| disk.ordinal == pod.ordinal);
         if let Some(pod) = self.pods.iter().find(|pod| !has_disk(pod) && !pod.is_running && !pod.is_ending) {
             return Step::ReplaceDisk(pod.ordinal);
@@ -119,7 +120,7 @@ impl Observed {
         if self.replicas < self.wanted {
             return Step::Resize(self.wanted);
         }
-        // What was wrong with a pod may have been mended, so this waits for nothing.
+        // The new spec may fix a pod that is not running, so restart the pod without waiting for anything.
         if let Some(pod) = self.pods.iter().find(|pod| !pod.is_current && !pod.is_running && !pod.is_ending) {
             return Step::Restart { ordinal: pod.ordinal, member: None };
         }
@@ -130,7 +131,7 @@ impl Observed {
             let at = members.iter().filter(|member| member.ordinal == Some(ordinal));
             at.max_by_key(|member| (member.is_up, member.number))
         };
-        // A member that is down, and whose pod has another identity or is gone.
+        // A member is gone if it is down, and its pod now runs another node or no longer exists.
         let is_gone = |gone: &&Member| {
             let successor =
                 gone.ordinal.and_then(member).is_some_and(|other| other.number != gone.number && other.is_up);
@@ -146,7 +147,7 @@ impl Observed {
                 )),
             };
         }
-        // A node that has stopped votes until it is removed.
+        // A stopped node remains a voter until it is removed.
         if let Some(leaves) =
             members.iter().find(|member| member.ordinal.is_some_and(|ordinal| ordinal >= self.replicas))
         {
@@ -180,7 +181,7 @@ impl Observed {
         if let Some((pod, member)) = drained.filter_map(|pod| Some((pod, member(pod.ordinal)?))).next() {
             return Step::Undrain { ordinal: pod.ordinal, member: member.number };
         }
-        // The one that was begun, and the leader last.
+        // Finish the pod that is already drained first, and restart the leader last.
         let old = self.pods.iter().filter(|pod| !pod.is_current);
         let order = |pod: &&Pod| {
             let leads = member(pod.ordinal).is_some_and(|member| member.leads);
@@ -199,7 +200,7 @@ impl Observed {
 }
 
 impl Member {
-    /// Returns whether this node is to stay and is down: a majority may need those that are to leave.
+    /// Returns whether a node that the cluster keeps is down. Scaling down must then wait, to preserve the quorum.
     fn is_missed(&self, observed: &Observed) -> bool {
         !self.is_up && self.ordinal.is_some_and(|ordinal| ordinal < observed.wanted)
     }
@@ -209,7 +210,7 @@ impl Member {
 mod tests {
     use super::*;
 
-    /// Nodes that are all as they should be. The first leads.
+    /// Returns a healthy cluster, with the first node as the leader.
     fn well(count: u32) -> Observed {
         Observed {
             wanted: count,
@@ -241,7 +242,7 @@ mod tests {
             self.members.as_mut().unwrap()
         }
 
-        /// Does what `next` says, as the world would, and returns it.
+        /// Simulates the execution of the next step, and returns the step.
         fn takes_a_step(&mut self) -> Step {
             let step = self.next();
             match &step {
@@ -267,7 +268,7 @@ mod tests {
                 }
                 Step::DeleteDisk(ordinal) => self.disks.retain(|disk| disk.ordinal != *ordinal),
                 Step::Shrink { ordinal, member } => {
-                    // It seems to be up for a while.
+                    // The node still appears to be up for a while.
                     self.members().iter_mut().find(|one| one.number == *member).unwrap().shards = 0;
                     self.pods.retain(|pod| pod.ordinal != *ordinal);
                     self.replicas = *ordinal;

@@ -1,4 +1,4 @@
-//! The objects of Kubernetes that make up a cluster.
+//! Builds the Kubernetes objects that make up a cluster.
 
 use k8s_openapi::jiff::Timestamp;
 use kube::{Resource, ResourceExt};
@@ -13,26 +13,26 @@ pub const HEALTH_PORT: u16 = 7480;
 
 /// The label with the cluster's name.
 pub const INSTANCE: &str = "app.kubernetes.io/instance";
-/// On pods: changes with whatever only a restart applies.
+/// A pod annotation: the hash of the configuration that takes effect only on a restart.
 pub const CONFIG_HASH: &str = "ringhold.dev/config";
-/// On the configuration: the first node is to found the cluster.
+/// A config map annotation: the first node must found the cluster.
 pub const FOUNDING: &str = "ringhold.dev/founding";
-/// On a disk: the id of the cluster that it belongs to.
+/// Marks a disk with the id of the cluster that it belongs to.
 pub const FOUNDED: &str = "ringhold.dev/cluster";
-/// On the stateful set: the storage that its disks were made with.
+/// A stateful set annotation: the storage settings that its disks were created with.
 pub const STORAGE: &str = "ringhold.dev/storage";
-/// On certificates: when to renew them.
+/// A secret annotation: when to renew its certificates.
 pub const RENEW: &str = "ringhold.dev/renew";
 
 const DATA: &str = "/var/lib/ringhold";
 const CONFIG: &str = "/etc/ringhold/config";
 const CERTIFICATES: &str = "/etc/ringhold/tls";
-/// How long a node may take to end. It drains for two thirds of that.
+/// A node's termination grace period, in seconds. The node drains for two thirds of it.
 const STOP_S: u32 = 60;
 /// The user and group that nodes run as.
 const USER: u32 = 1_000;
 
-/// The names of a cluster's objects, and what they have in common.
+/// The names and common metadata of a cluster's objects.
 #[derive(Clone, Debug)]
 pub struct Names {
     pub cluster: String,
@@ -80,7 +80,7 @@ impl Names {
         format!("app.kubernetes.io/name=ringhold,{INSTANCE}={}", self.cluster)
     }
 
-    /// Returns an object that goes with the cluster.
+    /// Returns an object that the cluster's resource owns, so that both are deleted together.
     fn object(&self, (version, kind): (&str, &str), name: &str, annotations: Value, more: Value) -> Value {
         let mut object = json!({
             "apiVersion": version,
@@ -97,14 +97,14 @@ impl Names {
         object
     }
 
-    /// Returns a secret. `renew`: when its certificates are to be renewed.
+    /// Returns a secret. `renew` is when its certificates are due for renewal.
     pub fn secret(&self, name: &str, files: Value, renew: Option<Timestamp>) -> Value {
         let annotations = renew.map_or(json!({}), |at| json!({RENEW: at.to_string()}));
         self.object(("v1", "Secret"), name, annotations, json!({"type": "Opaque", "data": files}))
     }
 }
 
-/// Returns the configuration of all nodes, as far as it is the same.
+/// Returns the part of the configuration that all nodes share.
 pub fn common_config(names: &Names, cluster: &RingholdCluster) -> Value {
     let mut config = json!({
         "node": {"listen": format!("0.0.0.0:{PORT}")},
@@ -123,7 +123,7 @@ pub fn common_config(names: &Names, cluster: &RingholdCluster) -> Value {
     config
 }
 
-/// Returns a node's configuration file. A node that belongs to the cluster ignores which others it was to join.
+/// Returns a node's configuration file. A node that is already a member ignores the `join` list.
 fn config_file(
     names: &Names,
     common: &Value,
@@ -149,8 +149,8 @@ pub fn config_map(names: &Names, common: &Value, nodes: u32, founds: bool) -> Re
     Ok(names.object(("v1", "ConfigMap"), &names.cluster, annotations, json!({"data": files})))
 }
 
-/// Returns the service by which nodes and clients find the pods. It has those that are not ready too: nodes have to find each other
-/// first, and a client goes on to the next.
+/// Returns the headless service through which nodes and clients find the pods. It includes pods that are not ready,
+/// because nodes must find each other before they become ready, and a client simply tries the next address.
 pub fn service(names: &Names) -> Value {
     let port = |name: &str, protocol: &str, port: u16| json!({"name": name, "protocol": protocol, "port": port});
     let spec = json!({
@@ -162,13 +162,14 @@ pub fn service(names: &Names) -> Value {
     names.object(("v1", "Service"), &names.cluster, json!({}), json!({"spec": spec}))
 }
 
-/// Returns the budget by which at most one node is evicted at a time; the only node of a cluster can be evicted too.
+/// Returns a disruption budget that allows one eviction at a time, even if the cluster has only one node.
 pub fn disruption_budget(names: &Names, version: &str) -> Value {
     let spec = json!({"maxUnavailable": 1, "selector": {"matchLabels": names.labels()}});
     names.object((version, "PodDisruptionBudget"), &names.cluster, json!({}), json!({"spec": spec}))
 }
 
-/// Returns what tells Prometheus' operator to scrape the nodes. The job has the cluster's name; alerts know nodes by the label.
+/// Returns the `ServiceMonitor` that makes Prometheus scrape the nodes. The job is named after the cluster, and alerts
+/// select nodes by the target label.
 pub fn service_monitor(names: &Names) -> Value {
     let spec = json!({
         "selector": {"matchLabels": names.labels()},
@@ -185,7 +186,8 @@ pub fn stateful_set(names: &Names, cluster: &RingholdCluster, replicas: u32, con
     if let Some(class) = &spec.storage.class {
         claim["storageClassName"] = json!(class);
     }
-    // The operator restarts the pods itself, one after the other. All start at once: a majority has to be there.
+    // The operator restarts the pods itself, one at a time. They start in parallel, because none is ready without a
+    // quorum.
     let spec = json!({
         "serviceName": names.cluster,
         "replicas": replicas,
@@ -271,8 +273,8 @@ fn template(names: &Names, cluster: &RingholdCluster, config_hash: &str) -> Valu
     template
 }
 
-/// Returns the terms by which a machine with such GPUs is chosen: one of the user's has to hold as well. A GPU that several pods share is
-/// no use to a kernel that never ends.
+/// Returns the affinity terms that select machines with suitable GPUs, combined with the user's terms, one of which
+/// must also match. Shared GPUs are excluded, because a persistent kernel cannot use them.
 fn with_gpus(gpus: &Gpus, users: &[Value]) -> Value {
     let is = |label: &str, operator: &str, values: &[&str]| json!({"key": format!("nvidia.com/{label}"), "operator": operator, "values": values});
     let (major, minor) = gpus.min_capability.split_once('.').unwrap_or((&gpus.min_capability, "0"));
@@ -280,7 +282,7 @@ fn with_gpus(gpus: &Gpus, users: &[Value]) -> Value {
     if let Some(least) = gpus.min_memory_mib {
         always.push(is("gpu.memory", "Gt", &[&least.saturating_sub(1).to_string()]));
     }
-    // "At least 8.6" is a greater major number, or the same and a minor one that is not less.
+    // "At least 8.6" means a greater major version, or the same major version with at least that minor version.
     let mut terms = vec![vec![is("gpu.compute.major", "Gt", &[major])]];
     let mut same = vec![is("gpu.compute.major", "In", &[major])];
     if let Some(below) = minor.parse::<u32>().ok().and_then(|minor| minor.checked_sub(1)) {

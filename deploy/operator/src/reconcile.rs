@@ -1,4 +1,4 @@
-//! Brings a cluster closer to what its user wants: observes it, decides on the next step, and takes it.
+//! The reconciliation loop: observes a cluster, chooses the next step towards the desired state, and executes it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,23 +22,23 @@ use crate::next::{Disk, Member, Observed, Pod, Step};
 use crate::objects::{self, FOUNDED, FOUNDING, INSTANCE, Names, PORT, STORAGE};
 use crate::resource::{RingholdCluster, Status, Tenant};
 
-/// The name under which the API server remembers which fields are the operator's.
+/// The field manager name, by which the API server tracks the fields that the operator owns.
 const MANAGER: &str = "ringhold-operator";
-/// On every object: a hash of what the operator has written.
+/// An annotation on every object: the hash of the content that the operator last applied.
 const WANTED_HASH: &str = "ringhold.dev/wanted";
 
-/// The pause before the next look, while something happens, while all is as it should be, and after an error.
+/// The requeue intervals: while a change is in progress, while the cluster is settled, and after an error.
 const BUSY: Duration = Duration::from_secs(2);
 const SETTLED: Duration = Duration::from_secs(30);
 const FAILED: Duration = Duration::from_secs(10);
-/// Pods are labelled with the name and a number, which have to fit.
+/// The maximum length of a cluster's name. The name and a numeric suffix must fit into a pod label.
 const NAME_MAX: usize = 52;
-/// The file with what all nodes are configured with.
+/// The name of the file with the configuration that all nodes share.
 const CONFIG: &str = "spec.config";
 /// A node that the leader has not heard from for this long is down.
 const SILENT_MS: u64 = 5_000;
 
-/// What all clusters need.
+/// The context that all clusters share.
 pub struct Context {
     pub client: Client,
     pub ringhold: Ringhold,
@@ -70,7 +70,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns whether the resource says something that cannot be.
+    /// Returns whether the error is caused by an invalid resource, which the user must fix.
     fn is_users(&self) -> bool {
         match self {
             Error::Command(why) => why.is_usage(),
@@ -86,7 +86,7 @@ impl From<kube::Error> for Error {
     }
 }
 
-/// One look at a cluster, and the step that follows.
+/// One reconciliation round: an observation of a cluster, and the resulting step.
 pub struct Round<'a> {
     pub cluster: &'a RingholdCluster,
     pub names: Names,
@@ -95,7 +95,7 @@ pub struct Round<'a> {
     pub folder: TempDir,
 }
 
-/// What `ringhold cluster status` prints, as far as it matters here.
+/// The relevant fields of the output of `ringhold cluster status`.
 #[derive(Deserialize)]
 struct ClusterStatus {
     id: String,
@@ -128,12 +128,12 @@ struct Tenants {
 
 pub async fn reconcile(cluster: Arc<RingholdCluster>, context: Arc<Context>) -> Result<Action, Error> {
     if cluster.metadata.deletion_timestamp.is_some() {
-        // All but the disks is deleted with the resource that owns it.
+        // Kubernetes deletes all owned objects with the resource. Only the disks remain.
         return Ok(Action::await_change());
     }
     let names = Names::of(&cluster);
     let clusters: Api<RingholdCluster> = Api::namespaced(context.client.clone(), &names.namespace);
-    // What was reported last, and not what a watch has seen of it.
+    // Read the latest status from the API server, because the watch cache may be stale.
     let Some(cluster) = clusters.get_opt(&names.cluster).await? else { return Ok(Action::await_change()) };
     let (client, ringhold) = (context.client.clone(), context.ringhold.clone());
     let round = Round { cluster: &cluster, names, client, ringhold, folder: tempfile::tempdir()? };
@@ -165,7 +165,7 @@ pub fn after_error(_: Arc<RingholdCluster>, why: &Error, _: Arc<Context>) -> Act
     Action::requeue(FAILED)
 }
 
-/// How the cluster is doing.
+/// The overall state of the cluster.
 enum State {
     Settled,
     Busy,
@@ -216,7 +216,7 @@ impl Names {
     }
 }
 
-/// A number that is the same whenever a value is.
+/// Returns a stable hash of a value.
 fn hash(value: &Value) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, value.to_string().as_bytes());
     digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
@@ -227,7 +227,7 @@ impl Round<'_> {
         self.folder.path().join(name)
     }
 
-    /// Takes the next step, and returns it.
+    /// Executes the next step, and returns it.
     async fn advance(&self, status: &mut Status) -> Result<Step, Error> {
         let (names, spec) = (&self.names, &self.cluster.spec);
         let is_name = |text: &str| {
@@ -242,7 +242,7 @@ impl Round<'_> {
         self.certificates().await?;
         let pods = self.pods().await?;
         let common = objects::common_config(names, self.cluster);
-        // Errors name this file.
+        // Configuration errors refer to this file by name.
         std::fs::write(self.folder(CONFIG), toml::to_string(&common)?)?;
         let members = self.members(&pods).await?;
         if let Some(members) = &members {
@@ -264,7 +264,7 @@ impl Round<'_> {
         if discovery::group(&self.client, "monitoring.coreos.com").await.is_ok() {
             self.apply(objects::service_monitor(names)).await?;
         }
-        // The disks of a stateful set cannot be changed, and all else goes on.
+        // A stateful set's disks are immutable, so keep the existing settings and reconcile everything else.
         let storage = json!(spec.storage).to_string();
         let made = there
             .and_then(|set| Some((set.annotations().get(STORAGE)?.clone(), json!(set.spec?.volume_claim_templates?))));
@@ -318,7 +318,7 @@ impl Round<'_> {
             }
             Step::Restart { ordinal, member } => {
                 if let Some(member) = member {
-                    // What cannot move starts on another node, or waits for this one.
+                    // Shards that cannot move either fail over to another node or wait for this one.
                     self.vacate(status, *ordinal, *member).await?;
                     if !self.others_are_ready(*ordinal, replicas).await? {
                         return Ok(Step::Wait("the other pods to be ready".into()));
@@ -332,12 +332,12 @@ impl Round<'_> {
             }
             Step::Forget { member } => {
                 self.ask::<Value>(&["node", "remove", &member.to_string(), "--yes"]).await?;
-                // A pod of this name starts with another node.
+                // A future pod with this name will run a new node, so forget the drain.
                 status.drained.retain(|pod| names.ordinal(pod).is_some_and(|ordinal| ordinal < replicas));
             }
             Step::Rebalance => {
                 let moved: Value = self.ask(&["cluster", "rebalance", "--yes"]).await?;
-                // Some nodes are to have no shards: by their weight, say.
+                // Some nodes are meant to own no shards, for example because of their weight.
                 if moved["migrated"].as_array().is_none_or(Vec::is_empty) {
                     return self.settled(is_other_storage).await;
                 }
@@ -353,14 +353,15 @@ impl Round<'_> {
         if is_other_storage { Err(Error::Storage) } else { Ok(Step::Settled) }
     }
 
-    /// Looks again whether all other pods are ready: shards may have taken minutes to move.
+    /// Checks again whether all other pods are ready, because moving shards may have taken minutes.
     async fn others_are_ready(&self, ordinal: u32, replicas: u32) -> Result<bool, Error> {
         let pods = self.pods().await?;
         let others = pods.iter().filter_map(|pod| self.observed(pod, None)).filter(|pod| pod.ordinal != ordinal);
         Ok(others.filter(|pod| pod.is_ready && !pod.is_ending).count() + 1 >= replicas as usize)
     }
 
-    /// Returns whether a majority of the voters is up without this one. A node that drains votes until another does in its place.
+    /// Returns whether a quorum of the voters is up without this member. A draining node keeps its vote until it is
+    /// replaced.
     async fn can_vote_without(&self, member: u32) -> Result<bool, Error> {
         let status: ClusterStatus = self.ask(&["cluster", "status"]).await?;
         let voters: Vec<&Node> = status.nodes.iter().filter(|node| matches!(&*node.role, "voter" | "leader")).collect();
@@ -368,17 +369,17 @@ impl Round<'_> {
         Ok(status.agreed && 2 * stay > voters.len())
     }
 
-    /// Asks the cluster's nodes, at the addresses that [`Round::members`] has found.
+    /// Runs a command against the cluster's nodes, at the addresses that [`Round::members`] has found.
     async fn ask<T: serde::de::DeserializeOwned>(&self, args: &[&str]) -> Result<T, Error> {
         let addresses = std::fs::read_to_string(self.folder("addresses"))?;
         let connect = ["--config", CONFIG, "--tls", "nodes", "--deadline", "10s", "--address", &addresses];
         Ok(self.ringhold.run(self.folder.path(), &[args, &connect[..]].concat()).await?)
     }
 
-    /// Returns what the nodes say of their cluster, or `None` if none answers.
+    /// Returns the cluster status that the nodes report, or `None` if no node responds.
     ///
     /// # Errors
-    /// The configuration is wrong: the command reads it first.
+    /// If the configuration is invalid. The command reads it before connecting.
     async fn members(&self, pods: &[KubePod]) -> Result<Option<ClusterStatus>, Error> {
         let with_port = |ip: String| if ip.contains(':') { format!("[{ip}]:{PORT}") } else { format!("{ip}:{PORT}") };
         let ips = pods.iter().filter_map(|pod| pod.status.as_ref()?.pod_ip.clone());
@@ -436,7 +437,7 @@ impl Round<'_> {
         Ok(claims.list(&ListParams::default().labels(&self.names.selector())).await?.items)
     }
 
-    /// Returns the cluster's disks, and writes its id on them: they outlive the resource.
+    /// Returns the cluster's disks, and marks them with the cluster's id, because they outlive the resource.
     async fn disks(&self, id: Option<&str>) -> Result<Vec<Disk>, Error> {
         let api: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), &self.names.namespace);
         let all = self.claims().await?;
@@ -453,7 +454,7 @@ impl Round<'_> {
         Ok(all.iter().filter(|claim| claim.metadata.deletion_timestamp.is_none()).filter_map(disk).collect())
     }
 
-    /// Returns whether the first node is to found a cluster: not if one is on the disks already.
+    /// Returns whether the first node must found a cluster. It must not if the disks already contain one.
     async fn founds(&self) -> Result<bool, Error> {
         let files: Api<ConfigMap> = Api::namespaced(self.client.clone(), &self.names.namespace);
         match files.get_opt(&self.names.cluster).await? {
@@ -462,11 +463,11 @@ impl Round<'_> {
         }
     }
 
-    /// Moves the shards of a node to others, as far as they have room. Returns how many are left.
+    /// Moves a node's shards to other nodes, as far as they have room. Returns the number of remaining shards.
     async fn vacate(&self, status: &mut Status, ordinal: u32, member: u32) -> Result<u32, Error> {
         let pod = self.names.pod(ordinal);
         if !status.drained.contains(&pod) {
-            // Recorded before it is done, so that it is undone whatever happens.
+            // Record the drain before starting it, so that it is undone even if the operator crashes.
             status.drained.push(pod);
             let clusters: Api<RingholdCluster> = Api::namespaced(self.client.clone(), &self.names.namespace);
             let patch = Patch::Merge(json!({"status": {"drained": status.drained}}));
@@ -496,7 +497,7 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Returns an error if an object with a name that the cluster needs is another's.
+    /// Returns an error if an existing object with a name that the cluster needs belongs to another owner.
     pub fn check_ours(&self, kind: &str, there: &impl ResourceExt) -> Result<(), Error> {
         let is_owner = |uid: &String| self.cluster.metadata.uid.as_ref() == Some(uid);
         let owners = there.owner_references();
@@ -507,7 +508,7 @@ impl Round<'_> {
         Err(Error::NotOurs { kind: kind.into(), name: there.name_any() })
     }
 
-    /// Writes an object, unless that is what was written last.
+    /// Applies an object, unless it is unchanged since it was last applied.
     pub async fn apply(&self, mut object: Value) -> Result<(), Error> {
         object["metadata"]["annotations"][WANTED_HASH] = hash(&object).into();
         let text = |field: &Value| field.as_str().unwrap_or_default().to_owned();
@@ -520,7 +521,7 @@ impl Round<'_> {
             self.check_ours(&kind, &there)?;
             let is_wanted = there.annotations().get(WANTED_HASH).map(String::as_str)
                 == object["metadata"]["annotations"][WANTED_HASH].as_str();
-            // What was changed by hand is put right, but not in pods: their quantities come back written otherwise.
+            // Revert manual edits, except in the pod template, whose quantities the API server normalizes.
             let parts = if kind == "StatefulSet" { &[][..] } else { &["data", "spec"] };
             if is_wanted
                 && parts.iter().all(|part| object.get(part).is_none_or(|wanted| has(&there.data[*part], wanted)))
@@ -536,7 +537,7 @@ impl Round<'_> {
     async fn delete_pod(&self, pods: &[KubePod], ordinal: u32) -> Result<(), Error> {
         let name = self.names.pod(ordinal);
         let Some(pod) = pods.iter().find(|pod| pod.name_any() == name) else { return Ok(()) };
-        // This pod, and not one that has replaced it since.
+        // Delete only this pod, not a replacement with the same name.
         let only = Preconditions { uid: pod.uid(), resource_version: None };
         let api: Api<KubePod> = Api::namespaced(self.client.clone(), &self.names.namespace);
         gone(api.delete(&name, &DeleteParams::default().preconditions(only)).await)
@@ -548,7 +549,7 @@ impl Round<'_> {
     }
 }
 
-/// What is gone already, or has another identity by now, need not be deleted.
+/// Treats a deletion as successful if the object is already gone or has been replaced.
 fn gone<T>(deleted: Result<T, kube::Error>) -> Result<(), Error> {
     match deleted {
         Err(kube::Error::Api(why)) if why.code == 404 || why.code == 409 => Ok(()),

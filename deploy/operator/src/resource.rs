@@ -1,4 +1,4 @@
-//! The resource `RingholdCluster`: what its users ask for, and what the operator reports.
+//! The custom resource `RingholdCluster`: the user's spec, and the status that the operator reports.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// A cluster of Ringhold nodes, each a pod with a disk of its own.
-// Two columns of the same type are no mistake.
+// The two columns of the same type are intentional.
 #[allow(clippy::duplicated_attributes)]
 #[derive(CustomResource, Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[kube(

@@ -1,4 +1,5 @@
-//! A control plane of Kubernetes on loopback: etcd, the API server, the scheduler and the controllers. It ends with this process.
+//! A Kubernetes control plane on loopback: etcd, the API server, the scheduler and the controllers. It exits with this
+//! process.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -13,8 +14,8 @@ const PORT: u16 = 16_443;
 const ETCD_PORT: u16 = 23_790;
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Starts it from the programs in a folder. Returns the configuration of the operator, which may do what its role allows, and a client
-/// that may do everything.
+/// Starts the control plane from the programs in a directory. Returns the operator's kubeconfig, which is limited to
+/// its role, and a client with full permissions.
 pub async fn start(programs: &Path, folder: &Path) -> (PathBuf, Client) {
     let key = folder.join("accounts.key");
     let made = Command::new("openssl").args(["genrsa", "-out"]).arg(&key).arg("2048").stderr(Stdio::null()).status();

@@ -1,4 +1,5 @@
-//! Plays the machines of a Kubernetes cluster: disks are folders, and each pod is a process with a network and a root of its own.
+//! Simulates the machines of a Kubernetes cluster. Disks are directories, and each pod is a process with its own
+//! network namespace and root directory.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
@@ -21,7 +22,7 @@ use tokio::time::timeout;
 const MACHINES: usize = 4;
 const EVERY: Duration = Duration::from_millis(200);
 const HEARTBEAT: Duration = Duration::from_secs(5);
-/// Before a container that has ended is started again.
+/// The delay before an exited container is restarted.
 const BACKOFF: Duration = Duration::from_secs(1);
 
 pub struct Kubelet {
@@ -42,11 +43,11 @@ struct Running {
     ended: Instant,
     restarts: u32,
     stopping: Option<Instant>,
-    /// What was last reported.
+    /// The last reported status.
     status: Value,
 }
 
-/// Runs a command that has to succeed.
+/// Runs a command that must succeed.
 pub fn run(line: &str) {
     let mut words = line.split_whitespace();
     let status = Command::new(words.next().unwrap()).args(words).status().unwrap();
@@ -116,7 +117,7 @@ impl Kubelet {
         Ok(())
     }
 
-    /// Says that the machines are there, and makes them first.
+    /// Sends the machines' heartbeats, and registers the machines if necessary.
     async fn beat(&self) -> Result<(), kube::Error> {
         let (nodes, leases): (Api<Node>, Api<Lease>) =
             (Api::all(self.client.clone()), Api::namespaced(self.client.clone(), "kube-node-lease"));
@@ -155,7 +156,7 @@ impl Kubelet {
                     "claimRef": {"namespace": "default", "name": claim.name_any(), "uid": uid},
                 },
             });
-            // One that is there is being bound.
+            // If the volume already exists, it is being bound.
             let _ = volumes.create(&PostParams::default(), &serde_json::from_value(volume).unwrap()).await;
         }
         Ok(())
@@ -170,7 +171,7 @@ impl Kubelet {
         run(&format!("ip -n {network} addr add {ip}/24 dev eth0"));
         run(&format!("ip -n {network} link set eth0 up"));
         run(&format!("ip -n {network} link set lo up"));
-        // By the name that the service gives it. All roots share this file.
+        // Register the pod under its DNS name in the service. All pods share this hosts file.
         let hosts = fs::read_to_string(self.folder.join("hosts")).unwrap();
         let host = format!("{name}.{}.default.svc", name.rsplit_once('-').unwrap().0);
         let mut lines: Vec<&str> = hosts.lines().filter(|line| !line.ends_with(&host)).collect();
@@ -194,7 +195,7 @@ impl Kubelet {
         Ok(())
     }
 
-    /// Writes what configurations and secrets have now, as a kubelet does for pods that run.
+    /// Writes the current contents of config maps and secrets to the volumes, as a kubelet does for running pods.
     async fn write_volumes(&self, uid: &str, pod: &Pod) -> Result<(), kube::Error> {
         let folder = &self.running[uid].folder;
         for volume in pod.spec.as_ref().unwrap().volumes.iter().flatten() {
@@ -238,7 +239,8 @@ impl Kubelet {
 }
 
 impl Running {
-    /// Starts and stops the pod's process as it has to be. Returns whether it has stopped, if it is to.
+    /// Starts or stops the pod's process as required. For a pod that is being deleted, returns whether the process has
+    /// exited.
     fn watch(&mut self, pod: &Pod, program: &Path, shared: &Path) -> Option<bool> {
         let has_ended = self.process.as_mut().is_none_or(|process| process.try_wait().unwrap().is_some());
         if pod.metadata.deletion_timestamp.is_some() {
@@ -304,7 +306,7 @@ impl Running {
     }
 }
 
-/// Asks a node as its readiness probe does.
+/// Queries a node as its readiness probe does.
 async fn is_ready(ip: &str) -> bool {
     let answer = async {
         let mut stream = TcpStream::connect((ip, 7480)).await?;

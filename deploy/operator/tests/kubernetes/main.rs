@@ -1,10 +1,10 @@
-//! The operator against a real API server. Pods are processes on this machine, each with a network of its own.
+//! Tests the operator against a real API server. Pods are local processes, each in its own network namespace.
 //!
-//! It needs root, `etcd`, `openssl`, `ip` and `unshare`, and these variables:
+//! The test needs root, `etcd`, `openssl`, `ip` and `unshare`, and these variables:
 //!
-//! | variable | names |
+//! | variable | value |
 //! |---|---|
-//! | `RINGHOLD_KUBERNETES` | a folder with `kube-apiserver`, `kube-controller-manager` and `kube-scheduler`, of any release from 1.20 on |
+//! | `RINGHOLD_KUBERNETES` | a directory with `kube-apiserver`, `kube-controller-manager`, `kube-scheduler` (1.20+) |
 //! | `RINGHOLD` | the `ringhold` program |
 
 mod control_plane;
@@ -35,14 +35,14 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     if env::var_os(INSIDE).is_none() {
-        // Whatever happens, its processes, networks and mounts end with it.
+        // Run in new namespaces, so that all processes, networks and mounts disappear however the test exits.
         let spaces = ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
         let mut inside = Command::new("unshare");
         inside.args(spaces).arg(env::current_exe().unwrap()).env(INSIDE, "1");
         return if inside.status().unwrap().success() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
     run("ip link set lo up");
-    // `ip` keeps the names of networks there.
+    // `ip` stores the names of network namespaces there.
     run("mount -t tmpfs tmpfs /run");
     let programs = PathBuf::from(env::var_os("RINGHOLD_KUBERNETES").unwrap());
     let ringhold = PathBuf::from(env::var_os("RINGHOLD").unwrap()).canonicalize().unwrap();
@@ -64,7 +64,7 @@ fn missing() -> Option<String> {
     missing.map(|program| format!("there is no `{program}`"))
 }
 
-/// What the test works with.
+/// The test's environment.
 #[derive(Clone)]
 struct World {
     client: Client,
@@ -127,7 +127,7 @@ async fn apply(client: &Client, object: &Value) {
 }
 
 impl World {
-    /// `second` is an operator that was evicted, and has not ended yet.
+    /// `second` is an operator instance that was evicted but has not exited yet.
     async fn tries_all(self, mut second: Child) {
         let step = |what: &str| println!("{what} …");
         self.until("the resource is served", async |world| world.clusters.list(&ListParams::default()).await.is_ok())
@@ -316,7 +316,8 @@ impl World {
         pods.into_iter().map(|pod| (pod.name_any(), pod.uid().unwrap())).collect()
     }
 
-    /// Returns which pods are replaced, in order, until there were so many. No two are away at the same time.
+    /// Waits until `count` pods have been replaced, and returns their names in order. Asserts that no two are down at
+    /// once.
     async fn restarts(self, count: usize) -> Vec<String> {
         let (mut seen, mut restarted) = (self.names().await, Vec::new());
         while restarted.len() < count {
@@ -333,7 +334,7 @@ impl World {
         restarted
     }
 
-    /// Returns the versions of all objects of the cluster but its pods.
+    /// Returns the resource versions of all the cluster's objects except its pods.
     async fn versions(&self) -> BTreeMap<String, String> {
         let mut versions = BTreeMap::new();
         let kinds = [
@@ -364,7 +365,7 @@ impl World {
         leader["address"].as_str().unwrap().split('.').next().unwrap().into()
     }
 
-    /// Asks the nodes, with the certificates of a secret.
+    /// Runs a command against the nodes, with the certificates from a secret.
     async fn ask(&self, secret: &str, args: &[&str]) -> Value {
         let (code, value) = self.try_asking(secret, args).await;
         assert_eq!(code, Some(0), "{args:?}: {value}");
@@ -391,7 +392,7 @@ impl World {
         (output.status.code(), serde_json::from_slice(&output.stdout).unwrap_or_default())
     }
 
-    /// Pays into an account until it is told to stop. Returns how many payments were confirmed, and how many there were.
+    /// Deposits into an account until told to stop. Returns the numbers of confirmed and of attempted deposits.
     fn deposits(&self) -> (Arc<AtomicBool>, JoinHandle<(u64, u64)>) {
         let (stop, world) = (Arc::new(AtomicBool::new(false)), self.clone());
         let stopped = stop.clone();
