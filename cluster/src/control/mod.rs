@@ -6,11 +6,11 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `voters.rs` | chooses the voters (pure); `members.rs` applies the choice |
-//! | `failover.rs` | chooses where a failed node's devices restart (pure); `lease_manager.rs` applies the choice |
-//! | `replicas.rs` | chooses each device's replicas (pure); `members.rs` applies the choice |
-//! | `store.rs`, `machine.rs` | openraft's log and state machine, on [`RaftLog`]; `disk.rs` runs the blocking calls |
-//! | `asks.rs` | forwards commands and reads to the leader; handles requests from other nodes |
+//! | `voters.rs` | which nodes vote: a pure decision; `members.rs` carries it out |
+//! | `failover.rs` | where the devices of a failed node restart: a pure decision; `lease_manager.rs` carries it out |
+//! | `replicas.rs` | which nodes replicate a device's checkpoints: a pure decision; `members.rs` carries it out |
+//! | `store.rs`, `machine.rs` | openraft's log and state machine, over [`RaftLog`]; `disk.rs` runs the blocking calls |
+//! | `asks.rs` | commands and reads, forwarded to the leader; answers to requests from other nodes |
 //! | `network.rs` | the messages between nodes; [`Calls`] transports them |
 //! | `whereabouts.rs` | chooses the address to use for a member (pure); `search.rs` finds members that have moved |
 //! | `running.rs` | `Consensus`: the running Raft instance, and its restart after a full disk |

@@ -1,4 +1,4 @@
-//! Pure logic that chooses the voters.
+//! Which nodes vote: a pure decision.
 //!
 //! The number of voters is odd, because an even number tolerates no more failures than the next lower odd number, and
 //! needs a larger quorum. Healthy voters are not replaced, because the cluster tolerates fewer failures during each
@@ -7,9 +7,8 @@
 //! A draining node keeps its vote until it is replaced or removed. Otherwise, draining one of three nodes would leave a
 //! single voter, whose loss would stop the cluster although two nodes are up.
 //!
-//! A node becomes a voter only when it has nearly the whole log, because commits would otherwise wait for it to catch
-//! up. A quorum of the new voters must always [be following](follow), because a change that they cannot commit would
-//! stop the cluster.
+//! A node votes only once it has about all of the log: until then, decisions would have to wait for what it is still sent. And a
+//! majority of the new voters always [follows](follow): a change that these cannot agree on would stop the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +18,7 @@ pub const LOST_AFTER: Duration = Duration::from_secs(30);
 /// The maximum number of entries by which a node may lag and still become a voter.
 pub const BEHIND_MAX: u64 = 64;
 
-/// The properties of a member that matter for choosing voters.
+/// What matters about a member of the cluster here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     /// The failure domain.
@@ -34,7 +33,7 @@ pub struct Candidate {
 pub enum Presence {
     /// The member has responded recently, and is at most [`BEHIND_MAX`] entries behind.
     Follows,
-    /// The member is silent, or still catching up.
+    /// It is silent, or is still sent what it has missed.
     Behind,
     /// The member has been silent for longer than [`LOST_AFTER`].
     Lost,
@@ -46,8 +45,7 @@ impl Candidate {
         if self.presence == Presence::Lost { 2 } else { u8::from(!self.serving) }
     }
 
-    /// Ranks voters for demotion when the voter set shrinks. Voters that are not taking part in commits anyway go
-    /// first.
+    /// Returns which voters are the first to go where there are to be fewer: those without which decisions are made anyway.
     fn is_dispensable(&self) -> u8 {
         match self.presence {
             Presence::Lost => 3,

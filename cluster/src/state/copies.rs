@@ -1,7 +1,6 @@
 //! The setting `min_copies`: how many disks must store a commit before it is acknowledged.
 //!
-//! The setting is stored in the [token map](State::tokens), so that [`Settings`](super::Settings) is encoded as in
-//! earlier versions.
+//! The setting is stored among the [tokens](State::tokens), so that [`Settings`](super::Settings) is encoded as in earlier versions.
 //!
 //! A growing cluster needs time to create its replicas, and a node that has joined may never come up. Neither may block
 //! commits. So the state also records how many copies the cluster has *reached*: the number that all devices with

@@ -8,9 +8,9 @@
 //!
 //! | topic | file |
 //! |---|---|
-//! | the commands, and the reasons for refusing one | `command.rs`, `refused.rs` |
-//! | nodes and their actor types; admission | `members.rs`, `admission.rs` |
-//! | devices, replicas and failover; shard ownership | `devices.rs`, `shards.rs` |
+//! | the commands, and why one is refused | `command.rs`, `refused.rs` |
+//! | nodes and their actor types; how a node is admitted | `members.rs`, `admission.rs` |
+//! | devices, replicas and failover; the owners of shards | `devices.rs`, `shards.rs` |
 //! | settings | `settings.rs`, `placement.rs`, `rebalance.rs`, `copies.rs` |
 //! | join tokens and revoked certificates; tenants | `tokens.rs`, `tenants.rs` |
 //! | scheduled backups | `backups.rs` |
@@ -73,7 +73,7 @@ pub const VERSION_MIN: u16 = 1;
 /// The highest replication factor that operators may set. The device's own node counts.
 pub const REPLICATION_FACTOR_MAX: u32 = 3;
 
-/// The agreed state of the cluster.
+/// What the cluster has agreed on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// `None` before the cluster is founded.
@@ -104,7 +104,7 @@ pub struct Cluster {
     pub name: String,
 }
 
-/// Formats a node or cluster id as a UUID, for display.
+/// Formats the id of a node or cluster for people, as a UUID.
 pub fn id_text(id: &[u8; 16]) -> String {
     let hex: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")

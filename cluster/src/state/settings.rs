@@ -56,8 +56,7 @@ pub const SETTINGS: &[Setting] = &[
 ];
 
 impl Settings {
-    /// Returns the value of a setting as text, or `None` if this struct does not store it: see
-    /// [`State::setting`](super::State::setting).
+    /// Returns the value of a setting as text; `None` if it is not among these: see [`State::setting`](super::State::setting).
     pub(super) fn get(&self, name: &str) -> Option<String> {
         match name {
             "voters_max" => Some(self.voters_max.to_string()),

@@ -4,7 +4,7 @@
 //!
 //! | variable | value |
 //! |---|---|
-//! | `RINGHOLD_KUBERNETES` | a directory with `kube-apiserver`, `kube-controller-manager`, `kube-scheduler` (1.20+) |
+//! | `RINGHOLD_KUBERNETES` | a folder with `kube-apiserver`, `kube-controller-manager` and `kube-scheduler`, of any release from 1.20 on |
 //! | `RINGHOLD` | the `ringhold` program |
 
 mod control_plane;
