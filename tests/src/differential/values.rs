@@ -1,4 +1,4 @@
-//! Random values of any type, as bytes; more often than not at the edges, where things go wrong.
+//! Random values of any type, as bytes. Most are edge cases, where bugs are likely.
 
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::schema::{Field, Type};
@@ -64,8 +64,8 @@ fn integer(bits: u32, random: &mut Random) -> u64 {
     }
 }
 
-/// Returns the bits of an f32. A NaN has the canonical pattern, because any other NaN in a message is normalized before a handler
-/// sees it.
+/// Returns the bits of an f32. A NaN has the canonical pattern, because any other NaN in a message is normalized before
+/// a handler sees it.
 fn single(random: &mut Random) -> u32 {
     const EDGES: [f32; 14] = [
         0.0,

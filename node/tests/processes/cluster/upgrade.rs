@@ -30,7 +30,7 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
             let mut rounds = 0;
             while !over.load(SeqCst) {
                 rounds += 1;
-                // Each counter has had every message once.
+                // Each counter has received every message exactly once.
                 add_to_all(&client, rounds).await;
             }
             rounds
@@ -56,7 +56,7 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
     // The first node is rolled back once, after it has stored commits.
     for (at, binary) in [(0, &new), (0, &old), (0, &new), (1, &new), (2, &new)] {
         asked_by_both([&nodes[0].1, &nodes[1].1, &nodes[2].1]);
-        // Its address has to be free before it starts again.
+        // The node's address must be free before it restarts.
         let (name, node) = &mut nodes[at];
         node.signal(Signal::TERM);
         node.wait_for_success();
