@@ -132,7 +132,7 @@ impl Migrator {
     async fn begin(&self, following: &mut Following) -> Result<u64, String> {
         let Following { id, leader: (leader, run), shards, from, to, target, still, .. } = following;
         self.defer(*id, shards, *from, *to).await;
-        // That may have waited for the source's node, which has restarted since: then this node would never learn the outcome.
+        // The source node may have restarted while `defer` waited for it. This node would then never learn the outcome.
         let until = Instant::now() + BUSY_LIMIT;
         while incarnation(&self.router.cluster.state(), *leader) != Some(*run) {
             if Instant::now() >= until {

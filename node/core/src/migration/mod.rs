@@ -25,12 +25,13 @@
 //! the shards is in flight anywhere. If a node restarted before the move, the messages that it had not made durable are
 //! resent first. If a node restarts during the move, the move is cancelled.
 //!
-//! - From the source's actors to the shards: it is in the cut, and later messages are parked.
-//! - From the target's actors: it has been at the source since step 2, and later messages are parked.
-//! - From others and from clients: it is blocked at the source and goes along, or is held until the new owner is known. A device
-//!   that a node takes over during the move holds its messages, too.
-//! - From the shards to others: it had arrived, and is durable there, or goes along. What other workers of the source had of it
-//!   runs before anything else is admitted (`kernels/src/worker/switch.rs`).
+//! - Messages from the source's actors to the shards are in the cut, and later messages are parked.
+//! - Messages from the target's actors reached the source in step 2, and later messages are parked.
+//! - Messages from other devices and from clients are either blocked at the source and move with the shards, or are
+//!   held back until the new owner is known. A device that a node takes over during the move holds its messages, too.
+//! - Messages from the shards to other actors have either arrived and are durable there, or move with the shards. Such
+//!   messages that are queued at the source's other workers run before anything else is admitted
+//!   (`kernels/src/worker/switch.rs`).
 //!
 //! **Why nothing is lost or handled twice.** Until step 6 the source's checkpoints contain everything. From then on the
 //! target's checkpoint and its adoption (the stored transfer) do, whatever happens. The cluster refuses a move that is
