@@ -1,5 +1,6 @@
-//! A cut captures one moment of a device. A host that starts from a checkpoint, and replays what came after it, ends in the state
-//! that the first host would have reached. This holds for any moment, any number of workers before and after, and any engine.
+//! A cut captures one moment of a device. A host that starts from a checkpoint and replays the later messages reaches
+//! the same state as the original host would have. This holds for any moment, any number of workers before and after,
+//! and any engine.
 
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -39,7 +40,8 @@ fn a_device_that_dies_goes_on_from_its_last_checkpoint_as_if_it_had_not() {
     assert!(all.crashes.len() > 300 && all.commits > 2_000 && all.queued > 1_000, "{all:?}");
 }
 
-/// Picks a CPU device, or a ring kernel with blocks of one thread, one warp or two warps. One kernel has inboxes of full size.
+/// Picks a CPU device, or a ring kernel with blocks of one thread, one warp or two warps. One kernel has inboxes of
+/// full size.
 fn any_engine(random: &mut Random) -> Engine {
     match random.below(6) {
         0 | 1 => Engine::Cpu { workers: 1 + random.below(4) as u32 },
@@ -62,7 +64,7 @@ fn devices_of_any_kind_go_on_from_each_others_checkpoints() {
     for (before, after) in &all.crashes {
         kinds[2 * usize::from(is_kernel(before)) + usize::from(is_kernel(after))] += 1;
     }
-    // A sanitizer runs fewer seeds, so one of the transitions may not occur, and fewer cuts complete.
+    // With a sanitizer, the test runs fewer seeds, so one of the transitions may not occur, and fewer cuts complete.
     let (of_all_kinds, cuts) = match sanitizer().is_empty() {
         true => (kinds.iter().all(|count| *count >= 3), 100),
         false => (kinds[1] + kinds[2] > 0 && kinds[3] > 0, 20),
@@ -71,8 +73,8 @@ fn devices_of_any_kind_go_on_from_each_others_checkpoints() {
     assert!(all.commits > cuts && all.queued > 100 && all.pauses > 0, "{all:?}");
 }
 
-/// The messages that an actor sent itself before it was stopped do not run afterwards, but messages from others do. This holds
-/// whenever the device dies, and whichever engine takes over.
+/// The messages that an actor sent itself before it was stopped do not run afterwards, but messages from others do.
+/// This holds whenever the device dies, and whichever engine takes over.
 #[test]
 fn an_actor_that_was_stopped_does_not_go_on_with_a_checkpoint() {
     const SPINNERS: u64 = 6;
@@ -157,7 +159,8 @@ fn messages_that_are_run_again_on_any_device_draw_the_same_random_numbers() {
     }
 }
 
-/// The actor's one message is always in its worker's queue. Each cut must have it, and a kernel must heed a stop at once.
+/// The actor's single message is always in its worker's queue. Each cut must contain it, and a kernel must obey a stop
+/// immediately.
 #[test]
 fn an_actor_that_sends_to_itself_for_ever_holds_up_no_cut_and_is_in_each() {
     let engines: [world::Choose; 2] = [|_| CUT[0], |_| CUT[1]];
@@ -185,7 +188,8 @@ fn an_actor_that_sends_to_itself_for_ever_holds_up_no_cut_and_is_in_each() {
     }
 }
 
-/// A ring kernel may be cut after it has accepted a query from the node. The device that resumes answers that the query is lost.
+/// A ring kernel may be cut after it has accepted a query from the node. The device that resumes answers that the query
+/// is lost.
 #[test]
 fn a_question_that_a_checkpoint_has_is_answered_and_not_run_as_a_message() {
     let registry = world::registry();
@@ -209,8 +213,8 @@ fn a_question_that_a_checkpoint_has_is_answered_and_not_run_as_a_message() {
     assert_eq!(device.link.read()[0].actors, 0, "none was made for them");
 }
 
-/// A message that the node blames for ending two hosts is set aside, matched by its stamp or by its contents. No other message
-/// is.
+/// A message that the node blames for crashing two hosts is set aside, matched by its stamp or by its contents. No
+/// other message is set aside.
 #[test]
 fn a_condemned_message_is_put_aside_and_others_of_its_actor_are_run() {
     let engines = [Engine::Cpu { workers: 1 }, Engine::kernel(1, 1, 32)];
@@ -259,7 +263,7 @@ fn a_condemned_message_is_put_aside_and_others_of_its_actor_are_run() {
     }
 }
 
-/// An empty ring kernel that is up. The test does its node's part by hand.
+/// A running, empty ring kernel. The test plays the node's role manually.
 struct Cutting {
     device: Device,
     engine: Engine,
@@ -324,7 +328,7 @@ impl Cutting {
         self.device.link.collect_cut(0, 1, &mut self.part, 100)
     }
 
-    /// Takes the whole cut.
+    /// Receives the whole cut.
     fn take_cut(&mut self, about: &str) {
         self.wait("is cut", |cutting| {
             let over = cutting.device.is_over();
@@ -347,8 +351,8 @@ const CUT: [Engine; 2] = [Engine::kernel(1, 1, 32), Engine::kernel(2, 1, 64)];
 #[test]
 fn a_ring_kernel_that_is_cut_can_be_stopped_and_keeps_its_timers() {
     for engine in CUT {
-        // The sizes range from a cut that fits its staging ring to one for which workers must wait. In between are cuts that all
-        // workers have finished, but whose end is still to be sent.
+        // The sizes range from a cut that fits its staging ring to one for which workers must wait. In between are cuts
+        // that all workers have finished, but whose end is still to be sent.
         for listeners in 0..8 {
             let mut cutting = Cutting::new(engine);
             cutting.fill(listeners);
@@ -365,8 +369,8 @@ fn a_ring_kernel_that_is_cut_can_be_stopped_and_keeps_its_timers() {
     }
 }
 
-/// If a device's clock is found to be wrong during a cut, the device completes the cut, and resumes once the clock is right. If
-/// the clock was wrong before, the device is cut as soon as it resumes.
+/// If a device's clock is found to be wrong during a cut, the device completes the cut, and resumes once the clock is
+/// correct. If the clock was already wrong before the cut, the device is cut as soon as it resumes.
 #[test]
 fn a_ring_kernel_whose_clock_is_paused_is_cut() {
     for engine in CUT {
@@ -375,7 +379,7 @@ fn a_ring_kernel_whose_clock_is_paused_is_cut() {
             let mut cutting = Cutting::new(engine);
             cutting.fill(7);
             let pause = |cutting: &mut Cutting| {
-                // As its host does when it finds that the clock is off.
+                // Pause the clock, as the host does when it finds that the clock is wrong.
                 cutting.device.segment.clock().paused.store(1, Release);
                 cutting.advance();
             };

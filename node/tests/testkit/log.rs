@@ -7,12 +7,12 @@ use parking_lot::Mutex;
 use tracing::Dispatch;
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
 
-/// Collects what this thread logs, until it is dropped.
+/// Collects this thread's log output until dropped.
 pub struct Log {
     bytes: Bytes,
     _default: DefaultGuard,
-    /// While a process has only one subscriber, `tracing` lets the first thread that reaches a line decide for all threads
-    /// whether that line is logged. That may be the thread of another test, which logs nothing.
+    /// While a process has only one subscriber, `tracing` lets the first thread that reaches a line decide for all
+    /// threads whether that line is logged. That may be the thread of another test, which logs nothing.
     _second: Dispatch,
 }
 

@@ -1,6 +1,6 @@
 //! What a store knows about its checkpoints, in memory. Nothing here touches the disk.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, Weak};
 
@@ -11,6 +11,9 @@ use super::layout::PartInfo;
 use super::{Damage, Error, Manifest, Mark};
 use crate::blocks::hold;
 
+/// An older restore point with more increments than this is reduced to its snapshot, which saves disk space and time at a start.
+const OLD_INCREMENTS_BYTES_MAX: u64 = 16 << 20;
+
 /// The checkpoints that a store has, and the chunks that it has yet to remove.
 ///
 /// A checkpoint whose base is damaged or missing is itself marked as damaged.
@@ -18,6 +21,8 @@ pub(super) struct Catalog {
     devices: BTreeMap<String, Device>,
     /// For each device, the checkpoint that is written and is being made durable.
     pending: BTreeMap<String, Arc<Manifest>>,
+    /// The devices and epochs of manifests that may be on the disk although their commits have failed.
+    failed: BTreeSet<(String, u64)>,
     next_set: u64,
     /// Chunks to be removed.
     garbage: VecDeque<Garbage>,
@@ -32,6 +37,16 @@ struct Device {
     unpruned: bool,
     /// The size of the newest checkpoint's chain, if it is known. Each commit needs it, and must not walk the chain for it.
     size: Option<ChainSize>,
+}
+
+/// The place of an intact checkpoint in its chain.
+#[derive(Clone, Copy)]
+struct Link {
+    base: Option<u64>,
+    /// The full checkpoint in which the chain ends.
+    full: u64,
+    /// The size of the chain's increments, up to this one.
+    increments_bytes: u64,
 }
 
 /// The size of a chain.
@@ -85,7 +100,8 @@ impl Catalog {
             device.epochs.insert(epoch, stored);
         }
         devices.values_mut().for_each(Device::spread_damage);
-        Catalog { devices, pending: BTreeMap::new(), next_set, garbage: VecDeque::new(), histories: HashMap::new() }
+        let (pending, failed, garbage, histories) = Default::default();
+        Catalog { devices, pending, failed, next_set, garbage, histories }
     }
 
     /// Returns the number for a new set of chunks.
@@ -186,24 +202,30 @@ impl Catalog {
     pub(super) fn take_unwanted(&mut self, device: &str, kept: usize) -> Vec<u64> {
         let Some(found) = self.devices.get_mut(device).filter(|found| found.unpruned) else { return Vec::new() };
         found.unpruned = false;
-        // For each checkpoint that is not damaged, its base and the full checkpoint in which its chain ends.
-        let mut links: Vec<(u64, Option<(Option<u64>, u64)>)> = Vec::with_capacity(found.epochs.len());
+        // A damaged checkpoint has no link.
+        let mut links: Vec<(u64, Option<Link>)> = Vec::with_capacity(found.epochs.len());
         for (epoch, stored) in &found.epochs {
             let link = stored.manifest.as_ref().filter(|_| stored.damage.is_none()).and_then(|manifest| {
-                let Some(base) = manifest.base else { return Some((None, *epoch)) };
+                let Some(base) = manifest.base else {
+                    return Some(Link { base: None, full: *epoch, increments_bytes: 0 });
+                };
                 let below = links.last().filter(|(last, _)| *last == base);
-                let below = below.or_else(|| links.get(links.binary_search_by_key(&base, |link| link.0).ok()?))?;
-                Some((Some(base), below.1?.1))
+                let below = below.or_else(|| links.get(links.binary_search_by_key(&base, |link| link.0).ok()?))?.1?;
+                Some(Link { base: Some(base), increments_bytes: below.increments_bytes + manifest.bytes(), ..below })
             });
             links.push((*epoch, link));
         }
-        // For each restore point, the next checkpoint of its chain, and the last.
-        let (mut points, mut unwanted) = (Vec::<(Option<u64>, u64)>::new(), Vec::new());
+        // For each restore point, the link to the next checkpoint of its chain.
+        let (mut points, mut unwanted) = (Vec::<Link>::new(), Vec::new());
         for (epoch, link) in links.into_iter().rev() {
-            match (points.iter().position(|(next, _)| *next == Some(epoch)), link) {
+            match (points.iter().position(|point| point.base == Some(epoch)), link) {
                 (Some(point), Some(link)) => points[point] = link,
                 _ if points.len() >= kept.max(1) => unwanted.push(epoch),
-                (_, Some((_, full))) if points.iter().any(|(_, last)| *last == full) => unwanted.push(epoch),
+                (_, Some(link)) if points.iter().any(|point| point.full == link.full) => unwanted.push(epoch),
+                (_, Some(link)) if !points.is_empty() && link.increments_bytes > OLD_INCREMENTS_BYTES_MAX => {
+                    points.push(Link { base: Some(link.full), ..link });
+                    unwanted.push(epoch);
+                }
                 (_, Some(link)) => points.push(link),
                 // It stays until there are enough newer ones, because an operator may want to inspect it.
                 (_, None) => {}
@@ -249,6 +271,18 @@ impl Catalog {
         }
     }
 
+    pub(super) fn failed_manifests(&self, device: &str) -> Vec<u64> {
+        self.failed.iter().filter(|(of, _)| of == device).map(|(_, epoch)| *epoch).collect()
+    }
+
+    pub(super) fn set_failed(&mut self, device: &str, epoch: u64, has_failed: bool) {
+        if has_failed {
+            self.failed.insert((device.into(), epoch));
+        } else {
+            self.failed.retain(|(of, failed)| (of.as_str(), *failed) != (device, epoch));
+        }
+    }
+
     /// Returns the entries of a device's history, which are empty if it had none.
     pub(super) fn history(&mut self, device: &str) -> Arc<Mutex<Entries>> {
         let entries = self.histories.get(device).and_then(Weak::upgrade).unwrap_or_default();
@@ -275,6 +309,7 @@ impl Catalog {
         let stored = Stored { manifest: Some(manifest.clone()), damage: None };
         let old = device.epochs.insert(manifest.epoch, stored);
         self.clear_pending(manifest);
+        self.set_failed(&manifest.device, manifest.epoch, false);
         over.extend(old.map(|entry| (manifest.epoch, entry.manifest)));
         over.into_values().flatten().for_each(|manifest| self.discard(manifest));
     }

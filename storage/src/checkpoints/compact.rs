@@ -1,7 +1,7 @@
 //! Reclaims space: compacts chains, prunes manifests that are no longer kept, and sweeps their chunks.
 
 use super::layout::{self, chunk_key};
-use super::{Checkpoints, Draft, Error, Manifest, Store, draft, logged};
+use super::{Checkpoints, Draft, Error, Manifest, Store, draft};
 use crate::blocks::hold;
 
 /// A chain this long is due to be compacted, whatever it holds, because its manifests are in memory.
@@ -70,7 +70,7 @@ impl Checkpoints {
             let newest = &chain[0];
             let mut draft = Draft::new(self.0.clone(), draft::Placement::Own, device, newest.epoch, None);
             let bytes_before = chain.iter().map(|manifest| manifest.bytes()).sum();
-            let copied = self.0.visit(&chain, progress, &mut |part, _, record| draft.append(part, record));
+            let copied = draft.append_chain(&chain, progress);
             let about = copied.and_then(|()| self.about(newest));
             if let Err(Error::Damaged(damage)) = &about {
                 hold(&self.0.catalog).mark_damaged(damage);
@@ -150,7 +150,7 @@ impl Store {
         }
         let ranges = hold(&self.catalog).ranges(device, epochs);
         // Even a failed record may exist, so nothing may build on these checkpoints any more. That also frees a full disk.
-        let forgotten = logged::forget(&mut self.log(device).writer(), &ranges);
+        let forgotten = self.forget_logged(device, &ranges);
         for epochs in epochs.chunks(REMOVED_AT_ONCE) {
             let in_blocks: Vec<u64> = {
                 let catalog = hold(&self.catalog);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ringhold_kernels::checkpoint::{self, Record, Splitter};
 use ringhold_kernels::id::TypeId;
+use rustc_hash::FxHashMap;
 
 use super::layout::{ABOUT, CHUNK_BYTES, PartInfo, Place, chunk_key, chunk_name, manifest_key, pack};
 use super::{About, Error, Manifest, Mark, PARTS_MAX, Part, Store, logged};
@@ -24,7 +25,7 @@ pub struct Draft {
     in_memory: Option<usize>,
     parts: BTreeMap<u32, Writing>,
     /// Actors, and messages to them.
-    counts: BTreeMap<TypeId, (u64, u64)>,
+    counts: FxHashMap<TypeId, (u64, u64)>,
 }
 
 /// A checkpoint that is completely written, but may not be durable. Dropping it leaves nothing behind.
@@ -74,7 +75,7 @@ impl Draft {
         let set = hold(&store.catalog).new_set();
         let (parts, counts) = Default::default();
         let reopened = store.blocks.reopened();
-        let in_memory = base.map(|_| 0);
+        let in_memory = base.filter(|_| !store.has_old_format() || matches!(place, Placement::Nowhere)).map(|_| 0);
         Draft { store, place, device: device.into(), epoch, base, set, reopened, in_memory, parts, counts }
     }
 
@@ -91,7 +92,7 @@ impl Draft {
         if bytes.is_empty() {
             return Ok(());
         }
-        if !self.parts.contains_key(&part.number()) && self.parts.len() + 1 == PARTS_MAX {
+        if self.parts.len() + 1 == PARTS_MAX && !self.parts.contains_key(&part.number()) {
             return Err(Error::Parts { device: self.device.clone(), epoch: self.epoch });
         }
         let counts = &mut self.counts;
@@ -111,6 +112,20 @@ impl Draft {
         });
         counted.map_err(|source| self.no_records(part, source))?;
         self.write(part.number(), bytes)
+    }
+
+    /// Appends the contents of a chain, with each actor once. `progress` receives the bytes done, out of the chain's total.
+    pub(super) fn append_chain(&mut self, chain: &[Arc<Manifest>], progress: &mut dyn FnMut(u64)) -> Result<(), Error> {
+        let (store, mut gathered, mut of) = (self.store.clone(), Vec::new(), Part::Node);
+        store.visit(chain, progress, &mut |part, _, record| {
+            if part != of || gathered.len() >= CHUNK_BYTES {
+                self.append(std::mem::replace(&mut of, part), &gathered)?;
+                gathered.clear();
+            }
+            gathered.extend_from_slice(record);
+            Ok::<_, Error>(())
+        })?;
+        self.append(of, &gathered)
     }
 
     /// Calls [`Draft::finish`], then [`Written::commit`] and [`Checkpoints::sweep`](super::Checkpoints::sweep).
@@ -173,7 +188,7 @@ impl Draft {
 
     /// Stores the full chunks of all parts, and at the end also the last chunks.
     fn store_chunks(&mut self, is_end: bool) -> Result<(), Error> {
-        let blocks = &*self.store.blocks;
+        let (blocks, compresses) = (&*self.store.blocks, !self.store.has_old_format());
         for (number, part) in &mut self.parts {
             let ready = part.unstored.len() - if is_end { 0 } else { part.unstored.len() % CHUNK_BYTES };
             for chunk in part.unstored[..ready].chunks(CHUNK_BYTES) {
@@ -184,7 +199,7 @@ impl Draft {
                 }
                 let key = chunk_key(self.set, *number, part.chunks);
                 part.chunks += 1;
-                blocks.put(&key, &pack(&chunk_name(&self.device, self.epoch, &key), chunk))?;
+                blocks.put(&key, &pack(&chunk_name(&self.device, self.epoch, &key), chunk, compresses))?;
             }
             part.unstored.drain(..ready);
             if is_end {
@@ -232,7 +247,6 @@ impl Written {
         if let Place::Memory(content) = &manifest.place {
             return store.append(&manifest, content);
         }
-        store.upgrade_format()?;
         store.blocks.sync()?;
         store.check_open(self.draft.reopened)?;
         let published = store.publish(&manifest, self.draft.place, self.draft.reopened);
@@ -295,6 +309,15 @@ impl Store {
                 }
             }
         }
+        if let Placement::Newest = place {
+            // At the next start, the record of a failed commit would outrank this checkpoint.
+            let may_have_newer = self.log(&manifest.device).writer().may_have(manifest.epoch);
+            if may_have_newer {
+                self.forget_logged(&manifest.device, &[manifest.epoch..=u64::MAX])?;
+            }
+            // Until it has succeeded.
+            hold(&self.catalog).set_failed(&manifest.device, manifest.epoch, true);
+        }
         for (epoch, _) in over.iter().filter(|(_, old)| old.as_ref().is_none_or(|old| old.is_in_blocks())) {
             self.blocks.remove(&manifest_key(&manifest.device, *epoch))?;
         }
@@ -304,7 +327,7 @@ impl Store {
         hold(&self.catalog).commit(manifest, over);
         if let Placement::Alone = place {
             // If a power failure prevents this, the old increments show up as damaged, because their base is gone.
-            logged::forget(&mut self.log(&manifest.device).writer(), &[0..=u64::MAX])?;
+            self.forget_logged(&manifest.device, &[0..=u64::MAX])?;
         }
         Ok(())
     }

@@ -66,6 +66,7 @@ fn a_long_chain_is_due_and_shrinks_to_what_it_stands_for() {
         let base = device.epoch;
         commit(&store, &mut device, Some(base));
     }
+    disk.sync().unwrap();
     let (before, mut told) = (disk.bytes_on_disk(), 0);
     let bytes: u64 = store.manifests().iter().map(|manifest| manifest.bytes()).sum();
     let Compacted { checkpoints, bytes_before, bytes_after, .. } =
@@ -134,6 +135,22 @@ fn a_full_checkpoint_is_next_where_most_actors_have_changed() {
     assert!(!commit(2, Some(1), 15));
     assert!(commit(3, Some(2), 25));
     assert!(!commit(4, None, 40));
+}
+
+#[test]
+fn an_older_restore_point_with_a_large_log_is_reduced_to_its_snapshot() {
+    let (disk, store) = store();
+    let mut state = Vec::new();
+    checkpoint::push_actor(&mut state, ActorId::new(TypeId(1), Key(1)), 1, 0, 1 << 20);
+    for epoch in 1..=20 {
+        let mut draft = store.begin("cpu0", epoch, (epoch > 1).then(|| epoch - 1)).unwrap();
+        draft.append(Part::RingPair(0), &state).unwrap();
+        draft.commit(about(epoch)).unwrap();
+    }
+    assert_eq!(epochs(&store).len(), 20);
+    store.compact("cpu0", &mut |_| ()).unwrap().unwrap();
+    assert_eq!(epochs(&store), [1, 20]);
+    crate::crash::assert_no_garbage(&disk, &store, 1, 0);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use ringhold_wire::wire::admin::{self, Migrated, Status};
 use ringhold_wire::wire::{Request, Response};
 
 use crate::Failure;
-use crate::actors::{cell, pair, wallet};
+use crate::actors;
 
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -31,7 +31,7 @@ pub struct Cluster {
 #[derive(Clone)]
 pub struct Settings {
     pub lease: Duration,
-    /// Whether cells and wallets are of committed types.
+    /// Whether the types in [`actors::COMMITTED`] are `committed`.
     pub committed: bool,
     /// The workers of each node's device.
     pub workers: u32,
@@ -58,7 +58,8 @@ impl Cluster {
     pub async fn start(count: usize, settings: Settings) -> Result<Cluster, Failure> {
         let mut cluster = Cluster { nodes: Vec::new(), folder: tempfile::tempdir()?, settings };
         for number in 1..=count {
-            let node = cluster.start_node(number as NodeNumber).await.map_err(|e| cluster.with_logs(e))?;
+            let node =
+                cluster.start_node(number as NodeNumber, "127.0.0.1:0").await.map_err(|e| cluster.with_logs(e))?;
             if number == 1 {
                 // Shards must move only when a measurement moves them.
                 let manual = admin::Request::Set { name: "rebalance".into(), value: "manual".into() };
@@ -76,21 +77,21 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Kills the only node with SIGKILL and starts it again, on a new port. Returns the time at which it was started.
+    /// Kills the only node with SIGKILL and starts it again. Returns the time at which it was started.
     pub async fn restart(&mut self) -> Result<Instant, Failure> {
-        assert_eq!(self.nodes.len(), 1, "other nodes would not know the new port");
+        let address = self.nodes[0].address.clone();
         self.nodes.clear();
         let started = Instant::now();
-        let node = self.start_node(1).await.map_err(|e| self.with_logs(e))?;
+        let node = self.start_node(1, &address).await.map_err(|e| self.with_logs(e))?;
         self.nodes.push(node);
         Ok(started)
     }
 
-    async fn start_node(&self, number: NodeNumber) -> Result<Node, Failure> {
+    async fn start_node(&self, number: NodeNumber, listen: &str) -> Result<Node, Failure> {
         let name = format!("n{number}");
         let path = |what: &str| self.folder.path().join(format!("{name}{what}"));
         let (config, data, log) = (path(".toml"), path(""), path(".log"));
-        let committed = if self.settings.committed { "\"cell\", \"wallet\"" } else { "" };
+        let committed = if self.settings.committed { actors::COMMITTED } else { "" };
         fs::write(
             &config,
             format!(
@@ -102,7 +103,7 @@ impl Cluster {
             ),
         )?;
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["node", "start", "--json", "--listen", "127.0.0.1:0", "--data-dir"]).arg(&data);
+        command.args(["node", "start", "--json", "--listen", listen, "--data-dir"]).arg(&data);
         command.arg("--config").arg(&config);
         if let Some(first) = self.nodes.first() {
             let client = first.client().await?;
@@ -219,8 +220,7 @@ fn options(node: &Node) -> Result<Options, Failure> {
 
 /// Returns the options of an operator's client for the node with this address and data folder.
 pub fn options_at(address: &str, data: &Path) -> Result<Options, Failure> {
-    let mut options =
-        Options::for_operator(address, data)?.with::<cell::Actor>().with::<pair::Actor>().with::<wallet::Actor>();
+    let mut options = actors::with_types(Options::for_operator(address, data)?);
     options.ask_deadline = PATIENCE;
     Ok(options)
 }
