@@ -38,13 +38,17 @@
 //! Two features are on by default: `demo`, the command of that name, and `otlp`, the export of telemetry to an OpenTelemetry collector.
 //! A program builds sooner without them.
 
+#![deny(missing_docs)]
+
 // The code that `#[ringhold::actor]` generates in tests names this crate.
 #[cfg(test)]
 extern crate self as ringhold;
 
 pub mod backup;
 pub mod cli;
+mod columns;
 #[cfg(feature = "demo")]
+#[doc(hidden)]
 pub mod demo;
 #[doc(hidden)]
 pub mod export;
@@ -56,9 +60,10 @@ pub mod testing;
 pub use ringhold_client::rt;
 pub use ringhold_client::{ActorId, Key, Map, Registry, Ring, Text, actor, client, shared};
 pub use ringhold_node::runtime::logs;
-pub use ringhold_node::{
-    admin, config, device, membership, messaging, migration, node, runtime, server, shipped, telemetry,
-};
+// Internals of the node. They stay reachable for existing programs, but are not part of the documented API.
+#[doc(hidden)]
+pub use ringhold_node::{admin, device, membership, messaging, migration, runtime, server, telemetry};
+pub use ringhold_node::{config, node, shipped};
 
 /// The chapters of the book that contain code, compiled with the tests.
 #[cfg(doctest)]

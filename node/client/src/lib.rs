@@ -9,6 +9,8 @@
 //!
 //! Read [`client::Client`] first.
 
+#![deny(missing_docs)]
+
 pub mod client;
 
 pub use ringhold_actor::collections::{Map, Ring};

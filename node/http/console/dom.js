@@ -177,13 +177,12 @@ export function failure(error) {
 }
 
 /**
- * Lists what a command says. Lines with two spaces in a row belong to a table.
+ * Lists sentences.
  * @param {string[]} lines
  */
 function list(lines) {
-  const rows = lines.filter((line) => line.includes("  "));
-  const items = lines.filter((line) => !rows.includes(line)).map((line) => el("li", null, prose(line)));
-  return [el("ul", null, items), rows.length > 0 && el("pre", { class: "scroll", tabindex: 0 }, rows.join("\n"))];
+  const items = lines.map((line) => el("li", null, prose(line)));
+  return el("ul", null, items);
 }
 
 /**

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
-use ringhold_kernels::id::{ActorId, Key};
-use ringhold_kernels::json::{from_bytes, key_to_json};
-use ringhold_wire::wire::{self, ActorRequest, ActorType, NamedActor};
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::json::{from_bytes, key_to_json};
+use ringhold_client::client::dynamic::{self, Session, parse_key, parse_message};
+use ringhold_client::client::{self, AskError, Client};
+use ringhold_wire::wire::{ActorType, NamedActor};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -13,51 +15,46 @@ use super::body::{self, Request, Response};
 use super::error::{Error, Kind};
 use super::query::Query;
 use super::server::Server;
-use super::upstream::{self, Session};
-use crate::cli::{actor, connect};
-use crate::client::{self, AskError, Client};
 
 /// Answers with all types, or with the one that is named.
 pub async fn types(server: &Server, request: Request, name: Option<&str>) -> Result<Response, Error> {
     let limit = Query::parse(request.uri(), &["timeout"])?.timeout(server.deadline)?;
-    let types = upstream::types_of(&server.upstream.session()?.client, limit).await?;
-    let describe = |found| actor::type_json(found, &server.registry);
+    let types = server.cluster.session()?.client.admin().within(limit).actor_types().await?;
+    let describe = |found| dynamic::type_json(found, (server.type_version)(found));
     Ok(body::json(&match name {
-        Some(name) => describe(upstream::find(&types, name)?),
+        Some(name) => describe(dynamic::find_type(&types, name)?),
         None => types.iter().map(describe).collect(),
     }))
 }
 
 pub async fn state(server: &Server, request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
     let query = Query::parse(request.uri(), &["tenant", "timeout"])?;
-    let (key, limit, session) = (parse_key(typed)?, query.timeout(server.deadline)?, server.upstream.session()?);
+    let (key, limit, session) = (parse_key(typed)?, query.timeout(server.deadline)?, server.cluster.session()?);
+    let admin = session.client.admin().within(limit);
     // Nodes convert messages to the layouts of the session, but not states.
-    let types = upstream::types_of(&session.client, limit).await?;
-    let found = upstream::find(&types, type_name)?;
-    let tenant = session.other_tenant(query.text("tenant"), limit).await?.map(String::from);
-    let actor = NamedActor { type_id: found.type_id, key: key.into(), typed: typed.into(), tenant };
-    let inspect = connect::about(&session.client, actor, ActorRequest::Inspect);
-    let wire::Response::Inspected(actor) = session.client.request(inspect, limit).await? else {
-        return Err(upstream::unexpected(&session.client).into());
-    };
-    let state = actor::state_json(found, key, &actor, &actor::names(&types), &server.registry);
-    Ok(body::json(&state.map_err(|failure| Error::of(Kind::Failed, failure))?))
+    let types = admin.actor_types().await?;
+    let found = dynamic::find_type(&types, type_name)?;
+    let tenant = query.other_tenant(&admin).await?.map(String::from);
+    let actor =
+        admin.inspect(NamedActor { type_id: found.type_id, key: key.into(), typed: typed.into(), tenant }).await?;
+    let (names, version) = (dynamic::type_names(&types), (server.type_version)(found));
+    Ok(body::json(&dynamic::state_json(found, key, &actor, &names, version)?))
 }
 
 pub async fn ask(server: &Server, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
     let (text, limit) = read(server, &mut request).await?;
-    let (key, session) = (parse_key(typed)?, server.upstream.session()?);
+    let (key, session) = (parse_key(typed)?, server.cluster.session()?);
     let found = session.find(type_name)?;
-    let payload = encode(&session, found, &parse_message(&text)?)?;
+    let payload = session.encode(found, &parse_message(&text)?)?;
     let answer = session.client.ask_raw(ActorId::new(found.type_id, key), &payload, limit).await;
     Ok(body::json(&reply(&session, found, key, answer.as_deref())?))
 }
 
 pub async fn tell(server: &Server, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
     let (text, limit) = read(server, &mut request).await?;
-    let (key, session) = (parse_key(typed)?, server.upstream.session()?);
+    let (key, session) = (parse_key(typed)?, server.cluster.session()?);
     let found = session.find(type_name)?;
-    let payload = encode(&session, found, &parse_message(&text)?)?;
+    let payload = session.encode(found, &parse_message(&text)?)?;
     let told = session.client.tell_raw(ActorId::new(found.type_id, key), &payload);
     admitted(&session.client, limit, async { Ok(told.await?) }).await?;
     Ok(sent(json!({"type": type_name, "key": key_to_json(key)})))
@@ -69,19 +66,6 @@ pub async fn read(server: &Server, request: &mut Request) -> Result<(String, Dur
     Ok((text, Query::parse(request.uri(), &["timeout"])?.timeout(server.deadline)?))
 }
 
-pub fn parse_key(text: &str) -> Result<Key, Error> {
-    actor::parse_key(text).map_err(|failure| Error::of(Kind::Invalid, failure))
-}
-
-fn parse_message(text: &str) -> Result<Value, Error> {
-    actor::parse_message(text).map_err(|failure| Error::of(Kind::Invalid, failure))
-}
-
-pub fn encode(session: &Session, found: &ActorType, message: &Value) -> Result<Vec<u8>, Error> {
-    actor::payload(found, message, &session.names, session.payload_bytes_max)
-        .map_err(|failure| Error::of(Kind::Invalid, failure))
-}
-
 /// Converts the answer to an ask.
 pub fn reply(session: &Session, found: &ActorType, key: Key, answer: Result<&[u8], &AskError>) -> Result<Value, Error> {
     let decode = |bytes: &[u8]| {
@@ -91,7 +75,7 @@ pub fn reply(session: &Session, found: &ActorType, key: Key, answer: Result<&[u8
     answer
         .map_err(AskError::clone)
         .and_then(decode)
-        .map_err(|error| connect::with_name(error, format!("{} {key}", found.schema.name)).into())
+        .map_err(|error| dynamic::with_name(error, format!("{} {key}", found.schema.name)).into())
 }
 
 /// Sends tells, and waits until their nodes have admitted them.

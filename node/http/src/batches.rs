@@ -1,7 +1,9 @@
 //! Many messages to the actors of one type, as JSON lines. All lines are checked before any is sent.
 
-use ringhold_kernels::id::{ActorId, Key};
-use ringhold_kernels::json::{key_to_json, parse};
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::json::{key_to_json, parse};
+use ringhold_client::client::dynamic::{Session, parse_key};
+use ringhold_client::client::{BatchError, Messages};
 use ringhold_wire::wire::ActorType;
 use serde_json::{Value, json};
 
@@ -9,8 +11,6 @@ use super::actors;
 use super::body::{self, JSON_LINES, Request, Response};
 use super::error::{Error, Kind};
 use super::server::Server;
-use super::upstream::Session;
-use crate::client::{BatchError, Messages};
 
 /// How many lines are converted before other requests get their turn.
 const LINES_AT_ONCE: usize = 256;
@@ -19,7 +19,7 @@ const FORM: &str = r#"write {"key": "alice", "message": …} on each line"#;
 
 pub async fn tell(server: &Server, mut request: Request, type_name: &str) -> Result<Response, Error> {
     let (text, limit) = actors::read(server, &mut request).await?;
-    let session = server.upstream.session()?;
+    let session = server.cluster.session()?;
     let batch = Batch::parse(&session, session.find(type_name)?, &text).await?;
     let told = async {
         session.client.tell_many(&batch).await.map_err(|ended| match ended.sent {
@@ -34,7 +34,7 @@ pub async fn tell(server: &Server, mut request: Request, type_name: &str) -> Res
 /// Answers with a line for each message, in their order.
 pub async fn ask(server: &Server, mut request: Request, type_name: &str) -> Result<Response, Error> {
     let (text, limit) = actors::read(server, &mut request).await?;
-    let session = server.upstream.session()?;
+    let session = server.cluster.session()?;
     let found = session.find(type_name)?.clone();
     let batch = Batch::parse(&session, &found, &text).await?;
     let mut answers = Vec::with_capacity(batch.rows());
@@ -97,12 +97,12 @@ fn parse_line(session: &Session, found: &ActorType, line: &str) -> Result<(Key, 
         return Err(Error::invalid(format!("it is not an object with exactly `key` and `message`: {FORM}")));
     };
     let key = match key {
-        Value::String(text) => actors::parse_key(text)?,
+        Value::String(text) => parse_key(text)?,
         other => {
             Key(other.as_u64().ok_or_else(|| Error::invalid("the key is neither text nor a whole number from 0"))?)
         }
     };
-    Ok((key, actors::encode(session, found, message)?))
+    Ok((key, session.encode(found, message)?))
 }
 
 impl Messages for Batch {

@@ -3,20 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_kernels::id::Key;
-use ringhold_kernels::schema::Schema;
-use ringhold_table::{Row, Rows, Selection};
+use ringhold_client::client::dynamic::{KeyRows, Session, lacking_json, ranges_json, with_keys};
+use ringhold_client::client::{Change, Start};
+use ringhold_table::{Rows, Selection};
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::body::{Request, Response};
-use super::error::{Error, Kind};
+use super::error::Error;
 use super::query::Query;
 use super::server::Server;
-use super::upstream::Session;
 use super::{sse, tables};
-use crate::cli::tables::{KEYS, lacking_json, with_keys};
-use crate::client::{Change, Start, TableError};
 
 /// How often a cursor is sent that has advanced without a change. One that is too old would begin with the whole table.
 const QUIET_PROGRESS_EVERY: Duration = Duration::from_secs(5);
@@ -24,23 +21,23 @@ const QUIET_PROGRESS_EVERY: Duration = Duration::from_secs(5);
 pub async fn follow(server: &Server, request: Request, type_name: &str) -> Result<Response, Error> {
     let query = Query::parse(request.uri(), &["where", "columns", "start", "unmatched", "tenant"])?;
     let start = start(&request, &query)?;
-    let session = server.upstream.session()?;
+    let session = server.cluster.session()?;
     let schema = &session.find(type_name)?.schema;
     tables::check(&query, schema)?;
     let mut feed = session.client.changes_of(schema);
     if let Some(filter) = query.text("where") {
         feed = feed.filter(filter);
     }
-    if let Some(columns) = query.text("columns") {
-        feed = feed.columns(with_keys(columns, schema).map_err(|failure| Error::of(Kind::Invalid, failure))?);
+    if let Some(columns) = query.value("columns", |text| Selection::parse(Some(text), &schema.state))? {
+        feed = feed.columns(with_keys(&columns));
     }
     if query.flag("unmatched")? {
         feed = feed.unmatched();
     }
-    if let Some(tenant) = session.other_tenant(query.text("tenant"), server.deadline).await? {
+    if let Some(tenant) = query.other_tenant(&session.client.admin()).await? {
         feed = feed.tenant(tenant);
     }
-    let (keys, mut changes) = (KeyRows::new(schema)?, feed.start(start).await?);
+    let (keys, mut changes) = (KeyRows::new(schema), feed.start(start).await?);
     Ok(sse::stream(server, |events| async move {
         // The first event has a cursor, so that a reader that reconnects before any change misses none.
         let (mut change, mut progress_due) = (Change::Progress, Instant::now());
@@ -53,7 +50,7 @@ pub async fn follow(server: &Server, request: Request, type_name: &str) -> Resul
                     events.send("unmatched", None, array(&session, keys.of(&others)).await?).await
                 }
                 Change::Reset(shards) => {
-                    let shards: Vec<[u32; 2]> = shards.ranges().iter().map(|range| [range.start, range.end]).collect();
+                    let shards = ranges_json(shards.ranges());
                     events.send("reset", Some(&cursor()), json!({"shards": shards}).to_string()).await;
                 }
                 Change::Behind(lacking) => events.send("behind", None, lacking_json(&[lacking])[0].to_string()).await,
@@ -98,25 +95,4 @@ async fn array(session: &Arc<Session>, rows: Rows) -> Result<Vec<u8>, Error> {
         out
     };
     tables::aside(write).await
-}
-
-/// Makes rows that have only the columns [`KEYS`].
-struct KeyRows {
-    selection: Arc<Selection>,
-    state: Vec<u8>,
-}
-
-impl KeyRows {
-    fn new(schema: &Schema) -> Result<KeyRows, TableError> {
-        let selection = Arc::new(Selection::parse(Some(&KEYS.join(",")), &schema.state)?);
-        Ok(KeyRows { selection, state: vec![0; schema.state.size()] })
-    }
-
-    fn of(&self, keys: &[Key]) -> Rows {
-        let mut packed = Vec::new();
-        for key in keys {
-            self.selection.pack(&Row { key: *key, handled: 0, faults: 0, state: &self.state }, &mut packed);
-        }
-        Rows::new(self.selection.clone(), packed).expect("they are whole rows")
-    }
 }

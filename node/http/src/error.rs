@@ -2,14 +2,13 @@
 
 use hyper::StatusCode;
 use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER};
+use ringhold_client::client::dynamic::{BadMessage, lacking_json};
+use ringhold_client::client::text::{explain, explain_ask};
+use ringhold_client::client::{self, AskError, Code, TableError};
+use ringhold_wire::secret::redacted;
 use serde_json::{Value, json};
 
 use super::body::{self, Response};
-use crate::cli::connect;
-use crate::cli::exit::Failure;
-use crate::cli::tables::lacking_json;
-use crate::client::{self, AskError, Code, TableError};
-use crate::config::secret::redacted;
 
 /// Declares [`Kind`] from a table of words, statuses and meanings, which the OpenAPI document lists too.
 macro_rules! kinds {
@@ -72,12 +71,6 @@ impl Error {
         Error::new(Kind::Invalid, message)
     }
 
-    /// Takes the message and the details of what a command would report.
-    pub fn of(kind: Kind, failure: Failure) -> Error {
-        let details = if let Some(Value::Object(details)) = failure.details { details } else { Default::default() };
-        Error { kind, message: failure.message, details: details.into_iter().collect() }
-    }
-
     /// Refuses a method. `allowed` lists those of the path.
     pub fn method(method: &hyper::Method, allowed: &'static str) -> Error {
         Error::new(Kind::Method, format!("this path does not take {method}: use {allowed}")).with("allow", allowed)
@@ -111,13 +104,13 @@ impl Error {
 
 impl From<client::Error> for Error {
     fn from(error: client::Error) -> Error {
-        Error::coded(error.code(), connect::failure(error).message)
+        Error::coded(error.code(), explain(&error))
     }
 }
 
 impl From<AskError> for Error {
     fn from(error: AskError) -> Error {
-        Error::coded(error.code(), connect::ask_failure(error).message)
+        Error::coded(error.code(), explain_ask(&error))
     }
 }
 
@@ -133,9 +126,12 @@ impl From<TableError> for Error {
     }
 }
 
-/// Returns whether a node's refusal is about the role or the tenant of the certificate.
-pub fn is_denial(text: &str) -> bool {
-    ringhold_wire::wire::Failed::text(text).code() == Code::Denied
+impl From<BadMessage> for Error {
+    fn from(BadMessage { text, details }: BadMessage) -> Error {
+        let mut error = Error::coded(Code::InvalidArgument, text);
+        error.details.extend(details.as_object().cloned().into_iter().flatten());
+        error
+    }
 }
 
 #[cfg(test)]

@@ -6,26 +6,26 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
+use ringhold_client::client::{Code, Error, Failed};
 use rustix::fs::Mode;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 
-use crate::cli::exit::{self, Failure};
-use crate::config::rule;
-
 /// An address that only this machine can reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Listen {
+    /// A loopback address.
     Tcp(SocketAddr),
+    /// A Unix socket that only the same user can open.
     Unix(PathBuf),
 }
 
 impl Listen {
+    /// Parses `IP:PORT`, `localhost:PORT` or `unix:PATH`. The error lists these forms.
     pub fn parse(text: &str) -> Result<Listen, String> {
         const FORMS: &str = "write 127.0.0.1:PORT, [::1]:PORT or unix:PATH";
         if let Some(path) = text.strip_prefix("unix:").filter(|path| !path.is_empty()) {
-            return rule::in_home(Path::new(path), |path| format!("unix:{path}"))
-                .map_or(Ok(Listen::Unix(path.into())), Err);
+            return Ok(Listen::Unix(path.into()));
         }
         let address = match text.strip_prefix("localhost:") {
             Some(port) => port.parse().ok().map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port))),
@@ -40,19 +40,11 @@ impl Listen {
         }
     }
 
-    /// Returns what URLs begin with.
+    /// Returns the base URL.
     pub fn url(&self) -> String {
         match self {
             Listen::Tcp(address) => format!("http://{address}"),
             Listen::Unix(_) => "http://localhost".into(),
-        }
-    }
-
-    /// Returns a command that requests the path which is appended to it.
-    pub fn curl(&self) -> String {
-        match self {
-            Listen::Tcp(_) => format!("curl {}", self.url()),
-            Listen::Unix(path) => format!("curl --unix-socket {path:?} {}", self.url()),
         }
     }
 }
@@ -77,13 +69,15 @@ pub enum Listener {
 }
 
 impl Listener {
-    pub async fn bind(listen: &Listen) -> Result<Listener, Failure> {
+    pub async fn bind(listen: &Listen) -> Result<Listener, Error> {
         let bound = match listen {
+            Listen::Tcp(address) if !address.ip().is_loopback() => Err(io::Error::other("not a loopback address")),
             Listen::Tcp(address) => bind_tcp(*address).await,
             Listen::Unix(path) => bind_unix(path).await,
         };
         bound.map_err(|why| {
-            Failure::new(exit::FAILED, format!("cannot listen at {listen}: {why}. Name another place with --listen"))
+            let text = format!("cannot listen at {listen}: {why}. Name another address with --listen");
+            Error::Failed(Failed::new(Code::ClientSetup, text))
         })
     }
 

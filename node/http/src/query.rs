@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use hyper::Uri;
 use percent_encoding::percent_decode_str;
-use ringhold_kernels::suggest;
+use ringhold_actor::suggest;
+use ringhold_client::client::admin::Admin;
+use ringhold_client::client::dynamic::check_other_tenant;
+use ringhold_client::client::text::duration;
 
 use super::error::Error;
-use crate::cli::values;
 
 /// The longest that a request may wait for the cluster.
 const TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
@@ -62,11 +64,19 @@ impl Query {
 
     /// Returns the parameter `timeout`, or else the default.
     pub fn timeout(&self, default: Duration) -> Result<Duration, Error> {
-        let parse = |text: &str| match values::time(text)? {
+        let parse = |text: &str| match duration(text)? {
             limit if limit > TIMEOUT_MAX => Err("write at most 60m".to_owned()),
             limit => Ok(limit),
         };
         Ok(self.value("timeout", parse)?.unwrap_or(default))
+    }
+
+    /// Checks the parameter `tenant`. Returns `None` for the client's own tenant.
+    pub async fn other_tenant(&self, admin: &Admin) -> Result<Option<&str>, Error> {
+        let Some(name) = self.text("tenant") else { return Ok(None) };
+        let tenancy = admin.tenancy().await?;
+        check_other_tenant(&tenancy, name).map_err(|error| Error::from(error).with("parameter", "tenant"))?;
+        Ok((name != tenancy.own).then_some(name))
     }
 }
 

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use hyper::Method;
 use hyper::header::HeaderName;
+use ringhold_client::client::in_trace;
 use serde_json::json;
 
 use super::body::{self, Request, Response};
@@ -11,7 +12,6 @@ use super::error::{Error, Kind};
 use super::query::{self, Query};
 use super::server::Server;
 use super::{actors, batches, changes, console, openapi, tables};
-use crate::client::in_trace;
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 

@@ -9,7 +9,8 @@ use hyper::header::{CACHE_CONTROL, CONNECTION, HeaderValue, X_CONTENT_TYPE_OPTIO
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use ringhold_kernels::registry::Registry;
+use ringhold_client::client;
+use ringhold_client::client::dynamic::Supervisor;
 use tokio::io::{copy, sink};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
@@ -19,9 +20,7 @@ use super::console::Console;
 use super::error::{Error, Kind};
 use super::listen::Listener;
 use super::malformed::Explaining;
-use super::upstream::Upstream;
-use super::{guard, routes};
-use crate::cli::exit::Failure;
+use super::{TypeVersion, guard, routes};
 
 /// How many connections beyond the limit may wait for their 503. Further ones are closed without an answer.
 const REFUSALS_MAX: usize = 64;
@@ -32,10 +31,9 @@ const HEAD_BYTES_MAX: usize = 256 << 10;
 
 /// What all requests share.
 pub struct Server {
-    pub upstream: Arc<Upstream>,
+    pub cluster: Arc<Supervisor>,
     pub console: Console,
-    /// The types of this binary, which know the numbers of their versions.
-    pub registry: Registry,
+    pub type_version: TypeVersion,
     /// How long a request waits for the cluster, unless it has a `timeout`.
     pub deadline: Duration,
     connections_max: u16,
@@ -45,17 +43,17 @@ pub struct Server {
 
 impl Server {
     pub fn new(
-        upstream: Arc<Upstream>,
+        cluster: Arc<Supervisor>,
         console: Console,
-        registry: Registry,
+        type_version: TypeVersion,
         deadline: Duration,
         connections_max: u16,
     ) -> Server {
         let connections = Arc::new(Semaphore::new(connections_max.into()));
         Server {
-            upstream,
+            cluster,
             console,
-            registry,
+            type_version,
             deadline,
             connections_max,
             connections,
@@ -142,13 +140,14 @@ impl Server {
         )
     }
 
-    /// Lets open requests finish within the deadline, and closes the client.
+    /// Waits for open requests until the deadline, and for running actions. Then closes the client.
     ///
     /// # Errors
     /// If tells may not have reached their node.
-    pub async fn stop(&self) -> Result<(), Failure> {
+    pub async fn stop(&self) -> Result<(), client::Error> {
         self.stopping.send_replace(true);
         let _ = timeout(self.deadline, self.connections.acquire_many(self.connections_max.into())).await;
-        self.upstream.close().await
+        self.console.finish_actions().await;
+        self.cluster.close().await
     }
 }

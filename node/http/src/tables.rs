@@ -2,8 +2,10 @@
 
 use hyper::Version;
 use hyper::header::{ACCEPT, HeaderMap};
-use ringhold_kernels::json::TypeNames;
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::json::TypeNames;
+use ringhold_actor::schema::Schema;
+use ringhold_client::client::dynamic::Session;
+use ringhold_client::client::{Table, TableError, Untyped};
 use ringhold_table::{Filter, Order, Rows, Selection};
 use serde_json::json;
 
@@ -11,8 +13,6 @@ use super::body::{self, JSON, JSON_LINES, Request, Response};
 use super::error::{Error, Kind};
 use super::query::Query;
 use super::server::Server;
-use super::upstream::Session;
-use crate::client::{Table, TableError, Untyped};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Format {
@@ -30,7 +30,7 @@ const FORMATS: [(Format, &str, &str); 3] = [
 
 pub async fn count(server: &Server, request: Request, type_name: &str) -> Result<Response, Error> {
     let query = Query::parse(request.uri(), &["where", "tenant", "timeout"])?;
-    let session = server.upstream.session()?;
+    let session = server.cluster.session()?;
     let (table, at_us) = open(server, &session, &session.find(type_name)?.schema, &query).await?;
     Ok(body::json(&json!({"type": type_name, "at_us": at_us, "count": table.count().await?})))
 }
@@ -42,7 +42,7 @@ pub async fn rows(server: &Server, request: Request, type_name: &str) -> Result<
     let query = Query::parse(request.uri(), &["where", "sort", "limit", "columns", "tenant", "format", "timeout"])?;
     let named = |name: &str| FORMATS.into_iter().find(|format| format.1 == name).ok_or("write jsonl, json or csv");
     let (format, _, content_type) = query.value("format", named)?.unwrap_or_else(|| accepted(request.headers()));
-    let session = server.upstream.session()?;
+    let session = server.cluster.session()?;
     let (table, at_us) = open(server, &session, &session.find(type_name)?.schema, &query).await?;
     let mut batches = table.batches()?;
     // Until the first rows are there, a failure can still have its status.
@@ -92,7 +92,7 @@ async fn open(
 ) -> Result<(Table<Untyped>, u64), Error> {
     check(query, schema)?;
     let (rows_max, limit) = (query.number("limit")?, query.timeout(server.deadline)?);
-    let tenant = session.other_tenant(query.text("tenant"), limit).await?;
+    let tenant = query.other_tenant(&session.client.admin().within(limit)).await?;
     let snapshot = session.client.snapshot_within(limit).await?;
     if !snapshot.lacking().is_empty() {
         return Err(TableError::Incomplete(snapshot.lacking().to_vec()).into());

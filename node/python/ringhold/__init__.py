@@ -5,7 +5,7 @@ with ringhold.connect("127.0.0.1:7420", data_dir="ringhold-data") as cluster:
     print(account["alice"].ask("Deposit", cents=500))
 """
 
-from . import aio
+from . import admin, aio
 from ._actors import Actor, Actors
 from ._batch import Replies, hashed
 from ._build import build
@@ -16,12 +16,14 @@ from ._nodes import LocalCluster, start
 from ._processes import Node
 from ._tables import Snapshot, Table
 from ._values import ActorId
+from .admin import Admin
 from .errors import Deadline, Denied, Error, Fault, MessageError, NoActor, Overloaded, UnknownType, Unreachable
 
 __all__ = [
     "Actor",
     "ActorId",
     "Actors",
+    "Admin",
     "Change",
     "Changes",
     "Cluster",
@@ -40,6 +42,7 @@ __all__ = [
     "UnknownType",
     "Unreachable",
     "__version__",
+    "admin",
     "aio",
     "build",
     "connect",

@@ -9,6 +9,7 @@ from . import _changes, _connect, _native, _tables
 from ._actors import Actors
 from ._changes import Changes
 from ._tables import Snapshot
+from .admin import Admin
 
 
 def connect(
@@ -42,6 +43,11 @@ class Cluster:
     def types(self) -> list[str]:
         """The names of the actor types that this connection has learned."""
         return self._connection.type_names()
+
+    @property
+    def admin(self) -> Admin:
+        """Manages the cluster's nodes, shards, backups, settings, tenants, certificates and dead letters."""
+        return Admin(_native.Admin(self._connection))
 
     def actors(self, name: str, /) -> Actors:
         """Returns the actors of a type. Raises `UnknownType` if the cluster has none of this name."""

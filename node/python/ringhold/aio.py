@@ -18,8 +18,9 @@ from ._changes import AsyncChanges as Changes
 from ._processes import READY_TIMEOUT, Local, Processes
 from ._tables import AsyncSnapshot as Snapshot
 from ._tables import AsyncTable as Table
+from .admin import AsyncAdmin as Admin
 
-__all__ = ["Actor", "Actors", "Changes", "Cluster", "LocalCluster", "Snapshot", "Table", "connect", "start"]
+__all__ = ["Actor", "Actors", "Admin", "Changes", "Cluster", "LocalCluster", "Snapshot", "Table", "connect", "start"]
 
 _T = TypeVar("_T")
 _pollers: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, _native.Poller] = weakref.WeakKeyDictionary()
@@ -98,6 +99,11 @@ class Cluster:
     def types(self) -> list[str]:
         """The names of the actor types that this connection has learned."""
         return self._connection.type_names()
+
+    @property
+    def admin(self) -> Admin:
+        """Manages the cluster, as `ringhold.Cluster.admin` does."""
+        return Admin(_native.Admin(self._connection), _run)
 
     async def actors(self, name: str, /) -> Actors:
         """Returns the actors of a type. Raises `UnknownType` if the cluster has none of this name."""

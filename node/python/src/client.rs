@@ -13,14 +13,15 @@ use ringhold_actor::id::{ActorId, Key};
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::schema::Schema;
 use ringhold_actor::suggest;
+use ringhold_client::client::dynamic::with_name;
 use ringhold_client::client::{AskError, Client, Error, Options};
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Files, Identity, Role};
-use ringhold_wire::wire::{Key64, Request, Response};
+use ringhold_wire::wire::{Key64, NamedActor};
 
 use crate::call::{Call, Spawned};
 use crate::process::{Local, Process};
-use crate::session::{self, Learned, Session};
+use crate::session::{Learned, Session};
 use crate::{errors, values};
 
 /// Longer times, such as `math.inf`, are cut to this, which a clock can still add.
@@ -190,17 +191,9 @@ impl ActorType {
         let (client, to, limit, learned) = (self.client()?, self.id(key), self.ask_deadline, self.learned.clone());
         let work = async move { client.ask_raw(to, &payload, limit).await };
         let finish = move |py: Python<'_>, reply: Result<Vec<u8>, AskError>| {
-            let mut error = match reply {
-                Ok(reply) => return values::read(py, &learned.schema.reply, &reply, &learned.names),
-                Err(error) => error,
-            };
-            if let AskError::NotHandled { actor, .. }
-            | AskError::Deadline { actor, .. }
-            | AskError::ConnectionLost { actor } = &mut error
-            {
-                *actor = format!("`{}` {}", learned.schema.name, to.key);
-            }
-            Err(errors::of_ask(py, &error))
+            let name = || format!("`{}` {}", learned.schema.name, to.key);
+            let reply = reply.map_err(|error| errors::of_ask(py, &with_name(error, name())))?;
+            values::read(py, &learned.schema.reply, &reply, &learned.names)
         };
         Ok(Call::new(work, finish).brief())
     }
@@ -224,16 +217,14 @@ impl ActorType {
     fn state(&self, key: u64) -> PyResult<Call> {
         let (client, limit, learned) = (self.client()?, self.ask_deadline, self.learned.clone());
         let work = async move {
-            let request = Request::Inspect { type_id: learned.schema.type_id(), key: Key64(key) };
-            let Response::Inspected(actor) = client.request(request, limit).await? else {
-                return Err(session::unexpected(&client));
-            };
+            let (admin, type_id) = (client.admin().within(limit), learned.schema.type_id());
+            let typed = Key(key).to_string();
+            let actor = admin.inspect(NamedActor { type_id, key: Key64(key), typed, tenant: None }).await?;
             if actor.layout_hash == learned.schema.layout_hash() {
                 return Ok((Some(learned.schema), actor.state));
             }
             // The type was upgraded, and states are not converted back.
-            let now =
-                session::actor_types(&client, limit).await?.into_iter().find(|ty| ty.layout_hash == actor.layout_hash);
+            let now = admin.actor_types().await?.into_iter().find(|ty| ty.layout_hash == actor.layout_hash);
             Ok((now.map(|now| Arc::new(now.schema)), actor.state))
         };
         let names = self.names().clone();
@@ -254,7 +245,7 @@ fn none(py: Python<'_>, result: Result<(), Error>) -> PyResult<Py<PyAny>> {
     result.map(|()| py.None()).map_err(|error| errors::of_client(py, &error))
 }
 
-fn seconds(seconds: f64) -> PyResult<Duration> {
+pub fn seconds(seconds: f64) -> PyResult<Duration> {
     match seconds > 0.0 {
         true => Ok(Duration::from_secs_f64(seconds.min(FOR_EVER.as_secs_f64()))),
         false => Err(PyValueError::new_err(format!("a timeout is a number of seconds above zero, not {seconds}"))),

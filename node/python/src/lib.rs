@@ -2,6 +2,7 @@
 //!
 //! Read [`call::Call`] first: everything that waits is one.
 
+mod admin;
 mod batch;
 mod call;
 mod client;
@@ -18,6 +19,7 @@ use pyo3::prelude::*;
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     batch::register(module)?;
+    module.add_class::<admin::Admin>()?;
     module.add_class::<call::Call>()?;
     module.add_class::<client::ActorType>()?;
     module.add_class::<client::Connection>()?;

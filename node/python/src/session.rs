@@ -10,8 +10,7 @@ use parking_lot::Mutex;
 use pyo3::prelude::*;
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::schema::Schema;
-use ringhold_client::client::{Client, Error, Options, Snapshot};
-use ringhold_wire::wire::{ActorType, Request, Response, TypeLayout};
+use ringhold_client::client::{Client, Error, Options, Snapshot, dynamic};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -54,13 +53,13 @@ pub struct Sessions {
 }
 
 impl Session {
-    /// Connects twice: once to learn the types, and then with their layouts, so that a node that has changed one converts
-    /// messages or refuses them, and never misreads them.
+    /// Connects, and learns the cluster's actor types.
     pub async fn open(process: &'static Process, options: Options) -> Result<Arc<Session>, Error> {
-        let types = actor_types(&Client::connect(options.clone()).await?, options.ask_deadline).await?;
+        let first = dynamic::Session::open(&options, options.ask_deadline).await?;
+        let names = first.names.clone();
         let (clients, snapshots, is_closed) = Default::default();
         let session = Arc::new(Session { options, clients, types: Mutex::default(), snapshots, is_closed, process });
-        session.add(types).await?;
+        session.add(first, names);
         let mut sessions = process.sessions.lock();
         sessions.open.retain(|open| open.strong_count() > 0);
         sessions.open.push(Arc::downgrade(&session));
@@ -69,23 +68,24 @@ impl Session {
 
     /// Learns the types that have appeared since connecting.
     pub async fn refresh(&self, client: &Client) -> Result<(), Error> {
-        let types = actor_types(client, self.options.ask_deadline).await?;
-        if types.iter().any(|ty| self.find(&ty.schema.name).is_none()) { self.add(types).await } else { Ok(()) }
+        let mut types = client.admin().actor_types().await?;
+        let names = dynamic::type_names(&types);
+        types.retain(|ty| self.find(&ty.schema.name).is_none());
+        if !types.is_empty() {
+            self.add(dynamic::Session::with_types(&self.options, types).await?, names);
+        }
+        Ok(())
     }
 
-    async fn add(&self, types: Vec<ActorType>) -> Result<(), Error> {
-        let mut schemas: Vec<Schema> = types.into_iter().map(|ty| ty.schema).collect();
-        let names = Arc::new(TypeNames::of(&schemas));
-        schemas.retain(|schema| self.find(&schema.name).is_none());
-        let options = Options { types: schemas.iter().map(TypeLayout::of).collect(), ..self.options.clone() };
-        let connected = Client::connect(options).await?;
+    /// Takes the client of a session, for that session's types.
+    fn add(&self, session: dynamic::Session, names: TypeNames) {
+        let names = Arc::new(names);
         let mut clients = self.clients.lock();
         let client = clients.len();
-        clients.push(connected);
+        clients.push(session.client);
         let learned =
-            schemas.into_iter().map(|schema| Learned { schema: Arc::new(schema), names: names.clone(), client });
+            session.types.into_iter().map(|ty| Learned { schema: Arc::new(ty.schema), names: names.clone(), client });
         self.types.lock().extend(learned);
-        Ok(())
     }
 
     pub fn find(&self, name: &str) -> Option<Learned> {
@@ -171,17 +171,6 @@ async fn flush(clients: &[Client], limit: Duration) -> Result<(), Error> {
         });
     }
     result
-}
-
-pub async fn actor_types(client: &Client, limit: Duration) -> Result<Vec<ActorType>, Error> {
-    match client.request(Request::ActorTypes, limit).await? {
-        Response::ActorTypes(types) => Ok(types),
-        _ => Err(unexpected(client)),
-    }
-}
-
-pub fn unexpected(client: &Client) -> Error {
-    Error::Protocol { address: client.address(), detail: "unexpected response".into() }
 }
 
 /// Closes every connection of this process. The call returns what went wrong, as a list of texts.

@@ -72,7 +72,7 @@ impl Verified {
         for device in &self.contents.devices {
             let path = self.folder.join(file_of(device.number));
             let failed = |source: backup::Error| Error::File { path: path.clone(), source };
-            let folder = tempfile::tempdir_in(scratch).map_err(io_at("written to", scratch))?;
+            let folder = tempfile::tempdir_in(scratch).map_err(io_at("write to", scratch))?;
             let blocks = Sled::open(folder.path()).map_err(|error| failed(checkpoints::Error::from(error).into()))?;
             let store =
                 Checkpoints::open(Arc::new(blocks), Options::default()).map_err(|error| failed(error.into()))?;

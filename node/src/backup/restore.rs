@@ -11,7 +11,7 @@ use ringhold_storage::backup::{self, Sum};
 use ringhold_storage::checkpoints::mismatches;
 use ringhold_wire::network::Network;
 
-use super::{Beside, Contents, DEVICES_MAX, Error, OfDevice, STATE, file_of, hex, io_at};
+use super::{Contents, DEVICES_MAX, Error, OfDevice, STATE, StagedDirectory, file_of, hex, io_at, read_manifest};
 use crate::config::Config;
 use crate::membership as cluster;
 use crate::node::Storage;
@@ -47,7 +47,7 @@ pub(crate) fn verify_files(
     registry: Option<&Registry>,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Verified, Error> {
-    let contents = Contents::read(folder)?;
+    let contents = read_manifest(folder)?;
     let path = folder.join(STATE);
     let (sum, agreed) =
         backup::read_agreed(&mut open(&path)?).map_err(|source| Error::File { path: path.clone(), source })?;
@@ -132,9 +132,9 @@ impl Verified {
         if !config.node.join.is_empty() {
             return Err(Error::Joins);
         }
-        let beside = Beside::new(&config.node.data_dir)?;
+        let staged = StagedDirectory::new(&config.node.data_dir)?;
         let mut there = config.clone();
-        there.node.data_dir = beside.path().into();
+        there.node.data_dir = staged.path().into();
         let mut id = [0; 16];
         network.random(&mut id);
         let name = match config.node.cluster == Config::default().node.cluster {
@@ -155,7 +155,7 @@ impl Verified {
             }
             cluster::restore(&storage.control, &state)?;
         }
-        beside.take_place()?;
+        staged.publish()?;
         Ok(Restored { cluster: id_text(&id), name, data_dir: config.node.data_dir.clone() })
     }
 }

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 
 use super::schedule::Error;
-use super::{CONTENTS, STATE, io_at, sync_folder};
+use super::{CONTENTS, STATE, io_at, sync_directory};
 use crate::config::{Location, S3Url};
 use crate::runtime::time::utc;
 use crate::s3::Bucket;
@@ -113,9 +113,9 @@ impl Store<'_> {
             Store::Local(path) => {
                 let directory = path.join(directory);
                 for file in files.iter().map(|file| directory.join(file)) {
-                    fs::remove_file(&file).map_err(io_at("deleted", &file))?;
+                    fs::remove_file(&file).map_err(io_at("delete", &file))?;
                     if file.ends_with(CONTENTS) {
-                        sync_folder(&directory)?;
+                        sync_directory(&directory)?;
                     }
                 }
                 // It stays if it contains anything else.
@@ -134,7 +134,7 @@ impl Store<'_> {
 /// Lists the names of the entries of one type. Symbolic links are not followed.
 fn entries(directory: &Path, is_wanted: fn(&fs::FileType) -> bool) -> Result<Vec<String>, Error> {
     let entries =
-        fs::read_dir(directory).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(io_at("listed", directory))?;
+        fs::read_dir(directory).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(io_at("list", directory))?;
     let wanted = entries.into_iter().filter(|entry| entry.file_type().is_ok_and(|kind| is_wanted(&kind)));
     Ok(wanted.filter_map(|entry| entry.file_name().into_string().ok()).collect())
 }

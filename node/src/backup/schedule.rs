@@ -16,10 +16,10 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{error, info};
 
-use super::fetch::fetch_into;
 use super::retention::{self, Name};
-use super::{Beside, CONTENTS, verify_files};
+use super::{CONTENTS, StagedDirectory, verify_files};
 use crate::client;
+use crate::client::admin::backup::fetch_into;
 use crate::config::{Config, Location};
 use crate::node::Node;
 use crate::node::backups::Coordinator;
@@ -44,6 +44,8 @@ pub struct Schedule {
 pub(super) enum Error {
     #[error(transparent)]
     Backup(#[from] super::Error),
+    #[error(transparent)]
+    Fetch(#[from] client::admin::backup::Error),
     #[error(transparent)]
     S3(#[from] s3::Error),
     #[error("{0}")]
@@ -155,13 +157,13 @@ impl Service {
 
     /// Fetches a backup and reads it back, because older ones are deleted on the strength of it.
     async fn fetch(&self, folder: &Path) -> Result<(), Error> {
-        let ask = async |request: Request, limit: Duration| {
+        let ask = |request: Request, limit: Duration| async move {
             self.node.request(request, limit).await.map_err(client::Error::Failed)
         };
-        let beside = Beside::new(folder)?;
-        fetch_into(&ask, env!("CARGO_PKG_VERSION"), REQUEST_TIMEOUT, beside.path(), &mut |_, _| ()).await?;
-        verify_files(beside.path(), None, &mut |_, _| ())?;
-        Ok(beside.take_place()?)
+        let staged = StagedDirectory::new(folder)?;
+        fetch_into(ask, env!("CARGO_PKG_VERSION"), REQUEST_TIMEOUT, staged.path(), |_, _| ()).await?;
+        verify_files(staged.path(), None, &mut |_, _| ())?;
+        Ok(staged.publish()?)
     }
 
     async fn unless_stopped<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {

@@ -8,12 +8,12 @@ use ringhold_kernels::registry::Registry;
 use ringhold_wire::network::{Network, RealNetwork};
 use serde_json::json;
 
-use super::connect::{self, Connection};
 use super::exit::{self, Failure};
-use super::output::{Output, bytes, counted, fine_span};
-use super::{Globals, config, location};
+use super::output::{Output, bytes, counted};
+use super::{Globals, config, connect, location};
 use crate::admin::audit::{Audit, By, Change};
-use crate::backup::{self, Contents, Error};
+use crate::backup::{self, Error};
+use crate::client;
 use crate::config::{Config, Format, Location, Log};
 use crate::progress::{Progress, Unit};
 use crate::runtime::logs;
@@ -44,37 +44,19 @@ pub(super) fn progress_in(unit: Unit) -> impl FnMut(u64, u64) {
     }
 }
 
-fn bytes_of(contents: &Contents) -> u64 {
-    contents.state.bytes + contents.devices.iter().map(|device| device.bytes).sum::<u64>()
-}
-
 /// Backs up the running cluster.
 pub fn backup(globals: &Globals, to: &Location, output: Output) -> Result<u8, Failure> {
     let began = Instant::now();
     let contents = location::write(globals, to, BACKUP, |folder| {
-        let mut contents = None;
-        connect::run(globals, async |node: &Connection| {
-            contents = Some(backup::fetch(node.client(), node.limit(), &folder, &mut progress("fetched")).await?);
-            Ok(exit::OK)
-        })?;
-        Ok(contents.expect("the work has succeeded"))
+        connect::run(globals, async |admin| Ok(admin.backup(&folder, progress("fetched")).await?))
     })?;
     let value = json!({
         "folder": to.to_string(),
-        "bytes": bytes_of(&contents),
+        "bytes": contents.bytes(),
         "took_ms": began.elapsed().as_millis() as u64,
         "backup": contents,
     });
-    output.result(value, || {
-        format!(
-            "{} of cluster `{}`, as it was at {} UTC, in {to}\n{}; devices committed nothing for {} of it\n",
-            counted(contents.devices.len() as u64, "device"),
-            contents.cluster.name,
-            contents.at,
-            bytes(bytes_of(&contents)),
-            fine_span(contents.held_us * 1_000),
-        )
-    });
+    output.result(value, || contents.summary(to) + "\n");
     Ok(exit::OK)
 }
 
@@ -121,10 +103,19 @@ fn restore_copy(
     Ok(exit::OK)
 }
 
+impl From<client::admin::backup::Error> for Failure {
+    fn from(error: client::admin::backup::Error) -> Failure {
+        match error {
+            client::admin::backup::Error::Client(error) => error.into(),
+            error => Failure::coded(error.code(), error.to_string()),
+        }
+    }
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
         let code = match error {
-            Error::Client(error) => return connect::failure(error),
+            Error::Client(error) => return error.into(),
             Error::NotEmpty(_) | Error::NoBackup(_) | Error::Joins | Error::NoCheckpoints => exit::USAGE,
             Error::Types { .. } => exit::REFUSED,
             _ => exit::FAILED,

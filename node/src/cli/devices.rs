@@ -3,21 +3,21 @@
 use std::time::Duration;
 
 use ringhold_kernels::gpu::nvml::Health;
-use ringhold_wire::wire::{DeviceState, DeviceStatus};
+use ringhold_wire::wire::DeviceState;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::Globals;
-use super::connect::{self, Connection};
+use super::connect;
 use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes};
 use super::status::{devices_text, with_reasons};
 use crate::device::machine::{Found, Machine};
 
 /// How long to look for a node that the user has not named.
-const UNASKED_LIMIT: Duration = Duration::from_secs(1);
+const IMPLICIT_NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the device is polled until it has moved.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Shows this machine's hardware and the node's devices. A node that the user has named must answer; otherwise it is no
 /// failure if there is none. A node at a given address may run on another machine, so this machine is not shown then.
@@ -25,12 +25,13 @@ pub fn run(globals: &Globals, output: Output) -> Result<u8, Failure> {
     let asked = globals.tls.is_some() || globals.data_dir.is_some() || globals.config.is_some();
     let machine = globals.address.is_empty().then(|| Machine::look(true));
     let asked = asked || machine.is_none();
-    let deadline = if asked { globals.deadline } else { globals.deadline.min(UNASKED_LIMIT) };
-    let devices = match of_the_node(&Globals { deadline, ..globals.clone() }) {
-        Ok(devices) => Ok(devices),
-        Err(failure) if !asked && [exit::UNREACHABLE, exit::REFUSED].contains(&failure.code) => Err(failure),
-        Err(failure) => return Err(failure),
-    };
+    let deadline = if asked { globals.deadline } else { globals.deadline.min(IMPLICIT_NODE_TIMEOUT) };
+    let devices =
+        match connect::run(&Globals { deadline, ..globals.clone() }, async |admin| Ok(admin.devices().await?)) {
+            Ok(devices) => Ok(devices),
+            Err(failure) if !asked && [exit::UNREACHABLE, exit::REFUSED].contains(&failure.code) => Err(failure),
+            Err(failure) => return Err(failure),
+        };
     let value = json!({
         "machine": machine,
         "devices": devices.as_ref().ok().map(|devices| with_reasons(&json!({"devices": devices}), devices)["devices"].take()),
@@ -52,8 +53,8 @@ pub fn run(globals: &Globals, output: Output) -> Result<u8, Failure> {
 }
 
 pub fn retry(globals: &Globals, device: &str, output: Output) -> Result<u8, Failure> {
-    connect::run(globals, async |node: &Connection| {
-        let backends = node.retry(device).await?;
+    connect::run(globals, async |admin| {
+        let backends = admin.retry_device(device).await?;
         output.result(json!({"device": device, "backends": backends}), || match &backends[..] {
             [] => format!("{device} runs on its own backend: there is nothing to retry\n"),
             names => format!("{device} retries {}; `ringhold status` shows the result\n", names.join(", ")),
@@ -65,11 +66,11 @@ pub fn retry(globals: &Globals, device: &str, output: Output) -> Result<u8, Fail
 /// Moves a device to its fallback, and waits until it has moved: the GPU must not be pulled out while it still runs the
 /// device.
 pub fn fallback(globals: &Globals, name: &str, output: Output) -> Result<u8, Failure> {
-    connect::run(globals, async |node: &Connection| {
+    connect::run(globals, async |admin| {
         let until = Instant::now() + globals.deadline;
-        let to = node.leave_backend(name).await?;
+        let to = admin.fall_back(name).await?;
         loop {
-            let devices = node.devices().await?;
+            let devices = admin.devices().await?;
             if let Some(device) = devices.iter().find(|device| device.name == name)
                 && device.backend == to
                 && device.state == DeviceState::Running
@@ -84,18 +85,9 @@ pub fn fallback(globals: &Globals, name: &str, output: Output) -> Result<u8, Fai
                     format!("{name} does not run on {to} yet, but may do so later: `ringhold status` shows its state");
                 return Err(Failure::new(exit::DEADLINE, text));
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     })
-}
-
-fn of_the_node(globals: &Globals) -> Result<Vec<DeviceStatus>, Failure> {
-    let mut devices = Vec::new();
-    connect::run(globals, async |node: &Connection| {
-        devices = node.devices().await?;
-        Ok(exit::OK)
-    })?;
-    Ok(devices)
 }
 
 fn machine_text(machine: &Machine) -> String {
@@ -123,8 +115,7 @@ fn machine_text(machine: &Machine) -> String {
     if let Some(why) = &machine.no_gpus {
         fact("GPUs", why.clone());
     }
-    let facts = facts.text();
-    let mut text = facts.split_once('\n').map_or("", |(_, rows)| rows).to_string();
+    let mut text = facts.body();
     if !machine.gpus.is_empty() {
         text.push_str(&format!("\n{}", gpus_table(machine).text()));
         for found in &machine.gpus {

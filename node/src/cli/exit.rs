@@ -1,5 +1,9 @@
 //! The exit codes of commands.
 
+use crate::client::dynamic::BadMessage;
+use crate::client::text::{explain, explain_ask};
+use crate::client::{self, AskError, Code};
+
 pub const OK: u8 = 0;
 pub const FAILED: u8 = 1;
 pub const USAGE: u8 = 2;
@@ -22,8 +26,11 @@ pub const HELP: &str = "Exit codes:
 /// Why a command failed.
 #[derive(Debug)]
 pub struct Failure {
+    /// The exit code.
     pub code: u8,
-    /// What was being done, to what, what went wrong, what to do.
+    /// The error code, if the failure comes from the cluster or its client.
+    pub cause: Option<Code>,
+    /// The operation that failed, the cause, and the remedy.
     pub message: String,
     /// Details for programs.
     pub details: Option<serde_json::Value>,
@@ -31,11 +38,24 @@ pub struct Failure {
 
 impl Failure {
     pub fn new(code: u8, message: impl Into<String>) -> Failure {
-        Failure { code, message: message.into(), details: None }
+        Failure { code, cause: None, message: message.into(), details: None }
+    }
+
+    /// Creates a failure with the exit code that belongs to an error code.
+    pub fn coded(cause: Code, message: impl Into<String>) -> Failure {
+        Failure { cause: Some(cause), ..Failure::new(cause.exit_code(), message) }
     }
 
     pub fn usage(message: impl Into<String>) -> Failure {
         Failure::new(USAGE, message)
+    }
+
+    /// Adds a line that describes the consequences or the remedy.
+    pub fn and(mut self, line: &str) -> Failure {
+        if !line.is_empty() {
+            self.message = format!("{}\n{line}", self.message);
+        }
+        self
     }
 
     /// Returns the code as a word, for programs.
@@ -51,12 +71,30 @@ impl Failure {
     }
 }
 
+impl From<client::Error> for Failure {
+    fn from(error: client::Error) -> Failure {
+        Failure::coded(error.code(), explain(&error))
+    }
+}
+
+impl From<AskError> for Failure {
+    fn from(error: AskError) -> Failure {
+        Failure::coded(error.code(), explain_ask(&error))
+    }
+}
+
+impl From<BadMessage> for Failure {
+    fn from(BadMessage { text, details }: BadMessage) -> Failure {
+        Failure { details: Some(details), ..Failure::coded(Code::InvalidArgument, text) }
+    }
+}
+
 impl From<crate::config::Error> for Failure {
     fn from(error: crate::config::Error) -> Failure {
         let details = match &error {
             crate::config::Error::Invalid(invalid) => Some(serde_json::json!({"problems": invalid.problems})),
             _ => None,
         };
-        Failure { code: USAGE, message: error.to_string(), details }
+        Failure { details, ..Failure::usage(error.to_string()) }
     }
 }

@@ -4,17 +4,18 @@ use ringhold_wire::wire::{DeviceHealth, DeviceVerdict, Health, Refused, Verdict}
 use serde_json::json;
 
 use super::cluster::balance;
-use super::connect::{self, Connection};
+use super::connect;
 use super::exit::{self, Failure};
 use super::output::{Output, Table};
 use super::{Globals, HealthOf};
 use crate::client::Error;
+use crate::client::admin::Admin;
 use crate::telemetry::health::report::Reports;
 
 pub fn run(globals: &Globals, of: HealthOf, output: Output) -> Result<u8, Failure> {
     if of == HealthOf::Cluster {
-        return connect::run(globals, async |node: &Connection| {
-            let (verdict, disks) = balance::health(node).await?;
+        return connect::run(globals, async |admin| {
+            let (verdict, disks) = balance::health(admin).await?;
             let ok = verdict.ok && disks.reasons.is_empty();
             let reasons = [verdict.reasons, disks.reasons].concat();
             let value = json!({"cluster": ok, "reasons": reasons, "warnings": disks.warnings, "scrubs": disks.scrubs});
@@ -42,11 +43,12 @@ pub fn run(globals: &Globals, of: HealthOf, output: Output) -> Result<u8, Failur
     };
     connect::run_or(
         globals,
-        async |node: &Connection| tell(node.health().await?),
+        |_| (),
+        async |admin: &Admin| tell(admin.health().await?),
         |error| match error {
             Error::Refused { refused: Refused::Starting(waits_for), .. } => tell(starting(waits_for)),
             Error::Refused { refused: Refused::Stopping, .. } => tell(draining()),
-            error => Err(connect::failure(error)),
+            error => Err(error.into()),
         },
     )
 }

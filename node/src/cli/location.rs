@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use tokio::runtime::Runtime;
 
-use super::Globals;
 use super::backup::progress;
 use super::exit::{self, Failure};
 use super::signals::Signals;
+use super::{Globals, connect};
 use crate::config::{Format, Location, Log};
 use crate::runtime::logs;
 use crate::s3::{self, Layout, Staging, Upload};
@@ -60,8 +60,7 @@ pub fn read(
 
 fn runtime(globals: &Globals) -> Result<Runtime, Failure> {
     logs::start(&Log { level: logs::level_of_client(globals.verbose), format: Format::Text });
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| Failure::new(exit::FAILED, format!("cannot start: {error}")))
+    connect::runtime()
 }
 
 impl From<s3::Error> for Failure {

@@ -18,7 +18,6 @@ mod deployed;
 mod devices;
 mod exit;
 mod health;
-#[path = "../../http/src/mod.rs"]
 mod http;
 mod left_out;
 mod location;

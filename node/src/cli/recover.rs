@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::backup::progress_of;
 use super::exit::{self, Failure};
 use super::output::{Output, Table, counted, number};
-use super::{Globals, config};
+use super::{Globals, config, connect};
 use crate::admin::audit::{Audit, By, Change};
 use crate::backup::{LeftDevice, NotRecovered, Remains};
 use crate::config::{Config, Format, Log};
@@ -101,9 +101,7 @@ fn check_running(config: &Config, remains: &Remains) -> Result<(), Failure> {
             return Ok(());
         }
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|why| Failure::new(exit::FAILED, format!("cannot start: {why}")))?;
-    let running = runtime.block_on(fence::probe(Arc::new(RealNetwork), identity, remains.addresses()));
+    let running = connect::runtime()?.block_on(fence::probe(Arc::new(RealNetwork), identity, remains.addresses()));
     remains.check_running(&running).map_err(failure)
 }
 

@@ -1,21 +1,21 @@
 //! `status`.
 
 use ringhold_cluster::peers::PeerState;
-use ringhold_kernels::message::Reason;
 use ringhold_wire::wire::{
     BreakerState, ClockStatus, DeviceState, DeviceStatus, NodeState, SessionStatus, ShedLevel, Status, WorkerState,
 };
 use serde_json::{Value, json};
 
 use super::Globals;
-use super::connect::{self, Connection};
+use super::connect;
 use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes, counted, fine_span, number, span};
+use crate::client::text::{reason_text, reason_word};
 
 /// `node log`.
 pub fn log(globals: &Globals, level: &str, output: Output) -> Result<u8, Failure> {
-    connect::run(globals, async |node: &Connection| {
-        let before = node.log_level(level).await?;
+    connect::run(globals, async |admin| {
+        let before = admin.set_log_level(level).await?;
         output.result(json!({"level": level, "before": before}), || {
             format!("the node logs at level {level} now, and at level {before} again once it restarts\n")
         });
@@ -24,8 +24,8 @@ pub fn log(globals: &Globals, level: &str, output: Output) -> Result<u8, Failure
 }
 
 pub fn status(globals: &Globals, output: Output) -> Result<u8, Failure> {
-    connect::run(globals, async |node: &Connection| {
-        let status = node.status().await?;
+    connect::run(globals, async |admin| {
+        let status = admin.node_status().await?;
         output.result(with_reasons(&status, &status.devices), || status_text(&status));
         Ok(exit::OK)
     })
@@ -39,23 +39,6 @@ pub fn with_reasons(status: &impl serde::Serialize, devices: &[DeviceStatus]) ->
         json["unhandled"] = Value::Object(counts.collect());
     }
     value
-}
-
-/// Returns a reason as a word for programs, such as `no_actor`; numbers unknown to this build stay numbers.
-pub fn reason_word(reason: u8) -> String {
-    let Some(reason) = Reason::from_u8(reason) else { return reason.to_string() };
-    let mut word = String::new();
-    for c in format!("{reason:?}").chars() {
-        if c.is_ascii_uppercase() && !word.is_empty() {
-            word.push('_');
-        }
-        word.push(c.to_ascii_lowercase());
-    }
-    word
-}
-
-pub fn reason_text(reason: u8) -> String {
-    Reason::from_u8(reason).map_or_else(|| format!("reason {reason}"), |reason| reason.to_string())
 }
 
 fn status_text(status: &Status) -> String {
@@ -99,10 +82,7 @@ fn status_text(status: &Status) -> String {
             fact("unreachable", format!("node {}: {why}", peer.node));
         }
     }
-    let facts = facts.text();
-    let facts = facts.split_once('\n').map_or("", |(_, rows)| rows);
-
-    let mut text = format!("{facts}\n{}", devices_table(&status.devices).text());
+    let mut text = format!("{}\n{}", facts.body(), devices_table(&status.devices).text());
     for device in &status.devices {
         text.push_str(&notes(device));
     }

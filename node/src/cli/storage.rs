@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_kernels::checkpoint::Record;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
+use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::json::{self, TypeNames};
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::accepted_loss;
@@ -24,6 +24,7 @@ use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes, counted, number};
 use super::{ActorArgs, Globals, StorageCommand, config, left_out, location};
 use crate::admin::audit::{Audit, By, Change};
+use crate::client::dynamic::parse_key;
 use crate::config::{Config, Format, Location, Log};
 use crate::membership::{StoppedMember, stopped_member};
 use crate::progress::{Progress, Unit};
@@ -415,7 +416,7 @@ fn show_actor(
             Stop::Failed(error)
         }
     }
-    let key = Key::parse(&args.key).map_err(|why| Failure::usage(format!("the key cannot be used: {why}")))?;
+    let key = parse_key(&args.key)?;
     let manifest = &store.checkpoints.chain(device, epoch).map_err(failed)?[0];
     let about = store.checkpoints.about(manifest).map_err(failed)?;
     let names = TypeNames::new(about.types.iter().map(|kept| kept.name.as_str()));

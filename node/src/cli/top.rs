@@ -1,20 +1,20 @@
 //! `top`: a live view of the nodes of the cluster.
 
-use std::collections::BTreeMap;
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
 use ringhold_cluster::state::NodeNumber;
-use ringhold_kernels::histogram::Counts;
-use ringhold_wire::wire::admin::{NodeStatus, Request, Response};
-use ringhold_wire::wire::{CheckpointStatus, DeviceState, Latencies, ShedLevel, Status};
+use ringhold_wire::wire::admin::NodeStatus;
+use ringhold_wire::wire::{CheckpointStatus, DeviceState, ShedLevel, Status};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
 use super::Globals;
-use super::connect::{self, Connection};
+use super::connect;
 use super::exit::{self, Failure};
 use super::output::{self, Output, Table, bytes, fine_span, number, span};
+use crate::client::admin::Admin;
+use crate::client::admin::report::{NodeLatencies, quantile, since, waits};
 use crate::runtime::time::utc;
 
 /// How often and how long to show it.
@@ -37,7 +37,7 @@ const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 
 pub fn run(options: &Options, globals: &Globals, output: Output) -> Result<u8, Failure> {
     let live = !output.json && stdout().is_terminal();
-    connect::run(globals, async |node: &Connection| {
+    connect::run(globals, async |admin| {
         if live {
             output::print(ENTER);
         }
@@ -45,7 +45,7 @@ pub fn run(options: &Options, globals: &Globals, output: Output) -> Result<u8, F
             biased;
             _ = tokio::signal::ctrl_c() => Ok(exit::OK),
             () = output::reader_gone() => Ok(exit::OK),
-            ended = look(node, options, output, live) => ended,
+            ended = watch(admin, options, output, live) => ended,
         };
         if live {
             output::print(LEAVE);
@@ -54,23 +54,14 @@ pub fn run(options: &Options, globals: &Globals, output: Output) -> Result<u8, F
     })
 }
 
-/// How long messages took, by node.
-pub type All = BTreeMap<NodeNumber, Latencies>;
-
-async fn look(node: &Connection, options: &Options, output: Output, live: bool) -> Result<u8, Failure> {
-    let (mut next, mut looks) = (Instant::now(), 0);
-    let mut before = All::new();
+async fn watch(admin: &Admin, options: &Options, output: Output, live: bool) -> Result<u8, Failure> {
+    let (mut next, mut updates) = (Instant::now(), 0);
+    let mut before = NodeLatencies::new();
     loop {
-        node.begin_again();
-        let response = node.cluster(Request::Statuses).await?;
-        let Response::Statuses { at_us, nodes } = response else {
-            return Err(Failure::new(exit::FAILED, "unexpected response from the node"));
-        };
-        // A node of an older release does not know.
-        let latencies = match node.cluster(Request::Latencies).await {
-            Ok(Response::Latencies(latencies)) => latencies.into_iter().collect(),
-            _ => All::new(),
-        };
+        let admin = admin.with_budget(admin.timeout());
+        let (at_us, nodes) = admin.node_statuses().await?;
+        // Nodes of the first release do not report latencies.
+        let latencies = admin.node_latencies().await.unwrap_or_default();
         let lately = since(&latencies, &before);
         before = latencies;
         if output.json {
@@ -85,8 +76,8 @@ async fn look(node: &Connection, options: &Options, output: Output, live: bool) 
         } else {
             output::print(&text(at_us, &nodes, &lately, None));
         }
-        looks += 1;
-        if !output::is_open() || options.times.is_some_and(|times| looks >= times) {
+        updates += 1;
+        if !output::is_open() || options.times.is_some_and(|times| updates >= times) {
             return Ok(exit::OK);
         }
         next = (next + options.every).max(Instant::now());
@@ -97,46 +88,12 @@ async fn look(node: &Connection, options: &Options, output: Output, live: bool) 
     }
 }
 
-/// Returns how long messages took since the last look; at the first, since the nodes started.
-pub fn since(now: &All, before: &All) -> All {
-    let counts = |now: &[u64], before: Option<&[u64]>| {
-        let before = before.unwrap_or_default();
-        let difference = |(at, now): (usize, &u64)| now.checked_sub(before.get(at).copied().unwrap_or(0));
-        // The counts of a node that was restarted are new.
-        now.iter().enumerate().map(difference).collect::<Option<Vec<u64>>>().unwrap_or_else(|| now.to_vec())
-    };
-    let one = |(node, now): (&NodeNumber, &Latencies)| {
-        let before = before.get(node);
-        let waits = now.waits.iter().map(|(device, waits)| {
-            let before = before.and_then(|before| before.waits.iter().find(|(name, _)| name == device));
-            (device.clone(), counts(waits, before.map(|(_, waits)| waits.as_slice())))
-        });
-        let asks = counts(&now.asks, before.map(|before| before.asks.as_slice()));
-        (*node, Latencies { asks, waits: waits.collect(), windows: now.windows.clone() })
-    };
-    now.iter().map(one).collect()
-}
-
-/// Returns a share of all durations that were counted, in nanoseconds.
-pub fn quantile<'a>(counted: impl IntoIterator<Item = &'a Vec<u64>>, share: f64) -> Option<u64> {
-    let mut all = Counts::default();
-    for counted in counted {
-        all.buckets.iter_mut().zip(counted).for_each(|(sum, count)| *sum += count);
-    }
-    all.quantile(share).map(|time| time.as_nanos() as u64)
-}
-
-/// Returns how long the messages of a device waited.
-pub fn waits<'a>(latencies: &'a All, node: NodeNumber, device: &str) -> Option<&'a Vec<u64>> {
-    latencies.get(&node)?.waits.iter().find(|(name, _)| name == device).map(|(_, waits)| waits)
-}
-
 /// Returns how many new messages may wait at a worker of a device.
-fn window(latencies: &All, node: NodeNumber, device: &str) -> Option<u64> {
+fn window(latencies: &NodeLatencies, node: NodeNumber, device: &str) -> Option<u64> {
     latencies.get(&node)?.windows.iter().find(|(name, _)| name == device).map(|(_, window)| *window)
 }
 
-fn value(at_us: u64, nodes: &[NodeStatus], latencies: &All) -> Value {
+fn value(at_us: u64, nodes: &[NodeStatus], latencies: &NodeLatencies) -> Value {
     let nodes = nodes.iter().map(|node| match &node.status {
         Ok(status) => {
             let mut value = super::status::with_reasons(status, &status.devices);
@@ -162,7 +119,7 @@ fn value(at_us: u64, nodes: &[NodeStatus], latencies: &All) -> Value {
 /// The columns that a narrow terminal can do without, the least important first.
 const LEAST: [&str; 8] = ["RESTARTS", "PAUSE", "WINDOW", "CHECKPOINT", "SHARDS", "MEMORY", "ACTORS", "WAIT P50"];
 
-fn text(at_us: u64, nodes: &[NodeStatus], latencies: &All, columns: Option<usize>) -> String {
+fn text(at_us: u64, nodes: &[NodeStatus], latencies: &NodeLatencies, columns: Option<usize>) -> String {
     let all = || nodes.iter().filter_map(|node| node.status.as_ref().ok());
     let devices = || all().flat_map(|status| &status.devices);
     let sum = |of: fn(&Status) -> u64| all().map(|status| of(status)).sum::<u64>();
@@ -201,22 +158,9 @@ fn text(at_us: u64, nodes: &[NodeStatus], latencies: &All, columns: Option<usize
     let dash = || "-".to_string();
     for NodeStatus { name, status, node } in nodes {
         let Ok(status) = status else {
-            table.row([
-                name.clone(),
-                dash(),
-                "no answer".into(),
-                dash(),
-                dash(),
-                dash(),
-                dash(),
-                dash(),
-                dash(),
-                dash(),
-                dash(),
-                dash(),
-                dash(),
-                dash(),
-            ]);
+            let mut row: [String; 14] = std::array::from_fn(|_| dash());
+            (row[0], row[2]) = (name.clone(), "no answer".into());
+            table.row(row);
             continue;
         };
         for device in &status.devices {
@@ -269,7 +213,7 @@ fn age(checkpoints: &CheckpointStatus) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use ringhold_kernels::histogram::BUCKETS;
-    use ringhold_wire::wire::DeviceStatus;
+    use ringhold_wire::wire::{DeviceStatus, Latencies};
 
     use super::*;
 
@@ -292,7 +236,7 @@ mod tests {
         let mut waited = vec![0; BUCKETS];
         // Up to 1 ms: the second was one of 100 before the last look.
         (waited[20], waited[30]) = (99, 1);
-        let now: All = [(
+        let now: NodeLatencies = [(
             1,
             Latencies {
                 asks: waited.clone(),
@@ -301,7 +245,7 @@ mod tests {
             },
         )]
         .into();
-        let latencies = since(&now, &All::new());
+        let latencies = since(&now, &NodeLatencies::new());
         let text = |columns| text(1_795_608_005_000_000, &nodes, &latencies, columns);
         assert!(text(Some(60)).lines().skip(2).all(|line| line.chars().count() <= 60), "{}", text(Some(60)));
         let text = text(None);

@@ -8,10 +8,10 @@ use ringhold_wire::wire::ActorType;
 use ringhold_wire::wire::admin::{LEASE, STATE_VERSION, Status};
 use serde_json::json;
 
-use super::connect::{self, Connection};
+use super::connect;
 use super::exit::{self, Failure};
 use super::output::Output;
-use super::{Globals, cluster, config};
+use super::{Globals, config};
 use crate::config::rule::span_ms;
 use crate::config::{Checks, Config, DeviceKind, Error, Source};
 use crate::node::preflight;
@@ -24,8 +24,8 @@ pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u
         Err(Error::Invalid(invalid)) => (None, invalid.problems.iter().map(ToString::to_string).collect()),
         Err(error) => return Err(error.into()),
     };
-    connect::run(globals, async |node: &Connection| {
-        let types = node.actor_types().await?;
+    connect::run(globals, async |admin| {
+        let types = admin.actor_types().await?;
         let mut converted = Vec::new();
         for found in &types {
             match goes_on(found, registry) {
@@ -34,7 +34,7 @@ pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u
                 Err(problem) => problems.push(problem),
             }
         }
-        let status = cluster::status(node).await?;
+        let status = admin.status().await?;
         problems.extend(of_others(&status, &types, registry));
         problems.extend(config.iter().flat_map(|config| not_admitted(config, &status)));
         let changes = converted.iter().map(|(name, from, to)| json!({"type": name, "from": from, "to": to}));

@@ -12,6 +12,8 @@ use super::failover::Failover;
 use super::flights::{Flight, NO_TAIL};
 use super::names::Names;
 use super::states::{Check, States};
+use crate::client::text::number;
+use crate::columns::Table;
 use crate::shipped::flights::{airport, carrier};
 
 /// One run of the demo, from the first message to the last state read back.
@@ -96,7 +98,7 @@ impl Run<'_> {
         let mut airports: Vec<(Key, airport::State)> = self.found.airports.iter().map(|(k, s)| (*k, *s)).collect();
         airports.sort_by_key(|(key, state)| (Reverse(state.knock_on_minutes_caused), *key));
         let row = |(key, state): &(Key, airport::State)| {
-            vec![
+            [
                 key.to_string(),
                 names.of(*key).to_string(),
                 thousands(state.arrivals as i64),
@@ -108,7 +110,7 @@ impl Run<'_> {
         };
         table(
             "Airports whose late arrivals came back to New York as late departures",
-            &["<airport", "<", "arrivals", "mean delay", "knock-ons", "minutes", "mean"],
+            ["airport", "", ">arrivals", ">mean delay", ">knock-ons", ">minutes", ">mean"],
             airports.iter().filter(|(_, state)| state.knock_ons_caused > 0).take(ROWS).map(row).collect(),
         )
     }
@@ -119,7 +121,7 @@ impl Run<'_> {
         airports.retain(|(_, state)| state.departures + state.cancelled > 0);
         airports.sort_by_key(|(key, state)| (Reverse(state.knock_on_minutes_suffered), *key));
         let row = |(key, state): &(Key, airport::State)| {
-            vec![
+            [
                 key.to_string(),
                 names.of(*key).to_string(),
                 thousands(state.departures as i64),
@@ -132,7 +134,7 @@ impl Run<'_> {
         };
         table(
             "Departures from New York",
-            &["<airport", "<", "departures", "cancelled", "late", "mean delay", "knock-ons", "minutes"],
+            ["airport", "", ">departures", ">cancelled", ">late", ">mean delay", ">knock-ons", ">minutes"],
             airports.iter().map(row).collect(),
         )
     }
@@ -145,7 +147,7 @@ impl Run<'_> {
         let rows = aircraft.iter().take(ROWS).map(|(key, state)| {
             // The sequence number comes from an actor, and a wrong one must not abort the report.
             let flight = self.flights.get((state.worst_sequence as usize).wrapping_sub(1));
-            vec![
+            [
                 key.to_string(),
                 flight.map_or("?".into(), |flight| format!("{}{}", flight.carrier, flight.number)),
                 flight.map_or("?".into(), |flight| new_york_time(flight.scheduled)),
@@ -157,7 +159,7 @@ impl Run<'_> {
         });
         table(
             "Longest knock-on of an aircraft",
-            &["<aircraft", "<flight", "<scheduled", "<route", "minutes", "all its knock-ons", "minutes"],
+            ["aircraft", "flight", "scheduled", "route", ">minutes", ">all its knock-ons", ">minutes"],
             rows.collect(),
         )
     }
@@ -170,7 +172,7 @@ impl Run<'_> {
             (Reverse(state.departure_delay_minutes * 1000 / (left(state) as i64).max(1)), *key)
         });
         let row = |(key, state): &(Key, carrier::State)| {
-            vec![
+            [
                 key.to_string(),
                 names.of(*key).to_string(),
                 thousands(state.flights as i64),
@@ -184,7 +186,7 @@ impl Run<'_> {
         };
         table(
             "Carriers by mean departure delay",
-            &["<carrier", "<", "flights", "cancelled", "late", "departure", "arrival", "knock-on", "a flight"],
+            ["carrier", "", ">flights", ">cancelled", ">late", ">departure", ">arrival", ">knock-on", ">a flight"],
             carriers.iter().map(row).collect(),
         )
     }
@@ -241,39 +243,16 @@ fn longest(recoveries: &[Recovery]) -> u64 {
     recoveries.iter().map(|recovery| recovery.took.as_millis() as u64).max().unwrap_or(0)
 }
 
-/// Formats a title, headings and rows. A heading that starts with `<` marks a left-aligned text column. The other
-/// columns contain numbers and are right-aligned.
-fn table(title: &str, headings: &[&str], rows: Vec<Vec<String>>) -> String {
-    let mut lines = vec![headings.iter().map(|heading| heading.trim_start_matches('<').to_string()).collect()];
-    lines.extend(rows);
-    let widths: Vec<usize> = (0..headings.len())
-        .map(|column| lines.iter().map(|line: &Vec<String>| line[column].chars().count()).max().unwrap_or(0))
-        .collect();
-    let mut text = format!("{title}\n");
-    for line in lines {
-        let cell = |((cell, heading), width): ((&String, &&str), &usize)| match heading.starts_with('<') {
-            true => format!("{cell:<width$}"),
-            false => format!("{cell:>width$}"),
-        };
-        let cells: Vec<String> = line.iter().zip(headings).zip(&widths).map(cell).collect();
-        text += "  ";
-        text += cells.join("  ").trim_end();
-        text.push('\n');
-    }
-    text
+/// Formats a title and an indented [`Table`].
+fn table<const N: usize>(title: &str, headings: [&str; N], rows: Vec<[String; N]>) -> String {
+    let mut table = Table::new(headings);
+    rows.into_iter().for_each(|row| table.row(row));
+    format!("{title}\n{}", table.text().lines().map(|line| format!("  {line}\n")).collect::<String>())
 }
 
 /// Formats 1234567 as `1,234,567`.
 pub fn thousands(value: i64) -> String {
-    let digits = value.unsigned_abs().to_string();
-    let mut text = String::from(if value < 0 { "-" } else { "" });
-    for (i, digit) in digits.chars().enumerate() {
-        if i > 0 && (digits.len() - i).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
+    format!("{}{}", if value < 0 { "-" } else { "" }, number(value.unsigned_abs()))
 }
 
 fn mean(sum: i64, count: u32) -> String {
@@ -342,7 +321,7 @@ mod tests {
 
     #[test]
     fn columns_line_up() {
-        let rows = vec![vec!["a".into(), "1".into()], vec!["bcd".into(), "1,000".into()]];
-        assert_eq!(table("T", &["<x", "n"], rows), "T\n  x        n\n  a        1\n  bcd  1,000\n");
+        let rows = vec![["a".into(), "1".into()], ["bcd".into(), "1,000".into()]];
+        assert_eq!(table("T", ["x", ">n"], rows), "T\n  x        n\n  a        1\n  bcd  1,000\n");
     }
 }

@@ -113,7 +113,7 @@ fn no_manifest(folder: &Path) -> Error {
         Err(error) if error.kind() == ErrorKind::NotADirectory => {
             "it is a file; name the folder that `ringhold actor export` made".into()
         }
-        Err(error) => return io_at("listed", folder)(error),
+        Err(error) => return io_at("list", folder)(error),
     };
     Error::NoExport { folder: folder.into(), why }
 }

@@ -19,7 +19,7 @@ pub use manifest::{Manifest, Origin};
 pub use read::Export;
 pub use write::Draft;
 
-use crate::backup;
+use crate::client::admin::backup;
 use crate::client::{EditError, TableError};
 
 /// The folder format that this build reads and writes.
@@ -37,7 +37,7 @@ pub enum Error {
     /// The folder cannot be made.
     #[error(transparent)]
     Folder(#[from] backup::Error),
-    #[error("{} cannot be {what}: {source}", path.display())]
+    #[error("cannot {what} {}: {source}", path.display())]
     Io { what: &'static str, path: PathBuf, source: io::Error },
     #[error("{} is no export: {why}", folder.display())]
     NoExport { folder: PathBuf, why: String },

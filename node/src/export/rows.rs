@@ -44,7 +44,7 @@ impl RowWriter {
         head[16..].copy_from_slice(&row.faults.to_le_bytes());
         for bytes in [&head, row.state] {
             self.hasher.update(bytes);
-            self.out.write_all(bytes).map_err(io_at("written", &self.path))?;
+            self.out.write_all(bytes).map_err(io_at("write", &self.path))?;
         }
         self.actors += 1;
         Ok(())
@@ -53,7 +53,7 @@ impl RowWriter {
     /// Ends the file, and returns it with its checksum.
     pub fn end(self) -> Result<(RowFile, u32), Error> {
         let RowWriter { out, path, schema, actors, hasher } = self;
-        let file = out.into_inner().map_err(|error| io_at("written", &path)(error.into_error()))?;
+        let file = out.into_inner().map_err(|error| io_at("write", &path)(error.into_error()))?;
         Ok((RowFile { schema, actors, file, path }, hasher.finalize()))
     }
 }

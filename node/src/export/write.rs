@@ -7,7 +7,7 @@ use ringhold_kernels::schema::Schema;
 use super::manifest::ExportedType;
 use super::rows::RowWriter;
 use super::{Error, FORMAT, MANIFEST, Manifest, Origin, io_at};
-use crate::backup::{self, Beside};
+use crate::client::admin::backup::{self, StagedDirectory};
 use crate::client::{Table, Untyped};
 use crate::runtime::time::utc;
 
@@ -16,14 +16,14 @@ const NAME_CHARS_MAX: usize = 100;
 
 /// An export that is being written. If it is dropped, nothing is left of it.
 pub struct Draft {
-    beside: Beside,
+    staged: StagedDirectory,
     types: Vec<ExportedType>,
 }
 
 impl Draft {
     /// Begins an export into a folder that does not exist yet or is empty.
     pub fn begin(folder: &Path) -> Result<Draft, Error> {
-        Ok(Draft { beside: Beside::new(folder)?, types: Vec::new() })
+        Ok(Draft { staged: StagedDirectory::new(folder)?, types: Vec::new() })
     }
 
     /// Adds a table of whole rows, which has `counted` of them. Calls `progress` with the rows done.
@@ -36,8 +36,8 @@ impl Draft {
     ) -> Result<(), Error> {
         let plain = schema.name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' });
         let file = format!("{}-{}.rows", self.types.len() + 1, plain.take(NAME_CHARS_MAX).collect::<String>());
-        let path = self.beside.path().join(&file);
-        let mut writer = RowWriter::new(backup::create(&path)?, path, schema.clone());
+        let path = self.staged.path().join(&file);
+        let mut writer = RowWriter::new(backup::create_private(&path)?, path, schema.clone());
         if counted > 0 {
             let (mut batches, mut done) = (table.batches()?, 0);
             while let Some(rows) = batches.next().await? {
@@ -52,7 +52,7 @@ impl Draft {
         if written.actors != counted {
             return Err(Error::Count { name: schema.name.clone(), counted, sent: written.actors });
         }
-        written.file.sync_all().map_err(io_at("written", &written.path))?;
+        written.file.sync_all().map_err(io_at("write", &written.path))?;
         self.types.push(ExportedType {
             name: schema.name.clone(),
             actors: counted,
@@ -68,8 +68,8 @@ impl Draft {
     pub fn finish(self, origin: Origin, at_us: u64) -> Result<Manifest, Error> {
         let manifest = Manifest { format: FORMAT, origin, at: utc(at_us), at_us, types: self.types };
         let text = serde_json::to_string_pretty(&manifest).expect("it is maps with text for keys");
-        backup::write(&self.beside.path().join(MANIFEST), format!("{text}\n").as_bytes())?;
-        self.beside.take_place()?;
+        backup::write_private(&self.staged.path().join(MANIFEST), format!("{text}\n").as_bytes())?;
+        self.staged.publish()?;
         Ok(manifest)
     }
 }

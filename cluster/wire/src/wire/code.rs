@@ -175,6 +175,8 @@ codes! {
     141 DeviceStopped "device_stopped" => Unreachable, 504 connection_lost, 5, Unsafe;
     /// Some devices cannot be read now, so the table would be incomplete.
     142 Incomplete "incomplete" => Unreachable, 503 unreachable, 1, Safe;
+    /// The client cannot write a backup or a certificate to its own disk.
+    143 LocalFile "local_file" => Error, 409 conflict, 1, Useless;
 }
 
 impl Code {

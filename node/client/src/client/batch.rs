@@ -48,6 +48,7 @@ pub trait Messages: Sync {
 pub struct BatchError {
     /// The first row that was not sent.
     pub sent: usize,
+    /// Why that row was not sent.
     pub error: Error,
 }
 

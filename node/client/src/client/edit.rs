@@ -10,14 +10,14 @@ use ringhold_actor::carry::differences;
 use ringhold_actor::schema::Schema;
 use ringhold_table::{Filter, Row, state_hash};
 use ringhold_wire::wire::{
-    Code, EDIT_WORK_LIMIT, EditOutcome, EditRequest, EditResponse, EditScope, EditStep, Failed, IMPORT_PIECE_BYTES,
-    Request, Response,
+    Code, EDIT_WORK_LIMIT, EditOutcome, EditRequest, EditResponse, EditScope, EditStep, IMPORT_PIECE_BYTES, Request,
+    Response,
 };
 pub use ringhold_wire::wire::{Edited, Existing};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::{Client, Error, TableError};
+use super::{Client, Error, TableError, refusal};
 
 /// How long an import waits for unavailable shards, unless its options say otherwise.
 const IMPORT_LIMIT: Duration = Duration::from_secs(60);
@@ -35,6 +35,7 @@ const SOURCE_CHARS_MAX: usize = 1_024;
 pub struct ImportOptions {
     /// The tenant whose actors they become; `None` for that of the client. Another one needs the role `operate`.
     pub tenant: Option<String>,
+    /// Whether actors that already exist are kept or replaced.
     pub existing: Existing,
     /// Where the rows are from, for the audit log.
     pub source: String,
@@ -53,6 +54,7 @@ impl Default for ImportOptions {
 pub struct EditError {
     /// What is known to be done, and durable. A node that did not answer may have done more.
     pub done: Edited,
+    /// Why the rest was not done.
     pub cause: TableError,
 }
 
@@ -172,7 +174,7 @@ impl Import {
     async fn try_push(&mut self, Row { key, handled, faults, state }: Row<'_>) -> Result<(), Error> {
         if state.len() != self.state_bytes {
             let (name, has, wanted) = (&self.editor.schema.name, state.len(), self.state_bytes);
-            return Err(failed(
+            return Err(refusal(
                 Code::InvalidRequest,
                 format!("the row of {name} {key} has a state of {has} bytes, and its schema has {wanted}"),
             ));
@@ -272,7 +274,7 @@ impl Editor {
         match self.send(step).await? {
             EditResponse::OtherLayout { schema, advice } => {
                 let (name, differences) = (&schema.name, differences(&self.schema, &schema).join("; "));
-                Err(Setback::Final(failed(
+                Err(Setback::Final(refusal(
                     Code::StateLayout,
                     match is_delete {
                         true => format!(
@@ -315,7 +317,7 @@ impl Editor {
         async move {
             match client.request(request, limit).await {
                 Ok(Response::Edit(EditResponse::NotStaged(why))) => {
-                    Err(Setback::Passing(failed(Code::Unavailable, why)))
+                    Err(Setback::Passing(refusal(Code::Unavailable, why)))
                 }
                 Ok(Response::Edit(response)) => Ok(response),
                 Ok(_) => Err(Setback::Final(unexpected())),
@@ -326,10 +328,6 @@ impl Editor {
     }
 }
 
-fn failed(code: Code, text: String) -> Error {
-    Error::Failed(Failed::new(code, text))
-}
-
 fn unexpected() -> Error {
-    failed(Code::Internal, "unexpected response from the node: use a client and a node of the same release".into())
+    refusal(Code::Internal, "unexpected response from the node: use a client and a node of the same release")
 }

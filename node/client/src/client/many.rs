@@ -7,15 +7,15 @@ use std::time::Duration;
 use ringhold_actor::actor::MessageOf;
 use ringhold_actor::id::Key;
 use ringhold_actor::message::Reason;
+use ringhold_wire::backoff::Backoff;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{AskError, Asks, Client, Error, Reply, typed_name};
 
 /// How many asks a call for many actors has in flight: a quarter of what a node allows a client.
 pub const WINDOW: usize = 4_096;
-/// The pause before [`Client::wait_until`] asks again doubles from the first to the second.
-const POLL_MIN: Duration = Duration::from_millis(1);
-const POLL_MAX: Duration = Duration::from_millis(100);
+/// The pauses between the polls of [`Client::wait_until`].
+const POLL_BACKOFF: Backoff = Backoff { first: Duration::from_millis(1), longest: Duration::from_millis(100) };
 /// A longer limit counts as this one, which every clock can add.
 pub(super) const LIMIT_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
 
@@ -25,17 +25,36 @@ pub(super) const LIMIT_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3_600
 pub enum ManyError {
     /// The ask of this actor failed, and so did those of `others` after it. A failure does not keep the rest from being asked.
     #[error("{error}{}", others_text(*others))]
-    Failed { key: Key, error: AskError, others: u64 },
+    Failed {
+        /// The first actor whose ask failed.
+        key: Key,
+        /// Why it failed.
+        error: AskError,
+        /// How many later asks failed too.
+        others: u64,
+    },
     /// This actor is the first that had not finished at the limit. Actors far behind it may not have been sent anything.
     #[error("{actor} has not finished within {} ms. It may still do so", limit.as_millis())]
-    Late { key: Key, actor: String, limit: Duration },
+    Late {
+        /// The actor's key.
+        key: Key,
+        /// The actor's type and key, as text.
+        actor: String,
+        /// The call's time limit.
+        limit: Duration,
+    },
     /// All actors have handled the message of a step, but what follows from it was not known to be done at the limit.
     #[error(
         "all actors have begun the step, but the cluster has not come to rest within {} ms ({queued} messages are queued). \
          `ringhold actor busy` lists the actors that are at work, and `ringhold cluster status` the nodes that are down",
         limit.as_millis()
     )]
-    Unsettled { queued: u64, limit: Duration },
+    Unsettled {
+        /// How many messages were still queued.
+        queued: u64,
+        /// The call's time limit.
+        limit: Duration,
+    },
     /// The client could not send, or could not ask a node.
     #[error(transparent)]
     Client(#[from] Error),
@@ -157,7 +176,7 @@ impl Client {
     ) -> Result<(), ManyError> {
         let deadline = Deadline::after(limit);
         let mut keys = keys.into_iter().fuse();
-        let (mut open, mut pause) = (Vec::new(), POLL_MIN);
+        let (mut open, mut polls) = (Vec::new(), 0u32);
         loop {
             let mut asked = std::mem::take(&mut open);
             let room = WINDOW - asked.len();
@@ -176,11 +195,11 @@ impl Client {
                 (Err(error), _) => return Err(error),
                 (Ok(()), None) => {}
                 (Ok(()), Some(first)) => {
-                    sleep_until(deadline.at.min(Instant::now() + pause)).await;
+                    sleep_until(deadline.at.min(Instant::now() + POLL_BACKOFF.after(polls, 0.0))).await;
                     if deadline.left().is_zero() {
                         return Err(deadline.missed_by::<M>(*first));
                     }
-                    pause = POLL_MAX.min(pause * 2);
+                    polls = polls.saturating_add(1);
                 }
             }
         }

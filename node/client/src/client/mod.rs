@@ -12,7 +12,7 @@
 //! ```
 //!
 //! For many actors at once there are [`Client::tell_all`], [`Client::ask_all`], [`Client::step`] and [`Client::wait_until`].
-//! [`Client::snapshot`] and [`Client::changes`] read the states of all actors of a type.
+//! [`Client::snapshot`] and [`Client::changes`] read the states of all actors of a type. [`Client::admin`] manages the cluster.
 //!
 //! A [`Client`] has one connection with a lane to each node whose actors it sends to; clones share them. It first
 //! connects to one of the given addresses. That node returns the table of shard owners, and the client connects to the
@@ -27,11 +27,15 @@
 //! reconnecting, has reached another cluster, or was away for longer than the node remembers it. Only then do asks fail
 //! with [`AskError::ConnectionLost`], and tells are counted: [`Client::flush`] reports how many.
 
+pub mod admin;
 mod asked;
 mod asks;
 mod batch;
 mod connect;
+#[doc(hidden)]
+pub mod dynamic;
 mod edit;
+#[allow(missing_docs)]
 mod error;
 mod link;
 mod many;
@@ -43,6 +47,8 @@ mod shared;
 mod streams;
 mod stuck;
 mod table;
+#[doc(hidden)]
+pub mod text;
 mod traces;
 mod visited;
 
@@ -58,10 +64,10 @@ use ringhold_actor::actor::{Actor, MessageOf};
 use ringhold_actor::id::{ActorId, Key};
 use ringhold_actor::plain::Plain;
 use ringhold_wire::backoff::Backoff;
-use ringhold_wire::network::{BoxFuture, Network, RealNetwork};
+use ringhold_wire::network::{BoxFuture, Network, RealNetwork, joined};
 use ringhold_wire::tls::{self, Files, Identity, Role};
 use ringhold_wire::wire::{Request, Response, TypeLayout, Welcome};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use asked::Asked;
 pub use batch::{BatchError, Messages};
@@ -95,8 +101,9 @@ pub const ASK_DEADLINE: Duration = Duration::from_secs(10);
 pub const STUCK_AFTER: Duration = Duration::from_secs(120);
 /// How long one attempt to connect may take.
 pub const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
-/// The back-off between attempts to reconnect grows from the first to the second.
+/// The first pause between attempts to reconnect.
 pub const BACKOFF_MIN: Duration = Duration::from_millis(50);
+/// The longest pause between attempts to reconnect.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(5);
 const BACKOFF: Backoff = Backoff { first: BACKOFF_MIN, longest: BACKOFF_MAX };
 /// How long closing waits for messages in flight.
@@ -110,6 +117,7 @@ pub struct Options {
     pub addresses: Vec<String>,
     /// This client's certificate, and the authority that it trusts.
     pub identity: Identity,
+    /// The sockets, clock and randomness to use. The simulator replaces them.
     pub network: Arc<dyn Network>,
     /// The actor types this program was built with; a node built with another layout refuses the client.
     pub types: Vec<TypeLayout>,
@@ -213,9 +221,11 @@ impl<M> Future for Tell<'_, M> {
 pub struct Stats {
     /// Tells and asks given to the client.
     pub messages: u64,
+    /// Replies and errors received for asks.
     pub answers: u64,
     /// Answers that arrived after their ask was given up.
     pub late_answers: u64,
+    /// Connections that were restored after a loss.
     pub reconnects: u64,
     /// Tells whose delivery can no longer be determined.
     pub unconfirmed: u64,
@@ -253,6 +263,7 @@ impl Client {
         connected.unwrap_or(&outbox.links[0].link).clone()
     }
 
+    /// Returns the counters of this client and its clones.
     pub fn stats(&self) -> Stats {
         let shared = self.shared();
         let messages = {
@@ -448,7 +459,7 @@ impl Client {
         }
     }
 
-    fn strange(&self, response: &Response) -> Error {
+    fn unexpected(&self, response: &Response) -> Error {
         let kind = format!("{response:?}");
         let kind: String = kind.chars().take_while(|c| c.is_alphanumeric()).collect();
         Error::Protocol { address: self.address(), detail: format!("unexpected response `{kind}`") }
@@ -510,6 +521,40 @@ impl Client {
         };
         Ok(Asked { client: self.clone(), ticket: Some(ticket), deadline, limit })
     }
+}
+
+/// Repeats an idempotent request while its connection is lost or its error `is_transient`, for at most `limit`. `attempt` receives
+/// the remaining time. The client reconnects meanwhile. A connection also closes whenever shards leave its node.
+async fn retry<F: Future<Output = Result<Response, Error>>>(
+    limit: Duration,
+    is_transient: fn(&Error) -> bool,
+    attempt: impl Fn(Duration) -> F,
+) -> Result<Response, Error> {
+    let (began, mut lost) = (Instant::now(), None);
+    loop {
+        match attempt(limit.saturating_sub(began.elapsed())).await {
+            // The lost connection is the cause of the timeout.
+            Err(timeout @ Error::Timeout { .. }) => return Err(lost.unwrap_or(timeout)),
+            Err(error @ Error::ConnectionLost { .. }) if began.elapsed() < limit => lost = Some(error),
+            Err(error) if is_transient(&error) && began.elapsed() < limit => lost = None,
+            response => return response,
+        }
+        sleep(BACKOFF_MIN).await;
+    }
+}
+
+/// Runs blocking work outside the runtime's worker threads.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    joined(tokio::task::spawn_blocking(work)).await
+}
+
+/// Creates an error that the client has detected itself.
+fn refusal(code: Code, text: impl ToString) -> Error {
+    Error::Failed(Failed::new(code, text.to_string()))
+}
+
+fn invalid(text: impl ToString) -> Error {
+    refusal(Code::InvalidArgument, text)
 }
 
 #[inline(always)]

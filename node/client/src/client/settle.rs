@@ -88,7 +88,7 @@ impl Client {
         let request = Request::Settle { timeout_ms: limit.as_millis().try_into().unwrap_or(u64::MAX) };
         match self.within(&request, left.saturating_add(GRACE), link::request_at(link, &request)).await? {
             Response::Settled(settled) => Ok(settled),
-            other => Err(self.strange(&other)),
+            other => Err(self.unexpected(&other)),
         }
     }
 

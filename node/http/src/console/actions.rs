@@ -1,26 +1,25 @@
-//! What an operator can do in the console: for each action, what it would change and the command that does it.
+//! The actions of the console. Each is checked and turned into a [`Task`], with a preview of its effects and the equivalent command.
 //!
-//! Nothing here changes anything. An action is checked in the same way for its preview and before it is done.
+//! Nothing here changes the cluster. An action is checked in the same way for its preview and before it runs.
 
 use std::path::PathBuf;
 
-use ringhold_cluster::state::{NodeNumber, Settings};
+use ringhold_client::client;
+use ringhold_client::client::admin::report::{self, deleted_replicas};
+use ringhold_client::client::admin::{
+    Grant, LetterFilter, Move, NodeNumber, Permission, Quota, Resilience, Tenant, check_settings, check_tenant_name,
+    letter_number,
+};
+use ringhold_client::client::dynamic::DecodedLetter;
+use ringhold_client::client::text::{Limit, bytes, count_limit, counted, number, size_limit, with_limits};
 use ringhold_wire::network::{Network, RealNetwork};
-use ringhold_wire::tls::{DEFAULT_TENANT, Grant, Permission, SigningRequest, VALIDITY_YEARS, check_tenant, hex, unhex};
-use ringhold_wire::wire::admin::{self, LEASE, STATE_VERSION, Tenant};
-use ringhold_wire::wire::plan::Move;
-use ringhold_wire::wire::{LetterFilter, Request, Response};
+use ringhold_wire::time::utc;
+use ringhold_wire::tls::{DEFAULT_TENANT, SigningRequest, VALIDITY_YEARS, check_tenant, hex, unhex};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::nodes::pick;
-use super::{Console, actors, cluster};
-use crate::cli::cluster::{Left, balance, copies_deleted, tenant};
-use crate::cli::deadletter::{self, Letter};
-use crate::cli::http::error::{Error, Kind};
-use crate::cli::output::{bytes, counted, number};
-use crate::cli::values::{Limit, count_limit, size_limit};
-use crate::runtime::time::utc;
+use super::{Console, actors, cluster, principal};
+use crate::error::{Error, Kind};
 
 /// An action with its parameters, as the page sends them.
 #[derive(Deserialize)]
@@ -69,23 +68,35 @@ pub enum Action {
     },
 }
 
-#[derive(Default)]
+/// A checked action.
+pub enum Task {
+    Drain { node: NodeNumber, undo: bool },
+    Migrate(Vec<Move>),
+    Backup(PathBuf),
+    Set { name: String, value: String },
+    SetTenant { name: String, quota: Quota },
+    RemoveTenant(String),
+    Certificate { directory: PathBuf, grant: Grant, name: String },
+    Revoke(String),
+    Letter { number: u64, retry: bool },
+}
+
 pub struct Preview {
+    pub task: Task,
     pub title: String,
     /// Each may have several lines.
     pub effects: Vec<String>,
-    /// The arguments of the command. Text of users is either the value of a `--flag=`, or follows `--`.
+    /// The arguments of the equivalent command. User input is either the value of a `--flag=`, or follows `--`.
     pub arguments: Vec<String>,
-    /// The new folder that the command writes.
-    pub folder: Option<PathBuf>,
     /// Ties the action to its preview.
     pub token: Option<String>,
     pub nothing_to_do: bool,
 }
 
 impl Preview {
-    fn new(title: String, effects: Vec<String>, arguments: &[&str]) -> Preview {
-        Preview { title, effects, arguments: arguments.iter().map(|&text| text.into()).collect(), ..Preview::default() }
+    fn new(task: Task, title: String, effects: Vec<String>, arguments: &[&str]) -> Preview {
+        let arguments = arguments.iter().map(|&text| text.into()).collect();
+        Preview { task, title, effects, arguments, token: None, nothing_to_do: false }
     }
 
     fn unless(self, nothing_to_do: bool, why: &str) -> Preview {
@@ -122,45 +133,48 @@ async fn drain(console: &Console, number: NodeNumber, undo: bool) -> Result<Prev
     let status = cluster::status(&console.nodes).await?;
     let node = status.nodes.iter().find(|node| node.number == number).ok_or_else(|| no_node(number))?;
     let (named, which) = (format!("node {number} ({})", node.name), number.to_string());
+    let task = Task::Drain { node: number, undo };
     if undo {
         let effects = vec![format!("{named} may be given shards and copies of checkpoints again")];
-        let preview = Preview::new(format!("Stop draining {named}"), effects, &["node", "drain", "--undo", &which]);
+        let preview =
+            Preview::new(task, format!("Stop draining {named}"), effects, &["node", "drain", "--undo", &which]);
         return Ok(preview.unless(!node.draining, "the node is not draining"));
     }
     let shards = counted(node.shards.into(), "shard");
     let effects = vec![
         format!("{named} keeps running, and gets no more shards"),
-        match balance::mode(&status) {
+        match report::setting(&status, "rebalance") {
             Some("auto") => format!("the cluster moves its {shards} to other nodes, if they can take them"),
             _ => format!("it keeps its {shards} until you rebalance"),
         },
-        Left::when(&status, &[], Some(number)).text(),
+        Resilience::after(&status, &[], Some(number)).to_string(),
     ];
-    let preview = Preview::new(format!("Drain {named}"), effects, &["node", "drain", &which]);
+    let preview = Preview::new(task, format!("Drain {named}"), effects, &["node", "drain", &which]);
     Ok(preview.unless(node.draining, "the node is draining already"))
 }
 
 async fn rebalance(console: &Console) -> Result<Preview, Error> {
-    let (basis, request) = (basis_of_plans(console).await?, Request::Cluster(admin::Request::Plan));
-    let plans = console.nodes.any(request, pick!(Response::Cluster(admin::Response::Plans(plans)) => plans)).await?;
-    let (mut moves, mut effects): (Vec<&Move>, _) = (Vec::new(), Vec::new());
+    let basis = basis_of_plans(console).await?;
+    let plans = console.nodes.any(|admin| async move { admin.plan().await }).await?;
+    let (mut moves, mut effects): (Vec<Move>, _) = (Vec::new(), Vec::new());
     for of in &plans {
         match &of.plan {
             Ok(plan) => {
-                moves.extend(&plan.moves);
+                moves.extend_from_slice(&plan.moves);
                 effects.extend(plan.moves.iter().map(|each| format!("move {each}")));
                 effects.extend(plan.obstacles.iter().map(ToString::to_string));
             }
             Err(why) => effects.push(format!("nothing moves from node {} or to it: {why}", of.node)),
         }
     }
-    effects.push(match moves.is_empty() {
-        true => "there is nothing to move".into(),
-        false => "messages to these shards wait while they move".into(),
-    });
+    let nothing_to_do = moves.is_empty();
+    effects.push(
+        if nothing_to_do { "there is nothing to move" } else { "messages to these shards wait while they move" }.into(),
+    );
     let token = serde_json::to_string(&(basis, &moves)).expect("moves are numbers");
-    let preview = Preview::new("Rebalance the shards".into(), effects, &["cluster", "rebalance", "--yes"]);
-    Ok(Preview { token: Some(token), nothing_to_do: moves.is_empty(), ..preview })
+    let arguments = ["cluster", "rebalance", "--yes"];
+    let preview = Preview::new(Task::Migrate(moves), "Rebalance the shards".into(), effects, &arguments);
+    Ok(Preview { token: Some(token), nothing_to_do, ..preview })
 }
 
 /// Returns the moves that a preview has shown. Plans depend on the load, so a new one could differ although this one is still good.
@@ -191,9 +205,9 @@ async fn backup(console: &Console, token: Option<&str>) -> Result<Preview, Error
         ),
         "the cluster keeps running, but commits nothing for a moment".into(),
     ];
-    let preview =
-        Preview::new("Back up the cluster".into(), effects, &["cluster", "backup", "--deadline=10m", "--", &path]);
-    Ok(Preview { folder: Some(folder), token: Some(token), ..preview })
+    let arguments = ["cluster", "backup", "--deadline=10m", "--", &path];
+    let preview = Preview::new(Task::Backup(folder), "Back up the cluster".into(), effects, &arguments);
+    Ok(Preview { token: Some(token), ..preview })
 }
 
 /// Returns a folder that is named after the time of its preview, and that time as a token.
@@ -206,73 +220,71 @@ fn new_folder(console: &Console, what: &str, token: Option<&str>) -> Result<(Pat
 }
 
 async fn setting(console: &Console, name: &str, value: &str) -> Result<Preview, Error> {
-    if [LEASE, STATE_VERSION].contains(&name) {
-        return Err(Error::invalid(format!("`{name}` comes from the configuration and the release of each node")));
-    }
-    Settings::check(name, value).map_err(|refused| Error::invalid(refused.to_string()))?;
+    check_settings(&[(name, value)])?;
     let status = cluster::status(&console.nodes).await?;
     let now = status.settings.iter().find(|setting| setting.name == name);
     let now = now.ok_or_else(|| Error::invalid(format!("the cluster has no setting `{name}`: upgrade its nodes")))?;
     let shown = |value: &str| if value.is_empty() { "nothing".into() } else { format!("`{value}`") };
     let mut effects =
         vec![format!("`{name}` changes from {} to {}", shown(&now.value), shown(value)), now.about.clone()];
-    effects.extend(copies_deleted(&status, &[(name, value)]));
-    let preview =
-        Preview::new(format!("Set {name}"), effects, &["cluster", "settings", "--yes", &format!("{name}={value}")]);
+    effects.extend(deleted_replicas(&status, &[(name, value)]));
+    let task = Task::Set { name: name.into(), value: value.into() };
+    let preview = Preview::new(
+        task,
+        format!("Set {name}"),
+        effects,
+        &["cluster", "settings", "--yes", &format!("{name}={value}")],
+    );
     Ok(preview.unless(now.value == value, "the setting has this value already"))
 }
 
-pub async fn tenants(console: &Console) -> Result<Vec<Tenant>, Error> {
-    let request = Request::Cluster(admin::Request::Tenants);
-    console.nodes.any(request, pick!(Response::Cluster(admin::Response::Tenants { tenants, .. }) => tenants)).await
-}
-
-fn check_added_tenant(name: &str) -> Result<(), Error> {
-    if name == DEFAULT_TENANT {
-        return Err(Error::invalid(format!("`{name}` has no quotas and cannot be removed: name another tenant")));
-    }
-    check_tenant(name).map_err(Error::invalid)
+pub async fn tenants(console: &Console) -> Result<Vec<Tenant>, client::Error> {
+    Ok(console.nodes.any(|admin| async move { admin.tenants().await }).await?.tenants)
 }
 
 /// Adds a tenant or changes its quota. `limits` are those of actors, memory and messages; an empty one stays as it is.
 async fn quota(console: &Console, name: &str, limits: [&str; 3]) -> Result<Preview, Error> {
-    check_added_tenant(name)?;
+    check_tenant_name(name)?;
     let tenants = tenants(console).await?;
     let there = tenants.iter().find(|tenant| tenant.name == name);
-    let verb = if there.is_some() { "Change" } else { "Add" };
-    let mut preview = Preview::new(format!("{verb} the tenant {name}"), Vec::new(), &["cluster", "tenant", "--yes"]);
-    preview.effects.extend(there.is_none().then(|| tenant::effect_of_adding(name, tenants.is_empty())));
-    let now = there.map(|tenant| tenant.quota).unwrap_or_default();
+    let title = format!("{} the tenant {name}", if there.is_some() { "Change" } else { "Add" });
+    let mut effects = Vec::from_iter(there.is_none().then(|| report::effect_of_adding(name, tenants.is_empty())));
+    let (now, mut flags, mut changes) = (there.map(|tenant| tenant.quota).unwrap_or_default(), Vec::new(), [None; 3]);
     let kinds = [
         ("actors", "actors", now.actors),
         ("memory", "memory", now.memory_bytes),
         ("messages", "messages a second", now.messages_per_s),
     ];
-    for ((flag, what, now), text) in kinds.into_iter().zip(limits.map(str::trim)).filter(|(_, text)| !text.is_empty()) {
+    for (((flag, noun, now), text), change) in kinds.into_iter().zip(limits.map(str::trim)).zip(&mut changes) {
+        if text.is_empty() {
+            continue;
+        }
         let parsed = if flag == "memory" { size_limit(text) } else { count_limit(text) };
-        let Limit(new) = parsed.map_err(|why| Error::invalid(format!("the limit of {what} is `{text}`: {why}")))?;
+        let Limit(new) = parsed.map_err(|why| Error::invalid(format!("invalid limit of {noun} `{text}`: {why}")))?;
         let shown = |limit: Option<u64>| limit.map_or("none".into(), if flag == "memory" { bytes } else { number });
         if new != now {
-            preview.effects.push(format!("its limit of {what} changes from {} to {}", shown(now), shown(new)));
+            effects.push(format!("its limit of {noun} changes from {} to {}", shown(now), shown(new)));
         }
-        preview.arguments.push(format!("--{flag}={text}"));
+        flags.push(format!("--{flag}={text}"));
+        *change = Some(Limit(new));
     }
-    preview.arguments.extend(["--".into(), name.into()]);
-    let is_same = preview.effects.is_empty();
+    let (is_same, task) = (effects.is_empty(), Task::SetTenant { name: name.into(), quota: with_limits(now, changes) });
+    let mut preview = Preview::new(task, title, effects, &["cluster", "tenant", "--yes"]);
+    preview.arguments.extend(flags.into_iter().chain(["--".into(), name.into()]));
     Ok(preview.unless(is_same, "the tenant has these limits already"))
 }
 
 async fn remove_tenant(console: &Console, name: &str) -> Result<Preview, Error> {
-    check_added_tenant(name)?;
+    check_tenant_name(name)?;
     let tenant = tenants(console).await?.into_iter().find(|tenant| tenant.name == name);
     let tenant = tenant.ok_or_else(|| Error::invalid(format!("the cluster has no tenant `{name}`")))?;
-    let mut effects = vec![tenant::effect_of_removing(name)];
+    let mut effects = vec![report::effect_of_removing(name)];
     effects.extend((tenant.uses.actors > 0).then(|| {
         let actors = counted(tenant.uses.actors, "actor");
         format!("this is refused while it has {actors}: `ringhold actor delete --tenant {name} --all` deletes them")
     }));
     let arguments = ["cluster", "tenant", "--remove", "--yes", "--", name];
-    Ok(Preview::new(format!("Remove the tenant {name}"), effects, &arguments))
+    Ok(Preview::new(Task::RemoveTenant(name.into()), format!("Remove the tenant {name}"), effects, &arguments))
 }
 
 fn certificate(
@@ -286,7 +298,7 @@ fn certificate(
     let name = if name.is_empty() { tenant } else { name };
     check_tenant(tenant).map_err(Error::invalid)?;
     let grant = Grant { tenant: tenant.into(), role };
-    SigningRequest::new(name, Some(grant), &RealNetwork).map_err(|why| Error::invalid(why.to_string()))?;
+    SigningRequest::new(name, Some(grant.clone()), &RealNetwork).map_err(|why| Error::invalid(why.to_string()))?;
     let (folder, token) = new_folder(console, &format!("certificate-{tenant}-{role}"), token)?;
     let path = folder.display();
     let effects = vec![
@@ -295,15 +307,15 @@ fn certificate(
         ),
         format!("the certificate and its key are written to {path}, on the machine of `ringhold http`"),
     ];
-    let mut preview = Preview::new("Issue a certificate".into(), effects, &["cluster", "certificate"]);
+    let task = Task::Certificate { directory: folder.clone(), grant, name: name.into() };
+    let mut preview = Preview::new(task, "Issue a certificate".into(), effects, &["cluster", "certificate"]);
     let flags =
         [format!("--role={role}"), format!("--tenant={tenant}"), format!("--name={name}"), format!("--out={path}")];
     preview.arguments.extend(flags);
-    Ok(Preview { folder: Some(folder), token: Some(token), ..preview })
+    Ok(Preview { token: Some(token), ..preview })
 }
 
 fn revoke(console: &Console, serial: &str) -> Result<Preview, Error> {
-    // The command would take the name of a file too.
     let bytes: Vec<u8> = unhex(serial.trim()).into_iter().flatten().skip_while(|byte| *byte == 0).collect();
     if bytes.is_empty() {
         return Err(Error::invalid(format!("`{serial}` is no serial number: write it in hexadecimal")));
@@ -311,27 +323,38 @@ fn revoke(console: &Console, serial: &str) -> Result<Preview, Error> {
     let serial = hex(&bytes);
     let mut effects =
         vec![format!("all nodes refuse the certificate with the serial number {serial}. This cannot be undone")];
-    if console.nodes.principal()?.serial == bytes {
+    if principal(&console.nodes)?.serial == bytes {
         effects.push("it is the certificate of this console, which stops working".into());
     }
-    Ok(Preview::new("Revoke a certificate".into(), effects, &["cluster", "revoke", &serial]))
+    Ok(Preview::new(
+        Task::Revoke(serial.clone()),
+        "Revoke a certificate".into(),
+        effects,
+        &["cluster", "revoke", &serial],
+    ))
 }
 
-async fn letter(console: &Console, node: NodeNumber, number: u64, retries: bool) -> Result<Preview, Error> {
+async fn letter(console: &Console, node: NodeNumber, number: u64, retry: bool) -> Result<Preview, Error> {
     let types = actors::types_of_any(&console.nodes).await?;
     console.nodes.list().get(&node).ok_or_else(|| no_node(node))?;
     let filter = LetterFilter { numbers: Some(vec![number]), ..LetterFilter::default() };
-    let request = Request::DeadLetters { filter, limit: 1 };
-    let found = console.nodes.one(node, request, pick!(Response::DeadLetters(found) => found.letters)).await?;
+    let list = console.nodes.one(node, move |admin| {
+        let filter = filter.clone();
+        async move { admin.node_dead_letters(filter, 1).await }
+    });
+    let found = list.await?.letters;
     let gone =
         || Error::new(Kind::Conflict, format!("node {node} keeps no dead letter {number}: it may have been handled"));
-    let Letter { to, message, .. } = Letter::new(node, number, found.first().ok_or_else(gone)?, &types);
-    let (title, command, effect) = match retries {
-        true => ("Send a dead letter again", "retry", "is sent again"),
-        false => ("Drop a dead letter", "drop", "is deleted for good"),
+    let DecodedLetter { to, message, .. } = DecodedLetter::new(node, number, found.first().ok_or_else(gone)?, &types);
+    let (title, command, effect) = if retry {
+        ("Retry a dead letter", "retry", "is sent again")
+    } else {
+        ("Drop a dead letter", "drop", "is deleted permanently")
     };
-    let arguments = ["deadletter", command, "--yes", &deadletter::with_node(node, number).to_string()];
-    Ok(Preview::new(title.into(), vec![format!("the message {message} to {to} {effect}")], &arguments))
+    let number = letter_number(node, number);
+    let arguments = ["deadletter", command, "--yes", &number.to_string()];
+    let effects = vec![format!("the message {message} to {to} {effect}")];
+    Ok(Preview::new(Task::Letter { number, retry }, title.into(), effects, &arguments))
 }
 
 fn no_node(number: NodeNumber) -> Error {

@@ -4,21 +4,20 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringhold_cluster::state::NodeNumber;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::table::Slot;
-use ringhold_wire::wire::{ActorType, Busy, BusyActor, DeadLetter, Request, Response};
+use ringhold_actor::id::Key;
+use ringhold_actor::registry::ACTOR_OVERHEAD_BYTES;
+use ringhold_client::client;
+use ringhold_client::client::admin::nodes::Nodes;
+use ringhold_client::client::admin::{ActorType, Busy, DeadLetter, NodeNumber};
+use ringhold_client::client::dynamic::{DecodedLetter, letter_filter, parse_reason, type_names};
+use ringhold_client::client::text::reason_text;
+use ringhold_wire::wire::BusyActor;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::nodes::{Nodes, pick};
-use super::{Answer, RECENT};
-use crate::cli::deadletter::{self, Letter};
-use crate::cli::http::error::{Error, Kind};
-use crate::cli::http::query::Query;
-use crate::cli::status::reason_text;
-use crate::cli::{WhichLetters, actor};
+use super::{Answer, RECENT, silent_json};
+use crate::query::Query;
 
 const BUSY_SHOWN: u32 = 20;
 const LETTERS_SHOWN: u32 = 50;
@@ -27,14 +26,14 @@ const LETTERS_MAX: u32 = 1_000;
 /// The last counts of the nodes, and when they came.
 pub type Earlier = Option<(Instant, BTreeMap<NodeNumber, Vec<ActorType>>)>;
 
-pub async fn types_of_any(nodes: &Arc<Nodes>) -> Result<Vec<ActorType>, Error> {
-    nodes.any(Request::ActorTypes, pick!(Response::ActorTypes(types) => types)).await
+pub async fn types_of_any(nodes: &Arc<Nodes>) -> Result<Vec<ActorType>, client::Error> {
+    nodes.any(|admin| async move { admin.actor_types().await }).await
 }
 
 /// Sums the figures of each type over the nodes that answer.
 pub async fn types(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
     let asked = Instant::now();
-    let now = nodes.each(Request::ActorTypes, pick!(Response::ActorTypes(types) => types)).await;
+    let now = nodes.each(|admin| async move { admin.actor_types().await }).await;
     let now = now.at_least_one()?.answered;
     let before = earlier.lock().await.replace((asked, now.clone())).filter(|(at, _)| at.elapsed() < RECENT);
     let mut by_name: BTreeMap<&str, Vec<(NodeNumber, &ActorType)>> = BTreeMap::new();
@@ -54,7 +53,7 @@ pub async fn types(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
             "name": name,
             "about": each[0].1.schema.about,
             "actors": sum(|of| of.actors),
-            "memory_bytes": sum(|of| of.actors * (size_of::<Slot>() as u64 + (of.schema.state.size() as u64).next_multiple_of(8))),
+            "memory_bytes": sum(|of| of.actors * (ACTOR_OVERHEAD_BYTES as u64 + (of.schema.state.size() as u64).next_multiple_of(8))),
             "handled": sum(|of| of.handled),
             "handled_per_s": per_second,
             "faults": sum(|of| of.faults),
@@ -64,33 +63,35 @@ pub async fn types(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
 }
 
 pub async fn busy(nodes: &Arc<Nodes>) -> Answer {
-    let request = Request::BusyOfTenants(Busy { type_id: None, limit: BUSY_SHOWN, all_nodes: false });
+    const WHICH: Busy = Busy { type_id: None, limit: BUSY_SHOWN, all_nodes: false };
     let (types, busy) =
-        tokio::join!(types_of_any(nodes), nodes.each(request, pick!(Response::BusyOfTenants(busy) => busy.actors)));
-    let (busy, names) = (busy.at_least_one()?, actor::names(&types?));
+        tokio::join!(types_of_any(nodes), nodes.each(|admin| async move { admin.busy_actors(WHICH).await }));
+    let (busy, names) = (busy.at_least_one()?, type_names(&types?));
     let mut all: Vec<_> =
-        busy.answered.iter().flat_map(|(node, actors)| actors.iter().map(move |one| (node, one))).collect();
+        busy.answered.iter().flat_map(|(node, busy)| busy.actors.iter().map(move |one| (node, one))).collect();
     all.sort_by_key(|(_, (actor, _))| Reverse(actor.per_second));
     let actors = all.into_iter().take(BUSY_SHOWN as usize).map(|(node, (actor, tenant))| {
         let BusyActor { type_id, key, device, per_second, .. } = actor;
         let (name, key) = (names.name(*type_id), Key::from(*key).to_string());
         json!({"type": name, "key": key, "tenant": tenant, "node": node, "device": device, "per_second": per_second})
     });
-    Ok(json!({"actors": actors.collect::<Value>(), "silent": busy.silent_json()}))
+    Ok(json!({"actors": actors.collect::<Value>(), "silent": silent_json(&busy)}))
 }
 
 pub async fn letters(nodes: &Arc<Nodes>, query: &Query) -> Answer {
-    let given = |name| query.text(name).filter(|text| !text.is_empty()).map(String::from);
-    let which = WhichLetters { to_type: given("type"), reason: given("reason") };
+    let given = |name| query.text(name).filter(|text| !text.is_empty());
     let parse = |text: &str| {
         text.parse().ok().filter(|limit| *limit <= LETTERS_MAX).ok_or(format!("write a number up to {LETTERS_MAX}"))
     };
     let limit = query.value("limit", parse)?.unwrap_or(LETTERS_SHOWN);
-    let reason = deadletter::reason(&which).map_err(|failure| Error::of(Kind::Invalid, failure))?;
+    let reason = given("reason").map(parse_reason).transpose()?;
     let types = types_of_any(nodes).await?;
-    let filter = deadletter::filter(&which, reason, &types).map_err(|failure| Error::of(Kind::UnknownType, failure))?;
-    let found = nodes.each(Request::DeadLetters { filter, limit }, pick!(Response::DeadLetters(found) => found)).await;
-    let found = found.at_least_one()?;
+    let filter = letter_filter(given("type"), reason, &types)?;
+    let list = nodes.each(move |admin| {
+        let filter = filter.clone();
+        async move { admin.node_dead_letters(filter, limit).await }
+    });
+    let found = list.await.at_least_one()?;
     let mut all: Vec<_> =
         found.answered.iter().flat_map(|(node, found)| found.letters.iter().map(|letter| (*node, letter))).collect();
     all.sort_by_key(|(node, letter)| Reverse((letter.at_us, *node, letter.number)));
@@ -98,12 +99,12 @@ pub async fn letters(nodes: &Arc<Nodes>, query: &Query) -> Answer {
     Ok(json!({
         "matching": found.answered.values().map(|found| found.matching).sum::<u64>(),
         "letters": letters.collect::<Value>(),
-        "silent": found.silent_json(),
+        "silent": silent_json(&found),
     }))
 }
 
 fn letter_json(node: NodeNumber, letter: &DeadLetter, types: &[ActorType]) -> Value {
-    let Letter { json, from, .. } = Letter::new(node, letter.number, letter, types);
+    let DecodedLetter { json, from, .. } = DecodedLetter::new(node, letter.number, letter, types);
     json!({
         "node": node,
         "number": letter.number,

@@ -1,29 +1,25 @@
 //! `/console/cluster`: the nodes, their devices, the owners of the shards, and what is wrong.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 use std::sync::Arc;
 
-use ringhold_cluster::state::NodeNumber;
+use ringhold_client::client::admin::nodes::{Answers, Nodes};
+use ringhold_client::client::admin::report::{self, NodeLatencies};
+use ringhold_client::client::admin::{Balance, ClusterStatus, Device, Health, Move, Node, NodeNumber, Owned, Status};
+use ringhold_client::client::dynamic::ranges_json;
+use ringhold_client::client::text::{counted, explain};
+use ringhold_client::client::{Code, Error};
 use ringhold_wire::network::{Network, RealNetwork};
+use ringhold_wire::time::utc;
 use ringhold_wire::tls::DEFAULT_TENANT;
-use ringhold_wire::wire::admin::{self, Balance, Device, LEASE, Node, Owned};
-use ringhold_wire::wire::plan::Move;
-use ringhold_wire::wire::{Health, Request, Response, Status};
+use ringhold_wire::wire::admin::LEASE;
+use ringhold_wire::wire::compat::Severity;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::nodes::{Answers, Nodes, pick};
-use super::{Answer, RECENT};
-use crate::cli::cluster::{self, balance};
-use crate::cli::http::error::{Error, Kind};
-use crate::cli::output::counted;
-use crate::cli::top;
-use crate::runtime::time::utc;
+use super::{Answer, RECENT, principal};
 
-/// How long a majority has to confirm the cluster's status.
-const AGREED_WITHIN_MS: u64 = 1_000;
 /// A certificate that expires within this time is a problem.
 const EXPIRY_WARNING_S: u64 = 30 * 86_400;
 
@@ -31,69 +27,68 @@ const EXPIRY_WARNING_S: u64 = 30 * 86_400;
 #[derive(Default)]
 pub struct Earlier {
     /// The oldest first.
-    latencies: VecDeque<(Instant, top::All)>,
+    latencies: VecDeque<(Instant, NodeLatencies)>,
     owners: Vec<Owned>,
 }
 
 /// What the nodes have said at one look.
-struct Look {
-    cluster: admin::Status,
+struct Sample {
+    cluster: ClusterStatus,
     balance: Balance,
     health: Answers<Health>,
-    statuses: BTreeMap<NodeNumber, Box<Status>>,
+    statuses: BTreeMap<NodeNumber, Status>,
     /// Of the last seconds.
-    latencies: top::All,
+    latencies: NodeLatencies,
 }
 
-pub async fn status(nodes: &Arc<Nodes>) -> Result<admin::Status, Error> {
-    let request = Request::Cluster(admin::Request::Status { within_ms: AGREED_WITHIN_MS });
-    let status = nodes.any(request, pick!(Response::Cluster(admin::Response::Status(status)) => *status)).await?;
+pub async fn status(nodes: &Arc<Nodes>) -> Result<ClusterStatus, Error> {
+    let status = nodes.any(|admin| async move { admin.status().await }).await?;
     nodes.set_leader(status.leader);
     Ok(status)
 }
 
 pub async fn owners(nodes: &Arc<Nodes>) -> Result<Vec<Owned>, Error> {
-    let request = Request::Cluster(admin::Request::Shards);
-    nodes.any(request, pick!(Response::Cluster(admin::Response::Shards(owned)) => owned)).await
+    nodes.any(|admin| async move { admin.shards().await }).await
 }
 
-pub async fn look(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
-    let balancing = Request::Cluster(admin::Request::Balancing);
+pub async fn overview(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
     let (cluster, owners, balance, health, statuses, latencies) = tokio::join!(
         status(nodes),
         owners(nodes),
-        nodes.any(balancing, pick!(Response::Cluster(admin::Response::Balancing(balance)) => *balance)),
-        nodes.each(Request::Health, pick!(Response::Health(health) => health)),
-        nodes.each(Request::Status, pick!(Response::Status(status) => status)),
-        nodes.each(Request::Latencies, pick!(Response::Latencies(latencies) => latencies)),
+        nodes.any(|admin| async move { admin.balance().await }),
+        nodes.each(|admin| async move { admin.health().await }),
+        nodes.each(|admin| async move { admin.node_status().await }),
+        nodes.each(|admin| async move { admin.latencies().await }),
     );
     let health = health.at_least_one()?;
     let (cluster, limited) = match cluster {
         Ok(cluster) => (cluster, None),
-        Err(why) if why.kind == Kind::Denied => (outline(nodes), Some(why.message)),
-        Err(why) => return Err(why),
+        Err(error) if error.code() == Code::Denied => (outline(nodes), Some(error.to_string())),
+        Err(error) => return Err(error.into()),
     };
     let mut earlier = earlier.lock().await;
     if let Ok(owners) = owners {
         earlier.owners = owners;
     }
     let latencies = earlier.lately(latencies.answered);
-    let look = Look { cluster, balance: balance.unwrap_or_default(), health, statuses: statuses.answered, latencies };
-    let (cluster, balancing) = (&look.cluster, look.balance.balancing.clone().unwrap_or_default());
-    let grant = nodes.principal()?.grant;
-    let owners = earlier.owners.iter().map(|owned| json!({"device": owned.device, "shards": ranges(&owned.shards)}));
+    let sample =
+        Sample { cluster, balance: balance.unwrap_or_default(), health, statuses: statuses.answered, latencies };
+    let (cluster, balancing) = (&sample.cluster, sample.balance.balancing.clone().unwrap_or_default());
+    let grant = principal(nodes)?.grant;
+    let owners =
+        earlier.owners.iter().map(|owned| json!({"device": owned.device, "shards": ranges_json(&owned.shards)}));
     Ok(json!({
         "name": cluster.name,
         "leader": cluster.leader,
         "agreed": cluster.agreed,
         "why_not": cluster.why_not,
-        "lease": cluster.settings.iter().find(|setting| setting.name == LEASE).map(|setting| &setting.value),
+        "lease": report::setting(cluster, LEASE),
         // A cluster without tenants takes every client for one of the default tenant.
         "you": {"role": grant.role, "tenant": if limited.is_some() { grant.tenant.as_str() } else { DEFAULT_TENANT }},
         "limited": limited,
-        "problems": look.problems(&earlier.owners, nodes.identity().expires_s()),
-        "nodes": cluster.nodes.iter().map(|node| look.node(node)).collect::<Value>(),
-        "devices": cluster.devices.iter().map(|device| look.device(device)).collect::<Value>(),
+        "problems": sample.problems(&earlier.owners, nodes.options().identity.expires_s()),
+        "nodes": cluster.nodes.iter().map(|node| sample.node(node)).collect::<Value>(),
+        "devices": cluster.devices.iter().map(|device| sample.device(device)).collect::<Value>(),
         "owners": owners.collect::<Value>(),
         "moving": balancing.moving.as_ref().map(move_json),
         "planned": balancing.planned.iter().map(move_json).collect::<Value>(),
@@ -102,25 +97,25 @@ pub async fn look(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
 }
 
 /// Returns what a client of another tenant knows of the cluster: which nodes it has.
-fn outline(nodes: &Nodes) -> admin::Status {
+fn outline(nodes: &Nodes) -> ClusterStatus {
     let nodes =
         nodes.list().into_iter().map(|(number, (name, address))| Node { number, name, address, ..Node::default() });
-    admin::Status { agreed: true, nodes: nodes.collect(), ..admin::Status::default() }
+    ClusterStatus { agreed: true, nodes: nodes.collect(), ..ClusterStatus::default() }
 }
 
 impl Earlier {
     /// Records the nodes' counts, and returns how they have grown lately. Nodes that are new to this have no figures yet.
-    fn lately(&mut self, now: top::All) -> top::All {
+    fn lately(&mut self, now: NodeLatencies) -> NodeLatencies {
         self.latencies.retain(|(at, _)| at.elapsed() < RECENT);
         let lately = self.latencies.front().map(|(_, before)| {
-            top::since(&now, before).into_iter().filter(|(node, _)| before.contains_key(node)).collect()
+            report::since(&now, before).into_iter().filter(|(node, _)| before.contains_key(node)).collect()
         });
         self.latencies.push_back((Instant::now(), now));
         lately.unwrap_or_default()
     }
 }
 
-impl Look {
+impl Sample {
     fn node(&self, node: &Node) -> Value {
         let answers = self.health.answered.contains_key(&node.number);
         let asks = self.latencies.get(&node.number).map(|latencies| &latencies.asks);
@@ -134,8 +129,8 @@ impl Look {
             "role": (!is_outline).then_some(node.role),
             "draining": node.draining,
             "answers": answers,
-            "why": self.health.silent.get(&node.number).map(|why| &why.message),
-            "state": if is_outline && answers { "up".into() } else { cluster::state(node) },
+            "why": self.health.silent.get(&node.number).map(explain),
+            "state": if is_outline && answers { "up".into() } else { report::node_state(node) },
             "heard_ms": node.heard_ms,
             "shards": (!is_outline).then_some(node.shards),
             "share": self.balance.shares.iter().find(|share| share.node == node.number).map(|share| share.share),
@@ -161,7 +156,7 @@ impl Look {
             "handled_per_s": own.map(|own| own.handled_per_s),
             "inbox_used": own.map(|own| own.inbox_used),
             "inbox_slots": own.map(|own| own.inbox_slots),
-            "wait_p99_us": quantile_us(top::waits(&self.latencies, device.node, &device.name), 0.99),
+            "wait_p99_us": quantile_us(report::waits(&self.latencies, device.node, &device.name), 0.99),
             "checkpoint_age_ms": own.and_then(|own| own.checkpoints.as_ref()?.age_ms),
             "replicas": device.replicas,
             "in_sync": device.in_sync,
@@ -170,7 +165,7 @@ impl Look {
 
     /// Returns what is wrong: silent nodes, other errors, warnings. Most of it is what `ringhold health` says.
     fn problems(&self, owners: &[Owned], expires_s: Option<u64>) -> Value {
-        let (mut errors, mut warnings) = (balance::judge(&self.cluster, None).reasons, Vec::new());
+        let (mut errors, mut warnings) = (report::verdict(&self.cluster, None).reasons, Vec::new());
         let mut silent = Vec::new();
         for node in &self.cluster.nodes {
             let named = format!("node {} ({})", node.number, node.name);
@@ -181,9 +176,9 @@ impl Look {
                 ));
             }
             for reason in self.health.answered.get(&node.number).iter().flat_map(|health| &health.ready.reasons) {
-                match reason.strip_prefix("degraded: ") {
-                    Some(reason) => warnings.push(format!("{named}: {reason}")),
-                    None => errors.push(format!("{named}: {reason}")),
+                match Severity::decode(reason) {
+                    (Severity::Error, text) => errors.push(format!("{named}: {text}")),
+                    (Severity::Degraded | Severity::Warning, text) => warnings.push(format!("{named}: {text}")),
                 }
             }
         }
@@ -204,10 +199,10 @@ impl Look {
     }
 }
 
-/// Makes a sentence of a line of a command's output.
+/// Capitalizes a line, and ends it with a full stop.
 pub fn sentence(text: &str) -> String {
     let mut text = text.trim().to_owned();
-    // A line may begin with a serial number.
+    // A serial number must stay as it is.
     if text.split(' ').next().is_some_and(|word| !word.contains(|c: char| c.is_ascii_digit())) {
         text.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
     }
@@ -215,13 +210,9 @@ pub fn sentence(text: &str) -> String {
 }
 
 fn quantile_us<'a>(counts: impl IntoIterator<Item = &'a Vec<u64>>, share: f64) -> Option<f64> {
-    top::quantile(counts, share).map(|ns| ns as f64 / 1_000.0)
-}
-
-fn ranges(shards: &[Range<u32>]) -> Value {
-    shards.iter().map(|range| json!([range.start, range.end])).collect()
+    report::quantile(counts, share).map(|ns| ns as f64 / 1_000.0)
 }
 
 fn move_json(each: &Move) -> Value {
-    json!({"from": each.from, "to": each.to, "shards": ranges(&each.shards)})
+    json!({"from": each.from, "to": each.to, "shards": ranges_json(&each.shards)})
 }

@@ -2,7 +2,7 @@
 
 use hyper::header::{ACCEPT, CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY};
 
-use crate::cli::http::body::{self, Request, Response};
+use crate::body::{self, Request, Response};
 
 /// The page loads its own files and nothing else, cannot be framed, and cannot turn text into markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \

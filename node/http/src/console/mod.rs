@@ -6,7 +6,6 @@ mod actions;
 mod actors;
 mod cluster;
 mod files;
-mod nodes;
 mod operate;
 mod recent;
 
@@ -15,19 +14,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Method;
+use ringhold_client::client::admin::nodes::{Answers, Nodes};
+use ringhold_client::client::text::explain;
+use ringhold_client::client::{Code, Options};
+use ringhold_wire::tls::Principal;
 use ringhold_wire::wire::recent::Query::{History, SlowAsks, Trace, Traces};
-use serde_json::Value;
-use tokio::sync::Mutex;
+use serde_json::{Value, json};
+use tokio::sync::{Mutex, RwLock};
 use tokio::time::Instant;
 
 use super::body::{self, Request, Response};
 use super::error::{Error, Kind};
 use super::query::Query;
 use super::server::Server;
-use crate::cli::Globals;
-use crate::client::Options;
 pub use files::page;
-use nodes::Nodes;
 
 /// A page asks about once a second.
 const SHARED_FOR: Duration = Duration::from_millis(900);
@@ -38,8 +38,8 @@ const RECENT: Duration = Duration::from_secs(10);
 
 pub struct Console {
     nodes: Arc<Nodes>,
-    /// The flags of `ringhold http`, for the commands that it runs.
-    globals: Globals,
+    /// Each running action holds a read lock.
+    running: Arc<RwLock<()>>,
     /// The only folder below which anything is written.
     folder: PathBuf,
     cluster: (Shared, Mutex<cluster::Earlier>),
@@ -51,10 +51,10 @@ pub struct Console {
 }
 
 impl Console {
-    pub fn new(options: Options, globals: &Globals, folder: PathBuf) -> Console {
+    pub fn new(options: Options, folder: PathBuf) -> Console {
         Console {
             nodes: Nodes::new(options),
-            globals: globals.clone(),
+            running: Arc::default(),
             folder: std::path::absolute(&folder).unwrap_or(folder),
             cluster: Default::default(),
             types: Default::default(),
@@ -62,6 +62,14 @@ impl Console {
             history: Shared::default(),
             slow: Shared::default(),
             traces: Shared::default(),
+        }
+    }
+
+    /// Waits until no action is running.
+    pub async fn finish_actions(&self) {
+        if self.running.try_write().is_err() {
+            tracing::warn!("waiting for an action of the console to finish; another signal aborts it");
+            let _finished = self.running.write().await;
         }
     }
 }
@@ -82,9 +90,9 @@ pub async fn answer(server: &Server, mut request: Request, path: &[&str]) -> Res
         return Ok(file);
     }
     let query = Query::parse(request.uri(), if path == ["letters"] { &["type", "reason", "limit"] } else { &[] })?;
-    nodes.begin(&server.upstream)?;
+    nodes.keep_alive(server.cluster.session().map(|session| session.client.clone()))?;
     let value = match path {
-        ["cluster"] => console.cluster.0.get(SHARED_FOR, cluster::look(nodes, &console.cluster.1)).await,
+        ["cluster"] => console.cluster.0.get(SHARED_FOR, cluster::overview(nodes, &console.cluster.1)).await,
         ["types"] => console.types.0.get(SHARED_FOR, actors::types(nodes, &console.types.1)).await,
         ["busy"] => console.busy.get(BUSY_SHARED_FOR, actors::busy(nodes)).await,
         ["history"] => console.history.get(SHARED_FOR, recent::answer(nodes, History)).await,
@@ -103,6 +111,17 @@ pub async fn answer(server: &Server, mut request: Request, path: &[&str]) -> Res
 }
 
 type Answer = Result<Value, Error>;
+
+/// Returns the holder of the gateway's certificate.
+fn principal(nodes: &Nodes) -> Result<Principal, Error> {
+    let unusable = || Error::coded(Code::ClientSetup, "`ringhold http` has no usable certificate: name one with --tls");
+    nodes.options().identity.principal().ok_or_else(unusable)
+}
+
+/// Lists the nodes that did not answer.
+fn silent_json<T>(answers: &Answers<T>) -> Value {
+    answers.silent.iter().map(|(node, error)| json!({"node": node, "why": explain(error)})).collect()
+}
 
 /// The last answer of a route.
 #[derive(Default)]

@@ -2,23 +2,22 @@
 
 use std::sync::Arc;
 
-use ringhold_kernels::id::Key;
-use ringhold_kernels::json::TypeNames;
+use ringhold_actor::id::Key;
+use ringhold_actor::json::TypeNames;
+use ringhold_client::client::admin::nodes::Nodes;
+use ringhold_client::client::dynamic::type_names;
 use ringhold_wire::wire::recent::{Actor, Found, Point, Query, STEP, SlowAsk, Span, Trace};
-use ringhold_wire::wire::{Request, Response};
 use serde_json::{Value, json};
 
-use super::nodes::{Nodes, pick};
 use super::{Answer, actors};
-use crate::cli::actor;
-use crate::cli::http::error::Error;
+use crate::error::Error;
 
 pub async fn answer(nodes: &Arc<Nodes>, query: Query) -> Answer {
     let (recent, types) = tokio::try_join!(
-        nodes.any(Request::Recent(query.into()), pick!(Response::Recent(recent) => recent)),
+        nodes.any(move |admin| async move { admin.recent(query).await }),
         actors::types_of_any(nodes),
     )?;
-    let names = actor::names(&types);
+    let names = type_names(&types);
     let mut value = match &recent.found {
         Found::History(points) => {
             json!({"step_s": STEP.as_secs(), "points": points.iter().map(point).collect::<Value>()})

@@ -6,7 +6,7 @@ mod shared;
 use std::collections::BTreeSet;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use ringhold_kernels::schema::{Schema, Type};
+use ringhold_actor::schema::{Schema, Type};
 use ringhold_table::Selection;
 use serde_json::{Map, Value, json};
 
@@ -31,7 +31,7 @@ const EVENTS: &str = "Server-sent events, each with one JSON value. `rows`: acto
 
 pub fn serve(server: &Server, request: &Request) -> Result<Response, Error> {
     Query::parse(request.uri(), &[])?;
-    let session = server.upstream.session()?;
+    let session = server.cluster.session()?;
     let mut document = Document::new();
     session.types.iter().for_each(|of| document.add(&of.schema));
     // The guard has checked the host.

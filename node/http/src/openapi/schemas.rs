@@ -1,7 +1,7 @@
-//! JSON Schemas of the values of actors, as [`ringhold_kernels::json`] writes them.
+//! JSON Schemas of the values of actors, as [`ringhold_actor::json`] writes them.
 
-use ringhold_kernels::json::may_be_null;
-use ringhold_kernels::schema::{Collection, Enum, Field, Scalar, Shape, Type};
+use ringhold_actor::json::may_be_null;
+use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type};
 use serde_json::{Map, Value, json};
 
 /// The named schemas of a document.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::schemas::{Schemas, array, integer, object, reference, tuple};
-use crate::cli::http::body::JSON;
-use crate::cli::http::error::KINDS;
+use crate::body::JSON;
+use crate::error::KINDS;
 
 const KEY: &str = "A whole number, or a name of up to eight bytes. `hash:TEXT` is the hash of a longer text; `name:` and `number:` \
                    say which is meant where both could be.";
@@ -45,6 +45,8 @@ fn problem(schemas: &mut Schemas) -> Value {
         "kind": schemas.define("ErrorKind", json!({"type": "string", "enum": kinds})),
         "status": {"type": "integer"},
         "message": about("What is wrong and what to do, for people."),
+        "code": about("The error code, if the error comes from the cluster or its client."),
+        "retry_safe": {"type": "boolean", "description": "With `code`: whether the request may be repeated unchanged."},
         "parameter": about("The parameter that is wrong."),
         "line": {"type": "integer", "description": "The line of a batch that is wrong, from 1."},
         "path": about("Where a message is wrong, such as `Deposit.cents`."),

@@ -1,14 +1,16 @@
 //! Takes columns from [Arrow's C interface](https://arrow.apache.org/docs/format/CDataInterface/PyCapsuleInterface.html).
 
-use std::ffi::{CStr, c_char, c_int, c_void};
+use std::ffi::CStr;
 use std::ptr::NonNull;
 
 use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
 use ringhold_actor::schema::Scalar;
+use ringhold_client::client::{ArrowArray, ArrowSchema};
 
 use super::array::{Address, Array, Column, Item, Offsets, Values};
 use crate::errors;
+use crate::table::stream::{ArrowArrayStream, Getter};
 
 /// Returns the column of an Arrow array or stream; `None` if the value is neither, or has a type that is not read in place.
 pub fn column(value: &Bound<'_, PyAny>) -> PyResult<Option<Column>> {
@@ -18,88 +20,26 @@ pub fn column(value: &Bound<'_, PyAny>) -> PyResult<Option<Column>> {
         // SAFETY: capsules of these names hold these structs, and the array is of that schema.
         return unsafe {
             let schema = schema.pointer_checked(Some(c"arrow_schema"))?.cast().as_ref();
-            let part = array.pointer_checked(Some(c"arrow_array"))?.cast::<ForeignArray>().as_ref();
+            let part = array.pointer_checked(Some(c"arrow_array"))?.cast::<ArrowArray>().as_ref();
             let Some(values) = import(schema, part) else { return Ok(None) };
-            column.append(values, part.length as usize, array.into_any().unbind());
+            column.append(values, part.fields().length as usize, array.into_any().unbind());
             Ok(Some(column))
         };
     }
     let Some(export) = value.getattr_opt("__arrow_c_stream__")? else { return Ok(None) };
     let capsule: Bound<PyCapsule> = export.call0()?.cast_into()?;
-    let stream = capsule.pointer_checked(Some(c"arrow_array_stream"))?.cast::<ForeignStream>();
+    let stream = capsule.pointer_checked(Some(c"arrow_array_stream"))?.cast::<ArrowArrayStream>();
     // SAFETY: a capsule of this name holds a stream, whose arrays are of its schema and outlive it.
     unsafe {
         let schema = next(value.py(), stream, stream.as_ref().get_schema)?;
         loop {
             let part = next(value.py(), stream, stream.as_ref().get_next)?;
-            if part.release.is_none() {
+            if part.fields().release.is_none() {
                 return Ok(Some(column));
             }
-            let (Some(values), rows) = (import(&schema, &part), part.length as usize) else { return Ok(None) };
+            let (Some(values), rows) = (import(&schema, &part), part.fields().length as usize) else { return Ok(None) };
             let owner = PyCapsule::new_with_value(value.py(), part, c"ringhold.array")?;
             column.append(values, rows, owner.into_any().unbind());
-        }
-    }
-}
-
-#[repr(C)]
-struct ForeignSchema {
-    format: *const c_char,
-    name: *const c_char,
-    metadata: *const c_char,
-    flags: i64,
-    n_children: i64,
-    children: *const *const ForeignSchema,
-    dictionary: *const ForeignSchema,
-    release: Option<unsafe extern "C" fn(*mut ForeignSchema)>,
-    private_data: *mut c_void,
-}
-
-#[repr(C)]
-struct ForeignArray {
-    length: i64,
-    null_count: i64,
-    offset: i64,
-    n_buffers: i64,
-    n_children: i64,
-    buffers: *const *const u8,
-    children: *const *const ForeignArray,
-    dictionary: *const ForeignArray,
-    release: Option<unsafe extern "C" fn(*mut ForeignArray)>,
-    private_data: *mut c_void,
-}
-
-type Getter<T> = unsafe extern "C" fn(*mut ForeignStream, *mut T) -> c_int;
-
-#[repr(C)]
-struct ForeignStream {
-    get_schema: Getter<ForeignSchema>,
-    get_next: Getter<ForeignArray>,
-    get_last_error: unsafe extern "C" fn(*mut ForeignStream) -> *const c_char,
-    release: Option<unsafe extern "C" fn(*mut ForeignStream)>,
-    private_data: *mut c_void,
-}
-
-const _: () =
-    assert!(size_of::<ForeignSchema>() == 72 && size_of::<ForeignArray>() == 80 && size_of::<ForeignStream>() == 40);
-
-// SAFETY: the interface lets a consumer move an array, and release it on any thread.
-unsafe impl Send for ForeignArray {}
-
-impl Drop for ForeignSchema {
-    fn drop(&mut self) {
-        if let Some(release) = self.release {
-            // SAFETY: it is owned and not yet released.
-            unsafe { release(self) }
-        }
-    }
-}
-
-impl Drop for ForeignArray {
-    fn drop(&mut self) {
-        if let Some(release) = self.release {
-            // SAFETY: it is owned and not yet released.
-            unsafe { release(self) }
         }
     }
 }
@@ -108,14 +48,15 @@ impl Drop for ForeignArray {
 ///
 /// # Safety
 /// The stream is alive, and `get` is one of its functions.
-unsafe fn next<T>(py: Python<'_>, stream: NonNull<ForeignStream>, get: Getter<T>) -> PyResult<T> {
+unsafe fn next<T>(py: Python<'_>, stream: NonNull<ArrowArrayStream>, get: Getter<T>) -> PyResult<T> {
+    let get = get.ok_or_else(|| errors::error(py, "cannot read a column: its Arrow stream was released".into()))?;
     // SAFETY: the caller's. Zeros are a released struct.
     unsafe {
         let mut taken = std::mem::zeroed();
         if get(stream.as_ptr(), &mut taken) == 0 {
             return Ok(taken);
         }
-        let why = (stream.as_ref().get_last_error)(stream.as_ptr());
+        let why = stream.as_ref().get_last_error.map_or(std::ptr::null(), |last_error| last_error(stream.as_ptr()));
         let why = if why.is_null() { c"it gives no reason" } else { CStr::from_ptr(why) };
         Err(errors::error(py, format!("cannot read a column from its Arrow stream: {}", why.to_string_lossy())))
     }
@@ -125,11 +66,12 @@ unsafe fn next<T>(py: Python<'_>, stream: NonNull<ForeignStream>, get: Getter<T>
 ///
 /// # Safety
 /// The array is of this schema, and both are as the interface specifies.
-unsafe fn import(schema: &ForeignSchema, array: &ForeignArray) -> Option<Array> {
+unsafe fn import(schema: &ArrowSchema, array: &ArrowArray) -> Option<Array> {
+    let (schema, array) = (schema.fields(), array.fields());
     // SAFETY: the caller's: each format has the buffers and children that are read here.
     unsafe {
         let format = CStr::from_ptr(schema.format).to_str().ok()?;
-        let buffer = |index: i64| Address(*array.buffers.add(index as usize));
+        let buffer = |index: i64| Address((*array.buffers.add(index as usize)).cast());
         let items = |of: Scalar| Values::Items { at: buffer(1), stride: of.size() as isize, item: Item::Scalar(of) };
         let child = || import(&**schema.children, &**array.children).map(Box::new);
         let offsets = |end| Offsets { at: buffer(1), is_wide: matches!(format, "U" | "Z" | "+L"), end };
@@ -156,14 +98,16 @@ unsafe fn import(schema: &ForeignSchema, array: &ForeignArray) -> Option<Array> 
                 let size = |index: i64| buffer(last).read::<i64>((index as isize - 2) * 8) as isize;
                 Values::Views { views: buffer(1), buffers: (2..last).map(|at| (buffer(at), size(at))).collect() }
             }
-            "+l" | "+L" => Values::Lists { offsets: offsets((**array.children).length as isize), items: child()? },
+            "+l" | "+L" => {
+                Values::Lists { offsets: offsets((**array.children).fields().length as isize), items: child()? }
+            }
             _ => {
                 let len: usize = format.strip_prefix("+w:")?.parse().ok()?;
                 Values::FixedLists { stride: len as isize, len, step: 1, items: child()? }
             }
         };
         if let (Some(schema), Some(words)) = (schema.dictionary.as_ref(), array.dictionary.as_ref()) {
-            let (indices, len) = (Box::new(Array::of(values)), words.length as isize);
+            let (indices, len) = (Box::new(Array::of(values)), words.fields().length as isize);
             values = Values::Dictionary { indices, len, words: Box::new(import(schema, words)?) };
         }
         let validity = Some(buffer(0)).filter(|bits| array.null_count != 0 && !bits.0.is_null());

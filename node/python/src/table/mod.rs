@@ -2,7 +2,7 @@
 
 mod changes;
 mod rows;
-mod stream;
+pub mod stream;
 
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@
 //! callback touches the interpreter only on the Python thread that opened the stream: there it looks for signals, and lets other
 //! threads run while it waits.
 
-use std::ffi::{CString, c_char, c_int};
+use std::ffi::{CString, c_char, c_int, c_void};
 use std::ptr;
 use std::thread::{self, ThreadId};
 
@@ -25,19 +25,22 @@ pub enum Source {
     Batch(Option<Rows>),
 }
 
+/// A callback that writes the schema or the next array of a stream.
+pub type Getter<T> = Option<unsafe extern "C" fn(*mut ArrowArrayStream, *mut T) -> c_int>;
+
 /// The C struct `ArrowArrayStream`. A reader that moves it out may leave zeros.
 #[repr(C)]
-struct ArrowArrayStream {
-    get_schema: Option<unsafe extern "C" fn(*mut ArrowArrayStream, *mut ArrowSchema) -> c_int>,
-    get_next: Option<unsafe extern "C" fn(*mut ArrowArrayStream, *mut ArrowArray) -> c_int>,
-    get_last_error: Option<unsafe extern "C" fn(*mut ArrowArrayStream) -> *const c_char>,
+pub struct ArrowArrayStream {
+    pub get_schema: Getter<ArrowSchema>,
+    pub get_next: Getter<ArrowArray>,
+    pub get_last_error: Option<unsafe extern "C" fn(*mut ArrowArrayStream) -> *const c_char>,
     release: Option<unsafe extern "C" fn(*mut ArrowArrayStream)>,
-    private_data: *mut StreamState,
+    private_data: *mut c_void,
 }
 
 const _: () = assert!(size_of::<ArrowArrayStream>() == 40);
 
-// SAFETY: it is the only owner of its state, which is `Send`.
+// SAFETY: only streams from `export` are ever moved, and each is the only owner of its state, which is `Send`.
 unsafe impl Send for ArrowArrayStream {}
 
 struct StreamState {
@@ -55,7 +58,7 @@ pub fn export(py: Python<'_>, header: Rows, source: Source) -> PyResult<Bound<'_
         get_next: Some(get_next),
         get_last_error: Some(get_last_error),
         release: Some(release),
-        private_data: Box::into_raw(Box::new(state)),
+        private_data: Box::into_raw(Box::new(state)).cast(),
     };
     PyCapsule::new_with_value(py, stream, c"arrow_array_stream")
 }
@@ -99,7 +102,7 @@ fn check_signals(py: Python<'_>) -> Result<(), String> {
 /// `out` has room for its struct.
 unsafe extern "C" fn get_schema(stream: *mut ArrowArrayStream, out: *mut ArrowSchema) -> c_int {
     // SAFETY: see above.
-    unsafe { out.write((*(*stream).private_data).header.0.columns().into_arrow().0) };
+    unsafe { out.write((*(*stream).private_data.cast::<StreamState>()).header.0.columns().into_arrow().0) };
     0
 }
 
@@ -107,7 +110,7 @@ unsafe extern "C" fn get_schema(stream: *mut ArrowArrayStream, out: *mut ArrowSc
 /// See [`get_schema`].
 unsafe extern "C" fn get_next(stream: *mut ArrowArrayStream, out: *mut ArrowArray) -> c_int {
     // SAFETY: see above.
-    let state = unsafe { &mut *(*stream).private_data };
+    let state = unsafe { &mut *(*stream).private_data.cast::<StreamState>() };
     match state.next() {
         // SAFETY: see above.
         Ok(Some(rows)) => unsafe { out.write(rows.0.columns().into_arrow().1) },
@@ -125,7 +128,7 @@ unsafe extern "C" fn get_next(stream: *mut ArrowArrayStream, out: *mut ArrowArra
 /// See [`get_schema`].
 unsafe extern "C" fn get_last_error(stream: *mut ArrowArrayStream) -> *const c_char {
     // SAFETY: see above.
-    unsafe { &(*(*stream).private_data).error }.as_ref().map_or(ptr::null(), |text| text.as_ptr())
+    unsafe { &(*(*stream).private_data.cast::<StreamState>()).error }.as_ref().map_or(ptr::null(), |text| text.as_ptr())
 }
 
 /// # Safety
@@ -133,7 +136,7 @@ unsafe extern "C" fn get_last_error(stream: *mut ArrowArrayStream) -> *const c_c
 unsafe extern "C" fn release(stream: *mut ArrowArrayStream) {
     // SAFETY: such a struct is the only owner of its box.
     unsafe {
-        drop(Box::from_raw((*stream).private_data));
+        drop(Box::from_raw((*stream).private_data.cast::<StreamState>()));
         (*stream).release = None;
     }
 }

@@ -1,10 +1,10 @@
 //! The disk checks of `health cluster`: damage, repairs, the age of the last scrub, and replies that depend on one disk.
 
-use ringhold_wire::wire::admin::{Disks, Request, Response, Scrub, Status};
+use ringhold_wire::wire::admin::{Disks, Scrub, Status};
 use serde_json::{Value, json};
 
-use super::super::connect::Connection;
 use super::super::output::{counted, span};
+use crate::client::admin::Admin;
 
 /// The state of the cluster's disks, in words.
 #[derive(Default)]
@@ -19,14 +19,14 @@ pub struct DiskHealth {
 }
 
 /// Asks for the state of the disks. A node of an earlier release reports nothing.
-pub(super) async fn health(node: &Connection, status: &Status) -> DiskHealth {
+pub(super) async fn health(admin: &Admin, status: &Status) -> DiskHealth {
     // A node without the setting would close the connection.
     if !status.settings.iter().any(|setting| setting.name == "min_copies") {
         return DiskHealth::default();
     }
-    match node.cluster(Request::Disks).await {
-        Ok(Response::Disks(disks)) => describe(status, disks),
-        _ => {
+    match admin.disks().await {
+        Ok(disks) => describe(status, disks),
+        Err(_) => {
             DiskHealth { warnings: vec!["the node did not report the state of the disks".into()], ..Default::default() }
         }
     }

@@ -1,7 +1,7 @@
 //! `cluster`, and the commands of `node` that change the cluster.
 
 pub mod balance;
-pub mod disks;
+mod disks;
 mod members;
 mod shards;
 pub mod tenant;
@@ -12,30 +12,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_cluster::enrol;
-use ringhold_cluster::state::{NodeNumber, Refused, Settings};
+use ringhold_cluster::state::NodeNumber;
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::folder::DataFolder;
 use ringhold_wire::network::{Network, RealNetwork};
+use ringhold_wire::settings::InvalidSetting;
 use ringhold_wire::tls::{Token, TokenError, hex};
-use ringhold_wire::wire::admin::{Device, LEASE, Node, Request, Response, Role, STATE_VERSION, Status};
+use ringhold_wire::wire::admin::{Device, Role, Status};
 use serde_json::{Value, json};
 
-use super::connect::{self, Connection};
+use super::connect;
 use super::exit::{self, Failure};
-use super::output::{Output, Table, bytes, counted, number, span};
+use super::output::{Output, Table, bytes, counted, number};
 use super::{ClusterCommand, Globals, backup, certificate, config, recover, tables};
+use crate::client::admin::report::{deleted_replicas, node_state, setting, unreachable_shards};
+use crate::client::admin::{JoinToken, check_settings};
 use crate::config::Config;
 use crate::device::topology;
 use crate::node::{Storage, found};
 use crate::runtime::time::utc;
-pub use members::{Left, drain, remove};
-pub use shards::{broken_off, migrated_text};
+pub use members::{drain, remove};
 use shards::{migrate, plan, rebalance, shards};
-
-/// How often the progress of a migration is updated.
-const SHOWN_EVERY: Duration = Duration::from_millis(100);
-/// A node that the leader has not heard from for this long is marked as silent.
-const SILENT_MS: u64 = 2_000;
 
 pub fn run(command: &ClusterCommand, globals: &Globals, registry: &Registry, output: Output) -> Result<u8, Failure> {
     match command {
@@ -83,27 +80,6 @@ fn init(globals: &Globals, output: Output) -> Result<u8, Failure> {
     Ok(exit::OK)
 }
 
-pub(super) async fn status(node: &Connection) -> Result<Status, Failure> {
-    // Well within the client's time, so that the node answers even if it cannot reach a majority. What is left must be
-    // enough for a change on which no majority agrees: the node reports that after three seconds.
-    let within_ms = node.limit().as_millis() as u64 / 4;
-    match node.cluster(Request::Status { within_ms }).await? {
-        Response::Status(status) => Ok(*status),
-        _ => Err(another_answer()),
-    }
-}
-
-pub(super) fn another_answer() -> Failure {
-    Failure::new(exit::FAILED, "unexpected response from the node: use a client of its release")
-}
-
-pub(super) async fn change(node: &Connection, request: Request) -> Result<(), Failure> {
-    match node.cluster(request).await? {
-        Response::Done => Ok(()),
-        _ => Err(another_answer()),
-    }
-}
-
 /// Shows part of the cluster's status. The exit code is 1 if no majority could confirm that it is the newest.
 fn with_status(
     globals: &Globals,
@@ -111,8 +87,8 @@ fn with_status(
     value: &dyn Fn(&Status) -> Value,
     text: &dyn Fn(&Status) -> String,
 ) -> Result<u8, Failure> {
-    connect::run(globals, async |node: &Connection| {
-        let status = status(node).await?;
+    connect::run(globals, async |admin| {
+        let status = admin.status().await?;
         Ok(show(&status, output, value(&status), &|| text(&status)))
     })
 }
@@ -135,16 +111,8 @@ fn show(status: &Status, output: Output, mut value: Value, text: &dyn Fn() -> St
 
 fn status_json(status: &Status) -> Value {
     let mut value = serde_json::to_value(status).expect("a status is maps with text for keys");
-    value["away"] = away(status).into();
+    value["away"] = unreachable_shards(status).into();
     value
-}
-
-/// Counts the shards of silent nodes: no other node has a complete copy of them, or they would run elsewhere by now.
-fn away(status: &Status) -> u32 {
-    // A leader has never heard from nodes that were already silent when it was elected.
-    let knows = status.nodes.iter().any(|node| node.heard_ms.is_some());
-    let silent = status.nodes.iter().filter(|node| node.heard_ms.map_or(knows, |ago| ago >= SILENT_MS));
-    silent.map(|node| node.shards).sum()
 }
 
 /// `spread` are more facts: how the shards are spread.
@@ -164,7 +132,7 @@ fn status_text(status: &Status, spread: &[(&str, String)]) -> String {
     fact("nodes", format!("{}, of which {} vote", status.nodes.len(), voters));
     fact("devices", status.devices.len().to_string());
     fact("shards", number(u64::from(status.shards)));
-    let away = away(status);
+    let away = unreachable_shards(status);
     if away > 0 {
         let why = match status.agreed {
             // Devices with a complete copy elsewhere have already started there.
@@ -197,7 +165,7 @@ fn nodes_text(status: &Status) -> String {
                 Role::Leader => "leader",
             }
             .into(),
-            state(node),
+            node_state(node),
             node.zone.clone(),
             node.devices.to_string(),
             number(u64::from(node.shards)),
@@ -205,16 +173,6 @@ fn nodes_text(status: &Status) -> String {
         ]);
     }
     table.text()
-}
-
-pub fn state(node: &Node) -> String {
-    let heard = match node.heard_ms {
-        Some(ago) if ago < SILENT_MS => "up".to_string(),
-        Some(ago) => format!("silent for {}", span(ago)),
-        // It was down when the leader was elected, or has ended in good order.
-        None => "not heard from".into(),
-    };
-    if node.draining { format!("{heard}, draining") } else { heard }
 }
 
 fn devices_json(status: &Status) -> Value {
@@ -271,27 +229,17 @@ fn settings(globals: &Globals, set: &[String], yes: bool, output: Output) -> Res
         .iter()
         .map(|text| text.split_once('=').ok_or_else(|| Failure::usage(format!("write NAME=VALUE, not `{text}`"))))
         .collect::<Result<_, _>>()?;
-    connect::run(globals, async |node: &Connection| {
-        if let Some((name, _)) = pairs.iter().find(|(name, _)| [LEASE, STATE_VERSION].contains(name)) {
-            let what = "is no setting of the cluster: it comes from the configuration and the release of each node";
-            return Err(Failure::usage(format!("`{name}` {what}")));
+    connect::run(globals, async |admin| {
+        check_settings(&pairs)?;
+        // An older cluster may lack a setting that this binary knows.
+        let status = admin.status().await?;
+        if let Some((name, _)) = pairs.iter().find(|(name, _)| setting(&status, name).is_none()) {
+            return Err(Failure::usage(InvalidSetting::Unknown((*name).into()).to_string()));
         }
-        // Check all settings before any is set.
-        let status = status(node).await?;
-        let known = |name: &str| status.settings.iter().any(|setting| setting.name == name);
-        if let Some((name, _)) = pairs.iter().find(|(name, _)| !known(name)) {
-            let error = Refused::NoSuchSetting((*name).into());
-            return Err(Failure::usage(error.to_string()));
-        }
-        for (name, value) in &pairs {
-            Settings::check(name, value).map_err(|refused| Failure::usage(refused.to_string()))?;
-        }
-        if let Some(deleted) = copies_deleted(&status, &pairs).filter(|_| !yes) {
+        if let Some(deleted) = deleted_replicas(&status, &pairs).filter(|_| !yes) {
             output.confirm(&deleted, "Set it?")?;
         }
-        for (name, value) in &pairs {
-            change(node, Request::Set { name: (*name).into(), value: (*value).into() }).await?;
-        }
+        admin.set_settings(&pairs).await?;
         let set: serde_json::Map<String, Value> =
             pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
         output.result(json!({"set": set}), || format!("{} set\n", counted(pairs.len() as u64, "setting")));
@@ -299,28 +247,9 @@ fn settings(globals: &Globals, set: &[String], yes: bool, output: Output) -> Res
     })
 }
 
-/// Describes which copies of checkpoints these settings would delete; `None` if there are none.
-pub fn copies_deleted(status: &Status, set: &[(&str, &str)]) -> Option<String> {
-    let wanted = set.iter().rfind(|(name, _)| *name == "replication_factor")?.1.parse::<usize>().ok()?;
-    let now = status.settings.iter().find(|setting| setting.name == "replication_factor")?.value.parse().ok()?;
-    // A device's temporary extra copies are deleted anyway.
-    let fewer = status.devices.iter().filter(|device| wanted < now && device.replicas.len() >= wanted).count();
-    let left = match wanted {
-        1 => "none is left on any other node, and a lost node takes its actors' state with it",
-        _ => "each keeps one on another node",
-    };
-    let devices = counted(fewer as u64, "device");
-    (fewer > 0).then(|| format!("copies of the checkpoints of {devices} would be deleted within a minute: {left}"))
-}
-
-fn token(globals: &Globals, valid: Duration, for_holder: bool, output: Output) -> Result<u8, Failure> {
-    connect::run(globals, async |node: &Connection| {
-        let valid_s = valid.as_secs().max(1);
-        let request = match for_holder {
-            true => Request::TokenForHolder { valid_s },
-            false => Request::Token { valid_s },
-        };
-        let Response::Token { text, expires_s } = node.cluster(request).await? else { return Err(another_answer()) };
+fn token(globals: &Globals, valid: Duration, with_authority: bool, output: Output) -> Result<u8, Failure> {
+    connect::run(globals, async |admin| {
+        let JoinToken { text, expires_s } = admin.join_token(valid, with_authority).await?;
         let serial = text.parse().ok().map(|token: Token| hex(&token.serial()));
         let value = json!({"token": text, "expires": utc(expires_s * 1_000_000), "serial": serial});
         // Print the token alone, so that it can be written to a file as it is.

@@ -1,33 +1,36 @@
 //! Where shards are, and moving them: `ringhold cluster shards`, `plan`, `rebalance` and `migrate`.
 
-use std::collections::BTreeSet;
+use std::cell::Cell;
 use std::ops::Range;
 use std::time::Duration;
 
-use ringhold_cluster::placement;
 use ringhold_cluster::state::Ranges;
-use ringhold_wire::wire::admin::{Migrated, NodePlan, Owned, Request, Response};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::super::Globals;
-use super::super::connect::{self, Connection};
+use super::super::connect;
 use super::super::exit::{self, Failure};
-use super::super::output::{Output, Table, bytes, counted, fine_span, number};
-use super::{SHOWN_EVERY, another_answer, balance, status};
+use super::super::output::{Output, Table, number};
+use crate::client::admin::report::setting;
+use crate::client::admin::{MoveError, NodePlan, Owned, Rebalanced};
+use crate::client::dynamic::ranges_json;
+use crate::client::text::migration;
 use crate::progress::{Progress, Unit};
 
+/// How often the progress of a migration is redrawn.
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
+
 pub(super) fn shards(globals: &Globals, output: Output) -> Result<u8, Failure> {
-    connect::run(globals, async |node: &Connection| {
-        let Response::Shards(owned) = node.cluster(Request::Shards).await? else { return Err(another_answer()) };
-        let status = status(node).await?;
+    connect::run(globals, async |admin| {
+        let owned = admin.shards().await?;
+        let status = admin.status().await?;
         let device = |owned: &Owned| status.devices.iter().find(|device| Some(device.number) == owned.device);
         let rows: Vec<Value> = owned
             .iter()
             .map(|o| {
-                let ranges: Vec<[u32; 2]> = o.shards.iter().map(|range| [range.start, range.end]).collect();
                 let node = device(o).map(|device| device.node);
-                json!({"device": o.device, "node": node, "term": o.term, "shards": ranges})
+                json!({"device": o.device, "node": node, "term": o.term, "shards": ranges_json(&o.shards)})
             })
             .collect();
         output.result(json!({"shards": rows}), || {
@@ -57,17 +60,10 @@ fn shortened(ranges: &[std::ops::Range<u32>]) -> String {
     if ranges.len() > RANGES_SHOWN { format!("{shown},…") } else { shown }
 }
 
-async fn plans(node: &Connection) -> Result<Vec<NodePlan>, Failure> {
-    match node.cluster(Request::Plan).await? {
-        Response::Plans(plans) => Ok(plans),
-        _ => Err(another_answer()),
-    }
-}
-
 /// Shows the planned moves. The exit code is 1 if no node has a plan.
 pub(super) fn plan(globals: &Globals, output: Output) -> Result<u8, Failure> {
-    connect::run(globals, async |node: &Connection| {
-        let plans = plans(node).await?;
+    connect::run(globals, async |admin| {
+        let plans = admin.plan().await?;
         output.result(json!({"plans": plans}), || plans_text(&plans));
         Ok(if plans.iter().any(|of| of.plan.is_ok()) { exit::OK } else { exit::FAILED })
     })
@@ -81,125 +77,66 @@ fn plans_text(plans: &[NodePlan]) -> String {
     each.collect()
 }
 
-/// How often a plan is made again because others move shards at the same time. Each time some of it is done.
-const PLANS_MAX: u32 = 100;
-
-/// Makes the planned moves. The exit code is 1 if not everything that is wanted could be done.
+/// Makes the planned moves. The exit code is 1 unless all necessary moves were made.
 pub(super) fn rebalance(globals: &Globals, yes: bool, output: Output) -> Result<u8, Failure> {
-    connect::run(globals, async |node: &Connection| {
-        let mut plans = plans(node).await?;
-        if !yes && moves(&plans).next().is_some() {
+    connect::run(globals, async |admin| {
+        let plans = admin.plan().await?;
+        if !yes && plans.iter().flat_map(|of| &of.plan).any(|plan| !plan.moves.is_empty()) {
             output.confirm(&plans_text(&plans), "Move them?")?;
         }
-        let (mut migrated, mut made_again) = (Vec::new(), 0);
-        while let Err((to_do, why)) = make(node, &plans, &mut migrated).await {
-            if made_again == PLANS_MAX || !has_moved(node, &to_do).await {
-                return Err(broken_off(why, &to_do, &migrated));
-            }
-            plans = self::plans(node).await?;
-            made_again += 1;
-        }
-        let obstacles: Vec<_> = plans.iter().flat_map(|of| &of.plan).flat_map(|plan| &plan.obstacles).collect();
-        let missing: Vec<_> = plans.iter().filter(|of| of.plan.is_err()).collect();
-        let is_done = obstacles.is_empty() && missing.is_empty();
-        let value = json!({"migrated": migrated, "obstacles": obstacles, "plans": missing, "made_again": made_again});
-        output.result(value, || {
-            let mut text: String = migrated.iter().map(migrated_text).collect();
-            if made_again > 0 {
-                text.push_str(OTHERS_MOVE);
-            }
-            match (migrated.is_empty(), is_done) {
-                (true, true) if made_again > 0 => text.push_str("there is nothing left to move\n"),
-                (true, true) => text.push_str("there is nothing to move\n"),
-                (true, false) => text.push_str("nothing was moved\n"),
-                (false, _) => {}
-            }
-            if !is_done {
-                text.push_str("What cannot be done:\n");
-            }
-            obstacles.iter().for_each(|obstacle| text.push_str(&format!("  - {obstacle}\n")));
-            missing.iter().for_each(|of| text.push_str(&format!("  - {}", plans_text(&[(*of).clone()]))));
-            text
-        });
-        Ok(if is_done { exit::OK } else { exit::FAILED })
+        let shards = Cell::new((0, 0));
+        let done = with_progress(&shards, admin.rebalance(plans, |total, moved| shards.set((total, moved)))).await?;
+        output.result(&done, || rebalanced_text(&done));
+        Ok(if done.is_complete() { exit::OK } else { exit::FAILED })
     })
+}
+
+fn rebalanced_text(done: &Rebalanced) -> String {
+    let mut text: String = done.migrated.iter().map(|each| migration(each) + "\n").collect();
+    if done.replanned > 0 {
+        text.push_str(OTHERS_MOVE);
+    }
+    match (done.migrated.is_empty(), done.is_complete()) {
+        (true, true) if done.replanned > 0 => text.push_str("there is nothing left to move\n"),
+        (true, true) => text.push_str("there is nothing to move\n"),
+        (true, false) => text.push_str("nothing was moved\n"),
+        (false, _) => {}
+    }
+    if !done.is_complete() {
+        text.push_str("What cannot be done:\n");
+    }
+    text.extend(done.obstacles.iter().map(|obstacle| format!("  - {obstacle}\n")));
+    text.extend(done.unplanned.chunks(1).map(|of| format!("  - {}", plans_text(of))));
+    text
 }
 
 const OTHERS_MOVE: &str = "another `rebalance` or `migrate`, or the cluster itself, was moving shards at the same time: the rest was planned again\n";
 
-fn moves(plans: &[NodePlan]) -> impl Iterator<Item = &placement::Move> {
-    plans.iter().flat_map(|of| &of.plan).flat_map(|plan| &plan.moves)
-}
-
-/// Makes the moves of a plan, one after the other. Returns the first that fails, and why.
-async fn make(
-    node: &Connection,
-    plans: &[NodePlan],
-    migrated: &mut Vec<Migrated>,
-) -> Result<(), (placement::Move, Failure)> {
-    let mut moving = MigrationProgress::new(moves(plans).map(|to_do| u64::from(to_do.count())).sum());
-    for to_do in moves(plans) {
-        match moving.wait(node.migrate(to_do.shards.clone(), to_do.to)).await {
-            Ok(done) => migrated.push(done),
-            Err(why) => return Err((to_do.clone(), why)),
-        }
+impl From<MoveError> for Failure {
+    fn from(error: MoveError) -> Failure {
+        let (context, cause) = (error.context(), Failure::from(error.cause));
+        Failure { details: Some(json!({"migrated": error.migrated})), ..cause.and(&context) }
     }
-    Ok(())
 }
 
-/// Returns whether some shards of a move that failed are no longer where the plan had found them.
-async fn has_moved(node: &Connection, to_do: &placement::Move) -> bool {
-    let Ok(Response::Shards(owned)) = node.cluster(Request::Shards).await else { return false };
-    let of_source = owned.into_iter().filter(|owned| owned.device == Some(to_do.from)).flat_map(|owned| owned.shards);
-    let of_source: BTreeSet<u32> = of_source.flatten().collect();
-    to_do.shards.iter().cloned().flatten().any(|shard| !of_source.contains(&shard))
-}
-
-/// Reports a failed move, after which no others are tried. The moves before it stand, and are listed.
-pub fn broken_off(why: Failure, to_do: &placement::Move, migrated: &[Migrated]) -> Failure {
-    let before: String = migrated.iter().map(migrated_text).collect();
-    let before =
-        if before.is_empty() { "nothing was moved before\n".into() } else { format!("before that:\n{before}") };
-    let message = format!("{}\nwhile moving {to_do}\n{}", why.message, before.trim_end());
-    Failure { message, details: Some(json!({"migrated": migrated})), ..why }
-}
-
-/// Shows how many shards have moved, if that takes longer than a second.
-struct MigrationProgress {
-    progress: Progress,
-    moved: u64,
-}
-
-impl MigrationProgress {
-    pub(super) fn new(shards: u64) -> MigrationProgress {
-        let unit = Unit { text: number, what: "shards moved" };
-        MigrationProgress { progress: Progress::new(shards, unit, Duration::from_secs(1)), moved: 0 }
-    }
-
-    /// Waits for one migration.
-    async fn wait(&mut self, migration: impl Future<Output = Result<Migrated, Failure>>) -> Result<Migrated, Failure> {
-        tokio::pin!(migration);
+/// Waits for moves, and shows their progress after a second. `shards` holds the total and the number moved.
+async fn with_progress<T>(shards: &Cell<(u64, u64)>, moving: impl Future<Output = T>) -> T {
+    let draw = async {
         loop {
-            tokio::select! {
-                biased;
-                done = &mut migration => {
-                    self.moved += done.as_ref().map_or(0, |done| u64::from(done.shards));
-                    return done;
-                }
-                () = sleep(SHOWN_EVERY) => self.progress.at(self.moved),
+            let (total, unit) = (shards.get().0, Unit { text: number, what: "shards moved" });
+            let mut progress = Progress::new(total, unit, Duration::from_secs(1));
+            // A new plan has another total.
+            while shards.get().0 == total {
+                progress.at(shards.get().1);
+                sleep(REDRAW_INTERVAL).await;
             }
         }
+    };
+    tokio::select! {
+        biased;
+        done = moving => done,
+        never = draw => never,
     }
-}
-
-pub fn migrated_text(done: &Migrated) -> String {
-    format!(
-        "{} moved with {} in {}; they stood still for {}\n",
-        counted(u64::from(done.shards), "shard"),
-        bytes(done.bytes),
-        fine_span(done.took_us * 1_000),
-        fine_span(done.stood_us * 1_000)
-    )
 }
 
 /// Parses ranges such as `0-63,128`.
@@ -219,14 +156,13 @@ const GOES_BACK: &str = "the cluster rebalances by itself, and may move them aga
 
 pub(super) fn migrate(globals: &Globals, shards: &str, to: u16, output: Output) -> Result<u8, Failure> {
     let shards = shard_ranges(shards)?;
-    connect::run(globals, async |node: &Connection| {
-        let mut moving = MigrationProgress::new(shards.iter().map(|range| u64::from(range.end - range.start)).sum());
-        let done = moving.wait(node.migrate(shards, to)).await?;
-        drop(moving);
-        let is_auto = status(node).await.is_ok_and(|status| balance::mode(&status) == Some("auto"));
+    connect::run(globals, async |admin| {
+        let total = shards.iter().map(|range| u64::from(range.end - range.start)).sum();
+        let done = with_progress(&Cell::new((total, 0)), admin.migrate(shards, to)).await?;
+        let is_auto = admin.status().await.is_ok_and(|status| setting(&status, "rebalance") == Some("auto"));
         output.result(json!({"migrated": done}), || {
             let note = if is_auto { GOES_BACK } else { "" };
-            format!("{}{note}", migrated_text(&done))
+            format!("{}\n{note}", migration(&done))
         });
         Ok(exit::OK)
     })

@@ -1,18 +1,16 @@
 //! `cluster tenant`: the teams that share a cluster, and how much each may use.
 
 use clap::Args;
-use ringhold_cluster::state::Quota;
-use ringhold_kernels::tenant::TENANTS_MAX;
-use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
-use ringhold_wire::wire::admin::{Request, Response, Tenant};
 use serde_json::json;
 
-use super::{another_answer, change};
 use crate::cli::Globals;
-use crate::cli::connect::{self, Connection};
+use crate::cli::connect;
 use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, Table, bytes, number};
-use crate::cli::values::{Limit, count_limit, size_limit};
+use crate::client::admin::Admin;
+use crate::client::admin::report::{effect_of_adding, effect_of_removing};
+use crate::client::admin::{Tenant, Tenants, check_tenant_name};
+use crate::client::text::{Limit, count_limit, size_limit, with_limits};
 
 /// A tenant, and its quotas.
 #[derive(Args)]
@@ -43,27 +41,24 @@ pub struct Options {
 
 pub fn tenant(globals: &Globals, options: &Options, output: Output) -> Result<u8, Failure> {
     if let Some(name) = &options.name {
-        check_tenant(name).map_err(Failure::usage)?;
-        if name == DEFAULT_TENANT {
-            let what = if options.remove { "cannot be removed" } else { "has no quotas" };
-            return Err(Failure::usage(format!(
-                "`{DEFAULT_TENANT}` is every client whose certificate names no other tenant, and {what}"
-            )));
-        }
+        check_tenant_name(name)?;
         if options.remove {
-            return connect::run(globals, async |node: &Connection| remove(node, name, options.yes, output).await);
+            return connect::run(globals, async |admin| remove(admin, name, options.yes, output).await);
         }
     }
-    connect::run(globals, async |node: &Connection| {
-        let (mut tenants, silent) = tenants(node).await?;
+    connect::run(globals, async |admin| {
+        let Tenants { mut tenants, silent } = admin.tenants().await?;
         if let Some(name) = &options.name {
             let there = tenants.iter().find(|tenant| tenant.name == *name);
             if there.is_none() && !options.yes {
                 output.confirm(&effect_of_adding(name, tenants.is_empty()), "Add it?")?;
             }
-            let quota = options.changed(there.map(|tenant| tenant.quota).unwrap_or_default());
+            let quota = with_limits(
+                there.map(|tenant| tenant.quota).unwrap_or_default(),
+                [options.actors, options.memory, options.messages],
+            );
             if there.is_none_or(|tenant| tenant.quota != quota) {
-                change(node, Request::SetTenant { name: name.clone(), quota }).await?;
+                admin.set_tenant(name, quota).await?;
             }
             let mut changed = there.cloned().unwrap_or_else(|| Tenant { name: name.clone(), ..Tenant::default() });
             changed.quota = quota;
@@ -74,51 +69,17 @@ pub fn tenant(globals: &Globals, options: &Options, output: Output) -> Result<u8
     })
 }
 
-async fn remove(node: &Connection, name: &str, yes: bool, output: Output) -> Result<u8, Failure> {
+async fn remove(admin: &Admin, name: &str, yes: bool, output: Output) -> Result<u8, Failure> {
     if !yes {
-        if !tenants(node).await?.0.iter().any(|tenant| tenant.name == name) {
+        if !admin.tenants().await?.tenants.iter().any(|tenant| tenant.name == name) {
             let why = format!("the cluster has no tenant `{name}`: `ringhold cluster tenant` lists them");
             return Err(Failure::new(exit::FAILED, why));
         }
         output.confirm(&effect_of_removing(name), "Remove it?")?;
     }
-    change(node, Request::RemoveTenant { name: name.into() }).await?;
+    admin.remove_tenant(name).await?;
     output.result(json!({"removed": name}), || format!("removed tenant `{name}`\n"));
     Ok(exit::OK)
-}
-
-pub fn effect_of_adding(name: &str, is_first: bool) -> String {
-    let first = if is_first { ", and clients of tenants that are not added are refused" } else { "" };
-    format!(
-        "the cluster has no tenant `{name}`. Once it is added, its clients have actors of their own and reach no others{first}"
-    )
-}
-
-pub fn effect_of_removing(name: &str) -> String {
-    format!(
-        "once tenant `{name}` is removed, its clients are refused and its dead letters are dropped. It still counts towards the {} \
-         tenants that a cluster can have",
-        TENANTS_MAX - 1
-    )
-}
-
-async fn tenants(node: &Connection) -> Result<(Vec<Tenant>, Vec<u32>), Failure> {
-    match node.cluster(Request::Tenants).await? {
-        Response::Tenants { tenants, silent } => Ok((tenants, silent)),
-        _ => Err(another_answer()),
-    }
-}
-
-impl Options {
-    /// Returns the quota with what the command line names.
-    fn changed(&self, quota: Quota) -> Quota {
-        let or = |new: Option<Limit>, old| new.map_or(old, |Limit(new)| new);
-        Quota {
-            actors: or(self.actors, quota.actors),
-            memory_bytes: or(self.memory, quota.memory_bytes),
-            messages_per_s: or(self.messages, quota.messages_per_s),
-        }
-    }
 }
 
 fn text(tenants: &[Tenant], silent: &[u32]) -> String {

@@ -1,9 +1,11 @@
 use ringhold_cluster::placement::{self, Place};
 use ringhold_cluster::state::ranges;
-use ringhold_wire::wire::admin::{Migrated, Setting};
+use ringhold_wire::wire::admin::{Migrated, Node, Setting};
 
-use super::shards::broken_off;
 use super::*;
+use crate::client::admin::MoveError;
+use crate::client::admin::report::SILENT_MS;
+use crate::client::{Code, Error, Failed};
 
 #[test]
 fn it_is_asked_before_copies_are_deleted_and_not_otherwise() {
@@ -11,15 +13,15 @@ fn it_is_asked_before_copies_are_deleted_and_not_otherwise() {
     let factor = Setting { name: "replication_factor".into(), value: "3".into(), ..Setting::default() };
     let devices = vec![device(&[2]), device(&[1, 3]), device(&[]), device(&[1, 2, 3])];
     let status = Status { devices, settings: vec![factor], ..Status::default() };
-    let asked = |factor: &str| copies_deleted(&status, &[("voters_max", "3"), ("replication_factor", factor)]);
+    let asked = |factor: &str| deleted_replicas(&status, &[("voters_max", "3"), ("replication_factor", factor)]);
     let said = asked("1").unwrap();
     assert!(said.contains("of 3 devices would be deleted") && said.contains("none is left"), "{said}");
     let said = asked("2").unwrap();
     assert!(said.contains("of 2 devices would be deleted") && said.contains("one on another node"), "{said}");
     assert_eq!(asked("3"), None);
-    assert_eq!(copies_deleted(&status, &[("voters_max", "1")]), None);
+    assert_eq!(deleted_replicas(&status, &[("voters_max", "1")]), None);
     let alone = Status { devices: vec![device(&[])], ..status };
-    assert_eq!(copies_deleted(&alone, &[("replication_factor", "1")]), None, "there are none");
+    assert_eq!(deleted_replicas(&alone, &[("replication_factor", "1")]), None, "there are none");
 }
 
 #[test]
@@ -46,7 +48,8 @@ fn what_had_moved_before_a_move_failed_is_told() {
     let (why, near) = (placement::Why::Even { has: 8, share: 4 }, placement::Near::Node);
     let to_do = placement::Move { shards: ranges(0..4), from: 0, to: 1, why, near };
     let done = Migrated { shards: 12, ..Migrated::default() };
-    let failure = broken_off(Failure::new(exit::FAILED, "device `cpu1` does not run now"), &to_do, &[done]);
+    let cause = Error::Failed(Failed::new(Code::Unavailable, "device `cpu1` does not run now"));
+    let failure = Failure::from(MoveError { cause, failed: Box::new(to_do), migrated: vec![done] });
     assert_eq!(failure.details, Some(json!({"migrated": [done]})));
     let lines: Vec<&str> = failure.message.lines().collect();
     assert_eq!(lines[0], "device `cpu1` does not run now");

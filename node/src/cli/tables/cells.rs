@@ -4,7 +4,7 @@ use ringhold_kernels::json::TypeNames;
 use ringhold_table::Rows;
 use serde_json::Value;
 
-use crate::cli::output::printable;
+use crate::columns::{line, printable};
 
 /// The longest array or struct in a cell; the other formats have all of it.
 const NESTED_CHARS_MAX: usize = 60;
@@ -75,12 +75,7 @@ impl Aligned {
             self.columns[column].width = self.columns[column].width.max(cell.chars().count());
         }
         for row in self.waiting.drain(..) {
-            let cells = row.into_iter().zip(&self.columns).map(|(cell, column)| {
-                let space = " ".repeat(column.width - cell.chars().count());
-                if column.is_number { space + &cell } else { cell + &space }
-            });
-            out.extend(cells.collect::<Vec<_>>().join("  ").trim_end().as_bytes());
-            out.push(b'\n');
+            out.extend(line(&row, self.columns.iter().map(|column| (column.width, column.is_number))).as_bytes());
         }
     }
 }

@@ -3,10 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use ringhold_kernels::id::Key;
 use ringhold_kernels::json::TypeNames;
-use ringhold_kernels::schema::Schema;
-use ringhold_table::{Row, Rows, Selection};
+use ringhold_table::{Rows, Selection};
 use serde_json::{Value, json};
 
 use super::args::{ChangesArgs, Format};
@@ -16,13 +14,12 @@ use super::scope::Scope;
 use super::waiting::{note, print, until_signal};
 use super::{format, parse_columns, parse_filter};
 use crate::cli::Globals;
-use crate::cli::connect::{self, Connection};
+use crate::cli::connect;
 use crate::cli::exit::{self, Failure};
 use crate::cli::output::{self, Output, printable};
+use crate::client::admin::Admin;
+use crate::client::dynamic::{KEYS, KeyRows, ranges_json, with_keys};
 use crate::client::{Change, Changes, Start, TableError, Untyped};
-
-/// The columns that every line about an actor begins with.
-pub const KEYS: [&str; 2] = ["_key", "_name"];
 
 pub fn changes(globals: &Globals, args: &ChangesArgs, output: Output) -> Result<u8, Failure> {
     let format = format(args.format, output)?.unwrap_or(Format::Jsonl);
@@ -32,8 +29,8 @@ pub fn changes(globals: &Globals, args: &ChangesArgs, output: Output) -> Result<
         None if args.all => (Start::Whole, "after all that there are"),
         None => (Start::Now, "from now on"),
     };
-    connect::run_reconnecting(globals, async |node: &Connection| {
-        let scope = Scope::of(node, args.which.tenant.as_deref()).await?;
+    let work = async |admin: &Admin| {
+        let scope = Scope::of(admin, args.which.tenant.as_deref()).await?;
         let (schema, filter) = (scope.schema(&args.which.type_name)?, args.which.only.filter.as_deref());
         parse_filter(filter, schema)?;
         let mut feed = scope.client.changes_of(schema);
@@ -41,7 +38,7 @@ pub fn changes(globals: &Globals, args: &ChangesArgs, output: Output) -> Result<
             feed = feed.filter(filter);
         }
         if let Some(columns) = args.columns.as_deref() {
-            feed = feed.columns(with_keys(columns, schema)?);
+            feed = feed.columns(with_keys(&parse_columns(Some(columns), schema)?));
         }
         if let Some(tenant) = scope.other_tenant() {
             feed = feed.tenant(tenant);
@@ -52,7 +49,8 @@ pub fn changes(globals: &Globals, args: &ChangesArgs, output: Output) -> Result<
         let started = until_signal(async { feed.start(start).await.map_err(|error| not_started(error, args)) }).await?;
         let Some(mut changes) = started else { return Ok(exit::OK) };
         store(&mut file, &changes)?;
-        let lines = Lines::new(format, changes.selection().clone(), schema, scope.names())?;
+        let lines =
+            Lines { format, selection: changes.selection().clone(), keys: KeyRows::new(schema), names: scope.names() };
         note(&format!("listening for changes of `{}` in {}, {from}; Ctrl-C ends it", schema.name, scope.place()));
         let ended = until_signal(async {
             tokio::select! {
@@ -63,7 +61,9 @@ pub fn changes(globals: &Globals, args: &ChangesArgs, output: Output) -> Result<
         // The cursor covers only what has been printed, however this ends.
         ended.await.and(store(&mut file, &changes))?;
         Ok(exit::OK)
-    })
+    };
+    // The command runs until it is interrupted, so it waits for a lost node indefinitely.
+    connect::run_with(globals, |options| options.reconnect_limit = None, work)
 }
 
 fn not_started(error: TableError, args: &ChangesArgs) -> Failure {
@@ -72,13 +72,6 @@ fn not_started(error: TableError, args: &ChangesArgs) -> Failure {
             .and("name another file, or delete this one to begin again"),
         _ => error.into(),
     }
-}
-
-/// Returns the columns that the user has chosen, behind [`KEYS`].
-pub fn with_keys(columns: &str, schema: &Schema) -> Result<String, Failure> {
-    let chosen = parse_columns(Some(columns), schema)?;
-    let others = chosen.names().into_iter().filter(|name| !KEYS.contains(name));
-    Ok(KEYS.into_iter().chain(others).collect::<Vec<_>>().join(","))
 }
 
 fn store(file: &mut Option<CursorFile>, changes: &Changes<Untyped>) -> Result<(), Failure> {
@@ -91,9 +84,9 @@ async fn follow(changes: &mut Changes<Untyped>, lines: &Lines, file: &mut Option
     let mut has_printed = false;
     while output::is_open() {
         let text = match changes.next().await? {
-            Change::Rows(rows) => lines.changed(&rows),
-            Change::Deleted(keys) => lines.keys("deleted", &keys),
-            Change::Unmatched(keys) => lines.keys("unmatched", &keys),
+            Change::Rows(rows) => lines.of("changed", &rows),
+            Change::Deleted(keys) => lines.of("deleted", &lines.keys.of(&keys)),
+            Change::Unmatched(keys) => lines.of("unmatched", &lines.keys.of(&keys)),
             Change::Reset(shards) => lines.reset(shards.ranges()),
             Change::Progress => {
                 if std::mem::take(&mut has_printed) || file.as_ref().is_some_and(CursorFile::is_stale) {
@@ -116,18 +109,11 @@ async fn follow(changes: &mut Changes<Untyped>, lines: &Lines, file: &mut Option
 struct Lines {
     format: Format,
     selection: Arc<Selection>,
-    /// [`KEYS`] alone, and a state to pack such rows with.
-    keys: Arc<Selection>,
-    zeros: Vec<u8>,
+    keys: KeyRows,
     names: TypeNames,
 }
 
 impl Lines {
-    fn new(format: Format, selection: Arc<Selection>, schema: &Schema, names: TypeNames) -> Result<Lines, Failure> {
-        let keys = Arc::new(parse_columns(Some(&KEYS.join(",")), schema)?);
-        Ok(Lines { format, selection, keys, zeros: vec![0; schema.state.size()], names })
-    }
-
     fn header(&self) -> Vec<u8> {
         let mut out = Vec::new();
         if self.format == Format::Csv {
@@ -137,20 +123,10 @@ impl Lines {
         out
     }
 
-    fn changed(&self, rows: &Rows) -> Vec<u8> {
+    fn of(&self, change: &str, rows: &Rows) -> Vec<u8> {
         let mut out = Vec::new();
         for packed in rows.as_bytes().chunks(rows.selection().row_bytes()) {
-            self.line("changed", rows.selection(), packed.to_vec(), &mut out);
-        }
-        out
-    }
-
-    fn keys(&self, change: &str, keys: &[Key]) -> Vec<u8> {
-        let mut out = Vec::new();
-        for key in keys {
-            let mut packed = Vec::new();
-            self.keys.pack(&Row { key: *key, handled: 0, faults: 0, state: &self.zeros }, &mut packed);
-            self.line(change, &self.keys, packed, &mut out);
+            self.line(change, rows.selection(), packed.to_vec(), &mut out);
         }
         out
     }
@@ -197,10 +173,7 @@ impl Lines {
                 self.end_csv(0, &mut out);
                 out
             }
-            Format::Jsonl => {
-                let shards: Vec<[u32; 2]> = shards.iter().map(|range| [range.start, range.end]).collect();
-                format!("{}\n", json!({"_change": "reset", "_shards": shards})).into()
-            }
+            Format::Jsonl => format!("{}\n", json!({"_change": "reset", "_shards": ranges_json(shards)})).into(),
         }
     }
 

@@ -7,11 +7,12 @@ use super::args::DeleteArgs;
 use super::scope::{IfLacking, Scope};
 use super::waiting::{confirm, edit};
 use super::{finished, parse_filter};
-use crate::cli::connect::{self, Connection};
+use crate::cli::connect;
 use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, counted, printable};
 use crate::cli::{ActorArgs, Globals, StopArgs, actor};
 use crate::client::Snapshot;
+use crate::client::admin::Admin;
 
 /// Types, each with a number of actors.
 type Counts<'a> = Vec<(&'a Schema, u64)>;
@@ -27,12 +28,12 @@ pub fn delete(globals: &Globals, args: DeleteArgs, output: Output) -> Result<u8,
         DeleteArgs { type_name: None, of, .. } if of.tenant.is_none() => Err(Failure::usage(
             "--all needs a type or a tenant: `actor delete TYPE --all`, or `actor delete --tenant NAME --all`",
         )),
-        args => connect::run(globals, async |node: &Connection| many(node, &args, output).await),
+        args => connect::run(globals, async |admin| many(admin, &args, output).await),
     }
 }
 
-async fn many(node: &Connection, args: &DeleteArgs, output: Output) -> Result<u8, Failure> {
-    let scope = Scope::of(node, args.of.tenant.as_deref()).await?;
+async fn many(admin: &Admin, args: &DeleteArgs, output: Output) -> Result<u8, Failure> {
+    let scope = Scope::of(admin, args.of.tenant.as_deref()).await?;
     let filter = args.only.filter.as_deref();
     let schemas: Vec<&Schema> = match &args.type_name {
         Some(name) => vec![scope.schema(name)?],

@@ -9,7 +9,7 @@ use super::args::ExportArgs;
 use super::scope::{IfLacking, Scope};
 use super::{parse_filter, progress};
 use crate::backup::OfCluster;
-use crate::cli::connect::{self, Connection};
+use crate::cli::connect;
 use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, counted};
 use crate::cli::{Globals, location};
@@ -35,9 +35,9 @@ fn export_to(globals: &Globals, args: &ExportArgs, folder: &Path) -> Result<(Val
     if folder.is_file() {
         return Err(Failure::usage(format!("{} is a file: name a folder that does not exist yet", args.out)));
     }
-    let (filter, mut result) = (args.only.filter.as_deref(), None);
-    connect::run(globals, async |node: &Connection| {
-        let scope = Scope::of(node, args.tenant.as_deref()).await?;
+    let filter = args.only.filter.as_deref();
+    connect::run(globals, async |admin| {
+        let scope = Scope::of(admin, args.tenant.as_deref()).await?;
         let (schemas, left_out): (Vec<&Schema>, Vec<&Schema>) = match &args.type_name {
             Some(name) => (vec![scope.schema(name)?], Vec::new()),
             None => scope.types.iter().map(|of| &of.schema).partition(|schema| !scope.is_foreign(schema)),
@@ -62,10 +62,8 @@ fn export_to(globals: &Globals, args: &ExportArgs, folder: &Path) -> Result<(Val
         let held = manifest.types.iter().filter(|of| of.actors > 0 && args.type_name.is_none());
         text.extend(held.map(|of| format!("  {}\n", scope.counted(of.actors, &of.schema))));
         text.extend(left_out.iter().map(|schema| format!("left out: `{}`, which all tenants share\n", schema.name)));
-        result = Some((value, text));
-        Ok(exit::OK)
-    })?;
-    Ok(result.expect("the work has succeeded"))
+        Ok((value, text))
+    })
 }
 
 async fn write(

@@ -11,7 +11,7 @@ use super::export::EXPORT;
 use super::scope::Scope;
 use super::waiting::{confirm, edit, interruptible};
 use super::{finished, progress};
-use crate::cli::connect::{self, Connection};
+use crate::cli::connect;
 use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, counted, number, printable};
 use crate::cli::{Globals, location};
@@ -34,8 +34,8 @@ fn import_from(globals: &Globals, args: &ImportArgs, folder: &Path, output: Outp
     }
     let mut files = export.verify(args.type_name.as_deref(), &mut progress("actors verified"))?;
     files.retain(|file| file.actors > 0);
-    connect::run(globals, async |node: &Connection| {
-        let mut scope = Scope::of(node, args.tenant.as_deref()).await?;
+    connect::run(globals, async |admin| {
+        let mut scope = Scope::of(admin, args.tenant.as_deref()).await?;
         if args.tenant.is_none() {
             let (from, own) = (&manifest.origin.tenant, scope.tenant.clone());
             let hint = format!("the export is of tenant `{from}`: `--tenant {own}` imports it into your own");

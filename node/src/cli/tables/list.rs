@@ -11,7 +11,7 @@ use super::scope::{IfLacking, Scope};
 use super::waiting::print;
 use super::{format, lacking_json, lacking_text, parse_columns, parse_filter, parse_order};
 use crate::cli::Globals;
-use crate::cli::connect::{self, Connection};
+use crate::cli::connect;
 use crate::cli::exit::{self, Failure};
 use crate::cli::output::{self, Output, counted, number};
 use crate::client::{Lacking, Snapshot};
@@ -24,8 +24,8 @@ const SHOWN: u64 = 100;
 const ALIGNED_ROWS: usize = 4_096;
 
 pub fn count(globals: &Globals, args: &CountArgs, output: Output) -> Result<u8, Failure> {
-    connect::run(globals, async |node: &Connection| {
-        let scope = Scope::of(node, args.which.tenant.as_deref()).await?;
+    connect::run(globals, async |admin| {
+        let scope = Scope::of(admin, args.which.tenant.as_deref()).await?;
         let (schema, filter) = (scope.schema(&args.which.type_name)?, args.which.only.filter.as_deref());
         parse_filter(filter, schema)?;
         let read = async |snapshot: &Snapshot| {
@@ -51,8 +51,8 @@ pub fn list(globals: &Globals, args: &ListArgs, output: Output) -> Result<u8, Fa
     let for_people = format == Some(Format::Table);
     let (sort, limit) =
         (args.sort.as_deref().or(for_people.then_some("_key")), args.limit.or(for_people.then_some(SHOWN)));
-    connect::run(globals, async |node: &Connection| {
-        let scope = Scope::of(node, args.which.tenant.as_deref()).await?;
+    connect::run(globals, async |admin| {
+        let scope = Scope::of(admin, args.which.tenant.as_deref()).await?;
         let (schema, filter) = (scope.schema(&args.which.type_name)?, args.which.only.filter.as_deref());
         parse_filter(filter, schema)?;
         sort.map(|sort| parse_order(sort, schema)).transpose()?;

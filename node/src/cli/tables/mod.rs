@@ -19,19 +19,19 @@ use ringhold_kernels::schema::Schema;
 use ringhold_table::{Filter, Order, Selection};
 use serde_json::{Value, json};
 
+use super::backup;
 use super::exit::{self, Failure};
 use super::output::{Output, number};
-use super::{backup, connect};
-use crate::client::{EditError, Edited, Lacking, TableError};
+use crate::client::dynamic::lacking_json;
+use crate::client::{Code, EditError, Edited, Lacking, TableError};
 use crate::progress::Unit;
 use args::Format;
-pub use changes::{KEYS, changes, with_keys};
+pub use changes::changes;
 pub use delete::delete;
 pub use export::export;
 pub use import::import;
 pub use list::{count, list};
 pub use restore::restore;
-pub use scope::check_other_tenant;
 
 /// Shows how many actors are done, once the total is known.
 fn progress(what: &'static str) -> impl FnMut(u64, u64) {
@@ -61,20 +61,12 @@ fn parse_columns(text: Option<&str>, schema: &Schema) -> Result<Selection, Failu
 
 fn wrong(flag: &str, schema: &Schema, error: &ringhold_table::Error) -> Failure {
     let details = Some(json!({"flag": flag, "at": error.at}));
-    Failure { details, ..Failure::usage(format!("{flag} for `{}`: {error}", schema.name)) }
+    Failure { details, ..Failure::coded(Code::InvalidArgument, format!("{flag} for `{}`: {error}", schema.name)) }
 }
 
 /// Says which shards cannot be read, and why: a line for each device.
 fn lacking_text(lacking: &[Lacking]) -> String {
     lacking.iter().map(|lacks| format!("\n  {}", super::output::printable(&lacks.to_string()))).collect()
-}
-
-pub fn lacking_json(lacking: &[Lacking]) -> Value {
-    let one = |Lacking { device, node, shards, why }: &Lacking| {
-        let shards: Vec<[u32; 2]> = shards.iter().map(|range| [range.start, range.end]).collect();
-        json!({"device": device, "node": node, "shards": shards, "why": why})
-    };
-    lacking.iter().map(one).collect()
 }
 
 /// Says which types were done before a failure; nothing if there are none.
@@ -89,13 +81,14 @@ fn edited_json(Edited { created, replaced, kept, deleted }: Edited) -> Value {
 
 impl From<TableError> for Failure {
     fn from(error: TableError) -> Failure {
+        let code = error.code();
         match error {
-            TableError::Client(error) => connect::failure(error),
+            TableError::Client(error) => error.into(),
             TableError::Incomplete(lacking) => Failure {
                 details: Some(json!({"lacking": lacking_json(&lacking)})),
-                ..Failure::new(exit::FAILED, format!("not all actors can be read:{}", lacking_text(&lacking)))
+                ..Failure::coded(code, format!("not all actors can be read:{}", lacking_text(&lacking)))
             },
-            TableError::Query(_) | TableError::Cursor(_) => Failure::usage(error.to_string()),
+            TableError::Query(_) | TableError::Cursor(_) => Failure::coded(code, error.to_string()),
         }
     }
 }
@@ -106,7 +99,7 @@ impl From<EditError> for Failure {
         let cause = Failure::from(error.cause);
         let mut details = cause.details.unwrap_or_else(|| json!({}));
         details["done"] = done;
-        Failure { code: cause.code, message, details: Some(details) }
+        Failure { message, details: Some(details), ..cause }
     }
 }
 
@@ -120,15 +113,5 @@ impl From<crate::export::Error> for Failure {
             Error::NoExport { .. } => Failure::usage(error.to_string()),
             _ => Failure::new(exit::FAILED, error.to_string()),
         }
-    }
-}
-
-impl Failure {
-    /// Adds a line that says what the failure leaves behind, or what to do.
-    fn and(mut self, line: &str) -> Failure {
-        if !line.is_empty() {
-            self.message = format!("{}\n{line}", self.message);
-        }
-        self
     }
 }

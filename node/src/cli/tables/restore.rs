@@ -20,7 +20,7 @@ use super::scope::Scope;
 use super::waiting::{confirm, interruptible, on_thread};
 use crate::backup::{self, BackedUp, Verified};
 use crate::cli::backup::{BACKUP, progress};
-use crate::cli::connect::{self, Connection};
+use crate::cli::connect;
 use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, counted, number, printable};
 use crate::cli::{Globals, location};
@@ -56,8 +56,8 @@ fn restore_copy(
         let hint = suggest::hint(name, contents.types.iter().map(|of| of.name.as_str()));
         return Err(Failure::usage(format!("the backup has no actor type `{name}`; {}", printable(&hint))));
     }
-    connect::run(globals, async |node: &Connection| {
-        let scope = Scope::of(node, args.tenant.as_deref()).await?;
+    connect::run(globals, async |admin| {
+        let scope = Scope::of(admin, args.tenant.as_deref()).await?;
         let schema = scope.schema(name)?;
         scope.check_changes(schema)?;
         let tenant = if scope.is_shared(schema) { DEFAULT_TENANT } else { &scope.tenant };

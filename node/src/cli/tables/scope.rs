@@ -4,16 +4,15 @@ use std::time::Duration;
 
 use ringhold_kernels::json::TypeNames;
 use ringhold_kernels::schema::Schema;
-use ringhold_kernels::suggest;
-use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
+use ringhold_wire::tls::DEFAULT_TENANT;
 use ringhold_wire::wire::{ActorType, Tenancy};
 use tokio::time::timeout;
 
 use super::waiting::interruptible;
-use crate::cli::actor;
-use crate::cli::connect::Connection;
-use crate::cli::exit::{self, Failure};
+use crate::cli::exit::Failure;
 use crate::cli::output::{counted, printable};
+use crate::client::admin::Admin;
+use crate::client::dynamic::{check_other_tenant, find_type, type_names};
 use crate::client::{Client, Snapshot, Table, TableError, Untyped};
 
 /// How long the nodes have to release a snapshot; later they do so by themselves.
@@ -31,11 +30,10 @@ pub struct Scope<'a> {
 
 impl<'a> Scope<'a> {
     /// Asks the node for its types and tenants. Without a tenant's name, it is the client's own.
-    pub async fn of(node: &'a Connection, tenant: Option<&str>) -> Result<Scope<'a>, Failure> {
-        let (tenancy, types) = (node.tenancy().await?, node.actor_types().await?);
-        node.begin_again();
+    pub async fn of(admin: &'a Admin, tenant: Option<&str>) -> Result<Scope<'a>, Failure> {
+        let (tenancy, types) = (admin.tenancy().await?, admin.actor_types().await?);
         let mut scope =
-            Scope { client: node.client(), limit: node.limit(), types, tenant: tenancy.own.clone(), tenancy };
+            Scope { client: admin.client(), limit: admin.timeout(), types, tenant: tenancy.own.clone(), tenancy };
         tenant.map(|name| scope.enter(name)).transpose()?;
         Ok(scope)
     }
@@ -53,11 +51,11 @@ impl<'a> Scope<'a> {
     }
 
     pub fn schema(&self, name: &str) -> Result<&Schema, Failure> {
-        actor::find(&self.types, name).map(|found| &found.schema)
+        Ok(&find_type(&self.types, name)?.schema)
     }
 
     pub fn names(&self) -> TypeNames {
-        TypeNames::new(self.types.iter().map(|of| of.schema.name.as_str()))
+        type_names(&self.types)
     }
 
     /// Returns whether all tenants have the same actors of a type.
@@ -129,21 +127,6 @@ impl<'a> Scope<'a> {
         let _ = timeout(CLOSE_LIMIT, snapshot.close()).await;
         result
     }
-}
-
-/// Checks that the tenant exists, and that the client's own may name it.
-pub fn check_other_tenant(tenancy: &Tenancy, name: &str) -> Result<(), Failure> {
-    check_tenant(name).map_err(Failure::usage)?;
-    let Tenancy { own, others, .. } = tenancy;
-    if name != own && own != DEFAULT_TENANT {
-        let only = format!("only clients of the tenant `{DEFAULT_TENANT}` may name actors of another tenant");
-        return Err(Failure::new(exit::FAILED, format!("{only}, and the certificate that was shown is of `{own}`")));
-    }
-    if name != own && !others.iter().any(|other| other == name) {
-        let hint = suggest::hint(name, others.iter().chain([own]).map(String::as_str));
-        return Err(Failure::usage(format!("the cluster has no tenant `{name}`; {hint}")));
-    }
-    Ok(())
 }
 
 /// What to do with a snapshot that lacks shards.

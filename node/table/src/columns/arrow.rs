@@ -16,38 +16,51 @@ const FLAG_NULLABLE: i64 = 2;
 /// Give a consumer a pointer to it, or write it to the place that a consumer provides. Dropping it releases it, unless a consumer
 /// has done so or has moved it.
 #[derive(Debug)]
+#[repr(transparent)]
+pub struct ArrowSchema(SchemaFields);
+
+/// The fields of an [`ArrowSchema`], for consumers in Rust.
+#[doc(hidden)]
+#[derive(Debug)]
 #[repr(C)]
-pub struct ArrowSchema {
-    format: *const c_char,
-    name: *const c_char,
-    metadata: *const c_char,
-    flags: i64,
-    n_children: i64,
-    children: *mut *mut ArrowSchema,
-    dictionary: *mut ArrowSchema,
-    release: Option<unsafe extern "C" fn(*mut ArrowSchema)>,
-    private_data: *mut c_void,
+pub struct SchemaFields {
+    pub format: *const c_char,
+    pub name: *const c_char,
+    pub metadata: *const c_char,
+    pub flags: i64,
+    pub n_children: i64,
+    pub children: *mut *mut ArrowSchema,
+    pub dictionary: *mut ArrowSchema,
+    pub release: Option<unsafe extern "C" fn(*mut ArrowSchema)>,
+    pub private_data: *mut c_void,
 }
 
 /// The C struct `ArrowArray`: the values of columns. It is handed on and released like an [`ArrowSchema`].
 #[derive(Debug)]
+#[repr(transparent)]
+pub struct ArrowArray(ArrayFields);
+
+/// The fields of an [`ArrowArray`], for consumers in Rust.
+#[doc(hidden)]
+#[derive(Debug)]
 #[repr(C)]
-pub struct ArrowArray {
-    length: i64,
-    null_count: i64,
-    offset: i64,
-    n_buffers: i64,
-    n_children: i64,
-    buffers: *mut *const c_void,
-    children: *mut *mut ArrowArray,
-    dictionary: *mut ArrowArray,
-    release: Option<unsafe extern "C" fn(*mut ArrowArray)>,
-    private_data: *mut c_void,
+pub struct ArrayFields {
+    pub length: i64,
+    pub null_count: i64,
+    pub offset: i64,
+    pub n_buffers: i64,
+    pub n_children: i64,
+    pub buffers: *mut *const c_void,
+    pub children: *mut *mut ArrowArray,
+    pub dictionary: *mut ArrowArray,
+    pub release: Option<unsafe extern "C" fn(*mut ArrowArray)>,
+    pub private_data: *mut c_void,
 }
 
 const _: () = assert!(size_of::<ArrowSchema>() == 72 && size_of::<ArrowArray>() == 80);
 
-// SAFETY: each is the only owner of what it points to, which is plain memory, and a shared reference gives no access to that.
+// SAFETY: each is the only owner of what it points to, and the interface lets a consumer release it on any thread. A shared
+// reference exposes only raw pointers.
 unsafe impl Send for ArrowSchema {}
 // SAFETY: as above.
 unsafe impl Sync for ArrowSchema {}
@@ -72,6 +85,11 @@ struct ArrayMemory {
 struct Children<T>(Vec<*mut T>);
 
 impl ArrowSchema {
+    #[doc(hidden)]
+    pub fn fields(&self) -> &SchemaFields {
+        &self.0
+    }
+
     pub(super) fn new(column: &Column) -> ArrowSchema {
         let c_text = |text: &str| CString::new(text.replace('\0', "")).expect("its zero bytes were removed");
         let memory = Box::into_raw(Box::new(SchemaMemory {
@@ -81,7 +99,7 @@ impl ArrowSchema {
         }));
         // SAFETY: the box was just made, and nothing else points to it.
         let owned = unsafe { &mut *memory };
-        ArrowSchema {
+        ArrowSchema(SchemaFields {
             format: owned.format.as_ptr(),
             name: owned.name.as_ptr(),
             metadata: ptr::null(),
@@ -92,11 +110,16 @@ impl ArrowSchema {
             dictionary: ptr::null_mut(),
             release: Some(release_schema),
             private_data: memory.cast(),
-        }
+        })
     }
 }
 
 impl ArrowArray {
+    #[doc(hidden)]
+    pub fn fields(&self) -> &ArrayFields {
+        &self.0
+    }
+
     pub(super) fn new(column: Column) -> ArrowArray {
         let address = |buffer: &Buffer| buffer.as_slice::<u8>().as_ptr().cast::<c_void>();
         let validity = if column.null_count > 0 { address(&column.validity) } else { ptr::null() };
@@ -113,7 +136,7 @@ impl ArrowArray {
         }));
         // SAFETY: the box was just made, and nothing else points to it.
         let owned = unsafe { &mut *memory };
-        ArrowArray {
+        ArrowArray(ArrayFields {
             length: column.len as i64,
             null_count: column.null_count as i64,
             offset: 0,
@@ -124,7 +147,7 @@ impl ArrowArray {
             dictionary: ptr::null_mut(),
             release: Some(release_array),
             private_data: memory.cast(),
-        }
+        })
     }
 }
 
@@ -133,8 +156,8 @@ impl ArrowArray {
 unsafe extern "C" fn release_schema(schema: *mut ArrowSchema) {
     // SAFETY: such a struct is the only owner of its box.
     unsafe {
-        drop(Box::from_raw((*schema).private_data.cast::<SchemaMemory>()));
-        (*schema).release = None;
+        drop(Box::from_raw((*schema).0.private_data.cast::<SchemaMemory>()));
+        (*schema).0.release = None;
     }
 }
 
@@ -143,14 +166,14 @@ unsafe extern "C" fn release_schema(schema: *mut ArrowSchema) {
 unsafe extern "C" fn release_array(array: *mut ArrowArray) {
     // SAFETY: such a struct is the only owner of its box.
     unsafe {
-        drop(Box::from_raw((*array).private_data.cast::<ArrayMemory>()));
-        (*array).release = None;
+        drop(Box::from_raw((*array).0.private_data.cast::<ArrayMemory>()));
+        (*array).0.release = None;
     }
 }
 
 impl Drop for ArrowSchema {
     fn drop(&mut self) {
-        if let Some(release) = self.release {
+        if let Some(release) = self.0.release {
             // SAFETY: a consumer that releases or moves the struct clears its callback.
             unsafe { release(self) }
         }
@@ -159,7 +182,7 @@ impl Drop for ArrowSchema {
 
 impl Drop for ArrowArray {
     fn drop(&mut self) {
-        if let Some(release) = self.release {
+        if let Some(release) = self.0.release {
             // SAFETY: a consumer that releases or moves the struct clears its callback.
             unsafe { release(self) }
         }

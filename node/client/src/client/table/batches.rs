@@ -117,6 +117,7 @@ impl<A: Actor> Table<A> {
 }
 
 impl Batches {
+    /// Returns the columns of the rows.
     pub fn selection(&self) -> &Arc<Selection> {
         &self.selection
     }

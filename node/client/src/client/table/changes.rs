@@ -79,6 +79,7 @@ impl Shards {
         &self.0
     }
 
+    /// Returns whether these are all shards of the cluster.
     pub fn is_all(&self) -> bool {
         self.0.iter().map(Range::len).sum::<usize>() == SHARDS
     }
@@ -169,6 +170,7 @@ impl<A> Changes<A> {
         &self.cursor
     }
 
+    /// Returns the columns of the rows.
     pub fn selection(&self) -> &Arc<Selection> {
         &self.selection
     }

@@ -18,10 +18,9 @@ use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::Schema;
 use ringhold_table::{Filter, Rows, Selection, state_hash};
 use ringhold_wire::wire::table::{self, Device, Page, Read};
-use ringhold_wire::wire::{self, Code, Failed};
-use tokio::time::{Instant, sleep};
+use ringhold_wire::wire::{self, Code};
 
-use super::{BACKOFF_MIN, Client, Error, Reason};
+use super::{Client, Error, Reason, refusal, retry};
 pub use batches::{Batches, TypedRows};
 pub use changes::{Change, Changes, Shards, Start};
 pub use ringhold_wire::wire::table::{Cursor, Lacking};
@@ -33,6 +32,7 @@ const PAGE_LIMIT: Duration = Duration::from_secs(30);
 /// Why a table or its changes cannot be read.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TableError {
+    /// A request to a node failed.
     #[error(transparent)]
     Client(#[from] Error),
     /// The filter, the order or the columns are wrong.
@@ -41,6 +41,7 @@ pub enum TableError {
     /// The actors of these devices cannot be read now.
     #[error("the table would lack the actors of {}", .0.iter().map(Lacking::to_string).collect::<Vec<_>>().join("; and of "))]
     Incomplete(Vec<Lacking>),
+    /// The cursor belongs to another table.
     #[error("{0}")]
     Cursor(String),
 }
@@ -65,10 +66,13 @@ pub enum Untyped {}
 
 /// An actor in a table.
 pub struct ActorRow<A: Actor> {
+    /// The actor's key.
     pub key: Key,
-    /// How many messages it has handled, and how many of them ended in a fault.
+    /// How many messages the actor has handled.
     pub handled: u64,
+    /// How many of those messages ended in a fault.
     pub faults: u32,
+    /// The actor's state.
     pub state: Box<A::State>,
 }
 
@@ -178,19 +182,11 @@ impl DeviceReader {
 }
 
 impl Client {
-    /// Sends a request, and again if its connection ends, as one does whenever shards leave its node, or if the node has too many.
+    /// Sends a request, and repeats it if the connection is lost or the node is overloaded. Each attempt may take `limit`.
     async fn ask_table(&self, request: table::Request, limit: Duration) -> Result<table::Response, Error> {
-        let began = Instant::now();
-        loop {
-            let error = match self.request(wire::Request::Table(request.clone()), limit).await {
-                Ok(wire::Response::Table(response)) => return Ok(response),
-                Ok(other) => return Err(self.strange(&other)),
-                Err(error) => error,
-            };
-            if began.elapsed() >= limit || !(matches!(error, Error::ConnectionLost { .. }) || is_overloaded(&error)) {
-                return Err(error);
-            }
-            sleep(BACKOFF_MIN).await;
+        match retry(limit, is_overloaded, |_| self.request(wire::Request::Table(request.clone()), limit)).await? {
+            wire::Response::Table(response) => Ok(response),
+            other => Err(self.unexpected(&other)),
         }
     }
 
@@ -209,7 +205,7 @@ fn is_overloaded(error: &Error) -> bool {
 
 /// Converts whole rows to the actor's own type.
 fn typed<A: Actor>(rows: &Rows) -> Result<Vec<ActorRow<A>>, TableError> {
-    let failed = |code: Code, text: String| TableError::from(Error::Failed(Failed::new(code, text)));
+    let failed = |code: Code, text: String| TableError::from(refusal(code, text));
     let each = |at| {
         let row = rows
             .row(at)

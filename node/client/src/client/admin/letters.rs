@@ -1,0 +1,250 @@
+//! The dead letters of all nodes, as one list.
+//!
+//! Each node numbers its own letters. In the list, those of the connected node keep their numbers, and all others are prefixed with
+//! their node's number: letter 17 of node 2 is 2000000000017.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use ringhold_wire::wire::{DeadLetters, LetterRequest, Request, Response};
+use serde::Serialize;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+use super::{Admin, DeadLetter, LetterFilter, NodeNumber};
+use crate::client::Error;
+use crate::client::text::{counted, explain, number, reason_text, reason_word};
+
+/// More letters than a node ever stores.
+const STEP: u64 = 1_000_000_000_000;
+
+/// The dead letters that matched a filter. Pass it to [`Admin::retry_dead_letters`] or [`Admin::drop_dead_letters`].
+#[derive(Clone, Debug, Default)]
+pub struct DeadLetterList {
+    /// How many letters matched, whatever the limit.
+    pub matching: u64,
+    /// The newest matches, newest first.
+    pub letters: Vec<ListedLetter>,
+    /// The nodes whose letters are missing.
+    pub silent: Vec<SilentNode>,
+    /// For each node with matches, a filter that selects them and no later letters.
+    matches: BTreeMap<NodeNumber, LetterFilter>,
+    /// How many of the numbers in the filter matched no letter.
+    not_kept: u64,
+}
+
+/// A dead letter in a [`DeadLetterList`].
+#[derive(Clone, Debug)]
+pub struct ListedLetter {
+    /// The node that stores the letter.
+    pub node: NodeNumber,
+    /// The number that selects the letter in [`LetterFilter::numbers`].
+    pub number: u64,
+    /// The message, and why it was not handled.
+    pub letter: DeadLetter,
+}
+
+/// A node that did not answer a request about its dead letters.
+#[derive(Clone, Debug, Serialize)]
+pub struct SilentNode {
+    /// The node's number.
+    pub node: NodeNumber,
+    /// The error message.
+    pub why: String,
+}
+
+/// The result of retrying or dropping dead letters.
+#[derive(Clone, Debug, Default)]
+pub struct LetterOutcome {
+    /// How many letters were retried or dropped.
+    pub done: u64,
+    /// How many letters still matched.
+    pub matching: u64,
+    /// How many of the numbers in the filter matched no letter.
+    pub not_kept: u64,
+    /// How many letters could not be sent and are still stored, by the number of their [`Reason`](crate::client::Reason).
+    pub left: Vec<(u8, u64)>,
+    /// The nodes that did not answer.
+    pub silent: Vec<SilentNode>,
+    verb: &'static str,
+}
+
+impl Admin {
+    /// Lists the newest `limit` dead letters of the connected node that match a filter.
+    pub async fn node_dead_letters(&self, filter: LetterFilter, limit: u32) -> Result<DeadLetters, Error> {
+        call!(self, Request::DeadLetters { filter, limit }, Response::DeadLetters(found) => found)
+    }
+
+    /// Lists the newest `limit` dead letters of all nodes that match a filter. Of the nodes, only the connected one must answer.
+    pub async fn dead_letters(&self, filter: &LetterFilter, limit: u32) -> Result<DeadLetterList, Error> {
+        let (own, mut asked) = (self.client.welcome().number, JoinSet::new());
+        for (node, filter) in self.filters_by_node(filter) {
+            // A silent node must not use up the budget.
+            let admin = self.within(self.time_left());
+            asked.spawn(async move {
+                let request = at_node(own, node, LetterRequest::List { filter: filter.clone(), limit });
+                let found = async { call!(admin, request, Response::DeadLetters(found) => found) }.await;
+                (node, (filter, found))
+            });
+        }
+        let mut list = DeadLetterList::default();
+        for (node, (filter, found)) in BTreeMap::from_iter(asked.join_all().await) {
+            let Some(DeadLetters { matching, newest, letters }) = unless_silent(own, node, found, &mut list.silent)?
+            else {
+                continue;
+            };
+            list.matching += matching;
+            if newest.is_some() {
+                list.matches.insert(node, LetterFilter { newest, ..filter });
+            }
+            list.letters.extend(letters.into_iter().map(|letter| {
+                let number = if node == own { letter.number } else { letter_number(node, letter.number) };
+                ListedLetter { node, number, letter }
+            }));
+        }
+        list.letters.sort_by_key(|listed| Reverse((listed.letter.at_us, listed.node, listed.number)));
+        list.letters.truncate(limit as usize);
+        let named: BTreeSet<&u64> = filter.numbers.iter().flatten().collect();
+        list.not_kept = (named.len() as u64).saturating_sub(list.matching);
+        Ok(list)
+    }
+
+    /// Resends all letters that matched when the list was made, as tells and oldest first. Each is kept until its device accepts it.
+    pub async fn retry_dead_letters(&self, list: &DeadLetterList) -> Result<LetterOutcome, Error> {
+        // Slightly less than the client waits, so that the answer arrives in time.
+        let timeout_ms = (self.time_left().as_millis() * 9 / 10).try_into().unwrap_or(u64::MAX);
+        self.process_letters(list, "retried", |filter| LetterRequest::Retry { filter, timeout_ms }).await
+    }
+
+    /// Deletes all letters that matched when the list was made.
+    pub async fn drop_dead_letters(&self, list: &DeadLetterList) -> Result<LetterOutcome, Error> {
+        self.process_letters(list, "dropped", |filter| LetterRequest::Drop { filter }).await
+    }
+
+    async fn process_letters(
+        &self,
+        list: &DeadLetterList,
+        verb: &'static str,
+        request: impl Fn(LetterFilter) -> LetterRequest,
+    ) -> Result<LetterOutcome, Error> {
+        let (own, admin) = (self.client.welcome().number, self.within(self.time_left()));
+        let mut outcome = LetterOutcome { verb, not_kept: list.not_kept, ..LetterOutcome::default() };
+        for (&node, filter) in &list.matches {
+            let request = at_node(own, node, request(filter.clone()));
+            let done = async { call!(admin, request, Response::DeadLettersDone(done) => done) }.await;
+            let Some(done) = unless_silent(own, node, done, &mut outcome.silent)? else { continue };
+            outcome.matching += done.matching;
+            outcome.done += done.done;
+            for (reason, count) in done.left {
+                match outcome.left.iter_mut().find(|(known, _)| *known == reason) {
+                    Some((_, all)) => *all += count,
+                    None => outcome.left.push((reason, count)),
+                }
+            }
+        }
+        outcome.silent.extend_from_slice(&list.silent);
+        Ok(outcome)
+    }
+
+    /// Returns a filter for each node that may store matching letters.
+    fn filters_by_node(&self, filter: &LetterFilter) -> BTreeMap<NodeNumber, LetterFilter> {
+        let welcome = self.client.welcome();
+        let Some(numbers) = &filter.numbers else {
+            let nodes = welcome.owners.nodes.iter().map(|(node, _)| *node).chain([welcome.number]);
+            return nodes.map(|node| (node, filter.clone())).collect();
+        };
+        let mut by_node: BTreeMap<NodeNumber, BTreeSet<u64>> = BTreeMap::new();
+        for listed in numbers {
+            let (node, number) = split(welcome.number, *listed);
+            by_node.entry(node).or_default().insert(number);
+        }
+        let filter = |numbers| LetterFilter { numbers: Some(Vec::from_iter(numbers)), ..filter.clone() };
+        by_node.into_iter().map(|(node, numbers)| (node, filter(numbers))).collect()
+    }
+}
+
+impl LetterOutcome {
+    /// Returns whether every selected letter was retried or dropped.
+    pub fn is_complete(&self) -> bool {
+        self.left.iter().all(|(_, count)| *count == 0) && self.not_kept == 0 && self.silent.is_empty()
+    }
+
+    /// Returns the result that `ringhold deadletter retry --json` or `drop --json` prints.
+    pub fn to_json(&self) -> Value {
+        let left = self.left.iter().map(|(reason, count)| (reason_word(*reason), json!(count)));
+        json!({
+            self.verb: self.done,
+            "matching": self.matching,
+            "not_kept": self.not_kept,
+            "left": Value::Object(left.collect()),
+            "silent": self.silent,
+        })
+    }
+}
+
+impl fmt::Display for LetterOutcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", counted(self.done, "dead letter"), self.verb)?;
+        for (reason, count) in &self.left {
+            write!(f, "\n{} left where they were: {}", number(*count), reason_text(*reason))?;
+        }
+        if self.not_kept > 0 {
+            write!(f, "\n{} of those numbers not kept", number(self.not_kept))?;
+        }
+        self.silent.iter().try_for_each(|silent| write!(f, "\n{silent}"))
+    }
+}
+
+impl fmt::Display for SilentNode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the dead letters of node {} are not known: {}", self.node, self.why)
+    }
+}
+
+/// Addresses a request to a node. Nodes of every release understand the direct form.
+fn at_node(own: NodeNumber, node: NodeNumber, request: LetterRequest) -> Request {
+    if node == own { request.into() } else { Request::DeadLettersOf { node, request } }
+}
+
+/// Records the failure of another node in `silent`. A failure of the connected node fails the whole call.
+fn unless_silent<T>(
+    own: NodeNumber,
+    node: NodeNumber,
+    answer: Result<T, Error>,
+    silent: &mut Vec<SilentNode>,
+) -> Result<Option<T>, Error> {
+    match answer {
+        Err(error) if node != own => {
+            silent.push(SilentNode { node, why: explain(&error) });
+            Ok(None)
+        }
+        answer => answer.map(Some),
+    }
+}
+
+/// Returns the number that selects a node's letter through any node.
+pub fn letter_number(node: NodeNumber, number: u64) -> u64 {
+    u64::from(node) * STEP + number
+}
+
+/// Returns the node of a listed letter, and the letter's number on that node.
+fn split(own: NodeNumber, listed: u64) -> (NodeNumber, u64) {
+    match u32::try_from(listed / STEP) {
+        Ok(node @ 1..) => (node, listed % STEP),
+        _ => (own, listed),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_without_a_prefix_belongs_to_the_connected_node() {
+        assert_eq!(split(1, 17), (1, 17));
+        assert_eq!(split(3, letter_number(2, 17)), (2, 17));
+        assert_eq!(split(2, 2_000_000_000_017), (2, 17), "through any node");
+        assert_eq!(split(0, 17), (0, 17), "on a standalone node");
+    }
+}

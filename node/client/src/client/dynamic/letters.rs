@@ -1,0 +1,77 @@
+//! Selecting and decoding dead letters.
+
+use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::{json, suggest};
+use ringhold_wire::tls::hex;
+use ringhold_wire::wire::{ActorType, DeadLetter, LetterFilter};
+use serde_json::{Value, json};
+
+use super::{find_type, type_names};
+use crate::client::text::{counted, reason_word};
+use crate::client::{Error, Reason, invalid};
+
+/// Parses a reason such as `no_actor` into its number.
+pub fn parse_reason(word: &str) -> Result<u8, Error> {
+    let reasons = Reason::ALL.map(|reason| (reason as u8, reason_word(reason as u8)));
+    let wanted = word.to_ascii_lowercase().replace('-', "_");
+    reasons.iter().find(|(_, known)| *known == wanted).map(|(number, _)| *number).ok_or_else(|| {
+        let words = || reasons.iter().map(|(_, word)| word.as_str());
+        let near = suggest::nearest(&wanted, words()).map_or(".".into(), |near| format!("; did you mean `{near}`?"));
+        invalid(format!("there is no reason `{word}`{near} There are {}", suggest::list(words())))
+    })
+}
+
+/// Builds a filter. `to_type` is a type's name, or its id in hexadecimal, which is how unknown types are shown.
+pub fn letter_filter(to_type: Option<&str>, reason: Option<u8>, types: &[ActorType]) -> Result<LetterFilter, Error> {
+    let type_id = |name: &str| match name.strip_prefix("0x").and_then(|hex| u32::from_str_radix(hex, 16).ok()) {
+        Some(id) => Ok(TypeId(id)),
+        None => find_type(types, name).map(|found| found.type_id),
+    };
+    Ok(LetterFilter { to_type: to_type.map(type_id).transpose()?, reason, ..LetterFilter::default() })
+}
+
+/// A dead letter, decoded as far as the schemas allow.
+pub struct DecodedLetter {
+    /// The object that `ringhold deadletter show --json` prints.
+    pub json: Value,
+    pub from: String,
+    pub to: String,
+    /// The message, or its size if it cannot be decoded.
+    pub message: String,
+}
+
+impl DecodedLetter {
+    /// Decodes a letter that `node` stores, and that is listed under `number`.
+    pub fn new(node: u32, number: u64, letter: &DeadLetter, types: &[ActorType]) -> DecodedLetter {
+        let names = type_names(types);
+        let schema = types.iter().map(|of| &of.schema).find(|schema| schema.type_id() == letter.to_type);
+        let message = schema.and_then(|schema| json::from_bytes(&schema.message, &letter.payload, &names));
+        let text = |id: ActorId| {
+            if id.is_client() { "a client".into() } else { format!("{} {}", names.name(id.type_id), id.key) }
+        };
+        let id = |id: ActorId| {
+            (!id.is_client()).then(|| json!({"type": names.name(id.type_id), "key": json::key_to_json(id.key)}))
+        };
+        let history =
+            letter.history.iter().map(|crash| json!({"at_us": crash.at_us, "host": crash.term, "how": crash.how}));
+        DecodedLetter {
+            json: json!({
+                "number": number,
+                "node": node,
+                "at_us": letter.at_us,
+                "sent_us": letter.hlc.us(),
+                "reason": reason_word(letter.reason),
+                "device": letter.device,
+                "to": id(letter.to()),
+                "from": id(letter.from()),
+                "message": message,
+                "payload": hex(&letter.payload),
+                "history": history.collect::<Value>(),
+            }),
+            from: text(letter.from()),
+            to: text(letter.to()),
+            message: message
+                .map_or_else(|| counted(letter.payload.len() as u64, "byte"), |message| message.to_string()),
+        }
+    }
+}

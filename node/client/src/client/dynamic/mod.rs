@@ -1,0 +1,196 @@
+//! Actors whose types are known only at run time, with keys as text and values as JSON. The front ends share this module.
+
+mod letters;
+mod rows;
+mod session;
+
+use ringhold_actor::id::Key;
+use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::message::payload_bytes_max;
+use ringhold_actor::schema::{Schema, Type};
+use ringhold_actor::suggest;
+use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
+use ringhold_wire::wire::{ActorState, ActorType, Tenancy};
+use serde_json::{Value, json};
+
+use super::{AskError, Code, Error, invalid, refusal};
+pub use letters::{DecodedLetter, letter_filter, parse_reason};
+pub use rows::{KEYS, KeyRows, lacking_json, ranges_json, with_keys};
+pub use session::{PROBE_TIMEOUT, Session, Supervisor};
+
+/// Why a JSON value cannot be sent as a message.
+#[derive(Debug)]
+pub struct BadMessage {
+    pub text: String,
+    /// An object that locates the mistake for programs, or null.
+    pub details: Value,
+}
+
+/// Returns the actor type with this name.
+pub fn find_type<'a>(types: &'a [ActorType], name: &str) -> Result<&'a ActorType, Error> {
+    types.iter().find(|of| of.schema.name == name).ok_or_else(|| {
+        let known = || types.iter().map(|of| of.schema.name.as_str());
+        let near = suggest::nearest(name, known()).map_or(".".into(), |near| format!("; did you mean `{near}`?"));
+        refusal(
+            Code::UnknownType,
+            format!("the node has no actor type `{name}`{near} It has {}", suggest::list(known())),
+        )
+    })
+}
+
+pub fn type_names(types: &[ActorType]) -> TypeNames {
+    TypeNames::new(types.iter().map(|of| of.schema.name.as_str()))
+}
+
+pub fn parse_key(text: &str) -> Result<Key, Error> {
+    Key::parse(text).map_err(|why| invalid(format!("invalid key: {why}")))
+}
+
+/// Parses JSON. A bare word is a message without fields.
+pub fn parse_message(text: &str) -> Result<Value, Error> {
+    let word = text.trim();
+    if word.starts_with(|c: char| c.is_ascii_alphabetic())
+        && word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+    {
+        return Ok(Value::String(word.into()));
+    }
+    json::parse(text).map_err(|error| {
+        if error.is_data() {
+            return invalid(format!("the message is ambiguous: {error}"));
+        }
+        let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
+        let before: String = line.chars().take(error.column().saturating_sub(1)).map(|_| ' ').collect();
+        let hint = "in a shell, put single quotes around it: '{\"Deposit\": {\"cents\": 5}}'";
+        invalid(format!("the message is not valid JSON: {error}\n  {line}\n  {before}^\n{hint}"))
+    })
+}
+
+/// Encodes a message, which may take at most `bytes_max`.
+pub fn encode(of: &ActorType, message: &Value, names: &TypeNames, bytes_max: u32) -> Result<Vec<u8>, BadMessage> {
+    let name = &of.schema.name;
+    let payload = json::to_bytes(&of.schema.message, message, names).map_err(|error| BadMessage {
+        text: format!("invalid message for `{name}`: {error}\n`ringhold actor types {name}` lists its messages"),
+        details: json!({"path": error.path, "expected": error.expected, "found": error.found, "hint": error.hint}),
+    })?;
+    if payload.len() > bytes_max as usize {
+        return Err(BadMessage { text: too_large(name, payload.len(), bytes_max as usize), details: Value::Null });
+    }
+    Ok(payload)
+}
+
+fn too_large(name: &str, bytes: usize, max: usize) -> String {
+    let fix = match (6..=12).map(|log2| 1usize << log2).find(|slot| payload_bytes_max(*slot) >= bytes) {
+        Some(slot) => format!("set queues.slot_bytes to {slot} in the node's configuration and restart it"),
+        None => "no slot is large enough: make the message smaller".into(),
+    };
+    format!("a message of `{name}` takes {bytes} bytes, and the node's slots take at most {max}: {fix}")
+}
+
+/// Describes an actor. `version` is that of its type, if known.
+pub fn state_json(
+    found: &ActorType,
+    key: Key,
+    actor: &ActorState,
+    names: &TypeNames,
+    version: Option<u32>,
+) -> Result<Value, Error> {
+    let state = json::from_bytes(&found.schema.state, &actor.state, names).ok_or_else(|| {
+        refusal(
+            Code::Protocol,
+            format!("cannot decode the actor's state: its {} bytes do not match its type", actor.state.len()),
+        )
+    })?;
+    Ok(json!({
+        "type": found.schema.name,
+        "key": json::key_to_json(key),
+        "device": actor.device,
+        "worker": actor.worker,
+        "handled": actor.handled,
+        "faults": actor.faults,
+        "state": state,
+        "version": version,
+    }))
+}
+
+/// Returns an example of each message, as JSON.
+pub fn examples(schema: &Schema) -> Vec<String> {
+    match &schema.message {
+        Type::Enum(messages) => json::examples(messages),
+        _ => Vec::new(),
+    }
+}
+
+/// Describes an actor type. `version` is its version, if known.
+pub fn type_json(found: &ActorType, version: Option<u32>) -> Value {
+    let schema = &found.schema;
+    json!({
+        "name": schema.name,
+        "about": schema.about,
+        "type_id": format!("0x{:08x}", found.type_id.0),
+        "layout_hash": format!("{:016x}", found.layout_hash),
+        "version": version,
+        "state_bytes": schema.state.size(),
+        "message_bytes": schema.message.size(),
+        "reply_bytes": schema.reply.size(),
+        "threads_per_actor": schema.threads_per_actor,
+        "actors": found.actors,
+        "handled": found.handled,
+        "faults": found.faults,
+        "state": schema.state,
+        "message": schema.message,
+        "reply": schema.reply,
+        "examples": examples(schema).iter().filter_map(|text| serde_json::from_str(text).ok()).collect::<Vec<Value>>(),
+    })
+}
+
+/// Replaces the actor's name in an error.
+pub fn with_name(error: AskError, actor: String) -> AskError {
+    match error {
+        AskError::NotHandled { reason, text, .. } => AskError::NotHandled { actor, reason, text },
+        AskError::Deadline { waited, .. } => AskError::Deadline { actor, waited },
+        AskError::ConnectionLost { .. } => AskError::ConnectionLost { actor },
+        AskError::Reply { bytes, .. } => AskError::Reply { actor, bytes },
+        AskError::NotSent(error) => AskError::NotSent(error),
+    }
+}
+
+/// Checks that a tenant exists, and that the client may name it.
+pub fn check_other_tenant(Tenancy { own, others, .. }: &Tenancy, name: &str) -> Result<(), Error> {
+    check_tenant(name).map_err(invalid)?;
+    if name != own && own != DEFAULT_TENANT {
+        let only = format!("only clients of the tenant `{DEFAULT_TENANT}` may name actors of another tenant");
+        return Err(refusal(
+            Code::Denied,
+            format!("permission denied: {only}, but your certificate belongs to `{own}`"),
+        ));
+    }
+    if name != own && !others.iter().any(|other| other == name) {
+        let hint = suggest::hint(name, others.iter().chain([own]).map(String::as_str));
+        return Err(invalid(format!("the cluster has no tenant `{name}`; {hint}")));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_is_json_or_a_bare_word() {
+        assert_eq!(parse_message("Read").unwrap(), json!("Read"));
+        assert_eq!(parse_message("\"Read\"").unwrap(), json!("Read"));
+        assert_eq!(parse_message(" {\"Add\": {\"n\": 1}} ").unwrap(), json!({"Add": {"n": 1}}));
+        let error = parse_message("{\"Add\": {\"n\": }}").unwrap_err();
+        assert_eq!(error.code(), Code::InvalidArgument);
+        assert!(error.to_string().contains("line 1 column 15"), "{error}");
+        assert!(error.to_string().contains("\n                ^\n"), "{error}");
+    }
+
+    #[test]
+    fn a_message_too_large_is_told_which_slots_would_take_it() {
+        let text = too_large("a.b", 61, 60);
+        assert!(text.contains("takes 61 bytes") && text.contains("at most 60"), "{text}");
+        assert!(text.contains("queues.slot_bytes to 256"), "{text}");
+        assert!(too_large("a.b", 4_000, 60).contains("smaller"));
+    }
+}
