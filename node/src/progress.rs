@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
 
-/// What is counted, and how it is written.
+/// The unit of progress, and how it is formatted.
 #[derive(Clone, Copy)]
 pub struct Unit {
     pub text: fn(u64) -> String,
@@ -24,9 +24,9 @@ pub struct Progress {
 }
 
 /// How often a line is printed without a terminal.
-const LINE_EVERY: Duration = Duration::from_secs(1);
+const LINE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the bar is drawn.
-const BAR_EVERY: Duration = Duration::from_millis(100);
+const BAR_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Progress {
     /// Starts to show how many of `total` are done. Shows nothing for operations that take less than `quiet`.
@@ -62,7 +62,7 @@ impl Progress {
     }
 
     fn every(&self) -> Duration {
-        if self.bar.is_some() { BAR_EVERY } else { LINE_EVERY }
+        if self.bar.is_some() { BAR_INTERVAL } else { LINE_INTERVAL }
     }
 
     /// Prints one line. If standard error is closed, the line is lost.

@@ -1,4 +1,5 @@
-//! Runs handlers without a node, for the tests of actors: state, time, replies and what is sent are in the test's hand.
+//! Runs handlers without a node, for unit tests of actors. The test controls state and time, and inspects replies and
+//! sent messages.
 //!
 //! ```
 //! #[ringhold::actor]
@@ -54,15 +55,16 @@ const START_US: u64 = 1_767_225_600_000_000;
 /// An actor under test. It is on the heap, because its state may be too large for a stack.
 pub type Tested<A> = Box<TestedActor<A>>;
 
-/// An actor on its own. Whatever it sends stays here, but for what it has sent to itself with a delay: see [`TestedActor::pass`].
+/// An actor without a node. Its messages are recorded and not delivered, except for delayed messages to itself: see
+/// [`TestedActor::pass`].
 pub struct TestedActor<A: Actor> {
-    /// Its state, to be read and changed between two messages.
+    /// The actor's state, which the test may read and change between messages.
     pub state: A::State,
-    around: Surroundings,
+    around: Environment,
 }
 
-/// What a node would have of an actor beside its state.
-struct Surroundings {
+/// The data that a node would keep for an actor besides its state.
+struct Environment {
     id: ActorId,
     now_us: u64,
     /// Messages that it has had since it began.
@@ -83,7 +85,7 @@ pub fn actor<A: Actor>(key: impl Into<Key>) -> Tested<A> {
     // SAFETY: both fields are written, each into its own place in the box.
     unsafe {
         write_zeros(&raw mut (*at).state);
-        (&raw mut (*at).around).write(Surroundings { id, now_us: START_US, handled: 0, sent, later, logged, answers });
+        (&raw mut (*at).around).write(Environment { id, now_us: START_US, handled: 0, sent, later, logged, answers });
         tested.assume_init()
     }
 }
@@ -107,7 +109,7 @@ impl<A: Actor> TestedActor<A> {
         self.try_ask(message).unwrap_or_else(|fault| panic!("the handler faulted: {fault}"))
     }
 
-    /// Does the same where a fault is expected. A handler that faults has changed and sent nothing.
+    /// Like [`TestedActor::ask`], for tests that expect a fault. A handler that faults changes and sends nothing.
     ///
     /// # Errors
     /// If the handler faults.
@@ -116,11 +118,11 @@ impl<A: Actor> TestedActor<A> {
         Ok(reply.map(|bytes| A::Reply::from_bytes(&bytes).expect("a handler replies with its type")))
     }
 
-    /// Takes out the messages of one type that the actor has sent so far, each with its receiver. Those that it has sent with a delay to
-    /// others are among them at once.
+    /// Takes the messages of one type that the actor has sent so far, each with its receiver. Delayed messages to other
+    /// actors are included immediately.
     pub fn sent<M: MessageOf>(&mut self) -> Vec<(ActorId, M)> {
         let sent = self.around.sent.extract_if(.., |sent| sent.message_type == Some(M::Actor::TYPE));
-        // One that is forwarded has the asker behind it.
+        // A forwarded message is followed by its asker.
         let message =
             |sent: &Sent| M::from_bytes(&sent.payload[..M::SIZE]).expect("a handler sends messages of the type");
         sent.map(|sent| (sent.to, message(&sent))).collect()
@@ -142,7 +144,7 @@ impl<A: Actor> TestedActor<A> {
         self.around.now_us
     }
 
-    /// Lets time pass, and runs what the actor has sent to itself with a delay that ends by then.
+    /// Advances the clock, and runs the actor's delayed messages to itself that become due.
     ///
     /// # Panics
     /// If a handler faults.

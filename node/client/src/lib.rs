@@ -1,7 +1,7 @@
 //! The client of a Ringhold cluster, for programs that talk to actors and run none.
 //!
-//! It has the same paths as the crate `ringhold`, which adds the node and the command line. Depend on it under that name,
-//! because the code that [`actor`] generates uses it:
+//! This crate has the same paths as the crate `ringhold`, which adds the node and the command line. Depend on it under
+//! that name, because the code that [`actor`] generates uses it:
 //!
 //! ```toml
 //! ringhold = { package = "ringhold-client", version = "0.2" }

@@ -1,4 +1,4 @@
-// One actor: its state, how that has changed since the page was opened, and a form to send it messages.
+// One actor: its state, its changes since the page was opened, and a form to send it messages.
 
 import { ApiError, get, lines } from "./api.js";
 import { el, fill, prose, section, table } from "./dom.js";
@@ -86,7 +86,7 @@ function* differences(from, to, path) {
 }
 
 /**
- * Says what has happened between two readings. Returns null if the state is the same.
+ * Describes the change between two readings. Returns null if the state is the same.
  * @param {Actor | null} before Null if the actor did not exist.
  * @param {Actor | null} after
  * @returns {Entry | null}

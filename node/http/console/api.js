@@ -83,8 +83,8 @@ export async function post(path, body, signal, headers) {
 }
 
 /**
- * Runs `work` now, and `everyMs` after each run has ended, until `signal` aborts. Rests while the tab is hidden.
- * Goes on after errors: `work` catches those that it wants to show.
+ * Runs `work` now, and `everyMs` after each run, until `signal` aborts. Pauses while the tab is hidden. Continues after
+ * errors, so `work` must catch any that it wants to show.
  * @param {AbortSignal} signal
  * @param {number} everyMs
  * @param {() => unknown} work

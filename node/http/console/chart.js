@@ -67,7 +67,7 @@ export function chart(title, { timesUs, stepUs }, lines, format) {
 /** @typedef {{what: string, us: number, pattern: number}} Part `pattern` is from 0 to 5. */
 
 /**
- * Draws parts of a time, one after the other. The text beside it has to say the same.
+ * Draws consecutive parts of a duration. The adjacent text must give the same information.
  * @param {Part[]} parts
  * @param {number} wholeUs The time that the full width stands for.
  * @param {number} startUs
@@ -83,7 +83,7 @@ export function bar(parts, wholeUs, startUs = 0) {
 }
 
 /**
- * Says what the patterns of a bar stand for.
+ * Explains the patterns of a bar.
  * @param {{what: string, us?: number, pattern: number}[]} parts
  */
 export function legend(parts) {

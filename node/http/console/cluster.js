@@ -1,4 +1,4 @@
-// The cluster at a glance: what is wrong, its nodes and their devices, and the map of its shards.
+// The overview of the cluster: its problems, its nodes and their devices, and the map of its shards.
 
 import { el, fill, prose, section, table } from "./dom.js";
 import { bytes, count, duration, plural } from "./format.js";
@@ -6,7 +6,7 @@ import { watchCluster } from "./main.js";
 import { movesCard, nodeSymbol, shardMap } from "./shards.js";
 
 /**
- * The answer of `/console/cluster`. The figures of a node that does not answer are null. `limited` says why a
+ * The answer of `/console/cluster`. The metrics of a node that does not answer are null. `limited` explains why a
  * tenant's certificate gets no devices and owners.
  * @typedef {{
  *   name: string, leader: number | null, agreed: boolean, lease: string | null, limited: string | null,
@@ -55,7 +55,7 @@ export function show(root, _parts, signal) {
 }
 
 /**
- * Says in a few words how the cluster is.
+ * Summarizes the cluster's health in a few words.
  * @param {Cluster} cluster
  */
 function headline({ agreed, nodes, problems }) {
@@ -105,7 +105,7 @@ function summary(cluster) {
 }
 
 /**
- * Lists figures with their names.
+ * Lists values with their names.
  * @param {Record<string, import("./dom.js").Child>} figures
  */
 export function facts(figures) {

@@ -65,9 +65,9 @@ export function svg(tag, attributes = null, ...children) {
 }
 
 /**
- * Gives `old` the attributes, handlers and content of `fresh`, which has the same tag. Nodes stay where they can, and
- * with them focus, selection, scroll position, what was typed and which `<details>` are open. So a handler finds its
- * element by `event.currentTarget`: the one that it was made with may never reach the page.
+ * Gives `old` the attributes, handlers and content of `fresh`, which has the same tag. Existing nodes are reused where
+ * possible, which preserves focus, selection, scroll position, typed input and open `<details>`. A handler must
+ * therefore use `event.currentTarget`: the element that it was created with may never reach the page.
  * @param {Node} old
  * @param {Node} fresh
  */
@@ -160,7 +160,7 @@ export function section(title, about, ...children) {
 }
 
 /**
- * Makes a sentence of the server's into nodes, with what it has in backticks as code.
+ * Converts a sentence from the server into nodes. Text in backticks becomes code.
  * @param {string} text
  */
 export function prose(text) {
@@ -186,7 +186,7 @@ function list(lines) {
 }
 
 /**
- * Shows in a dialog what an operator's action will do, asks, runs it, and shows the outcome.
+ * Previews an operator's action in a dialog, asks for confirmation, runs the action, and shows the outcome.
  * @param {string} action
  * @param {Record<string, unknown>} parameters
  * @returns {Promise<boolean>} Whether the action was done, once the dialog is closed.

@@ -1,4 +1,4 @@
-// A form for the messages of an actor type, made from its schema. The node checks the values, and says what is wrong.
+// A form for the messages of an actor type, built from its schema. The gateway validates the values.
 
 import { ApiError, get, parse, post } from "./api.js";
 import { el, fill } from "./dom.js";

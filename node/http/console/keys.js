@@ -20,8 +20,8 @@ export function remember({ type, key }, typed) {
 }
 
 /**
- * Says with a prefix whether a key is a number or a name. Nodes refuse `%` or `65` as ambiguous without one, and a
- * browser would take `..` out of a path. What is neither stays as it is, for the node to read or to refuse.
+ * Adds a prefix that marks a key as a number or a name. Without one, nodes refuse `%` or `65` as ambiguous, and a
+ * browser would remove `..` from a path. Any other text stays unchanged, for the node to parse or refuse.
  * @param {string} key
  */
 export function explicit(key) {

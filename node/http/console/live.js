@@ -22,8 +22,8 @@ export function tablePauseMs() {
 }
 
 /**
- * Shows what `load` returns, again and again. After an error the last content stays, below the error. A request that
- * is wrong is not repeated.
+ * Repeatedly shows the result of `load`. After an error, the last content stays below the message. An invalid request
+ * is not repeated.
  * @param {AbortSignal} signal
  * @param {number | (() => number)} pauseMs The time between two readings.
  * @param {(signal: AbortSignal) => Promise<Child[]>} load
@@ -63,7 +63,7 @@ export function live(signal, pauseMs, load) {
 }
 
 /**
- * Shows what `draw` makes of the answer to a request, which is repeated only until there is one.
+ * Draws the answer to a request, which is repeated until it succeeds.
  * @param {AbortSignal} signal
  * @param {string} path
  * @param {(answer: any) => Child[]} draw
@@ -96,7 +96,7 @@ function nodeName(node) {
 }
 
 /**
- * Says on which node and device something is.
+ * Names a node and a device.
  * @param {{node: number | string, device?: string | null}} at
  */
 export function place({ node, device }) {
@@ -104,7 +104,7 @@ export function place({ node, device }) {
 }
 
 /**
- * Says which nodes an answer lacks.
+ * Lists the nodes that are missing from an answer.
  * @param {Silent} silent
  */
 export function lacking(silent) {

@@ -1,4 +1,4 @@
-// The frame of the console: shows the view that the address names, and says when the cluster does not answer.
+// The frame of the console: shows the view that the address names, and reports when the cluster does not answer.
 //
 // A view is `show(root, parts, signal)`. It fills `root`, and stops its work when `signal` aborts. `parts` are the
 // decoded segments of the address after the first: `#/actors/account/alice` gives `["account", "alice"]`.

@@ -1,4 +1,4 @@
-// What messages do: rates and latency, the busiest actors, traces, the slowest asks, and dead letters.
+// The traffic of messages: rates and latency, the busiest actors, traces, the slowest asks, and dead letters.
 
 import { get } from "./api.js";
 import { bar, chart, legend } from "./chart.js";

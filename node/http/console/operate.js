@@ -1,4 +1,4 @@
-// What an operator does. Every action shows its preview and asks; without the role there are facts and no controls.
+// The operator's actions. Each shows a preview and asks for confirmation. Without the role, the view has no controls.
 
 import { get, poll } from "./api.js";
 import { LIMITED, facts, nodeState } from "./cluster.js";

@@ -1,6 +1,6 @@
-// The map of the shards: which node has each, and what has moved since the page was opened.
+// The map of the shards: the node that owns each, and the moves since the page was opened.
 //
-// Every node has a shape and a colour. All cells of one look are one SVG path, so the map is a handful of elements.
+// Every node has a shape and a colour. All cells of one style form one SVG path, so the map needs few elements.
 
 import { el, fill, section, svg } from "./dom.js";
 import { count, plural, time } from "./format.js";
@@ -68,7 +68,7 @@ function ownerOf(cluster, number) {
 }
 
 /**
- * Records which device owns each shard, and what has moved since the last call.
+ * Records which device owns each shard, and the moves since the last call.
  * @param {Cluster} cluster
  * @param {number} atUs
  */
@@ -116,7 +116,7 @@ export function nodeSymbol(node) {
 }
 
 /**
- * Sorts the shards by what the map shows of them.
+ * Groups the shards by their appearance on the map.
  * @param {Cluster} cluster
  */
 function classify(cluster) {
@@ -146,7 +146,7 @@ function classify(cluster) {
 }
 
 /**
- * Says where a shard is.
+ * Describes where a shard is.
  * @param {Cluster} cluster
  * @param {number} shard
  */
@@ -161,7 +161,7 @@ function describe(cluster, shard) {
 }
 
 /**
- * Says what a move that is running or planned does.
+ * Describes a running or planned move.
  * @param {Cluster} cluster
  * @param {import("./cluster.js").Move} move
  */
@@ -191,8 +191,8 @@ export function movesCard(cluster) {
 }
 
 /**
- * Orders the shards by their present owners. Shards are often dealt out in turn, which by number is a fine weave.
- * The order is then kept, so that a shard that moves changes its look and not its place.
+ * Orders the shards by their current owners, because round-robin placement interleaves them by number. The order is
+ * then kept, so that a shard that moves changes its appearance and not its place.
  */
 function byOwner() {
   /** @param {number} shard */

@@ -1,4 +1,4 @@
-// One trace as a waterfall: the way of a message, and of all that it caused, through nodes, queues and handlers.
+// One trace as a waterfall: the path of a message and of its consequences through nodes, queues and handlers.
 
 import { get } from "./api.js";
 import { bar, legend } from "./chart.js";
@@ -32,7 +32,7 @@ const OPEN = { what: "the rest, such as a commit", pattern: 2 };
 const INDENT_MAX = 8;
 
 /**
- * Orders spans so that each follows its cause. A span whose parent is missing begins a tree of its own.
+ * Orders spans so that each follows its cause. A span whose parent is missing begins a new tree.
  * @param {Span[]} spans
  */
 function stepsOf(spans) {

@@ -61,7 +61,7 @@ pub async fn ask(server: &Server, mut request: Request, type_name: &str) -> Resu
 /// Messages in their binary layout.
 struct Batch {
     actors: Vec<ActorId>,
-    /// One after another, each of `payload_bytes`.
+    /// The concatenated payloads, each of `payload_bytes`.
     payloads: Vec<u8>,
     payload_bytes: usize,
 }
@@ -87,7 +87,7 @@ impl Batch {
 
 fn parse_line(session: &Session, found: &ActorType, line: &str) -> Result<(Key, Vec<u8>), Error> {
     let line = parse(line).map_err(|why| {
-        // Each line is parsed by itself, so the parser's line number would mislead.
+        // Each line is parsed separately, so the parser's line number would mislead.
         let why = why.to_string().replace(" at line 1 column ", " at column ");
         Error::invalid(format!("it is not valid JSON ({why}): {FORM}"))
     })?;

@@ -23,16 +23,16 @@ pub const JSON: &str = "application/json";
 pub const JSON_LINES: &str = "application/x-ndjson";
 
 /// How long the headers of a request may take to arrive, and then its body.
-pub const READ_LIMIT: Duration = Duration::from_secs(10);
+pub const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// How long the reader of a stream may accept nothing. Meanwhile the nodes keep checkpoints for it.
-const WRITE_LIMIT: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads the body of a request, whatever its content type.
 pub async fn text(body: &mut Incoming) -> Result<String, Error> {
     let read = async {
         let mut bytes = Vec::new();
-        // The hint is what remains of `Content-Length`.
+        // The hint is the unread part of `Content-Length`.
         while body.size_hint().lower().saturating_add(bytes.len() as u64) <= REQUEST_BYTES_MAX as u64 {
             let Some(frame) = body.frame().await else { return Ok(bytes) };
             let frame =
@@ -45,13 +45,13 @@ pub async fn text(body: &mut Incoming) -> Result<String, Error> {
         ))
     };
     let slow = |_| {
-        let limit = READ_LIMIT.as_secs();
+        let limit = READ_TIMEOUT.as_secs();
         Error::new(
             Kind::Slow,
             format!("the body did not arrive within {limit} s: check its Content-Length. Nothing was sent"),
         )
     };
-    let mut text = String::from_utf8(timeout(READ_LIMIT, read).await.map_err(slow)??).map_err(|error| {
+    let mut text = String::from_utf8(timeout(READ_TIMEOUT, read).await.map_err(slow)??).map_err(|error| {
         Error::invalid(format!("the body is not UTF-8 from byte {} on: convert it", error.utf8_error().valid_up_to()))
     })?;
     if text.starts_with('\u{feff}') {
@@ -70,7 +70,7 @@ pub fn whole(content_type: &'static str, bytes: impl Into<Bytes>) -> Response {
     response(content_type, Body::Whole(Some(bytes.into())))
 }
 
-/// Answers with what a task writes. The task is cancelled when the reader leaves.
+/// Streams the output of a task. The task is cancelled when the reader disconnects.
 ///
 /// Unless it returns `Ok`, the connection is closed without the last chunk, so that no reader takes a part for the whole.
 pub fn streamed<F>(content_type: &'static str, produce: impl FnOnce(Writer) -> F) -> Response
@@ -100,9 +100,9 @@ pub struct Writer(mpsc::Sender<Option<Bytes>>);
 impl Writer {
     /// Waits until the reader has taken the earlier chunks, and adds one.
     pub async fn write(&self, chunk: impl Into<Bytes>) -> Result<(), Error> {
-        let written = self.0.send_timeout(Some(chunk.into()), WRITE_LIMIT).await;
+        let written = self.0.send_timeout(Some(chunk.into()), WRITE_TIMEOUT).await;
         written.map_err(|_| {
-            Error::new(Kind::Slow, format!("its reader has taken nothing for {} s", WRITE_LIMIT.as_secs()))
+            Error::new(Kind::Slow, format!("its reader has taken nothing for {} s", WRITE_TIMEOUT.as_secs()))
         })
     }
 }

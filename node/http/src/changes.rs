@@ -16,7 +16,7 @@ use super::server::Server;
 use super::{sse, tables};
 
 /// How often a cursor is sent that has advanced without a change. One that is too old would begin with the whole table.
-const QUIET_PROGRESS_EVERY: Duration = Duration::from_secs(5);
+const QUIET_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 pub async fn follow(server: &Server, request: Request, type_name: &str) -> Result<Response, Error> {
     let query = Query::parse(request.uri(), &["where", "columns", "start", "unmatched", "tenant"])?;
@@ -56,7 +56,7 @@ pub async fn follow(server: &Server, request: Request, type_name: &str) -> Resul
                 Change::Behind(lacking) => events.send("behind", None, lacking_json(&[lacking])[0].to_string()).await,
                 Change::Progress if Instant::now() >= progress_due => {
                     events.send("progress", Some(&cursor()), "{}").await;
-                    progress_due = Instant::now() + QUIET_PROGRESS_EVERY;
+                    progress_due = Instant::now() + QUIET_PROGRESS_INTERVAL;
                 }
                 Change::Progress => {}
             }

@@ -1,4 +1,4 @@
-//! Why a request failed: its status, and a body that says what to do.
+//! Errors of requests, with their statuses and JSON bodies.
 
 use hyper::StatusCode;
 use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER};
@@ -71,7 +71,7 @@ impl Error {
         Error::new(Kind::Invalid, message)
     }
 
-    /// Refuses a method. `allowed` lists those of the path.
+    /// Refuses a method. `allowed` lists the path's methods.
     pub fn method(method: &hyper::Method, allowed: &'static str) -> Error {
         Error::new(Kind::Method, format!("this path does not take {method}: use {allowed}")).with("allow", allowed)
     }

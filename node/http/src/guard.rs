@@ -39,7 +39,7 @@ pub fn check<B>(request: &Request<B>) -> Result<(), Error> {
 
 const FROM_A_SERVER: &str = "send the request from a program, or type the URL into the address bar";
 
-/// Returns whether a host, with or without a port, names this machine whatever any name server says.
+/// Returns whether a host, with or without a port, names this machine regardless of DNS.
 fn is_local(host: &str) -> bool {
     let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
     match name.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
@@ -48,7 +48,7 @@ fn is_local(host: &str) -> bool {
     }
 }
 
-/// Returns whether the browser shows `/` as a page of its own. That changes nothing, and the other site cannot read it.
+/// Returns whether the browser navigates to `/`. That changes nothing, and the other site cannot read the page.
 fn follows_link_to_root<B>(request: &Request<B>) -> bool {
     let has = |name, value| request.headers().get(name).is_some_and(|found| found == value);
     let is_root = request.method() == Method::GET && request.uri().path() == "/";

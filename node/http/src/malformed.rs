@@ -1,6 +1,7 @@
 //! Answers requests that hyper cannot parse, such as one with `where=balance<0` in its URL.
 //!
-//! hyper answers those itself, without a body, and has no hook for it. So its answer is held back and replaced.
+//! hyper answers such requests itself, without a body, and offers no hook. So this wrapper intercepts its answer and
+//! replaces it.
 
 use std::io;
 use std::pin::Pin;
@@ -13,15 +14,15 @@ use super::body::JSON;
 use super::error::Error;
 use super::listen::Stream;
 
-/// A connection as hyper sees it. Only [`Explaining::finish`] shuts it down.
-pub struct Explaining<'a> {
+/// A connection as hyper sees it. Only [`ErrorRewriter::finish`] shuts it down.
+pub struct ErrorRewriter<'a> {
     stream: &'a mut dyn Stream,
     has_held_back: bool,
 }
 
-impl<'a> Explaining<'a> {
-    pub fn new(stream: &'a mut dyn Stream) -> Explaining<'a> {
-        Explaining { stream, has_held_back: false }
+impl<'a> ErrorRewriter<'a> {
+    pub fn new(stream: &'a mut dyn Stream) -> ErrorRewriter<'a> {
+        ErrorRewriter { stream, has_held_back: false }
     }
 
     /// Sends the answer that replaces hyper's, if there is one, and shuts the connection down.
@@ -48,13 +49,13 @@ fn is_bare_refusal(bytes: &[u8]) -> bool {
         && str::from_utf8(bytes).is_ok_and(|head| head.contains("\r\ncontent-length: 0\r\n"))
 }
 
-impl AsyncRead for Explaining<'_> {
+impl AsyncRead for ErrorRewriter<'_> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, to: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut *self.stream).poll_read(cx, to)
     }
 }
 
-impl AsyncWrite for Explaining<'_> {
+impl AsyncWrite for ErrorRewriter<'_> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if is_bare_refusal(bytes) {
             self.has_held_back = true;

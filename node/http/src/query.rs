@@ -42,7 +42,7 @@ impl Query {
         self.0.iter().find(|(known, _)| *known == name).map(|(_, value)| value.as_str())
     }
 
-    /// Converts a parameter, if it is there. The error of `parse` says what to write.
+    /// Converts a parameter, if it is present. The error of `parse` should describe the valid values.
     pub fn value<T, E: ToString>(
         &self,
         name: &str,

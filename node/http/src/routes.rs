@@ -1,4 +1,4 @@
-//! Which path is answered by what.
+//! Routes each path to its handler.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! Accepts connections, runs HTTP/1.1 on each, and ends them in order.
+//! Accepts connections, serves HTTP/1.1 on each, and shuts them down gracefully.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -15,11 +15,11 @@ use tokio::io::{copy, sink};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-use super::body::{READ_LIMIT, Request, Response};
+use super::body::{READ_TIMEOUT, Request, Response};
 use super::console::Console;
 use super::error::{Error, Kind};
 use super::listen::Listener;
-use super::malformed::Explaining;
+use super::malformed::ErrorRewriter;
 use super::{TypeVersion, guard, routes};
 
 /// How many connections beyond the limit may wait for their 503. Further ones are closed without an answer.
@@ -29,7 +29,7 @@ const LINGER: Duration = Duration::from_secs(2);
 /// The most that a request line and its headers may take. A cursor of a large cluster has tens of kilobytes.
 const HEAD_BYTES_MAX: usize = 256 << 10;
 
-/// What all requests share.
+/// The state that all requests share.
 pub struct Server {
     pub cluster: Arc<Supervisor>,
     pub console: Console,
@@ -61,20 +61,20 @@ impl Server {
         }
     }
 
-    /// Resolves once the server has begun to stop. Streams without an end of their own end then.
+    /// Resolves once the server has begun to stop. Endless streams close then.
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut stopping = self.stopping.subscribe();
         async move { drop(stopping.wait_for(|stops| *stops).await) }
     }
 
-    /// Serves each connection in a task of its own.
+    /// Serves each connection in a separate task.
     pub async fn accept(self: &Arc<Self>, listener: &Listener) -> Infallible {
         let refusals = Arc::new(Semaphore::new(REFUSALS_MAX));
         loop {
             let mut stream = match listener.accept().await {
                 Ok(stream) => stream,
                 Err(error) => {
-                    // Most likely there are no free descriptors, until a connection ends.
+                    // The process has probably run out of file descriptors, until a connection closes.
                     tracing::warn!("a connection cannot be accepted: {error}");
                     sleep(Duration::from_millis(100)).await;
                     continue;
@@ -85,10 +85,10 @@ impl Server {
             let Ok(slot) = admitted.or_else(|_| refusals.clone().try_acquire_owned()) else { continue };
             let server = self.clone();
             tokio::spawn(async move {
-                let mut connection = Explaining::new(&mut *stream);
+                let mut connection = ErrorRewriter::new(&mut *stream);
                 let ended = server.serve(&mut connection, has_room).await;
                 let _ = timeout(LINGER, connection.finish(ended)).await;
-                // Closing with unread input resets the connection, and the client may lose the answer that says why.
+                // Closing with unread input resets the connection, and the client may lose the error response.
                 tokio::select! {
                     _ = timeout(LINGER, async { copy(&mut stream, &mut sink()).await }) => {}
                     () = server.stopping() => {}
@@ -98,11 +98,11 @@ impl Server {
         }
     }
 
-    async fn serve(&self, stream: &mut Explaining<'_>, has_room: bool) -> hyper::Result<()> {
+    async fn serve(&self, stream: &mut ErrorRewriter<'_>, has_room: bool) -> hyper::Result<()> {
         let service = service_fn(|request| async move { Ok::<_, Infallible>(self.answer(request, has_room).await) });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(if has_room { READ_LIMIT } else { LINGER })
+            .header_read_timeout(if has_room { READ_TIMEOUT } else { LINGER })
             .max_buf_size(HEAD_BYTES_MAX)
             // Most answers are small: copying them behind their headers costs less than a vectored write.
             .writev(false)

@@ -1,4 +1,4 @@
-//! Everything that waits is a [`Call`], so that plain calls and those of asyncio share their code.
+//! Every operation that waits is a [`Call`], so that blocking and asyncio calls share their code.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::errors;
 use crate::process::{Local, Process};
 
 /// How often a waiting thread lets Python handle signals.
-pub const SIGNALS_EVERY: Duration = Duration::from_millis(100);
+pub const SIGNAL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Makes a Python value of the result of some work.
 pub type Finish = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
@@ -64,7 +64,7 @@ impl Call {
     pub fn wait(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let (mut work, process) = (self.take(py)?, Process::current()?);
         loop {
-            match py.detach(|| poll_for(process, work.as_mut(), SIGNALS_EVERY)) {
+            match py.detach(|| poll_for(process, work.as_mut(), SIGNAL_CHECK_INTERVAL)) {
                 Poll::Ready(finish) => return finish(py),
                 Poll::Pending => py.check_signals()?,
             }
@@ -76,7 +76,7 @@ impl Call {
 pub fn block_on<T: Send>(work: impl Future<Output = T> + Send) -> PyResult<T> {
     let (mut work, process) = (pin!(work), Process::current()?);
     loop {
-        if let Poll::Ready(result) = poll_for(process, work.as_mut(), SIGNALS_EVERY) {
+        if let Poll::Ready(result) = poll_for(process, work.as_mut(), SIGNAL_CHECK_INTERVAL) {
             return Ok(result);
         }
     }
@@ -106,7 +106,7 @@ impl Wake for Unpark {
     }
 }
 
-/// Work on the runtime's threads, which ends when this is dropped.
+/// A task on the runtime's threads, which is aborted when this is dropped.
 pub struct Spawned<T>(JoinHandle<T>);
 
 impl<T: Send + 'static> Spawned<T> {

@@ -1,4 +1,4 @@
-//! What is behind Python's `Cluster` and `Actors`.
+//! The native side of Python's `Cluster` and `Actors`.
 
 use std::path::PathBuf;
 use std::sync::Arc;

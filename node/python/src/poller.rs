@@ -1,4 +1,4 @@
-//! Runs [`Call`]s for one event loop of asyncio, which is woken once for all that can go on.
+//! Runs [`Call`]s for one asyncio event loop, which is woken once for all calls that are ready.
 
 use std::collections::HashMap;
 use std::io::{Read, Write};

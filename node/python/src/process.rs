@@ -1,5 +1,5 @@
-//! What exists once in a process. A forked child has none of its parent's threads, so it starts anew and leaves alone what it
-//! inherited: one of those threads may have held a lock in it.
+//! The per-process runtime. A forked child lacks its parent's threads, so it starts a new runtime and never touches
+//! inherited state, in which one of those threads may have held a lock.
 
 use std::mem::ManuallyDrop;
 use std::ops::Deref;
@@ -26,14 +26,15 @@ pub struct Process {
 static CURRENT: AtomicPtr<Process> = AtomicPtr::new(ptr::null_mut());
 
 impl Process {
-    /// Returns that of this process. Fails if it has never connected: whatever the caller has is then its parent's.
+    /// Returns this process's instance. Fails if the process has never connected, in which case the caller's objects
+    /// belong to its parent.
     pub fn current() -> PyResult<&'static Process> {
         // SAFETY: it is null or comes from `Box::into_raw`, and is never freed.
         let process = unsafe { CURRENT.load(Acquire).as_ref() };
         process.filter(|process| process.is_current()).ok_or_else(errors::forked)
     }
 
-    /// Returns that of this process, and starts its threads the first time.
+    /// Returns this process's instance, and starts its threads on first use.
     pub fn start(py: Python<'_>) -> PyResult<&'static Process> {
         let before = CURRENT.load(Acquire);
         if let Ok(process) = Process::current() {

@@ -20,7 +20,7 @@ use crate::errors;
 use crate::process::Process;
 
 /// How long closing waits for the nodes to take note, once they have all tells.
-const GOODBYE: Duration = Duration::from_millis(500);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub struct Session {
     pub options: Options,
@@ -28,7 +28,7 @@ pub struct Session {
     /// client, which keeps its messages in order.
     clients: Mutex<Vec<Client>>,
     types: Mutex<Vec<Learned>>,
-    /// They are closed before the clients. Otherwise nodes would keep them for a minute.
+    /// Snapshots are closed before the clients, or the nodes would keep them for a minute.
     pub snapshots: Mutex<Vec<Weak<Snapshot>>>,
     is_closed: watch::Sender<bool>,
     pub process: &'static Process,
@@ -43,12 +43,12 @@ pub struct Learned {
     pub client: usize,
 }
 
-/// What the exit of the interpreter has to wait for.
+/// The sessions that the interpreter must wait for when it exits.
 #[derive(Default)]
 pub struct Sessions {
     open: Vec<Weak<Session>>,
     flushing: Vec<JoinHandle<()>>,
-    /// The failures of those that were dropped without being closed.
+    /// The errors of sessions that were dropped without being closed.
     failures: Vec<String>,
 }
 
@@ -120,7 +120,7 @@ impl Session {
         .await
     }
 
-    /// Delivers what was told, and closes. If this is interrupted, the drop or the exit goes on waiting.
+    /// Flushes all tells, and closes. If this is interrupted, the drop or the exit continues the flush.
     pub async fn close(&self) -> Result<(), Error> {
         self.is_closed.send_replace(true);
         let clients = self.clients.lock().clone();
@@ -129,21 +129,21 @@ impl Session {
         let snapshots = std::mem::take(&mut *self.snapshots.lock());
         let releases = snapshots.iter().filter_map(Weak::upgrade).map(|snapshot| Snapshot::clone(&snapshot).close());
         let releases: Vec<_> = releases.map(|release| self.process.runtime.spawn(release)).collect();
-        let until = Instant::now() + GOODBYE;
+        let until = Instant::now() + CLOSE_TIMEOUT;
         for release in releases {
             let _ = timeout_at(until, release).await;
         }
         let mut closed = Ok(());
         for client in clients {
-            // Only asks can still be under way, which a caller has given up or is about to lose.
-            closed = closed.and(timeout(GOODBYE, client.close()).await.unwrap_or(Ok(())));
+            // Only asks can still be in flight, and their callers have abandoned them or are about to lose them.
+            closed = closed.and(timeout(CLOSE_TIMEOUT, client.close()).await.unwrap_or(Ok(())));
         }
         self.clients.lock().clear();
         closed.and(flushed)
     }
 }
 
-/// Delivers what was told. The clients close when their last clones are dropped, which a table may still have.
+/// Flushes all tells. The clients close when their last clones are dropped, which a table may still hold.
 impl Drop for Session {
     fn drop(&mut self) {
         let (clients, process, limit) =
@@ -164,7 +164,7 @@ async fn flush(clients: &[Client], limit: Duration) -> Result<(), Error> {
     for client in clients {
         let late = |waited| Error::Timeout { doing: "confirmation of the last messages, which may be lost", waited };
         result = result.and(match timeout(limit, client.flush()).await {
-            // Its text promises that they are still sent.
+            // The message of `Stuck` would wrongly promise that the tells are still sent.
             Ok(Err(Error::Stuck { waited, .. })) => Err(late(waited)),
             Ok(flushed) => flushed,
             Err(_) => Err(late(limit)),
@@ -173,7 +173,7 @@ async fn flush(clients: &[Client], limit: Duration) -> Result<(), Error> {
     result
 }
 
-/// Closes every connection of this process. The call returns what went wrong, as a list of texts.
+/// Closes every connection of this process. The call returns a list of error messages.
 #[pyfunction]
 pub fn close_all() -> Option<Call> {
     let process = Process::current().ok()?;

@@ -99,7 +99,8 @@ impl Verified {
         let stored_as = replica_name(device.number);
         let chain = device.epoch.map(|epoch| store.chain(&stored_as, epoch)).transpose()?.unwrap_or_default();
         let abouts = chain.iter().map(|manifest| store.about(manifest)).collect::<Result<Vec<_>, _>>()?;
-        // A chain has one layout of a type, and so have the adoptions behind it. Without a chain they have that of their node.
+        // A chain and its later adoptions use one layout of a type. Without a chain, the adoptions use their node's
+        // layout.
         let listed = || abouts.iter().flat_map(|about| &about.types).filter(|kept| kept.name == name);
         let kept = listed().find(|kept| kept.actors > 0).or_else(|| listed().next()).map(|kept| kept.layout_hash);
         let of_node = || self.state.nodes.get(&device.node)?.types.get(name).copied();
@@ -111,7 +112,7 @@ impl Verified {
             if !type_id.is_type_of(id.type_id) || !shards.has(id.key) {
                 return Ok(());
             }
-            // What is left of a tenant that was removed belongs to none.
+            // Skip leftover actors of a removed tenant.
             let Some((tenant, _)) = tenants.iter().find(|(_, tenant)| type_id.of_tenant(**tenant) == id.type_id) else {
                 return Ok(());
             };
@@ -120,8 +121,8 @@ impl Verified {
                 .map_err(Stop::Visitor)
         };
 
-        // A checkpoint may still have actors of shards that have left the device. Of a shard that has come back, the newest
-        // adoption has all.
+        // A checkpoint may still contain actors of shards that have left the device. For a shard that has returned, the
+        // newest adoption is complete.
         let mut left: ShardSet = self.state.shards_of(device.number).map(|shard| shard as usize).collect();
         for (_, bytes) in store.adoptions_after(&stored_as, abouts.first().map_or(0, adopted))?.into_iter().rev() {
             let adoption = Carried(bytes);

@@ -1,9 +1,9 @@
-//! Founds a cluster again from what is left of it, once its majority is lost for good.
+//! Recovers a cluster from its remaining data directories, after the permanent loss of its quorum.
 //!
-//! It is a new cluster whose id [fences](membership::fence) the nodes of the old one, with everything else that the old one had agreed
-//! on. Its first node is the one whose data folder this is. All devices start there, as after a failover, from copies in its store of
-//! checkpoints: what other folders or the node's own devices have is copied there first. Until the new cluster's log takes the place of
-//! the old one's, as the last step, the folder is that of the old cluster's node, and the command can be run again.
+//! The result is a new cluster with the old one's agreed state, and with an id that [fences](membership::fence) the old
+//! nodes. The first data directory becomes its first node. All devices start there from replicas, as after a failover,
+//! so the best replica of each is first copied into that node's store. The last step replaces the Raft log. Until then
+//! the directory still belongs to the old cluster, and the command can be repeated.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -21,7 +21,7 @@ use ringhold_wire::network::Network;
 use super::remains::{Error, LeftNode, Remains, terms};
 use crate::membership;
 
-/// A cluster that goes on from what was left of another.
+/// A cluster that continues from the remains of another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
     /// A new UUID.
@@ -29,16 +29,15 @@ pub struct Recovered {
     /// The number of its first node.
     pub node: NodeNumber,
     pub data_dir: PathBuf,
-    /// Whether the folder has the key of the cluster's authority, which lets other nodes join.
+    /// Whether the directory contains the key of the cluster's authority, which lets other nodes join.
     pub has_authority: bool,
 }
 
 impl Remains {
-    /// Makes the first folder that of the first node of a new cluster, which starts from all of this when the node is started. Calls `progress` with
-    /// the bytes copied.
+    /// Turns the first directory into the first node of a new cluster. Calls `progress` with the bytes copied.
     ///
     /// # Errors
-    /// The folder is still that of the old cluster's node.
+    /// The directory still belongs to the old cluster.
     pub fn recover(self, network: &dyn Network, progress: &mut dyn FnMut(u64)) -> Result<Recovered, Error> {
         let first = &self.nodes[0];
         let mut before = 0;
@@ -68,7 +67,8 @@ impl Remains {
         {
             let log = RaftLog::open(Arc::new(Reopening::open(&next)?), &next)?;
             membership::restore(&log, &state)?;
-            // What is stored under these names belongs to devices that start from copies of it: the node's next start deletes it.
+            // These devices now start from their replicas, so the node's next start deletes the checkpoints under their
+            // old names.
             membership::keep_devices(&log, &first.member.devices)?;
             membership::fence::record_old_nodes(&log, self.addresses(), network.wall_us())?;
         }
@@ -77,7 +77,8 @@ impl Remains {
         Ok(Recovered { cluster: id_text(&id), node: state.next_node(), data_dir, has_authority })
     }
 
-    /// Takes the key of the cluster's authority from another folder if the first one lacks it. Returns whether it has it then.
+    /// Copies the key of the cluster's authority from another directory if the first one lacks it. Returns whether the
+    /// key is available.
     fn take_authority(&self) -> Result<bool, Error> {
         let file = |node: &LeftNode, name: &str| fs::read(node.folder.tls_path().join(name)).ok();
         let (first, authority) = (&self.nodes[0], file(&self.nodes[0], "ca.pem"));

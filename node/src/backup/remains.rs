@@ -1,4 +1,4 @@
-//! What is left of a cluster in the data folders of some of its nodes.
+//! Finds the remains of a cluster in the data directories of some of its nodes.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
@@ -69,7 +69,7 @@ impl From<ringhold_kernels::checkpoint::Error> for Error {
     }
 }
 
-/// A node of which the data folder is left.
+/// A node whose data directory has survived.
 pub(super) struct LeftNode {
     pub folder: DataFolder,
     pub store: Checkpoints,
@@ -78,18 +78,18 @@ pub(super) struct LeftNode {
     pub successor: Option<Successor>,
 }
 
-/// What is left of a cluster.
+/// The surviving state of a cluster.
 pub struct Remains {
-    /// The first is the one that is to go on.
+    /// The first node continues in the recovered cluster.
     pub(super) nodes: Vec<LeftNode>,
-    /// What the cluster had agreed on, as the node knew it that knew most.
+    /// The newest agreed state that any of the nodes knows.
     pub state: State,
     voters: BTreeSet<u64>,
     /// By number.
     pub devices: Vec<LeftDevice>,
 }
 
-/// A device of the cluster, and the best copy that is left of it.
+/// A device of the cluster, and its best surviving replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeftDevice {
     pub number: DeviceNumber,
@@ -99,20 +99,20 @@ pub struct LeftDevice {
     pub shards: u32,
     /// `None` if nothing is left: its actors begin without a state.
     pub copy: Option<LeftCopy>,
-    /// The newest term that any copy has heard of.
+    /// The newest term that any replica has seen.
     pub(super) term: u64,
 }
 
-/// What a node has of a device.
+/// One node's replica of a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeftCopy {
     /// The place of the node, and the name there.
     pub(super) at: (usize, String),
     /// The newest whole checkpoint, and when that was made, in microseconds since the Unix epoch; `None` if the device never had one.
     pub checkpoint: Option<(u64, u64)>,
-    /// It has everything that was committed, as far as the nodes that are left know.
+    /// Whether the replica contains every commit, as far as the surviving nodes know.
     pub complete: bool,
-    /// What recovering from it loses, because something newer is damaged.
+    /// The loss from recovering this replica, if a newer checkpoint is damaged.
     pub damage: Option<String>,
     /// Actors in the device's shards.
     pub actors: u64,
@@ -120,7 +120,8 @@ pub struct LeftCopy {
 }
 
 impl LeftCopy {
-    /// The greatest is the best one: what was in sync has everything, and what is of a later term goes on from what was before it.
+    /// Ranks replicas, the best highest. An in-sync replica contains every commit, and a later term continues from the
+    /// earlier ones.
     fn rank(&self) -> (bool, u64, Option<u64>, Option<u64>) {
         let (epoch, at_us) = self.checkpoint.unzip();
         (self.complete, self.term, at_us, epoch)
@@ -128,11 +129,11 @@ impl LeftCopy {
 }
 
 impl Remains {
-    /// Finds out what is left in these folders, the first of which is to go on. Every byte of what counts is read and checked. `kept` is how many
-    /// restore points the stores keep. Calls `progress` with the bytes read.
+    /// Examines these directories, of which the first is to continue. Every byte that the recovery would use is
+    /// verified. `kept` is how many restore points the stores keep. Calls `progress` with the bytes read.
     ///
     /// # Errors
-    /// A folder cannot be used, or the cluster does not need to be recovered.
+    /// A directory cannot be used, or the cluster does not need to be recovered.
     pub fn find(
         folders: &[PathBuf],
         kept: usize,
@@ -142,7 +143,7 @@ impl Remains {
         let nodes = folders.iter().map(|path| open(path, kept)).collect::<Result<Vec<_>, _>>()?;
         let newest = nodes.iter().max_by_key(|node| node.member.known.last).expect("there is at least one folder");
         let known = newest.member.known.clone();
-        check_that_it_is_lost(&nodes, &known.voters)?;
+        check_quorum_is_lost(&nodes, &known.voters)?;
         let state = known.state;
         if state.devices.len() >= DEVICES_MAX {
             return Err(Error::TooManyDevices(state.devices.len()));
@@ -224,7 +225,7 @@ impl Remains {
     }
 }
 
-/// Of several copies, the first of the best ones: the node that is to go on has it already.
+/// Returns the best replica. A tie goes to the first, because the continuing node already stores it.
 fn best(copies: Vec<LeftCopy>) -> Option<LeftCopy> {
     copies.into_iter().rev().max_by_key(LeftCopy::rank)
 }
@@ -245,8 +246,8 @@ fn open(path: &Path, kept: usize) -> Result<LeftNode, Error> {
     Ok(LeftNode { folder, store, member, successor })
 }
 
-/// Refuses to recover a cluster that can go on by itself.
-fn check_that_it_is_lost(nodes: &[LeftNode], voters: &BTreeSet<u64>) -> Result<(), Error> {
+/// Refuses to recover a cluster that still has a quorum.
+fn check_quorum_is_lost(nodes: &[LeftNode], voters: &BTreeSet<u64>) -> Result<(), Error> {
     let cluster =
         |node: &LeftNode| node.member.known.state.cluster.clone().expect("it was checked when the folder was read");
     let first = cluster(&nodes[0]);
@@ -278,7 +279,7 @@ impl LeftNode {
             .map_or_else(|| format!("node {number}"), |node| format!("node {number} (`{}`)", node.name))
     }
 
-    /// Returns what the node has of a device, if it has anything.
+    /// Returns this node's replica of a device, if any.
     fn copy(
         &self,
         place: usize,
@@ -304,7 +305,7 @@ impl LeftNode {
         Ok(Some(LeftCopy { at: (place, name), checkpoint, complete, damage, actors, term }))
     }
 
-    /// Counts the actors that a device would have with this checkpoint and with what has moved to it since.
+    /// Counts the actors in this checkpoint and in the shards that the device has adopted since.
     fn actors(
         &self,
         name: &str,
@@ -340,7 +341,7 @@ impl LeftNode {
     }
 }
 
-/// The newest term of each device that any copy has heard of.
+/// Returns the newest term of each device that any replica has seen.
 pub(super) fn terms(devices: &[LeftDevice]) -> BTreeMap<DeviceNumber, u64> {
     devices.iter().map(|device| (device.number, device.term)).collect()
 }

@@ -1,4 +1,4 @@
-//! Restores a backup into a data folder.
+//! Restores a backup into a data directory.
 
 use std::fs::File;
 use std::io::{self, BufReader};
@@ -28,7 +28,7 @@ pub struct Verified {
 pub struct Restored {
     /// A new UUID.
     pub cluster: String,
-    /// The configured one, or that of the cluster that was backed up if none is configured.
+    /// The configured name, or by default the name of the cluster that was backed up.
     pub name: String,
     pub data_dir: PathBuf,
 }
@@ -36,12 +36,12 @@ pub struct Restored {
 /// Reads and verifies a whole backup. Calls `progress` with the total number of bytes and how many of them are done.
 ///
 /// # Errors
-/// What is wrong with the backup, and in which file.
+/// If a file is missing or damaged, or this binary cannot run the backup's actors.
 pub fn verify(folder: &Path, registry: &Registry, progress: &mut dyn FnMut(u64, u64)) -> Result<Verified, Error> {
     verify_files(folder, Some(registry), progress)
 }
 
-/// Does the same. Without a registry, the backup is only to be read: this binary need not be able to run it.
+/// Like [`verify`]. Without a registry, this binary need not be able to run the backup's actors.
 pub(crate) fn verify_files(
     folder: &Path,
     registry: Option<&Registry>,
@@ -63,7 +63,7 @@ pub(crate) fn verify_files(
     if state.shards.len() != SHARDS {
         return Err(other(&format!("it has {} shards, and this build has {SHARDS}", state.shards.len())));
     }
-    // The node also has a device of its own.
+    // The node adds one configured device.
     if registry.is_some() && state.devices.len() >= DEVICES_MAX {
         return Err(Error::TooManyDevices(state.devices.len()));
     }
@@ -115,8 +115,8 @@ fn same(path: &Path, found: Sum, bytes: u64, crc32: &str) -> Result<(), Error> {
 }
 
 impl Verified {
-    /// Restores the backup into the configured data folder, which must not exist yet or be empty. It becomes that of
-    /// the first node of a new cluster, which starts from the backup when the node is started.
+    /// Restores the backup into the configured data directory, which must be absent or empty. A node that starts with
+    /// that directory is the first of a new cluster.
     ///
     /// # Errors
     /// Nothing was created.

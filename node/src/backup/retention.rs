@@ -118,7 +118,7 @@ impl Store<'_> {
                         sync_directory(&directory)?;
                     }
                 }
-                // It stays if it contains anything else.
+                // The directory stays if it contains other files.
                 let _ = fs::remove_dir(directory);
             }
             Store::S3(bucket, url) => {

@@ -58,7 +58,7 @@ impl Schedule {
     /// Starts the schedule, if the configuration has a destination. Call it on the node's runtime.
     ///
     /// # Errors
-    /// Its thread cannot be started.
+    /// The schedule's thread cannot be started.
     pub fn start(node: &Node, config: &Config) -> io::Result<Option<Schedule>> {
         let Some(destination) = config.backup.destination.clone() else { return Ok(None) };
         let (interval, kept) = (config.backup.interval, config.backup.kept as usize);

@@ -35,11 +35,11 @@ pub(super) struct Globals {
     #[arg(long, global = true, value_name = "HOST:PORT", value_delimiter = ',', value_parser = rule::host_port)]
     pub address: Vec<String>,
 
-    /// The node's data folder, which also has the certificates for clients on its machine [default: ringhold-data]
+    /// The node's data directory, which also contains certificates for local clients [default: ringhold-data]
     #[arg(long, global = true, value_name = "FOLDER", value_parser = path())]
     pub data_dir: Option<PathBuf>,
 
-    /// A folder with ca.pem, client.pem and client.key to talk to the node with [default: `tls` in the data folder]
+    /// A directory with the ca.pem, client.pem and client.key to connect with [default: `tls` in the data directory]
     #[arg(long, global = true, value_name = "FOLDER", value_parser = path())]
     pub tls: Option<PathBuf>,
 
@@ -51,7 +51,7 @@ pub(super) struct Globals {
     #[arg(long, global = true, value_name = "TIME", default_value = "5s", value_parser = time)]
     pub deadline: Duration,
 
-    /// Log more; twice for everything
+    /// Log more; give twice to log everything
     #[arg(short, long, global = true, action = ArgAction::Count)]
     pub verbose: u8,
 }
@@ -70,10 +70,10 @@ pub(super) enum Command {
     #[command(subcommand)]
     Cluster(ClusterCommand),
 
-    /// Show the node: its devices, its clients, what it could not deliver
+    /// Show the node's devices, clients and dead letters
     Status,
 
-    /// Watch what the nodes of the cluster do; with --json, one line for each update
+    /// Watch the load of all nodes; with --json, print one line for each update
     Top(top::Options),
 
     /// Show this machine's GPUs and cores, and the node's devices and their workers
@@ -86,13 +86,13 @@ pub(super) enum Command {
 
     /// Show whether the node is live or ready, or how healthy its devices are; the exit code is 1 if the answer is no
     Health {
-        /// What to check; devices: whether each device works; cluster: whether all actors can be reached, and no node has far more
-        /// shards than its share
+        /// The check to run; devices: whether each device works; cluster: whether all actors are reachable, and no node
+        /// owns far more shards than its share
         #[arg(value_enum, default_value_t = HealthOf::Ready)]
         of: HealthOf,
     },
 
-    /// Manage messages that were not handled: they are kept with the reason
+    /// Manage dead letters: messages that could not be handled
     #[command(subcommand, name = "deadletter")]
     DeadLetter(DeadLetterCommand),
 
@@ -102,11 +102,11 @@ pub(super) enum Command {
 
     /// Serve actors and tables over HTTP to the programs of this machine, until SIGTERM or SIGINT
     ///
-    /// Whoever reaches it acts with its certificate. /openapi.json describes the requests, and --deadline is how long each waits for
-    /// the cluster. With --json, it prints one line on stdout with its address once it listens.
+    /// Anyone who can connect acts with the gateway's certificate. /openapi.json describes the requests, and --deadline
+    /// is their default timeout. With --json, the command prints one line with its address once it listens.
     Http(http::Options),
 
-    /// Manage the checkpoints in a data folder that no node has open
+    /// Manage the checkpoints in the data directory of a stopped node
     #[command(subcommand)]
     Storage(StorageCommand),
 
@@ -119,7 +119,7 @@ pub(super) enum Command {
 
     /// Write a manual page for each command, for `man`
     Man {
-        /// The folder that gets them; it is created if it does not exist
+        /// The directory to write to; it is created if necessary
         #[arg(value_parser = path())]
         folder: PathBuf,
     },
@@ -127,15 +127,15 @@ pub(super) enum Command {
 
 #[derive(Subcommand)]
 pub(super) enum NodeCommand {
-    /// Start a node and run it until SIGTERM or SIGINT; then it drains and exits with 0
+    /// Run a node until SIGTERM or SIGINT, then drain it and exit with 0
     ///
-    /// With --json, it prints one line on stdout with its address once it listens.
+    /// With --json, the command prints one line with the node's address once it listens.
     Start {
-        /// The address to listen at, in place of the configured one; port 0 takes any free port
+        /// The address to listen at, overriding the configuration; port 0 takes any free port
         #[arg(long, value_name = "IP:PORT", value_parser = rule::address)]
         listen: Option<SocketAddr>,
 
-        /// Nodes of a cluster to join, in place of the configured ones; a node that already belongs to it stays in it
+        /// Nodes of the cluster to join, overriding the configuration; ignored if this node is already a member
         #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = rule::host_port)]
         join: Vec<String>,
 
@@ -145,38 +145,38 @@ pub(super) enum NodeCommand {
         token: Option<PathBuf>,
     },
 
-    /// Say what this binary would refuse of a node that another one runs, before that is stopped
+    /// Check whether this binary can replace the one that a running node uses
     ///
-    /// Run it on the node's machine, with its configuration. The exit code is 4 if there is anything.
+    /// Run this on the node's machine, with the node's configuration. The exit code is 4 if there is a problem.
     UpgradeCheck,
 
-    /// Give a node no more shards, so that it can be removed
+    /// Stop giving shards to a node, so that it can be removed
     Drain {
-        /// Its number or name: see `ringhold cluster nodes`
+        /// The node's number or name: see `ringhold cluster nodes`
         node: String,
 
-        /// Let it be given shards again
+        /// Let the node receive shards again
         #[arg(long)]
         undo: bool,
     },
 
-    /// Remove a node that owns no shards from the cluster; it can only come back as a new node
+    /// Remove a node that owns no shards; it can return only as a new node
     Remove {
-        /// Its number or name: see `ringhold cluster nodes`. Name several if they are lost together
+        /// The node's number or name: see `ringhold cluster nodes`. Name all nodes that were lost together
         #[arg(required = true)]
         node: Vec<String>,
 
-        /// The node is lost for good with the only copy of some shards: others take these over, without their actors'
-        /// state
+        /// The node is permanently lost with the only replica of some shards: other nodes take them over, without their
+        /// actors' state
         #[arg(long)]
         lose_shards: bool,
 
-        /// Do it without asking
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
 
-    /// Change how much a running node logs, until it restarts
+    /// Change the log level of a running node, until it restarts
     Log {
         #[arg(value_parser = ["error", "warn", "info", "debug", "trace"])]
         level: String,
@@ -185,11 +185,11 @@ pub(super) enum NodeCommand {
 
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {
-    /// Create a cluster with a data folder as its first node's; `ringhold node start` does so by itself if there is
-    /// none
+    /// Create a cluster whose first node uses this data directory; `ringhold node start` does so automatically if
+    /// necessary
     Init,
 
-    /// Show the cluster: its leader, its voters, and whether a majority agrees
+    /// Show the cluster's leader and voters, and whether it has a quorum
     Status,
 
     /// List the nodes
@@ -204,9 +204,9 @@ pub(super) enum ClusterCommand {
     /// Show which shards to move between the devices of all nodes, and why; nothing is moved
     Plan,
 
-    /// Make the moves that `plan` shows
+    /// Carry out the moves that `plan` shows
     Rebalance {
-        /// Do it without asking
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
@@ -223,26 +223,26 @@ pub(super) enum ClusterCommand {
 
     /// List the settings of the whole cluster, or change some
     ///
-    /// It asks before a change that deletes copies of checkpoints.
+    /// A change that deletes replicas asks for confirmation.
     Settings {
-        /// What to set
+        /// The settings to change
         #[arg(value_name = "NAME=VALUE")]
         set: Vec<String>,
 
-        /// Do it without asking
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
 
-    /// Back up the whole cluster, as it is at one moment, to a directory or to S3
+    /// Write a consistent backup of the whole cluster to a directory or to S3
     Backup {
         /// A directory that does not exist yet, or s3://BUCKET/PREFIX (with the usual AWS_* variables)
         #[arg(value_parser = location())]
         folder: Location,
     },
 
-    /// Restore a backup into a data folder (--data-dir), as the first node of a new cluster; or, with --type, one
-    /// actor type of it into the cluster that runs
+    /// Restore a backup into a data directory (--data-dir), as the first node of a new cluster; or, with --type,
+    /// restore one actor type into the running cluster
     Restore {
         /// The directory of the backup, or s3://BUCKET/PREFIX
         #[arg(value_parser = location())]
@@ -252,42 +252,44 @@ pub(super) enum ClusterCommand {
         part: RestoreArgs,
     },
 
-    /// Found the cluster again from what is left, after its majority was lost for good
+    /// Recover the cluster from its surviving nodes, after the permanent loss of its quorum
     ///
-    /// Run it on a node that is left and does not run (--data-dir). It says what there is and what is missing, and asks.
-    /// The node is then the first one of a cluster with the same name, settings and certificates.
+    /// Run this on a surviving node that is stopped (--data-dir). The command lists the surviving and the missing data,
+    /// and asks for confirmation. The node then becomes the first of a cluster with the same name, settings and
+    /// certificates.
     Recover {
-        /// Data folders of other nodes that are left, copied to this machine: the best copy of each device is used
+        /// Data directories of other surviving nodes, copied to this machine; the best replica of each device is used
         #[arg(long, value_name = "FOLDER", value_parser = path())]
         also: Vec<PathBuf>,
 
-        /// Do it without asking
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
 
-    /// Make a token that lets one node join, once
+    /// Create a token that lets one node join, once
     ///
-    /// Anyone who has it can add a node to the cluster: treat it like a password.
+    /// Anyone who has the token can add a node to the cluster: treat it like a password.
     Token {
-        /// How long it is valid: 10m, 1h
+        /// How long the token is valid: 10m, 1h
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = time)]
         valid: Duration,
 
-        /// Give the node the authority's key too, so that it can issue certificates if the others that have it are gone
+        /// Also give the node the authority's key, so that it can issue certificates if the other holders are lost
         #[arg(long)]
         authority: bool,
     },
 
-    /// Issue a certificate for a key that is generated here, and write both to a folder for `--tls`
+    /// Generate a key, issue a certificate for it, and write both to a directory for `--tls`
     ///
-    /// In a folder that already has certificates of the cluster, it replaces the old one: programs that use the folder
-    /// keep running, and take the new one for their next connection.
+    /// If the directory already contains certificates of the cluster, the old one is replaced. Programs that use the
+    /// directory keep running, and present the new certificate on their next connection.
     Certificate(certificate::Options),
 
-    /// Revoke a certificate or a join token: no node accepts it any more, and its connections are closed
+    /// Revoke a certificate or a join token, and close its connections
     Revoke {
-        /// Its file, the token itself, or its serial number in hexadecimal: see `ringhold cluster revoked` and the audit log
+        /// The file, the token itself, or the serial number in hexadecimal: see `ringhold cluster revoked` and the
+        /// audit log
         #[arg(value_name = "FILE|TOKEN|SERIAL")]
         which: String,
     },
@@ -343,39 +345,38 @@ pub(super) enum ActorCommand {
     /// Count the actors of a type on all nodes, at one moment
     Count(CountArgs),
 
-    /// Print a line for each actor of a type that changes, until it is interrupted
+    /// Print a line for each actor of a type that changes, until interrupted
     ///
-    /// What happens to an actor between two checkpoints is one change.
+    /// All changes to an actor between two checkpoints are reported as one.
     Changes(ChangesArgs),
 
-    /// Write actors, as they are at one moment, to a folder on this machine
+    /// Write a consistent snapshot of actors to a directory or to S3
     Export(ExportArgs),
 
-    /// Add the actors of an export to a cluster that runs
+    /// Add the actors of an export to a running cluster
     ///
-    /// It verifies the export, says what it would do, and asks.
+    /// The command verifies the export, describes its effect, and asks for confirmation.
     Import(ImportArgs),
 
-    /// Show which actors handle the most messages now, on all nodes; it takes about a second
+    /// Show the actors that currently handle the most messages, on all nodes; takes about a second
     Busy {
-        /// Only those of this type
+        /// Only actors of this type
         #[arg(value_name = "TYPE")]
         type_name: Option<String>,
 
-        /// How many, at most
+        /// The most to show
         #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100))]
         limit: u32,
     },
 
     /// Stop an actor that keeps itself busy; its state stays
     ///
-    /// The messages and timers that it has sent itself are not run: they are kept as dead letters. It still handles
-    /// messages from others.
+    /// The actor's timers and messages to itself become dead letters. The actor still handles messages from others.
     Stop(StopArgs),
 
-    /// Stop one actor or many, and delete their state; the next message finds a new one
+    /// Stop one actor or many, and delete their state; the next message creates a new actor
     ///
-    /// With --where or --all it says how many there are, and asks.
+    /// With --where or --all, the command counts the actors and asks for confirmation.
     Delete(DeleteArgs),
 }
 
@@ -385,14 +386,14 @@ pub(super) struct ActorArgs {
     #[arg(value_name = "TYPE")]
     pub type_name: String,
 
-    /// The actor's key: a number, a name of up to 8 bytes, or hash:TEXT for longer text; number:N and name:TEXT if it
-    /// could be either
+    /// The actor's key: a number, a name of up to 8 bytes, or hash:TEXT for longer text; write number:N or name:TEXT if
+    /// it is ambiguous
     pub key: String,
 }
 
 #[derive(Args)]
 pub(super) struct TenantArgs {
-    /// The tenant whose actor it is, in place of your own: see `ringhold cluster tenant`
+    /// The actor's tenant, if not your own: see `ringhold cluster tenant`
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<String>,
 }
@@ -405,7 +406,7 @@ pub(super) struct StopArgs {
     #[command(flatten)]
     pub of: TenantArgs,
 
-    /// Do it without asking
+    /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
 }
@@ -429,26 +430,26 @@ pub(super) enum HealthOf {
 
 #[derive(Subcommand)]
 pub(super) enum DeadLetterCommand {
-    /// List them, the newest first
+    /// List dead letters, newest first
     List {
         #[command(flatten)]
         which: WhichLetters,
 
-        /// How many, at most
+        /// The most to show
         #[arg(long, default_value_t = 20)]
         limit: u32,
     },
 
-    /// Show one: its message, its actor, why it was not handled, and which device hosts it crashed, if any
+    /// Show a dead letter: its message, receiver and reason, and any device hosts that it crashed
     Show { number: u64 },
 
-    /// Send them again, the oldest first; each is kept until its device has it
+    /// Resend dead letters, oldest first; each is kept until its device accepts it
     ///
-    /// They are sent as tells: no client waits for the reply to an ask any more. A message that was put aside because
-    /// it crashed device hosts is run again.
+    /// Letters are resent as tells, because no client waits for a reply any more. A message that was quarantined for
+    /// crashing device hosts is run again.
     Retry(LetterArgs),
 
-    /// Delete them
+    /// Delete dead letters
     Drop(LetterArgs),
 }
 
@@ -458,25 +459,25 @@ pub(super) struct WhichLetters {
     #[arg(long = "type", value_name = "TYPE")]
     pub to_type: Option<String>,
 
-    /// Only those with this reason: poison, no_actor, …
+    /// Only letters with this reason: poison, no_actor, …
     #[arg(long)]
     pub reason: Option<String>,
 }
 
 #[derive(Args)]
 pub(super) struct LetterArgs {
-    /// Their numbers: see `ringhold deadletter list`
+    /// The letters' numbers: see `ringhold deadletter list`
     #[arg(value_name = "NUMBER")]
     pub numbers: Vec<u64>,
 
     #[command(flatten)]
     pub which: WhichLetters,
 
-    /// All of them
+    /// All dead letters
     #[arg(long, conflicts_with = "numbers")]
     pub all: bool,
 
-    /// Do it without asking
+    /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
 }
@@ -486,10 +487,10 @@ pub(super) enum StorageCommand {
     /// List the checkpoints
     List,
 
-    /// Read every byte, and report what is damaged and what it costs; the exit code is 1 if anything is
+    /// Read every byte, and report damage and the resulting loss; the exit code is 1 if anything is damaged
     Verify,
 
-    /// Show what a checkpoint holds, or the state of one actor in it
+    /// Show the contents of a checkpoint, or the state of one actor in it
     Show {
         /// The device's name: see `ringhold storage list`
         device: String,
@@ -498,48 +499,51 @@ pub(super) enum StorageCommand {
         #[arg(value_name = "TYPE", requires = "key")]
         type_name: Option<String>,
 
-        /// The actor's key: a number, a name of up to 8 bytes, or hash:TEXT for longer text; number:N and name:TEXT if
-        /// it could be either
+        /// The actor's key: a number, a name of up to 8 bytes, or hash:TEXT for longer text; write number:N or
+        /// name:TEXT if it is ambiguous
         key: Option<String>,
 
-        /// Which checkpoint [default: the newest whole one]
+        /// Which checkpoint [default: the newest undamaged one]
         #[arg(long)]
         epoch: Option<u64>,
     },
 
-    /// Merge each device's chain of changes into one full checkpoint, and remove what is no longer kept
+    /// Merge each device's chain of changes into one full checkpoint, and remove obsolete checkpoints
     Compact {
-        /// Only this device's
+        /// Only this device
         device: Option<String>,
     },
 
-    /// Write each device's newest whole checkpoint to one file
+    /// Write each device's newest undamaged checkpoint to one file
     Export {
         /// A file that does not exist yet, or s3://BUCKET/KEY
         #[arg(value_parser = location())]
         file: Location,
 
-        /// Only this device's
+        /// Only this device
         #[arg(long)]
         device: Option<String>,
     },
 
-    /// Import checkpoints from a file, in place of all existing ones of the same devices
+    /// Import checkpoints from a file, replacing all existing checkpoints of the same devices
     ///
-    /// The folder must belong to the node that exported them, or be new. It asks before it replaces anything.
+    /// The data directory must be new, or belong to the node that exported the file. Replacing checkpoints asks for
+    /// confirmation.
     Import {
         /// The file that `ringhold storage export` made, or s3://BUCKET/KEY
         #[arg(value_parser = location())]
         file: Location,
 
-        /// Replace what is there without asking
+        /// Replace existing checkpoints without asking for confirmation
         #[arg(long)]
         yes: bool,
     },
 
-    /// Let a device that waits for a good copy continue from the best copy that is left, which may lack committed data
+    /// Let a device that waits for an in-sync replica continue from the best remaining one, which may lack committed
+    /// data
     ///
-    /// Run it on the machine of the node that waits. The node may be running. The decision is used once, and expires after ten minutes.
+    /// Run this on the machine of the waiting node, which may be running. The decision is used once, and expires after
+    /// ten minutes.
     AcceptLoss {
         /// The device's number, as the node's log or `ringhold health` names it
         device: u16,
@@ -557,7 +561,7 @@ pub(super) enum ConfigCommand {
 
     /// Check a configuration file and list all errors
     Check {
-        /// The file; - reads stdin [default: that of --config, or the defaults on this machine]
+        /// The file; - reads stdin [default: the file of --config, or the defaults on this machine]
         #[arg(value_parser = path())]
         file: Option<PathBuf>,
     },

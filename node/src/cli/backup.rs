@@ -60,7 +60,7 @@ pub fn backup(globals: &Globals, to: &Location, output: Output) -> Result<u8, Fa
     Ok(exit::OK)
 }
 
-/// Restores a backup into a data folder.
+/// Restores a backup into a data directory.
 pub fn restore(globals: &Globals, from: &Location, registry: &Registry, output: Output) -> Result<u8, Failure> {
     logs::start(&Log { level: logs::level_of_client(globals.verbose), format: Format::Text });
     let config = Config::load(globals.config.as_deref(), &config::overrides(globals))?;

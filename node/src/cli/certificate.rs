@@ -17,14 +17,14 @@ use crate::client::admin::{CertificateRequest, Grant, Permission, Revoked};
 use crate::config::Config;
 use crate::runtime::time::utc;
 
-/// What certificate to issue.
+/// The certificate to issue.
 #[derive(Args)]
 pub struct Options {
-    /// What it allows
+    /// The certificate's role
     #[arg(long, value_enum)]
     role: For,
 
-    /// The tenant that it is for
+    /// The certificate's tenant
     #[arg(long, value_name = "NAME", default_value = DEFAULT_TENANT)]
     tenant: String,
 
@@ -32,15 +32,15 @@ pub struct Options {
     #[arg(long)]
     name: Option<String>,
 
-    /// The folder [default: TENANT-ROLE; for a node's, `tls` in the data folder]
+    /// The directory to write to [default: TENANT-ROLE; for a node, `tls` in the data directory]
     #[arg(long, value_name = "FOLDER", value_parser = path())]
     out: Option<PathBuf>,
 
-    /// How long it is valid: 12h, 720h [default: ten years]
+    /// How long the certificate is valid: 12h, 720h [default: ten years]
     #[arg(long, value_name = "TIME", value_parser = time)]
     valid: Option<Duration>,
 
-    /// Issue it here, with the ca.pem and ca.key in this folder, and ask no node
+    /// Sign locally with the ca.pem and ca.key in this directory, without a node
     #[arg(long, value_name = "FOLDER", value_parser = path())]
     authority: Option<PathBuf>,
 }
@@ -53,7 +53,7 @@ enum For {
     Use,
     /// Also change the cluster
     Operate,
-    /// Be a node of the cluster
+    /// Act as a node of the cluster
     Node,
 }
 
@@ -86,7 +86,7 @@ pub fn issue(globals: &Globals, options: &Options, output: Output) -> Result<u8,
     Ok(exit::OK)
 }
 
-/// Returns the folder in which a node on this machine has its certificate.
+/// Returns the directory that contains the certificate of the node on this machine.
 fn node_directory(globals: &Globals) -> Result<PathBuf, Failure> {
     let config = Config::load(globals.config.as_deref(), &config::overrides(globals))?;
     match &config.tls.certificate_file {
@@ -98,8 +98,8 @@ fn node_directory(globals: &Globals) -> Result<PathBuf, Failure> {
     }
 }
 
-/// Returns the serial number and the expiry of what is to be revoked: a certificate's file, a join token or its file, or a
-/// serial number.
+/// Returns the serial number and, if known, the expiry of a certificate's file, a join token or its file, or a serial
+/// number.
 fn revocable(which: &str) -> Result<(Vec<u8>, Option<u64>), Failure> {
     let path = Path::new(which);
     let text = if path.exists() { fs::read_to_string(path).unwrap_or_default() } else { which.into() };

@@ -55,7 +55,7 @@ fn from_stdin() -> Result<Source, Failure> {
 }
 
 /// Loads the configuration for commands that start no node. A file that does not suit this machine can still name the
-/// node's address and its data folder.
+/// node's address and its data directory.
 pub fn values(globals: &Globals) -> Result<Config, Failure> {
     let source = globals.config.as_deref().map(Source::open).transpose()?;
     Ok(Config::check_all(source, &overrides(globals), Checks::Values)?)
@@ -65,7 +65,7 @@ pub fn overrides(globals: &Globals) -> Overrides {
     Overrides { data_dir: globals.data_dir.clone(), listen: None, join: Vec::new() }
 }
 
-/// Hands over what the command leaves in the data folder, once it is done.
+/// Returns a guard that gives the files that the command creates to the owner of the data directory.
 pub fn handover(globals: &Globals) -> Option<Handover> {
     Handover::to_owner_of(&values(globals).ok()?.node.data_dir)
 }

@@ -116,8 +116,8 @@ pub fn options(globals: &Globals) -> Result<Options, Failure> {
     Ok(options)
 }
 
-/// Returns the certificate to present, with its key: an operator's, which allows everything, if this user can read it,
-/// or else a client's. Returns `None` if there is none: the node's error then says what to do.
+/// Returns the certificate and key to present: the operator's if this user can read them, and otherwise the client's.
+/// Without either, the node's refusal explains the remedy.
 fn own(folder: &Path) -> Option<(PathBuf, PathBuf)> {
     let pairs = ["operator", "client"].map(|name| [".pem", ".key"].map(|end| folder.join(format!("{name}{end}"))));
     let is_readable = |[certificate, key]: &&[PathBuf; 2]| File::open(certificate).is_ok() && File::open(key).is_ok();

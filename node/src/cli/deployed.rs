@@ -1,4 +1,4 @@
-//! Checks that the files in `deploy/` match what this binary accepts.
+//! Checks that this binary accepts the commands and configurations in `deploy/`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command as Process;

@@ -1,4 +1,4 @@
-//! `devices`: this machine's hardware, and what its node runs on it.
+//! `devices`: this machine's hardware, and the devices of its node.
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ const IMPLICIT_NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the device is polled until it has moved.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Shows this machine's hardware and the node's devices. A node that the user has named must answer; otherwise it is no
-/// failure if there is none. A node at a given address may run on another machine, so this machine is not shown then.
+/// Shows this machine's hardware and the node's devices. The node must answer only if the user has named it. A node
+/// given by address may run on another machine, so this machine is not shown then.
 pub fn run(globals: &Globals, output: Output) -> Result<u8, Failure> {
     let asked = globals.tls.is_some() || globals.data_dir.is_some() || globals.config.is_some();
     let machine = globals.address.is_empty().then(|| Machine::look(true));
@@ -152,7 +152,7 @@ fn gpus_table(machine: &Machine) -> Table {
     table
 }
 
-/// Lists why a GPU is not usable, what needs attention, and what it is connected to.
+/// Lists why a GPU is not usable, its warnings, and its interconnects.
 fn reasons(found: &Found) -> String {
     match found {
         Found::Gpu { gpu, unmet, health, no_health, place, no_nvlinks, .. } => {

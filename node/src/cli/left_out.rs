@@ -1,4 +1,4 @@
-//! What an export of a data folder, or an import into one, leaves out.
+//! Finds the data that `storage export` or `storage import` leaves out.
 
 use ringhold_cluster::state::{DeviceNumber, State};
 use ringhold_kernels::checkpoint::Record;
@@ -14,8 +14,8 @@ use crate::membership::chain::adopted;
 const REMEDY: &str = "`ringhold cluster backup` takes all of a cluster while it runs, and `ringhold cluster recover` goes on from this folder if the \
                       cluster's majority is lost";
 
-/// Says what a file lacks that has these checkpoints of a store. `all`: it has every device that the store has under a name of its own.
-/// `member`: what the node knows of its cluster, if it belongs to one and its log can be read.
+/// Lists the data that a file with these checkpoints lacks. `all` means that the file contains all of the node's
+/// configured devices. `member` is the node's view of its cluster, if it has one and its log is readable.
 ///
 /// A node that starts from the file alone gives the shards to its devices in turn. So the file has everything only if these have all shards, and
 /// none has moved.
@@ -45,7 +45,7 @@ pub fn of_export(
     Ok(lacks)
 }
 
-/// The devices that the store has under names of their own, in the order in which they are given shards.
+/// Returns the node's configured devices, in the order in which they receive shards.
 fn numbers(member: &StoppedMember) -> Vec<DeviceNumber> {
     member.devices.iter().map(|(_, number)| *number).collect()
 }
@@ -74,7 +74,7 @@ fn have(shards: usize) -> String {
     format!("{} {}", counted(shards as u64, "shard"), if shards == 1 { "has" } else { "have" })
 }
 
-/// Says what the node will lack that starts with these checkpoints, which have just been imported.
+/// Lists the data that a node will lack if it starts with these newly imported checkpoints.
 pub fn of_import(
     store: &Checkpoints,
     imported: &[Exported],
@@ -106,7 +106,7 @@ pub fn of_import(
     Ok(lacks)
 }
 
-/// Says why a folder that has only copies is not exported.
+/// Explains why a directory that contains only replicas is not exported.
 pub fn only_copies(copies: u64) -> String {
     format!(
         "there is nothing to export but copies of {}, which an export leaves out. {REMEDY}",
@@ -114,7 +114,7 @@ pub fn only_copies(copies: u64) -> String {
     )
 }
 
-/// Says what was left out, and where it is.
+/// Describes the omitted data, and how to get all of it.
 pub fn text(what: &str, lacks: &[String]) -> String {
     format!("{what} lacks {}. {REMEDY}", lacks.join("; and "))
 }

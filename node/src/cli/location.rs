@@ -12,7 +12,7 @@ use crate::config::{Format, Location, Log};
 use crate::runtime::logs;
 use crate::s3::{self, Layout, Staging, Upload};
 
-/// Calls `write` with a local path, and stores what it has written at the location.
+/// Calls `write` with a local path, and stores the written files at the location.
 pub fn write<T>(
     globals: &Globals,
     location: &Location,

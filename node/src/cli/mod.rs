@@ -1,7 +1,7 @@
-//! The command line: what the binary does when it is not a device host.
+//! The command line.
 //!
-//! Tables and messages are for people; with `--json` stdout holds exactly one JSON value, for programs, whatever
-//! happens. Logs and messages about errors go to stderr in either case. `exit` has the exit codes.
+//! With `--json`, stdout always receives exactly one JSON value, even after a failure. Logs and error messages go to
+//! stderr in either case. `exit.rs` lists the exit codes.
 
 mod actor;
 mod args;
@@ -61,7 +61,7 @@ use output::Output;
 /// }
 /// ```
 pub fn main(registry: Registry) -> ExitCode {
-    give_memory_back();
+    tune_allocator();
     let mut arguments = std::env::args_os().skip(1).map(|text| text.to_string_lossy().into_owned());
     match arguments.next().as_deref() {
         Some(host::ROLE) => return end(node::device_host(arguments, registry), Output { json: false }),
@@ -85,9 +85,9 @@ pub fn main(registry: Registry) -> ExitCode {
     end(run(cli, registry, output), output)
 }
 
-/// Makes the C library return large blocks to the system when they are freed. By default it soon keeps them. Small blocks then settle
-/// between those of a node's disk writes, until the node holds several times the memory that it uses.
-fn give_memory_back() {
+/// Makes the C library return large freed blocks to the system. By default it soon stops doing so, and the buffers of
+/// disk writes then fragment the heap until the node holds several times the memory that it uses.
+fn tune_allocator() {
     #[cfg(target_env = "gnu")]
     // SAFETY: it changes a setting of the allocator, and nothing else.
     unsafe {
@@ -103,8 +103,8 @@ fn end(result: Result<u8, Failure>, output: Output) -> ExitCode {
     }
 }
 
-/// Returns whether a command may write to a data folder.
-fn uses_data_folder(command: &Command) -> bool {
+/// Returns whether a command may write to a data directory.
+fn uses_data_directory(command: &Command) -> bool {
     use ClusterCommand::{Init, Recover, Restore};
     use NodeCommand::{Start, UpgradeCheck};
     matches!(
@@ -119,7 +119,7 @@ fn uses_data_folder(command: &Command) -> bool {
 
 fn run(cli: Cli, registry: Registry, output: Output) -> Result<u8, Failure> {
     let globals = &cli.globals;
-    let _handover = uses_data_folder(&cli.command).then(|| config::handover(globals));
+    let _handover = uses_data_directory(&cli.command).then(|| config::handover(globals));
     match cli.command {
         #[cfg(feature = "demo")]
         Command::Demo(options) => demo::run(&options, globals, registry, output),

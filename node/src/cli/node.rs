@@ -49,7 +49,8 @@ pub fn start(
         logs::start(&Log { level: logs::raised(config.log.level, globals.verbose), ..config.log.clone() });
     };
     let mut config = preflight::load(file, &overrides, &registry).map_err(|error| {
-        // A valid configuration that only does not suit this machine or binary must not look invalid to scripts.
+        // Scripts must be able to tell an invalid configuration from one that merely does not suit this machine or
+        // binary.
         let code = Config::load(file, &overrides).map_or(exit::USAGE, |config| {
             log(&config);
             exit::FAILED
@@ -97,7 +98,7 @@ pub fn start(
             reporter.reports().waits_for.set("");
         }
         if let Some(token) = &token {
-            // A token is valid once, so check first whatever else could fail the start.
+            // A token is valid only once, so run all other checks first.
             let reporter = reporter.as_ref().map_err(failed)?;
             reporter.reports().waits_for.set("it waits for a node of its cluster to accept its token");
             tokio::select! {
@@ -112,12 +113,11 @@ pub fn start(
         serve(Run { config, registry: Arc::new(registry), signals }, reporter, service, output).await
     });
     // A driver or a disk that does not answer can hold up the start of a node, but must not hold up its end.
-    runtime.shutdown_timeout(SHUTDOWN_LIMIT);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
 }
 
-/// The environment variable that says how long after SIGTERM the node is killed. `deploy/Containerfile` sets it for
-/// `docker run`.
+/// The environment variable with the time between SIGTERM and SIGKILL. `deploy/Containerfile` sets it for `docker run`.
 const STOP_TIMEOUT: &str = "RINGHOLD_STOP_TIMEOUT";
 
 /// Returns how long the node may drain if it is killed after this time: a third of it is reserved for shutting down.
@@ -128,7 +128,7 @@ fn drain_timeout(configured: Duration, killed_after: &str) -> Result<Duration, F
 }
 
 /// How long threads in a system call may hold up the end of the process.
-const SHUTDOWN_LIMIT: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a disk may hold up the end of the process. Everything that was committed is durable before that.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -137,12 +137,12 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const UNFIT_AFTER: Duration = Duration::from_secs(5);
 /// The longest that it may be so after it has stepped down several times in a row.
 const UNFIT_AFTER_MAX: Duration = Duration::from_secs(600);
-/// How long a node has to run until what happened before no longer counts.
+/// After running for this long, a node no longer counts its earlier step-downs.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3_600);
 /// After how long a node that has stepped down tries to start again.
 const START_AGAIN: Duration = Duration::from_secs(3);
 
-/// What a node is started with.
+/// The inputs for starting and restarting a node.
 struct Run {
     config: Config,
     registry: Arc<Registry>,
@@ -151,11 +151,11 @@ struct Run {
 
 /// How a node has ended.
 enum Ended {
-    /// It was asked to stop.
+    /// The node was asked to stop.
     Stopped,
-    /// It could not do its work, and others have taken over its devices.
+    /// The node was unfit, and other nodes have taken over its devices.
     SteppedDown,
-    /// Its cluster has declared it dead, and others have taken over its devices.
+    /// The cluster has declared the node dead, and other nodes have taken over its devices.
     DeclaredDead,
 }
 
@@ -214,8 +214,9 @@ impl Run {
         let (config, registry) = (self.config.clone(), self.registry.clone());
         // Run it in its own task, so that signals are handled while the node starts.
         let mut starting = tokio::spawn(async move {
-            // Open the folder before the port: if another process uses both, the folder gives the better error. A large
-            // store takes long to open, and there may be no other thread for the rest, such as the pulse.
+            // Open the data directory before the port: if another process uses both, the directory gives the better
+            // error. A large store takes long to open, and must not block the only thread, which also runs the
+            // heartbeat.
             let environment = tokio::task::block_in_place(|| Environment::real(&config))?;
             Node::start_reporting(&config, registry, environment, reporter?).await
         });
@@ -284,7 +285,7 @@ impl Run {
         }
     }
 
-    /// Runs the node until it ends.
+    /// Runs the node until it stops.
     async fn until_end(
         &mut self,
         node: Node,
@@ -362,12 +363,13 @@ fn failed(error: &impl ToString) -> Failure {
     Failure::new(exit::FAILED, error.to_string())
 }
 
-/// Keeps the process running when it receives SIGTERM, SIGHUP, or the SIGABRT with which systemd's watchdog ends a service.
+/// Keeps the process running when it receives SIGTERM, SIGHUP, or the SIGABRT of systemd's watchdog.
 fn outlive_service() -> Result<(), Failure> {
     let failed = |error| failed(&format!("signals cannot be ignored: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().map_err(failed)?;
     let _entered = runtime.enter();
-    // Once the first of these exists, tokio handles the signal for as long as the process runs. `abort` still ends it.
+    // tokio keeps handling a signal for the life of the process, even after the listener is dropped. `abort` still
+    // terminates it.
     for kind in
         [SignalKind::terminate(), SignalKind::hangup(), SignalKind::from_raw(rustix::process::Signal::ABORT.as_raw())]
     {
@@ -378,8 +380,8 @@ fn outlive_service() -> Result<(), Failure> {
 
 /// Serves a device for the node that started this process with these descriptors.
 ///
-/// The node decides when the process ends, and drains first; if the node is gone, the process ends by itself. A signal
-/// to all processes of a service therefore does no harm, and no kernel is left running on a GPU under a dying process.
+/// The node drains before it stops this process, and the process exits automatically if the node dies. A signal to all
+/// processes of a service therefore does no harm, and no kernel is left running on a GPU under a dying process.
 pub fn device_host(mut arguments: impl Iterator<Item = String>, registry: Registry) -> Result<u8, Failure> {
     logs::start(&Log { format: logs::format_of_node(), ..Log::default() });
     outlive_service()?;

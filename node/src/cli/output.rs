@@ -32,8 +32,8 @@ impl Output {
         }
     }
 
-    /// Says what is about to be done and asks for confirmation. Fails without a terminal, and for programs, because no
-    /// user can answer.
+    /// Describes a change and asks for confirmation. Fails without a terminal, and with `--json`, because no user can
+    /// answer.
     pub fn confirm(self, what: &str, question: &str) -> Result<(), Failure> {
         if self.json || !stdin().is_terminal() {
             return Err(Failure::usage(format!("{what}\nadd --yes to confirm; nothing was changed")));
@@ -96,8 +96,7 @@ pub fn is_open() -> bool {
 /// Checks that everything printed could be written.
 ///
 /// # Errors
-/// It could not, for example because the disk is full. A closed pipe (`| head`) is no error: its reader got what it
-/// wanted.
+/// A write failed, for example because the disk is full. A closed pipe (`| head`) is not an error.
 pub fn written() -> Result<(), Failure> {
     match STDOUT_FAILED.get() {
         Some(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Failure::new(
@@ -130,7 +129,7 @@ async fn no_reader(pipe: OwnedFd) {
     std::future::pending().await
 }
 
-/// Cuts a text to what a terminal of this size shows, and says how many lines are missing.
+/// Cuts a text to the size of a terminal, and notes how many lines are missing.
 pub fn cut(text: &str, columns: usize, rows: usize) -> String {
     let lines: Vec<String> = text.lines().map(|line| line.chars().take(columns).collect()).collect();
     if lines.len() < rows {

@@ -22,7 +22,7 @@ use crate::membership::fence;
 use crate::runtime::logs;
 use crate::runtime::time::utc;
 
-/// Founds a cluster that has lost its majority again, from the data folder of a node that is left and from others.
+/// Recovers a cluster that has lost its quorum, from this node's data directory and those in `also`.
 pub fn recover(
     globals: &Globals,
     also: &[PathBuf],
@@ -119,7 +119,7 @@ fn failure(error: NotRecovered) -> Failure {
     Failure::new(code, error.to_string())
 }
 
-/// What a device is left with.
+/// Returns the condition of a device's best replica.
 fn state_of(device: &LeftDevice) -> &'static str {
     match &device.copy {
         None => "nothing left",
@@ -162,7 +162,7 @@ fn left_text(remains: &Remains, missing: &[String]) -> String {
     )
 }
 
-/// What the recovered cluster lacks, in sentences.
+/// Describes the data that the recovered cluster lacks.
 fn missing(remains: &Remains) -> Vec<String> {
     let with_shards = remains.devices.iter().filter(|device| device.shards > 0);
     let lacks = |device: &LeftDevice| {

@@ -184,7 +184,7 @@ fn clock_drift(clock: &ClockStatus) -> String {
     format!("{:+.1} ppm", clock.drift_ppb as f64 / 1_000.0)
 }
 
-/// Lists what the table has no column for.
+/// Lists the details that do not fit the table's columns.
 fn notes(device: &DeviceStatus) -> String {
     let mut notes = unhandled_text(device);
     if device.state == DeviceState::Running && !device.detail.is_empty() {

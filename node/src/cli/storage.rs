@@ -1,4 +1,4 @@
-//! `storage list`, `verify`, `show`, `compact`, `export`, `import`: the checkpoints in a data folder that no node has open.
+//! `storage`: the checkpoints in the data directory of a stopped node.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -60,7 +60,7 @@ pub fn run(command: &StorageCommand, globals: &Globals, registry: &Registry, out
     }
 }
 
-/// The data folder, locked by this process, and its checkpoints.
+/// The data directory, locked by this process, and its checkpoints.
 struct Store {
     folder: DataFolder,
     checkpoints: Checkpoints,
@@ -68,7 +68,7 @@ struct Store {
 
 impl Store {
     fn open(globals: &Globals) -> Result<Store, Failure> {
-        let config = of_existing_folder(globals)?;
+        let config = config_of_existing_directory(globals)?;
         Store::open_or_make(&config, || unreachable!("the folder is there, and has its id"))
     }
 
@@ -88,7 +88,7 @@ impl Store {
         Ok(found)
     }
 
-    /// Returns the given epoch, or that of the newest whole checkpoint.
+    /// Returns the given epoch, or the epoch of the newest undamaged checkpoint.
     fn epoch(&self, device: &str, epoch: Option<u64>) -> Result<u64, Failure> {
         let mut devices = self.checkpoints.devices();
         devices.extend(self.checkpoints.replicas().into_iter().map(checkpoints::replica_name));
@@ -106,11 +106,11 @@ impl Store {
     }
 }
 
-/// Returns the configuration, if its data folder exists.
-fn of_existing_folder(globals: &Globals) -> Result<Config, Failure> {
+/// Returns the configuration, if its data directory exists.
+fn config_of_existing_directory(globals: &Globals) -> Result<Config, Failure> {
     let config = config::values(globals)?;
     let path = &config.node.data_dir;
-    // Opening the folder reports any other problem.
+    // Opening the directory reports any other problem.
     if std::fs::metadata(path.join("VERSION")).is_err_and(|e| e.kind() == ErrorKind::NotFound) {
         return Err(Failure::usage(format!(
             "{} is not a data folder: name the node's with --data-dir",
@@ -120,7 +120,7 @@ fn of_existing_folder(globals: &Globals) -> Result<Config, Failure> {
     Ok(config)
 }
 
-/// Reads what a folder's node knows of its cluster, or says why that cannot be read; `None` if it belongs to none.
+/// Reads the node's view of its cluster from a data directory; `None` if the node belongs to no cluster.
 fn member(folder: &DataFolder) -> Result<Option<StoppedMember>, String> {
     let control = folder.control_path();
     if !control.exists() {
@@ -131,7 +131,7 @@ fn member(folder: &DataFolder) -> Result<Option<StoppedMember>, String> {
     stopped_member(&log).map_err(|why| why.to_string())
 }
 
-/// Says what a command has left out, and returns its exit code.
+/// Reports the data that a command has left out, and returns the exit code.
 fn left_out(what: &str, lacks: &[String]) -> u8 {
     if lacks.is_empty() {
         return exit::OK;
@@ -150,9 +150,10 @@ fn progress(total: u64, what: &'static str) -> impl FnMut(u64) {
     move |done| progress.at(done)
 }
 
-/// Records that a device may start from a copy that lacks committed data. The store is not opened: the node that waits has it open.
+/// Records that a device may start from a replica that lacks committed data. The store is not opened, because the
+/// waiting node has locked it.
 fn accept_loss(globals: &Globals, device: u16, yes: bool, output: Output) -> Result<u8, Failure> {
-    let data_dir = of_existing_folder(globals)?.node.data_dir;
+    let data_dir = config_of_existing_directory(globals)?.node.data_dir;
     if !yes {
         let what = format!(
             "If device {device} waits for a good copy on this node, it will continue from the best copy that is left. Acknowledged \
@@ -210,7 +211,7 @@ fn verify(store: &Store, output: Output) -> Result<u8, Failure> {
     Ok(if costs.is_empty() { exit::OK } else { exit::FAILED })
 }
 
-/// Describes what the recovery of each device would lose, if anything, and whether older checkpoints are damaged.
+/// Describes each device's loss in a recovery, if any, and whether older checkpoints are damaged.
 fn recoveries(store: &Store, looked: &[Looked]) -> Vec<String> {
     let mut by_device: BTreeMap<&str, Vec<&Looked>> = BTreeMap::new();
     looked.iter().for_each(|found| by_device.entry(&found.device).or_default().push(found));
@@ -281,7 +282,7 @@ fn manifest_json(manifest: &Manifest) -> Value {
     })
 }
 
-/// What a checkpoint holds for one actor type.
+/// The totals of one actor type in a checkpoint.
 #[derive(Default)]
 struct OfType {
     actors: u64,
@@ -615,7 +616,7 @@ fn import(globals: &Globals, from: &Location, file: &Path, yes: bool, output: Ou
     Ok(left_out(&store.folder.path().display().to_string(), &lacks))
 }
 
-/// Describes what an import replaces.
+/// Describes the checkpoints that an import replaces.
 fn replaced(store: &Store, found: &export::Exported) -> Option<String> {
     let looked = store.checkpoints.looked();
     let epochs: Vec<u64> = looked.iter().filter(|old| old.device == found.device).map(|old| old.epoch).collect();

@@ -24,14 +24,14 @@ pub struct Options {
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = super::values::time)]
     every: Duration,
 
-    /// How many updates; without it, until it is interrupted
+    /// Exit after this many updates [default: run until interrupted]
     #[arg(long, value_name = "NUMBER")]
     times: Option<u64>,
 }
 
 /// Clears the terminal and moves the cursor to its first cell.
 const CLEAR: &str = "\x1b[2J\x1b[H";
-/// Switches to the terminal's alternate screen and back, which restores what was there before.
+/// Switches to the terminal's alternate screen and back, which restores the previous content.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";
 const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 
@@ -68,7 +68,7 @@ async fn watch(admin: &Admin, options: &Options, output: Output, live: bool) -> 
             output.result(value(at_us, &nodes, &lately), String::new);
         } else if live {
             let size = rustix::termios::tcgetwinsize(stdout());
-            // Some terminals do not know their size, and say 0.
+            // Some terminals do not know their size, and report 0.
             let size = size.ok().filter(|size| size.ws_col > 0 && size.ws_row > 0);
             let (columns, rows) = size.map_or((80, 24), |size| (size.ws_col.into(), size.ws_row.into()));
             let text = text(at_us, &nodes, &lately, Some(columns));
@@ -234,7 +234,7 @@ mod tests {
             NodeStatus { node: 2, name: "b".into(), status: Err("nothing answered".into()) },
         ];
         let mut waited = vec![0; BUCKETS];
-        // Up to 1 ms: the second was one of 100 before the last look.
+        // 99 fast samples, and one slow one.
         (waited[20], waited[30]) = (99, 1);
         let now: NodeLatencies = [(
             1,

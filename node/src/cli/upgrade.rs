@@ -1,4 +1,4 @@
-//! `node upgrade-check`: what this binary would refuse of a node that another one runs.
+//! `node upgrade-check`: checks whether this binary can replace the one that a running node uses.
 
 use ringhold_cluster::state::{VERSION, VERSION_MIN};
 use ringhold_kernels::carry::differences;
@@ -28,14 +28,14 @@ pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u
         let types = admin.actor_types().await?;
         let mut converted = Vec::new();
         for found in &types {
-            match goes_on(found, registry) {
+            match upgrade_path(found, registry) {
                 Ok((from, to)) if from != to => converted.push((found.schema.name.clone(), from, to)),
                 Ok(_) => {}
                 Err(problem) => problems.push(problem),
             }
         }
         let status = admin.status().await?;
-        problems.extend(of_others(&status, &types, registry));
+        problems.extend(unknown_layouts(&status, &types, registry));
         problems.extend(config.iter().flat_map(|config| not_admitted(config, &status)));
         let changes = converted.iter().map(|(name, from, to)| json!({"type": name, "from": from, "to": to}));
         let value = json!({
@@ -55,8 +55,8 @@ pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u
     })
 }
 
-/// Returns the version of a type that the node has, and that of this binary, or why this binary does not go on from it.
-fn goes_on(found: &ActorType, registry: &Registry) -> Result<(u32, u32), String> {
+/// Returns the versions of a type on the node and in this binary, or explains why this binary cannot upgrade it.
+fn upgrade_path(found: &ActorType, registry: &Registry) -> Result<(u32, u32), String> {
     let name = &found.schema.name;
     let Some(now) = registry.by_name(name) else {
         return match found.actors {
@@ -71,8 +71,8 @@ fn goes_on(found: &ActorType, registry: &Registry) -> Result<(u32, u32), String>
     Ok((version, now.version))
 }
 
-/// Returns what other nodes have, and neither this one nor this binary knows.
-fn of_others(status: &Status, own: &[ActorType], registry: &Registry) -> Vec<String> {
+/// Lists the actor types whose layout on other nodes is unknown to both the running node and the new binary.
+fn unknown_layouts(status: &Status, own: &[ActorType], registry: &Registry) -> Vec<String> {
     let others = status.types.iter().filter(|of| {
         let is_own = own.iter().any(|own| own.schema.name == of.name && own.layout_hash == of.layout_hash);
         !is_own && registry.by_name(&of.name).is_some_and(|now| now.version_of(of.layout_hash).is_none())
@@ -100,7 +100,7 @@ fn not_admitted(config: &Config, status: &Status) -> Vec<String> {
     if let Some(other) = others().find(|other| config.node.name.as_ref() == Some(&other.name)) {
         problems.push(format!("`node.name` is `{}`, as that of node {}: each needs its own", other.name, other.number));
     }
-    // What `auto` stands for depends on the GPUs, and a node with such a table continues with the devices that it had.
+    // The meaning of `auto` depends on the GPUs, and a node that uses it keeps its previous devices.
     if config.devices.0.iter().all(|device| device.kind != DeviceKind::Auto) {
         let names: Vec<String> = (0..config.devices.0.len()).map(|index| config.device_name(index)).collect();
         // A device that has failed over to the node is in no configuration.
@@ -136,15 +136,15 @@ mod tests {
         let mut registry = Registry::new();
         registry.register::<counter::Actor>().unwrap();
         let same = counter::Actor::schema();
-        assert_eq!(goes_on(&found(same.clone(), 5), &registry), Ok((1, 1)));
+        assert_eq!(upgrade_path(&found(same.clone(), 5), &registry), Ok((1, 1)));
         let mut changed = same.clone();
         let Type::Struct(state) = &mut changed.state else { panic!("a state is a struct") };
         state.fields[0].name = "sum".into();
-        let why = goes_on(&found(changed, 5), &registry).unwrap_err();
+        let why = upgrade_path(&found(changed, 5), &registry).unwrap_err();
         assert!(why.contains("`State.sum` (u64) is gone, `State.count` (u64) is new"), "{why}");
         let other = Schema { name: "gone".into(), ..same };
-        assert!(goes_on(&found(other.clone(), 2), &registry).unwrap_err().contains("`gone` has 2 actors"));
-        assert!(goes_on(&found(other, 0), &registry).is_ok());
+        assert!(upgrade_path(&found(other.clone(), 2), &registry).unwrap_err().contains("`gone` has 2 actors"));
+        assert!(upgrade_path(&found(other, 0), &registry).is_ok());
     }
 
     #[test]

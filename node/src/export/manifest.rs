@@ -1,4 +1,4 @@
-//! `export.json`. It has no checksum of its own, so that it survives an editor: each part is checked for what it says.
+//! `export.json`. The file has no checksum, so that it survives an editor. Instead, each field is validated.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -16,7 +16,7 @@ use crate::backup::{self, OfCluster};
 /// Larger than the schemas of any cluster.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
 
-/// What an export holds.
+/// The contents of an export.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Manifest {
     pub format: u32,
@@ -45,9 +45,9 @@ pub struct ExportedType {
     pub name: String,
     pub actors: u64,
     pub file: String,
-    /// Of the whole file, in hexadecimal.
+    /// The file's checksum, in hexadecimal.
     pub crc32: String,
-    /// Of the schema, in hexadecimal.
+    /// The schema's hash, in hexadecimal.
     pub layout_hash: String,
     pub schema: Schema,
 }
@@ -131,7 +131,7 @@ fn decode(bytes: Vec<u8>) -> Option<String> {
     }
 }
 
-/// Escapes what would control a terminal.
+/// Escapes control characters.
 fn escaped(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }

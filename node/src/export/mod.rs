@@ -1,11 +1,12 @@
-//! Exports of actors, as folders: written from a snapshot of a running cluster, and imported into the same or another one.
+//! Exports of actors, as directories: written from a snapshot of a running cluster, and imported into the same or
+//! another cluster.
 //!
-//! | file | what |
+//! | file | content |
 //! |---|---|
 //! | `export.json` | the [`Manifest`]: whose actors of which moment, and each type's schema, count and checksum |
 //! | `N-TYPE.rows` | the actors of one type, as [`rows`] |
 //!
-//! The folder gets its name only when it is complete.
+//! The directory gets its name only when it is complete.
 
 mod manifest;
 mod read;
@@ -22,7 +23,7 @@ pub use write::Draft;
 use crate::client::admin::backup;
 use crate::client::{EditError, TableError};
 
-/// The folder format that this build reads and writes.
+/// The version of the directory format that this build reads and writes.
 pub const FORMAT: u32 = 1;
 
 pub const MANIFEST: &str = "export.json";
@@ -34,7 +35,7 @@ pub enum Error {
     Table(#[from] TableError),
     #[error(transparent)]
     Edit(#[from] EditError),
-    /// The folder cannot be made.
+    /// The directory cannot be created.
     #[error(transparent)]
     Folder(#[from] backup::Error),
     #[error("cannot {what} {}: {source}", path.display())]

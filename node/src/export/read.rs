@@ -38,7 +38,7 @@ impl Export {
         let path = self.folder.join(&of.file);
         match fs::symlink_metadata(&path) {
             Ok(found) if found.is_file() => {}
-            // A link could lead out of the folder.
+            // A link could lead out of the directory.
             Ok(_) => return Err(damaged(&path, "it is not a regular file")),
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Err(damaged(&self.folder, format!("{} is missing", of.file)));

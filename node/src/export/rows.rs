@@ -58,7 +58,7 @@ impl RowWriter {
     }
 }
 
-/// A complete file. It stays open, so that what is imported is what was verified.
+/// A complete file. It stays open, so that the verified bytes are the imported ones.
 pub struct RowFile {
     pub schema: Schema,
     pub actors: u64,

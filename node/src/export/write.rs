@@ -21,7 +21,7 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Begins an export into a folder that does not exist yet or is empty.
+    /// Begins an export into a directory that is absent or empty.
     pub fn begin(folder: &Path) -> Result<Draft, Error> {
         Ok(Draft { staged: StagedDirectory::new(folder)?, types: Vec::new() })
     }
@@ -64,7 +64,7 @@ impl Draft {
         Ok(())
     }
 
-    /// Writes the manifest, and gives the folder its name.
+    /// Writes the manifest, and renames the directory to its target.
     pub fn finish(self, origin: Origin, at_us: u64) -> Result<Manifest, Error> {
         let manifest = Manifest { format: FORMAT, origin, at: utc(at_us), at_us, types: self.types };
         let text = serde_json::to_string_pretty(&manifest).expect("it is maps with text for keys");

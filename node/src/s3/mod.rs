@@ -58,7 +58,7 @@ pub enum Error {
     Staging { path: PathBuf, source: io::Error },
     #[error("the upload was interrupted")]
     Interrupted,
-    /// An upload has failed. `left` says what remains of it.
+    /// An upload has failed. `left` describes the objects that remain.
     #[error("{cause}\n{left}")]
     Abandoned { cause: Box<Error>, left: String },
 }

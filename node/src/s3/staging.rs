@@ -1,4 +1,4 @@
-//! The temporary directory for the local copy of what is uploaded or downloaded.
+//! The temporary directory for the local copy of an upload or a download.
 
 use std::fs::{self, File, Permissions};
 use std::io;

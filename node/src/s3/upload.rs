@@ -81,7 +81,7 @@ impl Upload {
     /// Uploads the files, unless `interrupt` resolves first. Calls `progress` with the total number of bytes and how many are done.
     ///
     /// # Errors
-    /// Why it failed, and what is left in the bucket.
+    /// The cause, and the objects that remain in the bucket.
     pub async fn publish(
         mut self,
         interrupt: impl Future<Output = ()>,

@@ -19,7 +19,7 @@ pub(super) struct Asks {
     /// The asks sent, in order, starting with the first that still waits for its answer.
     begun: VecDeque<(u64, Ticket)>,
     last: u64,
-    /// Answers to asks that had already been given up.
+    /// Answers that arrived after their ask was abandoned.
     pub late: u64,
     pub answered: u64,
 }
@@ -39,7 +39,7 @@ struct Slot {
 enum State {
     Waiting,
     Answered,
-    /// The ask was given up, and its answer has not arrived.
+    /// The caller no longer waits, and the answer has not arrived.
     Abandoned,
 }
 
@@ -111,7 +111,7 @@ impl Asks {
                 self.release(ticket);
                 None
             }
-            // It was answered before its connection was lost, and the answer arrived again.
+            // The ask was answered before its connection was lost, and the answer arrived again.
             Some(State::Answered) | None => {
                 self.late += 1;
                 None
@@ -134,7 +134,7 @@ impl Asks {
         Poll::Ready(result)
     }
 
-    /// Gives up an ask.
+    /// Abandons an ask.
     pub fn abandon(&mut self, ticket: Ticket) {
         match self.slot(ticket).map(|slot| slot.state) {
             Some(State::Waiting) => {
@@ -163,14 +163,14 @@ impl Asks {
         slots.filter(|slot| slot.state == State::Waiting).map(|slot| slot.shard).collect()
     }
 
-    /// Returns the unanswered asks of these shards, including those given up.
+    /// Returns the unanswered asks of these shards, including abandoned ones.
     pub fn open(&self, of: impl Fn(u16) -> bool) -> BTreeSet<u64> {
         let slots = self.by_ticket.values().map(|index| &self.slots[usize::from(*index)]);
         slots.filter(|slot| slot.state != State::Answered && of(slot.shard)).map(|slot| slot.number).collect()
     }
 
-    /// Prepares the asks for a new connection, on which the messages in `gone` are not sent again. Returns those that
-    /// still wait, encoded as in a hello.
+    /// Prepares the asks for a new connection, on which the messages in `gone` are not resent. Returns the asks among
+    /// them that still wait, encoded for the hello.
     pub fn resume(&mut self, gone: &BTreeSet<u64>) -> Vec<u64> {
         let mut waiting = Vec::new();
         for number in gone {

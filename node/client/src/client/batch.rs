@@ -1,6 +1,6 @@
 //! Batches of messages whose types are known only by their schemas, for bindings to other languages.
 //!
-//! They behave as single messages do, but take the client's locks once for many.
+//! A batch behaves like single messages, but takes the client's locks once for many of them.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -36,7 +36,7 @@ pub trait Messages: Sync {
     /// Writes a message into `payload`, which is zeroed, in the layout of its type.
     fn write(&self, row: usize, payload: &mut [u8]);
 
-    /// Returns what errors call the actor of a message.
+    /// Returns the name of a message's receiver, for errors.
     fn name(&self, row: usize) -> String {
         format!("{:?}", self.to(row).0)
     }
@@ -56,7 +56,7 @@ impl Client {
     /// Tells all of these messages, in order, as [`Client::tell_raw`] does. Dropping the future sends no further ones.
     ///
     /// # Errors
-    /// Those of [`Client::tell`].
+    /// The same as for [`Client::tell`].
     pub async fn tell_many(&self, messages: &impl Messages) -> Result<(), BatchError> {
         let shared = self.shared();
         let mut sent = 0;
@@ -71,8 +71,8 @@ impl Client {
 
     /// Asks all of these messages, with up to [`WINDOW`] in flight, and passes each row with its answer to `each`, in order.
     ///
-    /// Each ask has `limit` from when it is sent. `each` runs under a lock of the client: it must not wait or use the client.
-    /// Dropping the future gives up the asks in flight and sends no further ones.
+    /// Each ask times out `limit` after it is sent. `each` runs under a lock of the client, so it must not wait or use
+    /// the client. Dropping the future abandons the asks in flight and sends no further ones.
     ///
     /// # Errors
     /// If a message cannot be sent, or finds no room within `limit`. `each` has then had all rows before it.
@@ -108,12 +108,12 @@ impl Client {
     }
 }
 
-/// The asks of a batch that are in flight. Dropping it gives them up.
+/// The asks of a batch that are in flight. Dropping the window abandons them.
 struct Window<'a> {
     shared: &'a Shared,
     /// The row of the first ask.
     answered: usize,
-    /// Each with its deadline.
+    /// The ticket and the deadline of each ask.
     asks: VecDeque<(Ticket, Instant)>,
 }
 
@@ -151,7 +151,7 @@ impl Window<'_> {
         passed
     }
 
-    /// Gives up the first ask, and returns its row.
+    /// Abandons the first ask, and returns its row.
     fn give_up_first(&mut self) -> usize {
         let (ticket, _) = self.asks.pop_front().expect("only an ask in flight can be late");
         self.shared.asks.lock().abandon(ticket);

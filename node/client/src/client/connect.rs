@@ -20,7 +20,7 @@ use super::{Error, Options};
 
 /// How long a node may take to answer a hello on an existing connection: longer than it waits to learn the shard
 /// owners. The limit keeps the client from waiting for a node that has died.
-const AGAIN_LIMIT: Duration = Duration::from_secs(2);
+const REUSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection with its streams.
 pub(super) struct Connected {
@@ -34,8 +34,8 @@ pub(super) struct Connected {
 }
 
 /// Why no address worked.
-pub(super) struct NoneWould {
-    /// The most informative error: what a node answered outranks no answer.
+pub(super) struct ConnectFailure {
+    /// The most informative error. A node's refusal outranks silence.
     pub error: Error,
     /// Whether retrying without a change is pointless.
     pub hopeless: bool,
@@ -43,7 +43,7 @@ pub(super) struct NoneWould {
     silent: Vec<(String, String)>,
 }
 
-impl NoneWould {
+impl ConnectFailure {
     /// Whether a node has asked the client to reconnect, as it does when the rights of the client's certificate have just changed.
     pub fn has_changed(&self) -> bool {
         matches!(&self.error, Error::ConnectionLost { lost: Lost::Closed { close: Some(Close::Again), .. }, .. })
@@ -56,17 +56,17 @@ impl NoneWould {
             self.silent.retain(|(other, _)| other != address);
             self.silent.push((address.clone(), detail.clone()));
         }
-        if telling(&error) >= telling(&self.error) {
+        if informativeness(&error) >= informativeness(&self.error) {
             self.error = error;
         }
     }
 
     /// If several addresses were tried and none answered, reports all of them: no single one is more informative.
-    fn with_all_silent(mut self, addresses: &[String]) -> NoneWould {
+    fn with_all_silent(mut self, addresses: &[String]) -> ConnectFailure {
         match self.error {
             Error::Unreachable { .. } | Error::Resolve { .. } if self.silent.len() > 1 => {
                 self.silent.sort_by_key(|(address, _)| addresses.iter().position(|tried| tried == address));
-                NoneWould { error: Error::NoneAnswers { tried: self.silent.clone() }, ..self }
+                ConnectFailure { error: Error::NoneAnswers { tried: self.silent.clone() }, ..self }
             }
             _ => self,
         }
@@ -74,10 +74,10 @@ impl NoneWould {
 }
 
 /// Ranks how well an error explains why there is no connection.
-fn telling(error: &Error) -> u8 {
+fn informativeness(error: &Error) -> u8 {
     match error {
         Error::NoAddress => 0,
-        // That an address belongs to another node says nothing about the node that is meant.
+        // Reaching another node reveals nothing about the intended one.
         Error::Refused { refused: Refused::OtherNode { .. }, .. } => 1,
         Error::Unreachable { .. } | Error::Resolve { .. } => 2,
         error if !error.is_final() => 3,
@@ -91,10 +91,10 @@ pub(super) async fn connect_again(
     before: Option<Connected>,
     addresses: &[String],
     lane: &Lane,
-) -> Result<Connected, NoneWould> {
+) -> Result<Connected, ConnectFailure> {
     // Keep the old streams until the node has started the new session: closing them earlier would end the connection.
     if let Some(Connected { connection, endpoint, address, _control, lane: _lane, .. }) = before {
-        let deadline = Instant::now() + options.connect_deadline.min(AGAIN_LIMIT);
+        let deadline = Instant::now() + options.connect_deadline.min(REUSE_TIMEOUT);
         match enter(options, deadline, lane, &address, endpoint, connection).await {
             Ok(connected) => return Ok(connected),
             Err(error) => tracing::debug!("the connection cannot be reused: {error}"),
@@ -123,11 +123,15 @@ struct Reached<'a> {
 /// Tries each address once, all within the deadline. Each attempt starts a moment after the previous one, or as soon as
 /// that has failed. The first node that accepts the client wins.
 ///
-/// All sockets of a name are tried at once, so that `localhost` need not wait for a node that listens on the other of
-/// its two addresses. Several may reach the same node, which takes the last hello as the client's and forgets what came
-/// with the others. Each node is therefore greeted once at a time.
-pub(super) async fn connect_any(options: &Options, addresses: &[String], lane: &Lane) -> Result<Connected, NoneWould> {
-    let mut none = NoneWould { error: Error::NoAddress, hopeless: true, silent: Vec::new() };
+/// All sockets of a name are tried at once, so that `localhost` does not wait for the address that the node does not
+/// listen on. Several sockets may reach the same node, which keeps only the client's last hello. Each node therefore
+/// gets one greeting at a time.
+pub(super) async fn connect_any(
+    options: &Options,
+    addresses: &[String],
+    lane: &Lane,
+) -> Result<Connected, ConnectFailure> {
+    let mut none = ConnectFailure { error: Error::NoAddress, hopeless: true, silent: Vec::new() };
     let deadline = Instant::now() + options.connect_deadline;
     let pause = pause(options, addresses.len() as u32, lane);
     let mut left = addresses.iter().map(String::as_str).peekable();
@@ -200,7 +204,7 @@ async fn first_of<F: Future + Unpin>(all: &mut Vec<F>) -> (usize, F::Output) {
 }
 
 /// The pause before a retry of a node that refused because too many others connect.
-const BUSY_REST: Duration = Duration::from_millis(100);
+const BUSY_PAUSE: Duration = Duration::from_millis(100);
 
 type Attempt<'a> = BoxFuture<'a, Result<Step<'a>, Error>>;
 
@@ -244,11 +248,11 @@ fn reach<'a>(options: &'a Options, deadline: Instant, address: &'a str, to: Sock
             let is_busy = matches!(&lost, ConnectionError::ConnectionClosed(close)
                 if close.error_code == TransportErrorCode::CONNECTION_REFUSED);
             let error = connect_error(options, address, &Lost::of(&lost));
-            if !is_busy || Instant::now() + BUSY_REST >= deadline {
+            if !is_busy || Instant::now() + BUSY_PAUSE >= deadline {
                 return Err(error);
             }
             refused = Some(error);
-            sleep(BUSY_REST).await;
+            sleep(BUSY_PAUSE).await;
         };
         Ok(Step::Reached(Reached { address, endpoint, connection }))
     })

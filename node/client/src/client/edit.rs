@@ -1,4 +1,4 @@
-//! Imports actors into a running cluster, and deletes those that match a filter.
+//! Imports actors into a running cluster, and deletes actors by filter.
 //!
 //! Each device that has something to change pauses once for a deletion, and once for each batch of an import. Its messages wait
 //! meanwhile, and none is lost. An edit is atomic on each device and not across devices: after a failure, repeat it.
@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep};
 
 use super::{Client, Error, TableError, refusal};
 
-/// How long an import waits for unavailable shards, unless its options say otherwise.
-const IMPORT_LIMIT: Duration = Duration::from_secs(60);
+/// The default of [`ImportOptions::limit`].
+const IMPORT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many pieces of a batch are in flight at a time. The client's other requests need streams too.
 const PIECES_IN_FLIGHT: usize = 8;
 /// How much longer than the node the client waits, so that it learns why the node gave up.
@@ -33,7 +33,7 @@ const SOURCE_CHARS_MAX: usize = 1_024;
 /// How rows are imported.
 #[derive(Clone, Debug)]
 pub struct ImportOptions {
-    /// The tenant whose actors they become; `None` for that of the client. Another one needs the role `operate`.
+    /// The tenant that receives the actors; `None` for the client's own. Another tenant requires the role `operate`.
     pub tenant: Option<String>,
     /// Whether actors that already exist are kept or replaced.
     pub existing: Existing,
@@ -45,14 +45,14 @@ pub struct ImportOptions {
 
 impl Default for ImportOptions {
     fn default() -> ImportOptions {
-        ImportOptions { tenant: None, existing: Existing::Keep, source: String::new(), limit: IMPORT_LIMIT }
+        ImportOptions { tenant: None, existing: Existing::Keep, source: String::new(), limit: IMPORT_TIMEOUT }
     }
 }
 
 /// Why an import or a deletion is incomplete.
 #[derive(Debug)]
 pub struct EditError {
-    /// What is known to be done, and durable. A node that did not answer may have done more.
+    /// The changes that are known to be durable. A node that did not answer may have made more.
     pub done: Edited,
     /// Why the rest was not done.
     pub cause: TableError,
@@ -108,8 +108,8 @@ impl Client {
         deleted.map(|()| editor.done).map_err(|cause| editor.error(cause))
     }
 
-    /// Begins an import of rows whose states have the layout of `schema`: that of the node, or a former version, which the node
-    /// converts.
+    /// Begins an import of rows whose states have the layout of `schema`. That is the node's version of the type, or a
+    /// former version, which the node converts.
     pub fn import(&self, schema: &Schema, options: ImportOptions) -> Import {
         let ImportOptions { tenant, existing, source, limit } = options;
         Import {
@@ -139,7 +139,7 @@ pub struct Import {
     rows_max: Option<u64>,
     rows: u64,
     bytes: Vec<u8>,
-    /// Why a row or a batch was not imported. Nothing is after that, so that the import cannot look complete.
+    /// Why a row or a batch was not imported. All later calls fail too, so that the import cannot appear complete.
     failed: Option<Error>,
 }
 
@@ -159,7 +159,7 @@ impl Import {
     /// Imports the remaining rows. Once this has returned, all rows are durable.
     ///
     /// # Errors
-    /// As [`Import::push`].
+    /// The same as for [`Import::push`].
     pub async fn finish(mut self) -> Result<Edited, EditError> {
         let finished = match self.failed.take() {
             Some(cause) => Err(cause),
@@ -201,18 +201,18 @@ impl Import {
     }
 }
 
-/// Sends the steps of one edit, and adds up what they have done.
+/// Sends the steps of one edit, and sums their results.
 struct Editor {
     client: Client,
     schema: Schema,
-    /// What all requests have in common.
+    /// The template of all requests.
     request: EditRequest,
     limit: Duration,
     done: Edited,
 }
 
 /// Why an attempt at a step has failed.
-enum Setback {
+enum AttemptError {
     /// Another may succeed, perhaps at another node.
     Passing(Error),
     Final(Error),
@@ -258,15 +258,15 @@ impl Editor {
         loop {
             match self.attempt(step.clone(), rows).await {
                 Ok(response) => return Ok(response),
-                Err(Setback::Passing(_)) if since.get_or_insert_with(Instant::now).elapsed() < self.limit => {
+                Err(AttemptError::Passing(_)) if since.get_or_insert_with(Instant::now).elapsed() < self.limit => {
                     sleep(RETRY_PAUSE).await;
                 }
-                Err(Setback::Passing(error) | Setback::Final(error)) => return Err(error),
+                Err(AttemptError::Passing(error) | AttemptError::Final(error)) => return Err(error),
             }
         }
     }
 
-    async fn attempt(&self, step: EditStep, rows: &[u8]) -> Result<EditResponse, Setback> {
+    async fn attempt(&self, step: EditStep, rows: &[u8]) -> Result<EditResponse, AttemptError> {
         if let EditStep::Import { batch, .. } = step {
             self.stage(batch, rows).await?;
         }
@@ -274,7 +274,7 @@ impl Editor {
         match self.send(step).await? {
             EditResponse::OtherLayout { schema, advice } => {
                 let (name, differences) = (&schema.name, differences(&self.schema, &schema).join("; "));
-                Err(Setback::Final(refusal(
+                Err(AttemptError::Final(refusal(
                     Code::StateLayout,
                     match is_delete {
                         true => format!(
@@ -291,7 +291,7 @@ impl Editor {
         }
     }
 
-    async fn stage(&self, batch: u64, rows: &[u8]) -> Result<(), Setback> {
+    async fn stage(&self, batch: u64, rows: &[u8]) -> Result<(), AttemptError> {
         let mut in_flight = JoinSet::new();
         let mut pieces = (0..).zip(rows.chunks(IMPORT_PIECE_BYTES));
         // The first piece begins the batch, so it goes alone.
@@ -302,12 +302,12 @@ impl Editor {
                 in_flight.spawn(self.send(step));
             }
             let Some(staged) = in_flight.join_next().await else { return Ok(()) };
-            staged.map_err(|_| Setback::Final(Error::Closed))??;
+            staged.map_err(|_| AttemptError::Final(Error::Closed))??;
             window = PIECES_IN_FLIGHT;
         }
     }
 
-    fn send(&self, step: EditStep) -> impl Future<Output = Result<EditResponse, Setback>> + use<> {
+    fn send(&self, step: EditStep) -> impl Future<Output = Result<EditResponse, AttemptError>> + use<> {
         let work = match step {
             EditStep::Check | EditStep::Stage { .. } => Duration::ZERO,
             EditStep::Import { .. } | EditStep::Delete { .. } => EDIT_WORK_LIMIT,
@@ -317,12 +317,12 @@ impl Editor {
         async move {
             match client.request(request, limit).await {
                 Ok(Response::Edit(EditResponse::NotStaged(why))) => {
-                    Err(Setback::Passing(refusal(Code::Unavailable, why)))
+                    Err(AttemptError::Passing(refusal(Code::Unavailable, why)))
                 }
                 Ok(Response::Edit(response)) => Ok(response),
-                Ok(_) => Err(Setback::Final(unexpected())),
-                Err(lost @ Error::ConnectionLost { .. }) => Err(Setback::Passing(lost)),
-                Err(error) => Err(Setback::Final(error)),
+                Ok(_) => Err(AttemptError::Final(unexpected())),
+                Err(lost @ Error::ConnectionLost { .. }) => Err(AttemptError::Passing(lost)),
+                Err(error) => Err(AttemptError::Final(error)),
             }
         }
     }

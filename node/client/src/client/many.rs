@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{AskError, Asks, Client, Error, Reply, typed_name};
 
-/// How many asks a call for many actors has in flight: a quarter of what a node allows a client.
+/// How many asks a call for many actors keeps in flight: a quarter of a node's limit for one client.
 pub const WINDOW: usize = 4_096;
 /// The pauses between the polls of [`Client::wait_until`].
 const POLL_BACKOFF: Backoff = Backoff { first: Duration::from_millis(1), longest: Duration::from_millis(100) };
@@ -23,7 +23,7 @@ pub(super) const LIMIT_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3_600
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ManyError {
-    /// The ask of this actor failed, and so did those of `others` after it. A failure does not keep the rest from being asked.
+    /// At least one ask failed. The remaining actors were still asked.
     #[error("{error}{}", others_text(*others))]
     Failed {
         /// The first actor whose ask failed.
@@ -43,7 +43,7 @@ pub enum ManyError {
         /// The call's time limit.
         limit: Duration,
     },
-    /// All actors have handled the message of a step, but what follows from it was not known to be done at the limit.
+    /// All actors have handled the message of a step, but the cluster had not settled at the time limit.
     #[error(
         "all actors have begun the step, but the cluster has not come to rest within {} ms ({queued} messages are queued). \
          `ringhold actor busy` lists the actors that are at work, and `ringhold cluster status` the nodes that are down",
@@ -106,7 +106,7 @@ impl Client {
     /// An actor exists from its first message on, so this also starts them. It does not wait for the handlers: [`Client::settle`] does.
     ///
     /// # Errors
-    /// Those of [`Client::tell`] and [`Client::flush`]. The actors before the error may have their messages.
+    /// The same as for [`Client::tell`] and [`Client::flush`]. Earlier actors may have received their messages.
     pub async fn tell_all<M: MessageOf, K: Into<Key> + Copy>(
         &self,
         keys: impl IntoIterator<Item = K>,
@@ -142,7 +142,8 @@ impl Client {
     /// [settles](Client::settle), so it also waits for actors that have nothing to do with it, and does not wait for timers.
     ///
     /// # Errors
-    /// As [`Client::ask_all`], and [`ManyError::Unsettled`]. A fault in a message between actors is no error here: it is a dead letter.
+    /// The same as for [`Client::ask_all`], and [`ManyError::Unsettled`]. A fault in a message between actors becomes a
+    /// dead letter, and is not an error here.
     pub async fn step<M: MessageOf, K: Into<Key>>(
         &self,
         keys: impl IntoIterator<Item = K>,
@@ -190,7 +191,7 @@ impl Client {
             };
             let answered = self.ask_each(asked, message, deadline, note).await;
             match (answered, open.first()) {
-                // That one has only had no time to reply.
+                // The late actor merely had no time to reply, so blame the first unfinished one.
                 (Err(ManyError::Late { .. }), Some(first)) => return Err(deadline.missed_by::<M>(*first)),
                 (Err(error), _) => return Err(error),
                 (Ok(()), None) => {}
@@ -205,7 +206,7 @@ impl Client {
         }
     }
 
-    /// Asks all of these actors. `judge` says of each answer whether it is a failure.
+    /// Asks all of these actors. `judge` decides whether an answer is a failure.
     async fn ask_each<M: MessageOf, K: Into<Key>>(
         &self,
         keys: impl IntoIterator<Item = K>,

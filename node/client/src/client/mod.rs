@@ -14,18 +14,18 @@
 //! For many actors at once there are [`Client::tell_all`], [`Client::ask_all`], [`Client::step`] and [`Client::wait_until`].
 //! [`Client::snapshot`] and [`Client::changes`] read the states of all actors of a type. [`Client::admin`] manages the cluster.
 //!
-//! A [`Client`] has one connection with a lane to each node whose actors it sends to; clones share them. It first
-//! connects to one of the given addresses. That node returns the table of shard owners, and the client connects to the
-//! other nodes when it has something to send there. Messages go into one buffer for each node and leave in batches that
-//! form by themselves: a lone ask leaves at once, and under load everything gathered meanwhile goes together. Messages
-//! from one client to one actor arrive in the order in which they were sent, even if the actor's shard moves to another
-//! node meanwhile: the old owner reports the move, and the client sends the unhandled messages again to the new owner.
+//! A [`Client`] keeps one connection to each node whose actors it sends to, and its clones share them. It first
+//! connects to one of the given addresses. That node returns the table of shard owners, and the client connects to
+//! other nodes on demand. Messages are buffered per node and batched automatically: a single ask leaves at once, and
+//! under load all messages gathered meanwhile leave together. Messages from one client to one actor arrive in order,
+//! even if the actor's shard moves: the old owner reports the move, and the client resends the unhandled messages to
+//! the new owner.
 //!
-//! When a connection is lost, or the node dies and restarts, the client reconnects by itself. It retains each message
-//! until its effects are durable on the node, and sends the others again; the node deduplicates them. Asks keep waiting
-//! until their deadline. Sometimes the outcome of a message can no longer be known: the client has given up
-//! reconnecting, has reached another cluster, or was away for longer than the node remembers it. Only then do asks fail
-//! with [`AskError::ConnectionLost`], and tells are counted: [`Client::flush`] reports how many.
+//! When a connection is lost, or a node restarts, the client reconnects automatically. It retains each message until
+//! its effects are durable, and resends the retained messages, which the node deduplicates. Asks keep waiting until
+//! their deadline. The outcome of a message becomes unknown only if the client stops reconnecting, reaches another
+//! cluster, or was away for longer than the node remembers it. Then asks fail with [`AskError::ConnectionLost`], and
+//! [`Client::flush`] reports the number of affected tells.
 
 pub mod admin;
 mod asked;
@@ -93,7 +93,7 @@ pub type Reply<M> = <<M as MessageOf>::Actor as Actor>::Reply;
 /// The most bytes that may wait to be written to one node; a tell beyond that waits. The limit is small enough that the
 /// data is still in the processor's cache when it is encrypted.
 pub const OUTBOX_BYTES_MAX: usize = 256 << 10;
-/// Bytes of messages that a client retains in case its node dies, unless its options say otherwise.
+/// The default of [`Options::retained_bytes`].
 pub const RETAINED_BYTES: usize = 128 << 20;
 /// How long [`Client::ask`] waits for a reply.
 pub const ASK_DEADLINE: Duration = Duration::from_secs(10);
@@ -125,13 +125,13 @@ pub struct Options {
     pub cluster: Option<String>,
     /// The name under which nodes list this client.
     pub name: String,
-    /// For asks without a deadline of their own.
+    /// The default timeout of asks and of [admin](Client::admin) requests.
     pub ask_deadline: Duration,
     /// How long one attempt to connect may take over all addresses.
     pub connect_deadline: Duration,
-    /// How long [`Client::flush`], or a tell for which there is no room, waits while the node accepts nothing, for
-    /// example because it is unreachable. Then it fails with [`Error::Stuck`]; the client keeps its messages and goes
-    /// on trying.
+    /// How long [`Client::flush`], or a tell without room, waits while the node accepts nothing, for example because it
+    /// is unreachable. The call then fails with [`Error::Stuck`], but the client keeps its messages and continues
+    /// trying.
     pub stuck_after: Duration,
     /// How long to try to reconnect to a node whose actors this client has sent to; `None` for ever. After that,
     /// everything fails.
@@ -162,14 +162,13 @@ impl Options {
         }
     }
 
-    /// As [`Options::new`], with the client certificate that a node on this machine has written to its data folder.
+    /// Like [`Options::new`], with the client certificate from the data directory of a node on this machine.
     pub fn from_data_dir(address: impl Into<String>, data_dir: impl AsRef<Path>) -> Result<Options, tls::Error> {
         let files = Files::client(&data_dir.as_ref().join("tls"));
         Ok(Options::new(address, Identity::load(files, Role::Client, &RealNetwork)?))
     }
 
-    /// As [`Options::from_data_dir`], with the node's certificate for operators, which also allows changing the
-    /// cluster.
+    /// Like [`Options::from_data_dir`], with the operator's certificate, which also allows changing the cluster.
     pub fn for_operator(address: impl Into<String>, data_dir: impl AsRef<Path>) -> Result<Options, tls::Error> {
         let files = Files::operator(&data_dir.as_ref().join("tls"));
         Ok(Options::new(address, Identity::load(files, Role::Operator, &RealNetwork)?))
@@ -223,7 +222,7 @@ pub struct Stats {
     pub messages: u64,
     /// Replies and errors received for asks.
     pub answers: u64,
-    /// Answers that arrived after their ask was given up.
+    /// Answers that arrived after their ask was abandoned.
     pub late_answers: u64,
     /// Connections that were restored after a loss.
     pub reconnects: u64,
@@ -247,7 +246,7 @@ impl Client {
         })
     }
 
-    /// Returns the node's latest welcome: that of the first connected node, or of the first node if none is connected.
+    /// Returns the latest welcome of the first connected node, or of the first node if none is connected.
     pub fn welcome(&self) -> Welcome {
         self.first_link().welcome().expect("the first link was connected once")
     }
@@ -283,9 +282,9 @@ impl Client {
         }
     }
 
-    /// Has messages wait for others from now on, for at most `delay`, and leave once there are `messages` of them: fewer and
-    /// larger batches, which cost the client and the node less and arrive later. Without it, or with a delay of zero, a batch is what was
-    /// sent while the one before it was written.
+    /// Delays messages for up to `delay`, or until `messages` of them have gathered. Larger batches cost the client and
+    /// the node less, but add latency. By default, or with a delay of zero, a batch contains the messages that were
+    /// sent while the previous batch was written.
     pub fn gather(&self, messages: u32, delay: Duration) {
         let shared = self.shared();
         shared.gather_us.store(delay.as_micros() as u64, Relaxed);
@@ -319,7 +318,7 @@ impl Client {
         Tell { later: Some(Box::pin(later)), messages: PhantomData }
     }
 
-    /// Does the same for an actor type known only by its schema: `payload` is a message in its layout.
+    /// Like [`Client::tell`], for an actor type known only by its schema. `payload` is a message in that type's layout.
     pub fn tell_raw<'a>(&'a self, to: ActorId, payload: &'a [u8]) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let shared = self.shared();
@@ -337,7 +336,7 @@ impl Client {
 
     /// Sends a message and waits for the reply, for at most [`Options::ask_deadline`].
     ///
-    /// The ask is sent when the future is first polled. Dropping the future gives up the ask: the message is still
+    /// The ask is sent when the future is first polled. Dropping the future abandons the ask: the message is still
     /// handled, and a late answer is counted and dropped.
     pub fn ask<M: MessageOf, K: Into<Key>>(
         &self,
@@ -348,7 +347,7 @@ impl Client {
         self.ask_with(key, message, deadline)
     }
 
-    /// Does the same with its own deadline, counted from the first poll.
+    /// Like [`Client::ask`], with another deadline, counted from the first poll.
     pub fn ask_with<M: MessageOf, K: Into<Key>>(
         &self,
         key: K,
@@ -373,7 +372,8 @@ impl Client {
         self.push_ask(to, M::SIZE, deadline, |payload| write_plain(&message, payload), &typed_name::<M>(key)).await
     }
 
-    /// Does the same for an actor type known only by its schema: message and reply are in its layout.
+    /// Like [`Client::ask_with`], for an actor type known only by its schema. The message and the reply are in that
+    /// type's layout.
     pub fn ask_raw<'a>(
         &'a self,
         to: ActorId,
@@ -403,12 +403,12 @@ impl Client {
         Asks::new(self.clone(), messages.into_iter(), window)
     }
 
-    /// Waits until the nodes have admitted everything told so far; if a node dies, until it is available again. For as
-    /// long as this client lives, what it still retains survives the failure of a node.
+    /// Waits until the nodes have admitted all earlier tells. If a node dies, this waits until its shards are available
+    /// again. Retained messages survive the failure of a node for as long as this client lives.
     ///
     /// # Errors
-    /// [`Error::ConnectionLost`] if tells were lost since the last flush whose delivery can no longer be determined.
-    /// [`Error::Stuck`] if a node accepts nothing for [`Options::stuck_after`]; another flush goes on waiting.
+    /// [`Error::ConnectionLost`] if the delivery of some tells since the last flush can no longer be determined.
+    /// [`Error::Stuck`] if a node accepts nothing for [`Options::stuck_after`]; another flush continues waiting.
     pub fn flush(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let shared = self.shared();
@@ -468,7 +468,7 @@ impl Client {
     /// Writes all tells, waits until the node has them and every ask is answered, and closes.
     ///
     /// # Errors
-    /// Those of [`Client::flush`].
+    /// The same as for [`Client::flush`].
     pub fn close(self) -> BoxFuture<'static, Result<(), Error>> {
         Box::pin(async move {
             let shared = self.shared();

@@ -1,4 +1,4 @@
-//! What a client has to send: how its messages are numbered, and which link carries each.
+//! A client's outgoing messages: how they are numbered, and which link carries each.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,22 +13,23 @@ use ringhold_wire::wire::{self, Denied, Failed, Owners, Welcome};
 
 use super::asks::Asks;
 use super::link::Link;
-use super::routes::{Learnt, LinkMessages, Routes, Unsent, deal_out};
-use super::traces::Said;
+use super::routes::{LinkMessages, RouteChange, Routes, Unsent, deal_out};
+use super::traces::CallerTrace;
 use super::{Error, OUTBOX_BYTES_MAX};
 
 /// See the module's documentation.
 pub(super) struct Outbox {
     /// The number of messages ever pushed, to any node.
     pub pushed: u64,
-    /// How many of them only say that the next one is traced.
+    /// How many of them are trace markers for the following message.
     pub traces: u64,
     pub routes: Routes,
     /// Indexed by the routes' link numbers.
     pub links: Vec<Out>,
     /// How many links are driven.
     pub live: usize,
-    /// So many messages leave at once; [`u64::MAX`] unless messages are [gathered](super::Client::gather).
+    /// The batch size at which messages leave without delay; [`u64::MAX`] unless messages are
+    /// [gathered](super::Client::gather).
     pub gathered: u64,
     /// Why nothing can be sent any more.
     pub failed: Option<Error>,
@@ -42,7 +43,7 @@ pub(super) struct Out {
     pub asks_max: u32,
     /// The link takes no more messages.
     pub over: bool,
-    /// Whether the node knows what is said of traces.
+    /// Whether the node understands trace markers.
     pub traces: bool,
     payload_bytes_max: usize,
     /// The size up to which a message needs no further check; -1 if every message needs one.
@@ -85,7 +86,7 @@ impl Out {
         }
     }
 
-    /// Records what a node's welcome says.
+    /// Records the limits and types in a node's welcome.
     pub fn learn(&mut self, welcome: &Welcome) {
         self.asks_max = welcome.asks_max.min(wire::ASKS_MAX);
         self.traces = welcome.version >= PACKED_SINCE;
@@ -112,7 +113,7 @@ impl Outbox {
         (to, size): (ActorId, usize),
         kind: Kind,
         heard: Hlc,
-        said: Said,
+        said: CallerTrace,
         write: impl FnOnce(&mut [u8]),
     ) -> bool {
         let first = self.links[index].unsent.frames.is_empty();
@@ -129,28 +130,28 @@ impl Outbox {
         first || self.has_gathered(index, number)
     }
 
-    /// Begins a message to an actor: says before it that it is traced, if it is. Returns its number.
+    /// Pushes a trace marker if the next message is traced. Returns that message's number.
     #[inline(always)]
-    fn begin(&mut self, index: usize, to: ActorId, said: Said) -> u64 {
+    fn begin(&mut self, index: usize, to: ActorId, said: CallerTrace) -> u64 {
         let number = self.pushed + 1;
         let unsent = &mut self.links[index].unsent;
         if unsent.frames.is_empty() {
             unsent.first = number;
         }
         match said {
-            Said::Nothing => number,
+            CallerTrace::Nothing => number,
             said => self.say(index, to, said, number),
         }
     }
 
     #[cold]
-    fn say(&mut self, index: usize, to: ActorId, said: Said, number: u64) -> u64 {
+    fn say(&mut self, index: usize, to: ActorId, said: CallerTrace, number: u64) -> u64 {
         let out = &mut self.links[index];
         if !out.traces {
             return number;
         }
         out.unsent.decides = true;
-        let Said::Recorded(context) = said else { return number };
+        let CallerTrace::Recorded(context) = said else { return number };
         let message = ClientMessage { number, heard: Hlc(0), to, len: TRACE_BYTES as u16, kind: Kind::Trace };
         out.unsent.frames.push_packed(&message, |payload| payload.copy_from_slice(&context.to_bytes()));
         self.traces += 1;
@@ -229,8 +230,8 @@ impl Outbox {
         Ok(())
     }
 
-    /// Applies a table of shard owners if it is newer, and redistributes what the links retain. Returns the links that
-    /// have to be driven from now on.
+    /// Applies a table of shard owners if it is newer, and redistributes the retained messages. Returns the links that
+    /// need a new task.
     #[must_use]
     pub fn learn(&mut self, owners: &Owners, asks: &Asks) -> Vec<Arc<Link>> {
         match self.routes.learn(owners) {
@@ -239,9 +240,9 @@ impl Outbox {
         }
     }
 
-    /// Redistributes what the links retain by the current routes. Returns the links that have to be driven from now on.
+    /// Redistributes the retained messages by the current routes. Returns the links that need a new task.
     #[must_use]
-    pub fn deal(&mut self, learnt: &Learnt, asks: &Asks) -> Vec<Arc<Link>> {
+    pub fn deal(&mut self, learnt: &RouteChange, asks: &Asks) -> Vec<Arc<Link>> {
         let mut driven = Vec::new();
         for index in self.links.len()..self.routes.nodes().len() {
             let link = Arc::new(Link::new(index));

@@ -1,4 +1,4 @@
-//! What a client has written to one node and may have to write again. It is retained until its effects there are
+//! The messages that a client has written to one node and may have to resend. They are retained until their effects are
 //! durable.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -21,7 +21,7 @@ pub(super) struct Retained {
 
 /// Frames, as they were written.
 pub(super) struct Written {
-    /// The number of the message before the first in the frames, and that of the last.
+    /// The numbers of the message before the frames, and of the last message in them.
     pub before: u64,
     pub end: u64,
     pub tells: u64,
@@ -75,13 +75,13 @@ impl Retained {
         new
     }
 
-    /// Resets the confirmations for a new connection: what was confirmed but is not durable may have been lost with the
-    /// node, and counts again once it is confirmed again.
+    /// Resets the confirmations for a new connection. Messages that were confirmed but not durable may have been lost
+    /// with the node, so they must be confirmed again.
     pub fn resume(&mut self) {
         self.confirmed = self.first() - 1;
     }
 
-    /// Drops what is durable. Returns whether there was any.
+    /// Drops the durable messages. Returns whether there were any.
     pub fn cover(&mut self, number: u64) -> bool {
         let before = self.bytes;
         while let Some(covered) = self.buffers.pop_front_if(|front| front.end <= number) {
@@ -95,7 +95,7 @@ impl Retained {
         self.buffers.iter().map(|written| written.frames.clone()).collect()
     }
 
-    /// Returns those of these messages that are retained.
+    /// Returns the retained messages among `numbers`.
     pub fn has(&self, numbers: &BTreeSet<u64>) -> BTreeSet<u64> {
         let of_some = |written: &&Written| numbers.range(written.before + 1..=written.end).next().is_some();
         let all = self.buffers.iter().filter(of_some).flat_map(|written| client_messages(&written.frames));

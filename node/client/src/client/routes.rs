@@ -1,9 +1,8 @@
-//! Which of a client's links leads to which actor, and what happens to the links' messages when that changes.
+//! Routes actors to a client's links, and redistributes the links' messages when shards move.
 //!
-//! A client numbers its messages across all nodes, and each link carries those for its node in the order of their
-//! numbers. When shards move, another link has to carry their retained messages. They are merged into what that link
-//! retains, by number, and it starts a new session, since a lane's numbers must increase. A link that only loses
-//! messages continues as it is.
+//! A client numbers its messages across all nodes, and each link carries its node's messages in that order. When shards
+//! move, their retained messages are merged by number into the new owner's link. That link starts a new session,
+//! because a lane's numbers must increase. A link that only loses messages continues unchanged.
 //!
 //! This module uses no clock and no socket.
 
@@ -34,20 +33,20 @@ pub(super) struct Routes {
 /// A node that a link leads to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Node {
-    /// Its number in the cluster; 0 until it is known.
+    /// The node's number in the cluster; 0 until it is known.
     pub number: u32,
-    /// Its address, as the cluster reports it.
+    /// The node's address, as the cluster reports it.
     pub address: Option<String>,
 }
 
-/// What a new table has changed.
+/// The changes that a new table has made to the routes.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Learnt {
+pub(super) struct RouteChange {
     /// The shards' links before.
     before: Box<[u16; SHARDS]>,
 }
 
-impl Learnt {
+impl RouteChange {
     /// Returns whether this shard used another link before.
     pub fn has_moved(&self, routes: &Routes, shard: u16) -> bool {
         self.before[usize::from(shard)] != routes.links[usize::from(shard)]
@@ -82,7 +81,7 @@ impl Routes {
 
     /// Applies a table of shard owners if it is newer. New nodes get the next link numbers; a shard without an owner
     /// keeps its link.
-    pub fn learn(&mut self, owners: &Owners) -> Option<Learnt> {
+    pub fn learn(&mut self, owners: &Owners) -> Option<RouteChange> {
         if owners.version <= self.version {
             return None;
         }
@@ -99,20 +98,20 @@ impl Routes {
                 self.links[shard] = link as u16;
             }
         }
-        Some(Learnt { before })
+        Some(RouteChange { before })
     }
 
     fn link_to(&self, number: u32) -> Option<usize> {
         self.nodes.iter().position(|node| node.number == number && number != 0)
     }
 
-    /// Forgets all nodes but the one at this link, which is of another cluster, and routes everything to it.
-    pub fn restart_link(&mut self, link: usize, number: u32) -> Learnt {
+    /// Forgets all nodes but the one at this link, which belongs to another cluster, and routes everything to it.
+    pub fn restart_link(&mut self, link: usize, number: u32) -> RouteChange {
         self.version = 0;
         self.nodes.iter_mut().for_each(|node| *node = Node::default());
         self.nodes[link].number = number;
         let links = vec![link as u16; SHARDS].try_into().expect("one for each shard");
-        Learnt { before: std::mem::replace(&mut self.links, links) }
+        RouteChange { before: std::mem::replace(&mut self.links, links) }
     }
 }
 
@@ -124,7 +123,7 @@ pub(super) struct Unsent {
     pub first: u64,
     /// The number of tells among them.
     pub tells: u64,
-    /// The calling code has said of some whether they are traced.
+    /// The caller has decided for some of the messages whether they are traced.
     pub decides: bool,
     /// The last tell and the last ask ever queued on this link.
     pub last_tell: u64,
@@ -196,14 +195,14 @@ fn write<'a>(messages: impl Iterator<Item = (ClientMessage, &'a [u8])>) -> Vec<W
     buffers
 }
 
-/// Returns what a link has written and the current routes assign to another link.
+/// Returns the written messages of a link that the current routes assign to another link.
 pub(super) fn strays_of(retained: &Retained, link: usize, routes: &Routes) -> Vec<Written> {
     let strays: Vec<Taken> = retained.buffers().flat_map(|written| strays(&written.frames, link, routes)).collect();
     write(borrowed(&strays))
 }
 
-/// Redistributes the links' messages by the current routes. The links that receive messages, and those in `anew`, have
-/// to start a new session. Returns these links.
+/// Redistributes the links' messages by the current routes. Returns the links that must start a new session: all that
+/// receive messages, and all in `anew`.
 pub(super) fn deal_out(links: &mut [LinkMessages<'_>], routes: &Routes, anew: BTreeSet<usize>) -> BTreeSet<usize> {
     let mut moving: Vec<Vec<Taken>> = links.iter().map(|_| Vec::new()).collect();
     for (link, kept) in links.iter_mut().enumerate() {
@@ -250,7 +249,7 @@ fn leave(link: usize, LinkMessages { retained, unsent }: &mut LinkMessages<'_>, 
     note_last(retained, unsent);
 }
 
-/// Merges messages into those of a link, all of which a new session will carry.
+/// Merges arriving messages into a link, whose new session will carry them all.
 fn arrive(LinkMessages { retained, unsent }: &mut LinkMessages<'_>, arriving: Vec<Taken>) {
     let buffers: Vec<Bytes> = retained.again();
     let unsent_frames = Bytes::copy_from_slice(unsent.sealed());
@@ -324,7 +323,7 @@ mod tests {
             }
         }
 
-        /// Writes what waits on a link.
+        /// Writes the unsent messages of a link.
         fn write(&mut self, link: usize) {
             let (retained, unsent) = &mut self.0[link];
             let frames = Bytes::copy_from_slice(unsent.sealed());
@@ -339,7 +338,7 @@ mod tests {
             deal_out(&mut kept, routes, anew).into_iter().collect()
         }
 
-        /// Returns the numbers of the messages that a link has written, and of those that wait.
+        /// Returns the numbers of a link's written messages, and of its unsent ones.
         fn numbers(&mut self, link: usize) -> (Vec<u64>, Vec<u64>) {
             let (retained, unsent) = &mut self.0[link];
             let kept = retained.again().iter().flat_map(|frames| numbers(frames)).collect();

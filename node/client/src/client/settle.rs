@@ -1,8 +1,8 @@
 //! Waiting until no actor has anything left to do.
 //!
-//! One node looks at the whole cluster. What it cannot see is what this client still has to send: messages that no node has admitted,
-//! and those that a node has lost with its power. So its answer counts only if each node had admitted everything before, and has
-//! been there, on the same connection, until afterwards.
+//! One node checks the whole cluster, but cannot see the messages that this client still has to send: unadmitted ones,
+//! and ones that a node lost in a power failure. Its answer therefore counts only if every node had admitted all
+//! messages beforehand, and kept the same connection until afterwards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ const WHOLE_CLUSTER_SINCE: u16 = 8;
 /// A link that retains messages, all of which its node has admitted.
 struct Admitted {
     link: Arc<Link>,
-    /// Its connection, and the generation of what it carries. Messages are sent again only if one of them changes.
+    /// The link's connection and generation. Messages are resent only if one of them changes.
     session: (usize, u64),
 }
 
@@ -38,7 +38,7 @@ impl Client {
     /// Pending timers do not count, nor do asks that actors keep. Nodes of an earlier release wait only for their own actors.
     ///
     /// # Errors
-    /// Those of [`Client::flush`], or why no node has answered by the limit.
+    /// The same as for [`Client::flush`], or the reason why no node answered within the limit.
     pub fn settle(&self, limit: Duration) -> BoxFuture<'_, Result<Settled, Error>> {
         Box::pin(async move {
             let started = Instant::now();
@@ -67,7 +67,7 @@ impl Client {
         }
         let mut all = Settled { settled: !links.is_empty(), ..Settled::default() };
         for link in &links {
-            // With a timeout of zero, a node looks only at itself.
+            // With a timeout of zero, a node checks only itself.
             let one = self.settle_at(link, left().max(Duration::from_millis(1)), left()).await?;
             all.settled &= one.settled;
             all.queued += one.queued;
@@ -83,7 +83,7 @@ impl Client {
         Ok(all)
     }
 
-    /// Has one node wait for at most `limit`. The caller has `left` of its own time.
+    /// Asks one node to wait for at most `limit`. `left` is the caller's remaining time.
     async fn settle_at(&self, link: &Link, limit: Duration, left: Duration) -> Result<Settled, Error> {
         let request = Request::Settle { timeout_ms: limit.as_millis().try_into().unwrap_or(u64::MAX) };
         match self.within(&request, left.saturating_add(GRACE), link::request_at(link, &request)).await? {
@@ -112,7 +112,7 @@ impl Client {
     }
 }
 
-/// Returns what tells a link's present session from others, if it is connected.
+/// Returns the identity of a link's current session, if it is connected.
 fn session(link: &Link) -> Option<(usize, u64)> {
     let generation = link.retained.lock().generation();
     Some((link.connection()?.stable_id(), generation))

@@ -1,4 +1,4 @@
-//! What a client's handles and links share, and how messages get into its outbox.
+//! The state that a client's handles and links share, and how messages get into the outbox.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 
@@ -17,12 +17,12 @@ use super::error::Error;
 use super::outbox::Outbox;
 use super::traces::said;
 
-/// What a client's handles and its driving tasks share. Locks are taken in the order of the fields.
+/// The state that a client's handles and tasks share. Locks are taken in the order of the fields.
 pub(super) struct Shared {
     pub options: Options,
     /// The ids of the types in `options`.
     pub type_ids: Vec<TypeId>,
-    /// This client's identity, whatever connection it has.
+    /// This client's identity across all connections.
     pub client: [u8; 16],
     pub outbox: Mutex<Outbox>,
     pub asks: Mutex<AskTable>,
@@ -36,8 +36,8 @@ pub(super) struct Shared {
     /// Wakes tasks that wait for a link, a confirmation or the end of the client.
     pub changed: Notify,
     pub unconfirmed_lost: AtomicU64,
-    /// The latest timestamp of any answer. Every message carries it, so that the effects of this client are stamped
-    /// later than what it has seen.
+    /// The latest timestamp of any answer. Every message carries it, so that this client's effects are stamped later
+    /// than the answers that it has seen.
     pub heard: AtomicU64,
     /// How long messages may wait for others, in microseconds: see [`Client::gather`](super::Client::gather).
     pub gather_us: AtomicU64,

@@ -41,7 +41,7 @@ impl<M: MessageOf> Tells<M> {
 /// A stream of asks, from [`Client::asks`].
 ///
 /// Nothing is sent until [`Asks::next`] is called; then up to `window` asks are kept in flight. Dropping the stream
-/// gives them up.
+/// abandons them.
 pub struct Asks<M, I> {
     client: Client,
     messages: I,
@@ -91,7 +91,7 @@ where
                     match self.under_way.front_mut() {
                         None => room.await,
                         Some((_, Err(_))) => break,
-                        // This stream's own asks may be what takes up the room, so an answer will do as well.
+                        // This stream's own asks may be using up the room, so wait for an answer too.
                         Some((first, Ok(asked))) => tokio::select! {
                             biased;
                             reply = asked.typed_reply::<M>(*first) => {

@@ -8,7 +8,7 @@ use super::outbox::Outbox;
 use super::{Error, Shared};
 
 /// How many times the progress of a node is checked within the limit.
-const LOOKS: u32 = 8;
+const CHECKS: u32 = 8;
 
 impl Shared {
     /// Waits for `done`, unless one of the links in `waited_for` makes no progress for [`super::Options::stuck_after`].
@@ -22,7 +22,7 @@ impl Shared {
         let mut seen = BTreeMap::new();
         tokio::pin!(done);
         loop {
-            if let Ok(done) = timeout(limit / LOOKS, &mut done).await {
+            if let Ok(done) = timeout(limit / CHECKS, &mut done).await {
                 return done;
             }
             let (outbox, now) = (self.outbox.lock(), Instant::now());

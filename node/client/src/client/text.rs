@@ -99,7 +99,7 @@ pub fn explain(error: &Error) -> String {
     }
 }
 
-/// Does the same for a failed ask.
+/// Returns a failed ask's message, with advice for users of the `ringhold` command.
 pub fn explain_ask(error: &AskError) -> String {
     match error {
         AskError::NotSent(error) => explain(error),

@@ -6,46 +6,46 @@ use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, Tra
 use opentelemetry::{Context, context::WithContext};
 use ringhold_wire::trace::{BadTraceparent, TraceContext, Traceparent};
 
-/// What the calling code says of traces.
+/// The trace of the calling code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Said {
-    /// It is in none: the node decides.
+pub(super) enum CallerTrace {
+    /// The caller is in no trace, so the node decides whether to sample.
     Nothing,
-    /// It is in one that is recorded.
+    /// The caller's trace is sampled.
     Recorded(TraceContext),
-    /// It is in one that is not.
+    /// The caller's trace is not sampled.
     NotRecorded,
 }
 
 #[inline(always)]
-pub(super) fn said() -> Said {
+pub(super) fn said() -> CallerTrace {
     Context::map_current(|context| match context.has_active_span() {
         true => of_span(context),
-        false => Said::Nothing,
+        false => CallerTrace::Nothing,
     })
 }
 
 #[cold]
-fn of_span(context: &Context) -> Said {
+fn of_span(context: &Context) -> CallerTrace {
     let span = context.span();
     let span = span.span_context();
     match (span.is_valid(), span.is_sampled()) {
-        (false, _) => Said::Nothing,
-        (true, false) => Said::NotRecorded,
-        (true, true) => Said::Recorded(TraceContext {
+        (false, _) => CallerTrace::Nothing,
+        (true, false) => CallerTrace::NotRecorded,
+        (true, true) => CallerTrace::Recorded(TraceContext {
             trace: u128::from_be_bytes(span.trace_id().to_bytes()),
             span: u64::from_be_bytes(span.span_id().to_bytes()),
         }),
     }
 }
 
-/// Runs a future in the trace of a caller, such as an HTTP request with this header `traceparent`: what clients of any node send
-/// meanwhile belongs to the trace.
+/// Runs a future in a caller's trace, for example from the `traceparent` header of an HTTP request. All messages that
+/// the future sends belong to that trace.
 ///
-/// Programs that use `tracing-opentelemetry` need not call it: clients take the current span by themselves.
+/// Programs that use `tracing-opentelemetry` need not call this: clients use the current span automatically.
 ///
 /// # Errors
-/// If the text is no [W3C traceparent](https://www.w3.org/TR/trace-context/).
+/// If the text is not a [W3C traceparent](https://www.w3.org/TR/trace-context/).
 ///
 /// ```
 /// # use ringhold_client as ringhold;
@@ -73,10 +73,10 @@ mod tests {
         let context = TraceContext { trace: 0x0af7_6519_16cd_43dd_8448_eb21_1c80_319c, span: 0xb7ad_6b71_6920_3331 };
         let header = |sampled| Traceparent { context, sampled }.to_string();
         let ask = || async { said() };
-        assert_eq!(said(), Said::Nothing);
-        assert_eq!(in_trace(&header(true), ask()).unwrap().await, Said::Recorded(context));
-        assert_eq!(in_trace(&header(false), ask()).unwrap().await, Said::NotRecorded);
-        assert_eq!(said(), Said::Nothing);
+        assert_eq!(said(), CallerTrace::Nothing);
+        assert_eq!(in_trace(&header(true), ask()).unwrap().await, CallerTrace::Recorded(context));
+        assert_eq!(in_trace(&header(false), ask()).unwrap().await, CallerTrace::NotRecorded);
+        assert_eq!(said(), CallerTrace::Nothing);
         assert!(in_trace("nonsense", ask()).is_err());
     }
 }

@@ -187,7 +187,7 @@ pub async fn previewed_moves(console: &Console, token: Option<&str>) -> Result<V
     Ok(moves)
 }
 
-/// Returns a checksum of what plans are made from, except for the load.
+/// Returns a checksum of the planner's inputs, except for the load.
 async fn basis_of_plans(console: &Console) -> Result<u32, Error> {
     let (status, owners) = tokio::try_join!(cluster::status(&console.nodes), cluster::owners(&console.nodes))?;
     let nodes: Vec<_> = status.nodes.iter().map(|node| (node.number, node.draining)).collect();
@@ -196,7 +196,7 @@ async fn basis_of_plans(console: &Console) -> Result<u32, Error> {
 }
 
 async fn backup(console: &Console, token: Option<&str>) -> Result<Preview, Error> {
-    let (folder, token) = new_folder(console, "backup", token)?;
+    let (folder, token) = new_directory(console, "backup", token)?;
     let (status, path) = (cluster::status(&console.nodes).await?, folder.display().to_string());
     let effects = vec![
         format!(
@@ -210,8 +210,8 @@ async fn backup(console: &Console, token: Option<&str>) -> Result<Preview, Error
     Ok(Preview { token: Some(token), ..preview })
 }
 
-/// Returns a folder that is named after the time of its preview, and that time as a token.
-fn new_folder(console: &Console, what: &str, token: Option<&str>) -> Result<(PathBuf, String), Error> {
+/// Returns a directory that is named after the time of its preview, and that time as a token.
+fn new_directory(console: &Console, what: &str, token: Option<&str>) -> Result<(PathBuf, String), Error> {
     let now_ms = RealNetwork.wall_us() / 1_000;
     let at_ms = token.map_or(Some(now_ms), |token| token.parse().ok().filter(|at_ms| *at_ms <= now_ms));
     let at_ms = at_ms.ok_or_else(bad_token)?;
@@ -242,7 +242,7 @@ pub async fn tenants(console: &Console) -> Result<Vec<Tenant>, client::Error> {
     Ok(console.nodes.any(|admin| async move { admin.tenants().await }).await?.tenants)
 }
 
-/// Adds a tenant or changes its quota. `limits` are those of actors, memory and messages; an empty one stays as it is.
+/// Adds a tenant or changes its quota. `limits` are for actors, memory and messages; an empty one stays unchanged.
 async fn quota(console: &Console, name: &str, limits: [&str; 3]) -> Result<Preview, Error> {
     check_tenant_name(name)?;
     let tenants = tenants(console).await?;
@@ -299,7 +299,7 @@ fn certificate(
     check_tenant(tenant).map_err(Error::invalid)?;
     let grant = Grant { tenant: tenant.into(), role };
     SigningRequest::new(name, Some(grant.clone()), &RealNetwork).map_err(|why| Error::invalid(why.to_string()))?;
-    let (folder, token) = new_folder(console, &format!("certificate-{tenant}-{role}"), token)?;
+    let (folder, token) = new_directory(console, &format!("certificate-{tenant}-{role}"), token)?;
     let path = folder.display();
     let effects = vec![
         format!(

@@ -1,4 +1,4 @@
-//! `/console/types`, `/console/busy` and `/console/letters`: the actors of all nodes, and what could not be delivered to them.
+//! `/console/types`, `/console/busy` and `/console/letters`: the actors of all nodes, and their dead letters.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub async fn types_of_any(nodes: &Arc<Nodes>) -> Result<Vec<ActorType>, client::
     nodes.any(|admin| async move { admin.actor_types().await }).await
 }
 
-/// Sums the figures of each type over the nodes that answer.
+/// Sums the counters of each type over the nodes that answer.
 pub async fn types(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
     let asked = Instant::now();
     let now = nodes.each(|admin| async move { admin.actor_types().await }).await;

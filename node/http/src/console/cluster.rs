@@ -1,4 +1,4 @@
-//! `/console/cluster`: the nodes, their devices, the owners of the shards, and what is wrong.
+//! `/console/cluster`: the nodes, their devices, the owners of the shards, and current problems.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use super::{Answer, RECENT, principal};
 /// A certificate that expires within this time is a problem.
 const EXPIRY_WARNING_S: u64 = 30 * 86_400;
 
-/// What is kept from one look to the next.
+/// The state that is kept between samples.
 #[derive(Default)]
 pub struct Earlier {
     /// The oldest first.
@@ -31,13 +31,13 @@ pub struct Earlier {
     owners: Vec<Owned>,
 }
 
-/// What the nodes have said at one look.
+/// The answers of the nodes at one time.
 struct Sample {
     cluster: ClusterStatus,
     balance: Balance,
     health: Answers<Health>,
     statuses: BTreeMap<NodeNumber, Status>,
-    /// Of the last seconds.
+    /// The histograms of the last few seconds.
     latencies: NodeLatencies,
 }
 
@@ -96,7 +96,7 @@ pub async fn overview(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
     }))
 }
 
-/// Returns what a client of another tenant knows of the cluster: which nodes it has.
+/// Returns the only part of the status that a client of another tenant can see: the list of nodes.
 fn outline(nodes: &Nodes) -> ClusterStatus {
     let nodes =
         nodes.list().into_iter().map(|(number, (name, address))| Node { number, name, address, ..Node::default() });
@@ -104,7 +104,7 @@ fn outline(nodes: &Nodes) -> ClusterStatus {
 }
 
 impl Earlier {
-    /// Records the nodes' counts, and returns how they have grown lately. Nodes that are new to this have no figures yet.
+    /// Records the nodes' histograms, and returns their recent growth. A node's first sample yields nothing.
     fn lately(&mut self, now: NodeLatencies) -> NodeLatencies {
         self.latencies.retain(|(at, _)| at.elapsed() < RECENT);
         let lately = self.latencies.front().map(|(_, before)| {
@@ -163,7 +163,7 @@ impl Sample {
         })
     }
 
-    /// Returns what is wrong: silent nodes, other errors, warnings. Most of it is what `ringhold health` says.
+    /// Lists silent nodes, other errors and warnings. Most come from the same checks as `ringhold health`.
     fn problems(&self, owners: &[Owned], expires_s: Option<u64>) -> Value {
         let (mut errors, mut warnings) = (report::verdict(&self.cluster, None).reasons, Vec::new());
         let mut silent = Vec::new();

@@ -1,6 +1,7 @@
 //! The console: the files of its page, and the routes below `/console` that the page reads.
 //!
-//! Nothing here runs by itself. Nodes are asked when a page asks, and pages that ask at about the same time share the answer.
+//! Nothing runs in the background. Nodes are queried when a page sends a request, and concurrent pages share the
+//! answer.
 
 mod actions;
 mod actors;
@@ -40,7 +41,7 @@ pub struct Console {
     nodes: Arc<Nodes>,
     /// Each running action holds a read lock.
     running: Arc<RwLock<()>>,
-    /// The only folder below which anything is written.
+    /// The only directory that the console writes to.
     folder: PathBuf,
     cluster: (Shared, Mutex<cluster::Earlier>),
     types: (Shared, Mutex<actors::Earlier>),

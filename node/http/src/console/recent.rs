@@ -1,4 +1,4 @@
-//! `/console/history`, `/console/slow` and `/console/traces`: what the nodes remember of the recent past.
+//! `/console/history`, `/console/slow` and `/console/traces`: the nodes' recent metrics, slow asks and traces.
 
 use std::sync::Arc;
 

@@ -53,7 +53,7 @@ impl Schemas {
         reference(&name)
     }
 
-    /// Describes a type. The names of its structs and enums begin with that of the actor type.
+    /// Describes a type. The names of its structs and enums are prefixed with the actor type's name.
     pub fn of(&mut self, actor: &str, ty: &Type) -> Value {
         match ty.shape() {
             Shape::Scalar(Scalar::Bool) => json!({"type": "boolean"}),

@@ -1,4 +1,4 @@
-//! The parts of the document that are the same for all actor types: parameters, errors and what describes the cluster.
+//! The parts of the document that all actor types share: parameters, errors and common schemas.
 
 use std::collections::BTreeMap;
 

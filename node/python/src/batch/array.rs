@@ -8,16 +8,17 @@ use ringhold_actor::schema::Scalar;
 
 /// The values of one column, in one or more parts.
 pub struct Column {
-    /// Each with its first row.
+    /// Each part with the index of its first row.
     parts: Vec<(usize, Array)>,
     rows: usize,
-    /// What keeps the memory of the parts. A `Py` can be dropped on any thread without waiting for the interpreter.
+    /// The objects that own the memory of the parts. A `Py` can be dropped on any thread without waiting for the
+    /// interpreter.
     owners: Vec<Py<PyAny>>,
 }
 
 /// Values by position. NumPy's arrays of several dimensions count positions in bytes below the first dimension.
 pub struct Array {
-    /// It is added to every position.
+    /// The offset that is added to every position.
     pub offset: isize,
     /// A bit for each position, which is 0 for a null.
     pub validity: Option<Address>,
@@ -66,9 +67,9 @@ pub enum Values {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Item {
     Scalar(Scalar),
-    /// So many bytes, padded with zeros.
+    /// This many bytes, padded with zeros.
     Bytes(isize),
-    /// So many code points of four bytes, padded with zeros.
+    /// This many code points of four bytes, padded with zeros.
     Chars(isize),
 }
 
@@ -89,7 +90,7 @@ pub enum Cell<'a> {
     Float(f64, u32),
     Text(Text<'a>),
     List(List<'a>),
-    /// It points outside of its array.
+    /// The value points outside its array.
     Broken,
 }
 
@@ -179,10 +180,11 @@ impl Array {
         }
     }
 
-    /// Does the same for the rarer layouts, given a position with the offset.
+    /// Reads a value of the rarer layouts. `position` includes the offset.
     unsafe fn get_other(&self, position: isize) -> Cell<'_> {
         let text = |at, start, len| Cell::Text(Text { at, start, len, is_utf32: false });
-        // SAFETY: the caller's. What is read from the array is compared with the size of what it points into.
+        // SAFETY: the caller's guarantee. Every offset that is read from the array is checked against the size of its
+        // buffer.
         unsafe {
             match &self.values {
                 Values::Nulls => Cell::Null,

@@ -17,7 +17,7 @@ pub fn column(value: &Bound<'_, PyAny>) -> PyResult<Option<Column>> {
     let mut column = Column::empty();
     if let Some(export) = value.getattr_opt("__arrow_c_array__")? {
         let (schema, array): (Bound<PyCapsule>, Bound<PyCapsule>) = export.call0()?.extract()?;
-        // SAFETY: capsules of these names hold these structs, and the array is of that schema.
+        // SAFETY: capsules of these names hold these structs, and the array matches the schema.
         return unsafe {
             let schema = schema.pointer_checked(Some(c"arrow_schema"))?.cast().as_ref();
             let part = array.pointer_checked(Some(c"arrow_array"))?.cast::<ArrowArray>().as_ref();
@@ -65,7 +65,7 @@ unsafe fn next<T>(py: Python<'_>, stream: NonNull<ArrowArrayStream>, get: Getter
 /// Describes an array; `None` if its type is not read in place.
 ///
 /// # Safety
-/// The array is of this schema, and both are as the interface specifies.
+/// The array matches the schema, and both conform to the interface.
 unsafe fn import(schema: &ArrowSchema, array: &ArrowArray) -> Option<Array> {
     let (schema, array) = (schema.fields(), array.fields());
     // SAFETY: the caller's: each format has the buffers and children that are read here.

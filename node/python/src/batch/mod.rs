@@ -74,7 +74,7 @@ struct Invalid(usize, usize, Box<Flaw>);
 
 #[pymethods]
 impl Batch {
-    /// `fields` has all fields. Those that are not among `columns` are the same for all rows.
+    /// `fields` contains all fields. Any field that is not in `columns` has the same value in all rows.
     #[new]
     fn new(
         actors: Bound<'_, ActorType>,
@@ -162,7 +162,7 @@ impl Rows {
         Err(errors::message_error(py, text, &other.path, None, &format!("{} rows", first.rows)))
     }
 
-    /// Checks all rows, and then runs `sending` until it ends or the cluster is closed.
+    /// Checks all rows, and then runs `sending` until it finishes or the cluster is closed.
     async fn send(
         &self,
         session: &Session,
@@ -191,7 +191,7 @@ impl Rows {
         Ok(())
     }
 
-    /// Returns what sending has returned, unless a value was invalid.
+    /// Returns the result of sending, unless a value was invalid.
     fn outcome<T>(&self, py: Python<'_>, sent: Result<T, Invalid>) -> PyResult<T> {
         match sent {
             Err(Invalid(index, row, flaw)) => Err(self.sources().nth(index).expect("it was checked").error(py, row, *flaw)),

@@ -49,7 +49,7 @@ pub struct Memory(pub Vec<u8>);
 impl Collector {
     pub fn new(schema: Arc<Schema>, rows: usize) -> PyResult<Collector> {
         let variants = vec![Vec::new(); super::variants(&schema.reply).len()];
-        // An allocation that fails later ends the process, so try for the size of the replies too.
+        // A later allocation failure would abort the process, so also try to reserve memory for the replies.
         let mut tags = Vec::new();
         tags.try_reserve_exact(rows.saturating_mul(4 + schema.reply.size())).map_err(|_| {
             PyMemoryError::new_err(format!("the replies of {rows} rows do not fit in memory: ask in smaller batches"))

@@ -9,7 +9,7 @@ use super::target::{Flaw, Target};
 use super::{arrow, buffer};
 use crate::errors;
 
-/// So many rows are converted or checked between two looks for signals.
+/// How many rows are converted or checked between two checks for signals.
 pub const ROWS_AT_ONCE: usize = 1 << 16;
 
 /// A `Column` of `ringhold/_batch.py`.
@@ -22,7 +22,7 @@ pub struct Input<'py> {
 
 /// A value of `size` bytes for each row.
 pub struct Source {
-    /// What errors call it.
+    /// The name in error messages.
     pub path: String,
     expected: String,
     pub size: usize,

@@ -129,7 +129,7 @@ impl Target {
                 _ => return flaw(cell, "it is not valid UTF-8"),
             },
             (Target::Option { .. }, Cell::Null) => {}
-            // NumPy and pandas have no other way to say that an integer is missing.
+            // NumPy and pandas have no other way to mark an integer as missing.
             (Target::Option { some, .. }, Cell::Float(number, _))
                 if number.is_nan() && !matches!(**some, Target::F32 | Target::F64) => {}
             (Target::Option { offset, size, some }, _) => {

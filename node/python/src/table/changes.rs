@@ -1,6 +1,7 @@
-//! A feed whose every change carries the cursor from which to go on after it.
+//! A feed in which every change carries the cursor from which to resume after it.
 //!
-//! Waiting for a change and taking it are two steps, so that a wait that is cancelled just as it ends loses nothing.
+//! Waiting for a change and taking it are two steps, so that a wait that is cancelled just as it completes loses
+//! nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,13 +48,13 @@ struct FeedState {
 
 struct Inlet {
     changes: Changes<Untyped>,
-    /// What has arrived and waits for its cursor.
+    /// A change that has arrived and waits for its cursor.
     held: Option<Result<Change, TableError>>,
 }
 
 struct Outlet {
     ready: Option<Result<Change, TableError>>,
-    /// It covers nothing that has not been taken.
+    /// The cursor covers only changes that were taken.
     cursor: String,
 }
 
@@ -120,7 +121,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Converts what `changes` has just returned. Returns `None` if that only moved the cursor.
+    /// Converts the latest result of `changes`. Returns `None` if it only moved the cursor.
     fn new(change: client::Change, changes: &Changes<Untyped>) -> Option<Change> {
         let bare = |kind| {
             let (rows, cursor) = (Rows::none(changes.selection()), changes.cursor().to_string());

@@ -1,4 +1,4 @@
-//! Snapshots, tables and changes. `ringhold/_tables.py` wraps these classes in those that users see.
+//! Snapshots, tables and changes. `ringhold/_tables.py` wraps these classes for users.
 
 mod changes;
 mod rows;
@@ -38,7 +38,7 @@ where
     Call::new(work, |py, result| result.map_err(|error| errors::of_table(py, &error))?.into_py_any(py))
 }
 
-/// Which actors to read, and what of them. Python passes a tuple.
+/// A filter, columns and a tenant. Python passes a tuple.
 #[derive(FromPyObject)]
 struct Choice(Option<String>, Option<String>, Option<String>);
 
@@ -130,7 +130,8 @@ impl Table {
     }
 }
 
-/// One pass over a table. It asks nothing of the nodes until rows are wanted: many readers open a table only for its columns.
+/// One pass over a table. It sends no request until rows are needed, because many readers open a table only for its
+/// columns.
 enum Reading {
     Unopened(client::Table<Untyped>),
     Open(Batches),

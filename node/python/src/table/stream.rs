@@ -1,8 +1,8 @@
 //! Exports rows through Arrow's C stream interface: <https://arrow.apache.org/docs/format/CStreamInterface.html>.
 //!
-//! A reader may call from any thread, one at a time, and may hold the interpreter on another while it waits for that one. So a
-//! callback touches the interpreter only on the Python thread that opened the stream: there it looks for signals, and lets other
-//! threads run while it waits.
+//! A reader may call from any thread, one at a time, and may hold the interpreter on another thread while it waits. So
+//! a callback touches the interpreter only on the Python thread that opened the stream. There it checks for signals,
+//! and lets other threads run while it waits.
 
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::ptr;
@@ -15,7 +15,7 @@ use ringhold_client::client::{ArrowArray, ArrowSchema};
 use tokio::time::timeout;
 
 use super::{Rows, TableReader};
-use crate::call::{SIGNALS_EVERY, block_on};
+use crate::call::{SIGNAL_CHECK_INTERVAL, block_on};
 
 const EIO: c_int = 5;
 
@@ -73,7 +73,8 @@ impl StreamState {
         let is_python = unsafe { !pyo3::ffi::PyGILState_GetThisThreadState().is_null() };
         let may_attach = is_python && thread::current().id() == self.opener;
         loop {
-            let wait = || reader.next_rows().and_then(|next| block_on(async { timeout(SIGNALS_EVERY, next).await }));
+            let wait =
+                || reader.next_rows().and_then(|next| block_on(async { timeout(SIGNAL_CHECK_INTERVAL, next).await }));
             let attached = may_attach.then(|| Python::try_attach(|py| check_signals(py).map(|()| py.detach(wait))));
             match attached.flatten().unwrap_or_else(|| Ok(wait()))? {
                 Ok(Ok(rows)) => return rows.map_err(|error| error.to_string()),

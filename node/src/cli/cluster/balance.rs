@@ -1,4 +1,4 @@
-//! How the cluster's shards are spread, and what the cluster does about it: `cluster status` and `health cluster`.
+//! The distribution of shards and the balancer's work, for `cluster status` and `health cluster`.
 
 use ringhold_cluster::balancer::{Balancing, FailedMove};
 use ringhold_wire::wire::Verdict;
@@ -32,14 +32,15 @@ pub async fn health(admin: &Admin) -> Result<(Verdict, DiskHealth), Failure> {
     Ok((verdict(&status, balance.as_ref()), disks))
 }
 
-/// Asks how the shards are spread. `None`: the node is of an earlier release, or its leader does not answer.
+/// Fetches the distribution of shards. Returns `None` if the node runs an earlier release, or its leader does not
+/// answer.
 async fn balance(admin: &Admin, status: &Status) -> Option<Balance> {
     // A node without the setting would close the connection.
     setting(status, "rebalance")?;
     admin.balance().await.ok()
 }
 
-/// Returns what `cluster status` says about it.
+/// Returns the lines about balancing in `cluster status`.
 fn facts(status: &Status, balance: Option<&Balance>) -> Vec<(&'static str, String)> {
     let Some(mode) = setting(status, "rebalance") else { return Vec::new() };
     let balancing = balance.and_then(|balance| balance.balancing.as_ref()).filter(|_| mode == "auto");

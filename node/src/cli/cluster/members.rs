@@ -1,4 +1,4 @@
-//! `node drain` and `node remove`: what nodes leave behind, and what that costs.
+//! `node drain` and `node remove`.
 
 use ringhold_cluster::state::{NodeNumber, Refused};
 use ringhold_wire::wire::admin::{Node, Status};
@@ -19,8 +19,8 @@ pub fn drain(globals: &Globals, which: &str, draining: bool, output: Output) -> 
     })
 }
 
-/// Removes nodes. `loses` means that they are gone for good, and that other nodes take over without the state that only
-/// these had.
+/// Removes nodes. `loses` means that they are permanently lost, and that other nodes take over without the state that
+/// only they stored.
 pub fn remove(globals: &Globals, which: &[String], loses: bool, yes: bool, output: Output) -> Result<u8, Failure> {
     connect::run(globals, async |admin| {
         let status = admin.status().await?;
@@ -85,8 +85,8 @@ pub fn remove(globals: &Globals, which: &[String], loses: bool, yes: bool, outpu
     })
 }
 
-/// Returns why the state of these nodes must not be given up yet: a node that stays in the cluster, but is away as well,
-/// has a complete copy of one of their devices.
+/// Explains why these nodes must not be abandoned yet: a remaining member, which is also down, has an in-sync replica
+/// of one of their devices.
 fn surviving_replica(status: &Status, gone: &[&Node]) -> Option<String> {
     let is_gone = |number: NodeNumber| gone.iter().any(|node| node.number == number);
     let devices = status.devices.iter().filter(|device| device.shards > 0 && is_gone(device.node));

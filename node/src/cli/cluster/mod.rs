@@ -62,7 +62,7 @@ pub fn run(command: &ClusterCommand, globals: &Globals, registry: &Registry, out
     }
 }
 
-/// Makes a data folder that of the first node of a new cluster.
+/// Creates a cluster whose first node uses the data directory.
 fn init(globals: &Globals, output: Output) -> Result<u8, Failure> {
     let config = Config::load(globals.config.as_deref(), &config::overrides(globals))?;
     let failed = |error: &dyn ToString| Failure::new(exit::FAILED, error.to_string());
@@ -80,7 +80,7 @@ fn init(globals: &Globals, output: Output) -> Result<u8, Failure> {
     Ok(exit::OK)
 }
 
-/// Shows part of the cluster's status. The exit code is 1 if no majority could confirm that it is the newest.
+/// Shows part of the cluster's status. The exit code is 1 if no quorum has confirmed it.
 fn with_status(
     globals: &Globals,
     output: Output,
@@ -135,7 +135,7 @@ fn status_text(status: &Status, spread: &[(&str, String)]) -> String {
     let away = unreachable_shards(status);
     if away > 0 {
         let why = match status.agreed {
-            // Devices with a complete copy elsewhere have already started there.
+            // Devices with an in-sync replica have already failed over.
             true => "without a complete copy on another node",
             false => "which start nowhere else until a majority of the voters is available",
         };
@@ -200,7 +200,7 @@ fn devices_text(status: &Status) -> String {
     table.text()
 }
 
-/// Lists the nodes that replicate a device's checkpoints, and marks those that are behind.
+/// Lists the nodes that replicate a device's checkpoints, and marks the lagging ones.
 fn replicas(device: &Device) -> String {
     let each = device.replicas.iter().map(|node| match device.in_sync.contains(node) {
         true => node.to_string(),
@@ -277,8 +277,7 @@ pub async fn enrol(config: &Config, file: &Path) -> Result<(), Failure> {
         false => std::fs::read_to_string(file).map(|read| text = read),
     }
     .map_err(|e| bad(e.to_string()))?;
-    // Opened first, so that the certificates go into a valid data folder, and no other process can use the folder
-    // meanwhile.
+    // Open the data directory first, so that it is valid and locked when the certificates are written.
     let random = || {
         let mut bytes = [0; 16];
         RealNetwork.random(&mut bytes);

@@ -18,23 +18,23 @@ pub struct Options {
     /// The tenant to add, change or remove; without a name, all are listed
     name: Option<String>,
 
-    /// How many actors it may have: a number, or `none` for no limit
+    /// The tenant's limit of actors: a number, or `none` for no limit
     #[arg(long, value_name = "COUNT", value_parser = count_limit, requires = "name")]
     actors: Option<Limit>,
 
-    /// How much memory its actors may take: 500MiB, 4GiB, or `none`
+    /// The limit of memory for the tenant's actors: 500MiB, 4GiB, or `none`
     #[arg(long, value_name = "SIZE", value_parser = size_limit, requires = "name")]
     memory: Option<Limit>,
 
-    /// How many messages its clients may send in a second: a number, or `none`
+    /// The limit of messages per second from the tenant's clients: a number, or `none`
     #[arg(long, value_name = "COUNT", value_parser = count_limit, requires = "name")]
     messages: Option<Limit>,
 
-    /// Remove it. It must have no actors: `ringhold actor delete --tenant NAME --all` deletes them
+    /// Remove the tenant, which must have no actors: `ringhold actor delete --tenant NAME --all` deletes them
     #[arg(long, requires = "name", conflicts_with_all = ["actors", "memory", "messages"])]
     remove: bool,
 
-    /// Add or remove it without asking
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
 }

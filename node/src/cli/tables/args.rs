@@ -25,7 +25,7 @@ pub struct WhichActors {
     #[command(flatten)]
     pub only: FilterArgs,
 
-    /// The tenant whose actors they are, in place of your own: see `ringhold cluster tenant`
+    /// The actors' tenant, if not your own: see `ringhold cluster tenant`
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<String>,
 }
@@ -49,19 +49,19 @@ pub struct ListArgs {
     #[arg(long, value_name = "COLUMNS", allow_hyphen_values = true)]
     pub sort: Option<String>,
 
-    /// How many, at most [default: 100 in a table, all in other formats]
+    /// The most rows [default: 100 in a table, all in other formats]
     #[arg(long, value_name = "COUNT", value_parser = limit)]
     pub limit: Option<u64>,
 
-    /// What to show, separated by commas: fields of the state, _key, _name, _handled, _faults, _shard
+    /// The columns to show, separated by commas: fields of the state, _key, _name, _handled, _faults, _shard
     #[arg(long, value_name = "COLUMNS")]
     pub columns: Option<String>,
 
-    /// How to print them [default: table]
+    /// The output format [default: table]
     #[arg(long, value_enum)]
     pub format: Option<Format>,
 
-    /// If a node is away, print what the others have; the exit code is still 1
+    /// If a node is down, print the actors of the other nodes; the exit code is still 1
     #[arg(long)]
     pub partial: bool,
 }
@@ -75,7 +75,7 @@ pub struct CountArgs {
     #[command(flatten)]
     pub which: WhichActors,
 
-    /// If a node is away, count what the others have; the exit code is still 1
+    /// If a node is down, count the actors of the other nodes; the exit code is still 1
     #[arg(long)]
     pub partial: bool,
 }
@@ -85,7 +85,7 @@ pub struct ChangesArgs {
     #[command(flatten)]
     pub which: WhichActors,
 
-    /// What to show beside the key, separated by commas: fields of the state, _handled, _faults, _shard
+    /// The columns to show beside the key, separated by commas: fields of the state, _handled, _faults, _shard
     #[arg(long, value_name = "COLUMNS")]
     pub columns: Option<String>,
 
@@ -93,15 +93,15 @@ pub struct ChangesArgs {
     #[arg(long, requires = "filter")]
     pub unmatched: bool,
 
-    /// Begin with all actors as they are now, unless there is a cursor to go on from
+    /// Begin with the current state of all actors, unless there is a cursor to resume from
     #[arg(long)]
     pub all: bool,
 
-    /// Go on from the cursor in this file, if it exists, and keep it up to date
+    /// Resume from the cursor in this file, if it exists, and keep the file up to date
     #[arg(long, value_name = "FILE", value_parser = path())]
     pub cursor: Option<PathBuf>,
 
-    /// How to print them [default: table, or jsonl with --json]
+    /// The output format [default: table, or jsonl with --json]
     #[arg(long, value_enum)]
     pub format: Option<Format>,
 }
@@ -115,7 +115,7 @@ pub struct ExportArgs {
     #[command(flatten)]
     pub only: FilterArgs,
 
-    /// The tenant whose actors they are, in place of your own: see `ringhold cluster tenant`
+    /// The actors' tenant, if not your own: see `ringhold cluster tenant`
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<String>,
 
@@ -134,15 +134,15 @@ pub struct ImportArgs {
     #[arg(long = "type", value_name = "TYPE")]
     pub type_name: Option<String>,
 
-    /// The tenant that gets them [default: the one that they were exported from]
+    /// The tenant that receives the actors [default: the tenant of the export]
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<String>,
 
-    /// Replace the state of actors that exist; without it they are kept as they are
+    /// Replace the state of existing actors; by default they are kept
     #[arg(long)]
     pub replace: bool,
 
-    /// Do it without asking
+    /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
 }
@@ -158,8 +158,8 @@ pub struct DeleteArgs {
     #[arg(value_name = "TYPE")]
     pub type_name: Option<String>,
 
-    /// One actor's key: a number, a name of up to 8 bytes, or hash:TEXT for longer text; number:N and name:TEXT if it
-    /// could be either
+    /// One actor's key: a number, a name of up to 8 bytes, or hash:TEXT for longer text; write number:N or name:TEXT if
+    /// it is ambiguous
     pub key: Option<String>,
 
     #[command(flatten)]
@@ -172,15 +172,15 @@ pub struct DeleteArgs {
     #[command(flatten)]
     pub of: TenantArgs,
 
-    /// Do it without asking
+    /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
 }
 
-/// What to bring back into a running cluster.
+/// The actors to restore into a running cluster.
 #[derive(Args)]
 pub struct RestoreArgs {
-    /// Bring back only the actors of this type, into the cluster that runs
+    /// Restore only the actors of this type, into the running cluster
     #[arg(long = "type", value_name = "TYPE")]
     pub type_name: Option<String>,
 
@@ -188,11 +188,11 @@ pub struct RestoreArgs {
     #[arg(long = "where", value_name = "FILTER", allow_hyphen_values = true, requires = "type_name")]
     pub filter: Option<String>,
 
-    /// With --type: the tenant whose actors they are, in place of your own
+    /// With --type: the actors' tenant, if not your own
     #[arg(long, value_name = "NAME", requires = "type_name")]
     pub tenant: Option<String>,
 
-    /// With --type: do it without asking
+    /// With --type: do not ask for confirmation
     #[arg(long, requires = "type_name")]
     pub yes: bool,
 }

@@ -32,7 +32,7 @@ pub struct Aligned {
 }
 
 struct Column {
-    /// Its place among the values of a row; `None` for the key as people type it.
+    /// The column's index among the values of a row; `None` for the key as users type it.
     value: Option<usize>,
     width: usize,
     is_number: bool,

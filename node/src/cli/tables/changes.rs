@@ -58,7 +58,7 @@ pub fn changes(globals: &Globals, args: &ChangesArgs, output: Output) -> Result<
                 ended = follow(&mut changes, &lines, &mut file) => ended,
             }
         });
-        // The cursor covers only what has been printed, however this ends.
+        // The cursor covers only printed changes, so store it after a failure too.
         ended.await.and(store(&mut file, &changes))?;
         Ok(exit::OK)
     };
@@ -177,7 +177,7 @@ impl Lines {
         }
     }
 
-    /// Ends a line that has so many of the selection's columns.
+    /// Pads and terminates a line that contains this many of the selection's columns.
     fn end_csv(&self, columns: usize, out: &mut Vec<u8>) {
         out.extend(std::iter::repeat_n(b',', self.selection.names().len() - columns));
         out.push(b'\n');

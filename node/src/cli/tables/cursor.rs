@@ -11,11 +11,11 @@ use crate::client::Cursor;
 /// Longer than any cursor.
 const CURSOR_BYTES_MAX: u64 = 1 << 20;
 /// How often a cursor is stored that has advanced without a line of output. One that is too old would begin with the whole table.
-const QUIET_STORE_EVERY: Duration = Duration::from_secs(5);
+const QUIET_STORE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct CursorFile {
     path: PathBuf,
-    /// What the file has, and since when.
+    /// The file's content, and when it was written.
     stored: String,
     stored_at: Instant,
 }
@@ -44,7 +44,7 @@ impl CursorFile {
 
     /// Returns whether a cursor is worth storing although no line was printed since the last.
     pub fn is_stale(&self) -> bool {
-        self.stored_at.elapsed() >= QUIET_STORE_EVERY
+        self.stored_at.elapsed() >= QUIET_STORE_INTERVAL
     }
 
     /// Replaces the file atomically, unless it has this cursor.

@@ -41,7 +41,7 @@ fn import_from(globals: &Globals, args: &ImportArgs, folder: &Path, output: Outp
             let hint = format!("the export is of tenant `{from}`: `--tenant {own}` imports it into your own");
             scope.enter(from).map_err(|failure| failure.and(&hint))?;
         }
-        // An import for one tenant changes what all share only on request.
+        // An import for one tenant changes shared types only on request.
         let is_meant = |file: &RowFile| args.type_name.is_some() || !scope.is_foreign(&file.schema);
         let (files, left_out): (Vec<RowFile>, Vec<RowFile>) = files.into_iter().partition(is_meant);
         let left_out: Vec<String> = left_out.into_iter().map(|file| file.schema.name).collect();
@@ -123,7 +123,7 @@ pub(super) fn source(kind: &str, location: &Location) -> String {
     }
 }
 
-/// Imports the files one after the other, and returns what became of each.
+/// Imports the files one after the other, and returns the result of each.
 pub(super) async fn send(
     scope: &Scope<'_>,
     files: &[RowFile],

@@ -93,7 +93,7 @@ fn if_lacking(partial: bool) -> IfLacking {
     }
 }
 
-/// Says what the output lacks, and returns the exit code.
+/// Reports the missing actors, if any, and returns the exit code.
 fn end(lacking: &[Lacking]) -> u8 {
     if lacking.is_empty() {
         return exit::OK;
@@ -106,7 +106,7 @@ fn end(lacking: &[Lacking]) -> u8 {
 struct Listing {
     form: Form,
     names: TypeNames,
-    /// What has not been printed.
+    /// The output that has not been printed yet.
     out: Vec<u8>,
     rows: u64,
     stdout: Stdout,
@@ -122,7 +122,7 @@ enum Form {
 #[derive(PartialEq, Eq)]
 enum Stdout {
     Empty,
-    /// It waits for its reader.
+    /// A write is waiting for the reader.
     Printing,
     Printed,
 }
@@ -208,7 +208,8 @@ impl Listing {
         Ok(())
     }
 
-    /// Ends the command after a failure. JSON that has begun gets the error as its last field, so that it stays one value.
+    /// Finishes the command after a failure. JSON that has begun gets the error as its last field, so that it stays one
+    /// value.
     fn break_off(self, failure: Failure) -> Result<u8, Failure> {
         if self.stdout == Stdout::Empty {
             return Err(failure);

@@ -1,7 +1,7 @@
 //! The commands about many actors at once: `actor list`, `count`, `changes`, `export`, `import` and `delete`, and `cluster restore`
 //! of one type.
 //!
-//! They may run for long, so `--deadline` limits each wait for the nodes and not the whole command.
+//! These commands may run for long, so `--deadline` limits each wait for the nodes and not the whole command.
 
 pub mod args;
 mod cells;
@@ -64,12 +64,12 @@ fn wrong(flag: &str, schema: &Schema, error: &ringhold_table::Error) -> Failure 
     Failure { details, ..Failure::coded(Code::InvalidArgument, format!("{flag} for `{}`: {error}", schema.name)) }
 }
 
-/// Says which shards cannot be read, and why: a line for each device.
+/// Lists the shards that cannot be read, with one line for each device.
 fn lacking_text(lacking: &[Lacking]) -> String {
     lacking.iter().map(|lacks| format!("\n  {}", super::output::printable(&lacks.to_string()))).collect()
 }
 
-/// Says which types were done before a failure; nothing if there are none.
+/// Lists the types that were finished before a failure, if any.
 fn finished<'a>(schemas: impl Iterator<Item = &'a Schema>) -> String {
     let names: Vec<String> = schemas.map(|schema| format!("`{}`", schema.name)).collect();
     if names.is_empty() { String::new() } else { format!("done before that: {}", names.join(", ")) }

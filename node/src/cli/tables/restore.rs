@@ -91,7 +91,7 @@ fn restore_copy(
     })
 }
 
-/// Says which actors of the type are not restored.
+/// Describes the actors of the type that are not restored.
 fn notes(name: &str, args: &RestoreArgs, others: &OtherTenants) -> String {
     let mut text = match &args.filter {
         Some(_) => "all other actors stay as they are\n".into(),
@@ -130,7 +130,7 @@ async fn extract(
     }
     let built = registry.by_name(&now.name).into_iter();
     let built = built.flat_map(|built| built.formers.iter().map(|former| &former.schema).chain([&built.schema]));
-    // It is deleted on this side, also if the thread is still at work.
+    // The directory is deleted by this task, even if the thread is still running.
     let scratch =
         tempfile::Builder::new().prefix("ringhold-restore.").permissions(Permissions::from_mode(0o700)).tempdir();
     let scratch = scratch.map_err(|error| no_scratch(&error))?;

@@ -15,8 +15,8 @@ use crate::client::admin::Admin;
 use crate::client::dynamic::{check_other_tenant, find_type, type_names};
 use crate::client::{Client, Snapshot, Table, TableError, Untyped};
 
-/// How long the nodes have to release a snapshot; later they do so by themselves.
-const CLOSE_LIMIT: Duration = Duration::from_secs(2);
+/// How long to wait for the nodes to release a snapshot. Otherwise the snapshot expires.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The actors of one tenant in the cluster of a node.
 pub struct Scope<'a> {
@@ -63,12 +63,12 @@ impl<'a> Scope<'a> {
         self.tenancy.shared.contains(&schema.type_id())
     }
 
-    /// Returns whether the actors of a type are not the tenant's own. Those that all share belong to the default tenant.
+    /// Returns whether the actors of a type belong to another tenant. Shared actors belong to the default tenant.
     pub fn is_foreign(&self, schema: &Schema) -> bool {
         self.is_shared(schema) && self.tenant != DEFAULT_TENANT
     }
 
-    /// Refuses to change what all tenants share in the name of another tenant.
+    /// Refuses to change shared actors on behalf of another tenant.
     pub fn check_changes(&self, schema: &Schema) -> Result<(), Failure> {
         match self.other_tenant().filter(|_| self.is_shared(schema)) {
             None => Ok(()),
@@ -94,7 +94,7 @@ impl<'a> Scope<'a> {
         printable(&format!("{} ({}, with node `{}`)", self.place(), welcome.home, welcome.node.name))
     }
 
-    /// Says how many actors of a type there are.
+    /// Formats a number of actors of a type.
     pub fn counted(&self, actors: u64, schema: &Schema) -> String {
         let shared = if self.is_shared(schema) { " (which all tenants share)" } else { "" };
         format!("{} of `{}`{shared}", counted(actors, "actor"), schema.name)
@@ -111,7 +111,7 @@ impl<'a> Scope<'a> {
         table
     }
 
-    /// Takes a snapshot, reads it, and closes it however that ends.
+    /// Takes a snapshot, reads it, and closes it even after a failure.
     pub async fn read<T>(
         &self,
         lacking: IfLacking,
@@ -124,12 +124,12 @@ impl<'a> Scope<'a> {
             }
             _ => interruptible(read(&snapshot)).await,
         };
-        let _ = timeout(CLOSE_LIMIT, snapshot.close()).await;
+        let _ = timeout(CLOSE_TIMEOUT, snapshot.close()).await;
         result
     }
 }
 
-/// What to do with a snapshot that lacks shards.
+/// How to treat a snapshot that lacks shards.
 #[derive(Clone, Copy)]
 pub enum IfLacking {
     /// Fail, and add this line.

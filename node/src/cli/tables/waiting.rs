@@ -1,4 +1,4 @@
-//! Waits that a signal ends, and that keep the connection to the node alive.
+//! Waits that a signal interrupts, and that keep the connection to the node alive.
 
 use std::io::{IsTerminal, Write, stderr, stdout};
 use std::thread;
@@ -27,13 +27,13 @@ pub async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) ->
     until_signal(work).await?.ok_or_else(|| Failure::new(exit::FAILED, "interrupted"))
 }
 
-/// Does the same for work that changes actors.
+/// Like [`interruptible`], for work that changes actors.
 pub async fn edit<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let interrupted = "interrupted: some actors may have been changed, and the same command does the rest";
     until_signal(work).await?.ok_or_else(|| Failure::new(exit::FAILED, interrupted))
 }
 
-/// Runs blocking work on a thread that the process does not wait for when it ends.
+/// Runs blocking work on a thread that does not delay the exit of the process.
 pub async fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
@@ -43,7 +43,7 @@ pub async fn on_thread<T: Send + 'static>(
     result.await.unwrap_or_else(|_| Err(Failure::new(exit::FAILED, "a thread of the command has panicked")))
 }
 
-/// As [`Output::confirm`], for as long as the user takes.
+/// Like [`Output::confirm`], but keeps the connection alive while the user decides.
 pub async fn confirm(output: Output, what: String, question: &'static str) -> Result<(), Failure> {
     let answered = until_signal(on_thread(move || output.confirm(&what, question))).await?;
     answered.ok_or_else(|| Failure::new(exit::FAILED, "nothing was changed"))

@@ -1,4 +1,4 @@
-//! Giving up messages whose outcome can no longer be known: those of one link, or all when the client ends.
+//! Abandons messages whose outcome can no longer be known: on one link, or on all links when the client stops.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use ringhold_wire::transport::Lost;
 use super::Link;
 use crate::client::asks::Asks;
 use crate::client::outbox::Outbox;
-use crate::client::routes::{Learnt, Routes, strays_of};
+use crate::client::routes::{RouteChange, Routes, strays_of};
 use crate::client::{Error, Shared};
 
-/// Gives up what was written on a link, and these asks, because their outcome can no longer be known: asks fail, tells
-/// are counted. Messages that `learnt` has just assigned to another node stay, to be redistributed. Returns the wakers
-/// to wake. The caller holds the outbox's lock.
+/// Abandons the messages written on a link, and the asks in `waiting`, because their outcome can no longer be known.
+/// Asks fail, and tells are counted. Messages that `learnt` has just assigned to another node are kept for
+/// redistribution. Returns the wakers to wake. The caller holds the outbox's lock.
 #[must_use]
 pub(super) fn give_up_written(
     shared: &Shared,
-    (routes, learnt): (&Routes, Option<&Learnt>),
+    (routes, learnt): (&Routes, Option<&RouteChange>),
     asks: &mut Asks,
     link: &Link,
     waiting: &BTreeSet<u64>,
@@ -42,7 +42,7 @@ pub(super) fn give_up_written(
     wakers
 }
 
-/// Does the same for the messages that wait to be written.
+/// Abandons the messages that have not been written yet.
 pub(super) fn give_up_unsent(shared: &Shared, outbox: &mut Outbox, index: usize, lost: &Lost) {
     let out = &mut outbox.links[index];
     let tells = std::mem::take(&mut out.unsent.tells);
@@ -60,7 +60,7 @@ fn report(shared: &Shared, link: &Link, tells: u64, lost: &Lost) {
     }
 }
 
-/// Ends the client: nothing can be sent any more, and nothing will be answered.
+/// Stops the client: nothing can be sent any more, and nothing will be answered.
 pub(super) fn end(shared: &Shared, failed: Error, lost: &Lost) {
     let links: Vec<Arc<Link>> = {
         let mut outbox = shared.outbox.lock();

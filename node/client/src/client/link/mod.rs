@@ -22,7 +22,7 @@ use ringhold_wire::wire::{Before, Close, Denied, Lane, MESSAGES, Refused, Resume
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::connect::{Connected, NoneWould, connect_again, connect_any};
+use super::connect::{ConnectFailure, Connected, connect_again, connect_any};
 use super::outbox::Outbox;
 use super::retained::Retained;
 use super::shared::ClientState;
@@ -133,8 +133,9 @@ impl Link {
     }
 }
 
-/// How often a first connection is tried again because the client's tenant, say, was added meanwhile.
-const AGAIN_MAX: usize = 3;
+/// How often the first connection is retried because the client's rights changed meanwhile, for example when its tenant
+/// was added.
+const RIGHTS_RETRIES_MAX: usize = 3;
 
 /// Makes the first connection. The caller handles its errors.
 pub(super) async fn connect_first(options: Options) -> Result<(Arc<Shared>, Session), Error> {
@@ -142,7 +143,7 @@ pub(super) async fn connect_first(options: Options) -> Result<(Arc<Shared>, Sess
     options.network.random(&mut client);
     let lane = Lane { client, first: 1, ..Lane::default() };
     let mut connected = connect_any(&options, &options.addresses, &lane).await;
-    for _ in 0..AGAIN_MAX {
+    for _ in 0..RIGHTS_RETRIES_MAX {
         match &connected {
             Err(none) if none.has_changed() => {}
             _ => break,
@@ -195,7 +196,7 @@ pub(super) struct Session {
 enum Stop {
     /// The client is closing, and this link has finished its work or was lost before.
     Closed(Option<Lost>),
-    /// The client cannot go on.
+    /// The client cannot continue.
     Failed(Error, Lost),
     /// Another link has ended the client.
     Over,
@@ -386,7 +387,7 @@ async fn reach(
             },
             Err(none) => none,
         };
-        let NoneWould { error, hopeless, .. } = none;
+        let ConnectFailure { error, hopeless, .. } = none;
         let given_up = shared.options.reconnect_limit.is_some_and(|limit| started.elapsed() >= limit);
         if hopeless || given_up {
             return Err(Stop::Failed(error, lost.cloned().unwrap_or(Lost::Here)));
@@ -515,8 +516,8 @@ fn join(
             let learnt = outbox.routes.restart_link(link.index, welcome.number);
             driven.extend(outbox.deal(&learnt, &asks));
         }
-        // Messages for shards that have moved to other nodes are not for this node to have forgotten, and it has not
-        // received those for the shards that it got since.
+        // Update the routes first: only messages that this node received, for shards that it still owns, can be lost
+        // with the session.
         let learnt = outbox.routes.learn(&welcome.owners);
         if at_home && welcome.resumed == Resumed::Forgotten {
             let (waiting, routes) = (said.waiting().collect(), (&outbox.routes, learnt.as_ref()));

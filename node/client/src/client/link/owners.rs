@@ -13,8 +13,8 @@ use super::super::Shared;
 use super::request::exchange;
 use super::{Link, start};
 
-/// Looks for a newer table of shard owners when this link's node is unreachable: asks up to `count` connected nodes at once, until
-/// one has a newer table, or connects to another node.
+/// Fetches a newer table of shard owners when this link's node is unreachable. Asks up to `count` connected nodes
+/// concurrently, or connects to another node if none is connected.
 pub(super) async fn ask_others(shared: &Arc<Shared>, link: &Link, round: usize, count: usize) {
     let (live, others, before) = {
         let outbox = shared.outbox.lock();
@@ -32,21 +32,21 @@ pub(super) async fn ask_others(shared: &Arc<Shared>, link: &Link, round: usize, 
     for (connection, version) in live.into_iter().cycle().skip(first).take(count) {
         asked.spawn(async move { (ask_owners(&connection, version).await, connection) });
     }
-    let mut limit = OWNERS_LIMIT;
+    let mut limit = OWNERS_TIMEOUT;
     while let Ok(Some(answer)) = timeout(limit, asked.join_next()).await {
         if let Ok((Some(owners), connection)) = answer {
             learn(shared, &connection, &owners);
             if owners.version > before {
                 return;
             }
-            // Those that are still silent may be gone as well.
-            limit = GONE_AGAIN;
+            // The nodes that have not answered yet may be down too.
+            limit = UNRESPONSIVE_INTERVAL;
         }
     }
 }
 
-/// Looks for a newer table whenever this link's node owes an answer and is silent. A dead node looks like a silent
-/// connection for longer than other nodes need to take over its actors.
+/// Polls for a newer table while this link's node owes an answer and is silent. Other nodes take over a dead node's
+/// actors before its connection times out.
 pub(super) async fn ask_while_silent(
     shared: &Arc<Shared>,
     link: &Link,
@@ -64,8 +64,8 @@ pub(super) async fn ask_while_silent(
             (before, silent, gone) = (now, 0, 0);
             continue;
         }
-        if gone % OWN_EVERY == 0 {
-            let limit = GONE_AGAIN.max(connection.rtt() * 3);
+        if gone % OWN_POLL_ROUNDS == 0 {
+            let limit = UNRESPONSIVE_INTERVAL.max(connection.rtt() * 3);
             if let Ok(Some(_)) = timeout(limit, ask_owners(connection, version)).await {
                 // The node is alive, and its actors are just slow; or it is cut off from the others.
                 ask_others(shared, link, silent, 1).await;
@@ -89,8 +89,7 @@ fn owes(shared: &Shared, link: &Link) -> bool {
     asked || link.retained.lock().bytes() > 0
 }
 
-/// Does the same while the client is still connecting to a node: other nodes may own its shards by now, and the
-/// messages then go there.
+/// Polls for a newer table while the client is connecting to a node, because other nodes may own its shards by now.
 pub(super) async fn ask_while_connecting(shared: &Arc<Shared>, link: &Link) {
     for round in 0.. {
         sleep(pause_after(round)).await;
@@ -100,12 +99,12 @@ pub(super) async fn ask_while_connecting(shared: &Arc<Shared>, link: &Link) {
 
 /// Returns how long to wait before others are asked again about a node that does not answer: longer and longer.
 fn pause_after(rounds: usize) -> Duration {
-    (GONE_AGAIN * (1 + rounds / 20) as u32).min(SILENT_LONG)
+    (UNRESPONSIVE_INTERVAL * (1 + rounds / 20) as u32).min(SILENT_LONG)
 }
 
 /// Asks a node for the shard owners.
 pub(super) async fn ask_owners(connection: &Connection, version: u16) -> Option<Owners> {
-    match timeout(OWNERS_LIMIT, exchange(connection, version, &Request::Owners)).await {
+    match timeout(OWNERS_TIMEOUT, exchange(connection, version, &Request::Owners)).await {
         Ok(Ok(Response::Owners(owners))) => Some(owners),
         _ => None,
     }
@@ -127,15 +126,15 @@ pub(super) fn learn(shared: &Arc<Shared>, connection: &Connection, owners: &Owne
 
 /// A node that owes an answer and stays silent for this long may be gone.
 const SILENT_AFTER: Duration = Duration::from_millis(200);
-/// While it answers other requests, another node is asked this many times at that interval,
+/// While the node answers other requests, another node is polled this many times at that interval.
 const SILENT_ROUNDS: usize = 25;
-/// and then at this one.
+/// The interval of later polls.
 const SILENT_LONG: Duration = Duration::from_secs(2);
-/// While it answers nothing, its shards may be elsewhere at any moment: others are asked at this interval at first,
-const GONE_AGAIN: Duration = Duration::from_millis(50);
-/// so many at once,
+/// The initial interval of polls while the node answers nothing, because its shards may move at any moment.
+const UNRESPONSIVE_INTERVAL: Duration = Duration::from_millis(50);
+/// How many other nodes are polled at once about an unresponsive node.
 const ASKED_AT_ONCE: usize = 3;
-/// and the node itself every so many times.
-const OWN_EVERY: usize = 10;
+/// The unresponsive node itself is polled once in this many rounds.
+const OWN_POLL_ROUNDS: usize = 10;
 /// How long a node may take to report the shard owners.
-const OWNERS_LIMIT: Duration = Duration::from_secs(2);
+const OWNERS_TIMEOUT: Duration = Duration::from_secs(2);

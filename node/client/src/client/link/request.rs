@@ -46,7 +46,7 @@ pub(in crate::client) async fn request(shared: &Shared, request: &Request) -> Re
     request_at(&link, request).await
 }
 
-/// Does the same at the node of this link.
+/// Sends a request on its own stream to the node of this link.
 pub(in crate::client) async fn request_at(link: &Link, request: &Request) -> Result<Response, Error> {
     let (spoken, address) = (link.spoken(), link.address());
     let doing = request_name(request);

@@ -112,15 +112,15 @@ pub(super) async fn run(shared: &Arc<Shared>, link: &Arc<Link>, session: &mut Se
 
 /// How long a node has to acknowledge the close of a connection: some round trips, and scheduling delay on a busy
 /// machine.
-const END_ROUND_TRIPS: u32 = 4;
-const END_LIMIT_MIN: Duration = Duration::from_millis(50);
-const END_LIMIT_MAX: Duration = Duration::from_secs(1);
+const CLOSE_ROUND_TRIPS: u32 = 4;
+const CLOSE_TIMEOUT_MIN: Duration = Duration::from_millis(50);
+const CLOSE_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 
 /// Waits until the node has acknowledged the close of the connection. Once this process is gone, the node could only
 /// learn of it by a timeout. Quinn's own `wait_idle` also waits for late packets, which takes a hundred times as long
 /// on a near network.
 async fn acknowledged(connection: &Connection) {
-    let limit = (connection.rtt() * END_ROUND_TRIPS).clamp(END_LIMIT_MIN, END_LIMIT_MAX);
+    let limit = (connection.rtt() * CLOSE_ROUND_TRIPS).clamp(CLOSE_TIMEOUT_MIN, CLOSE_TIMEOUT_MAX);
     let answered = async {
         // After a close, Quinn reports incoming frames only through its counters.
         while connection.stats().frame_rx.connection_close == 0 {
@@ -130,7 +130,7 @@ async fn acknowledged(connection: &Connection) {
     let _ = timeout(limit, answered).await;
 }
 
-/// What the writer of a lane does next.
+/// The next step of a lane's writer.
 enum Next {
     Write(bytes::Bytes),
     Wait,
@@ -226,8 +226,8 @@ async fn gather(shared: &Shared, link: &Link) {
     }
 }
 
-/// Takes what waits to be written, and retains it. All of this happens under the outbox's lock: when shards have moved,
-/// both the retained and the waiting messages are redistributed, and no message may be between the two.
+/// Takes the unsent messages, and retains them. Both happen under the outbox's lock, because a move of shards
+/// redistributes the retained and the unsent messages, and must not miss any in between.
 fn next(
     shared: &Shared,
     link: &Link,
@@ -347,8 +347,8 @@ fn ticket_of(answer: &Header) -> Ticket {
     answer.to().key.0 as Ticket
 }
 
-/// Records that the node does not know these asks. If a shard has moved since the node was asked, its new owner reports
-/// what became of the ask.
+/// Records that the node does not know these asks. If a shard has moved since the ask, its new owner reports the
+/// outcome instead.
 fn complete_lost(shared: &Shared, link: &Link, answers: impl ExactSizeIterator<Item = Header>) -> Vec<Waker> {
     if answers.len() == 0 {
         return Vec::new();

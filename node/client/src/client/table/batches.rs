@@ -24,7 +24,7 @@ pub struct Batches {
     /// How many more rows may be returned.
     left: u64,
     matched: Option<u64>,
-    /// It is returned by every later call, so that the table never seems to have ended.
+    /// Every later call returns this error, so that the table never appears complete.
     failed: Option<TableError>,
     _reading: JoinSet<()>,
 }
@@ -50,7 +50,7 @@ impl<A> Table<A> {
         self
     }
 
-    /// Reads at most so many rows.
+    /// Limits the number of rows.
     pub fn limit(mut self, rows: u64) -> Self {
         self.limit = rows;
         self
@@ -173,7 +173,7 @@ impl<A: Actor> TypedRows<A> {
     /// Returns the next actor, or `None` after the last.
     ///
     /// # Errors
-    /// As [`Batches::next`].
+    /// The same as for [`Batches::next`].
     pub async fn next(&mut self) -> Result<Option<ActorRow<A>>, TableError> {
         if self.rows.len() == 0
             && let Some(rows) = self.batches.next().await?
@@ -186,7 +186,7 @@ impl<A: Actor> TypedRows<A> {
     /// Returns all of them.
     ///
     /// # Errors
-    /// As [`Batches::next`].
+    /// The same as for [`Batches::next`].
     pub async fn collect(mut self) -> Result<Vec<ActorRow<A>>, TableError> {
         let mut all = Vec::new();
         while let Some(row) = self.next().await? {
@@ -196,7 +196,7 @@ impl<A: Actor> TypedRows<A> {
     }
 }
 
-/// Does something with each reader, with some at a time. The first error ends all.
+/// Runs `with` for each reader, a few at a time. The first error cancels the rest.
 async fn each<T: Send + 'static, F: Future<Output = Result<T, TableError>> + Send + 'static>(
     readers: Vec<DeviceReader>,
     with: impl Fn(DeviceReader) -> F,

@@ -1,8 +1,9 @@
-//! Follows the changes of a table: asks each device in turn what its checkpoints have changed since the cursor.
+//! Follows the changes of a table: polls each device in turn for the changes in its checkpoints since the cursor.
 //!
-//! Each shard is in the position of at most one device. A device drops those that have left it, after their last changes there. Shards
-//! that are in no position are asked of all devices, and their owner begins with their whole table. A device without shards does not
-//! fail over, so it may never answer again: if it cannot be read, the follower drops its position.
+//! Each shard belongs to the position of at most one device. When a shard leaves a device, it leaves that position
+//! after its last changes there. Shards in no position are requested from all devices, and their owner first sends
+//! their whole table. A device without shards does not fail over and may never answer again, so the follower drops its
+//! position if it cannot be read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -23,17 +24,17 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
-    ActorRow, Cursor, DeviceReader, Feed, Lacking, PAGE_LIMIT, SNAPSHOT_WITHIN, TableError, Untyped, is_overloaded,
+    ActorRow, Cursor, DeviceReader, Feed, Lacking, PAGE_TIMEOUT, SNAPSHOT_WITHIN, TableError, Untyped, is_overloaded,
     typed,
 };
 use crate::client::{Client, Error};
 
 /// How often the devices are asked.
-const ROUND_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A node that takes longer to list the devices counts as away.
-const DEVICES_LIMIT: Duration = Duration::from_secs(5);
+const DEVICES_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the nodes are told that the feed is still read, however slowly.
-const KEEP_EVERY: Duration = Duration::from_secs(60);
+const KEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Where changes begin.
 #[derive(Clone, Debug)]
@@ -46,7 +47,7 @@ pub enum Start {
     After(Cursor),
 }
 
-/// What [`Changes::next`] returns.
+/// An item of a change feed, from [`Changes::next`].
 #[derive(Clone, Debug)]
 pub enum Change {
     /// Actors that have changed, and match. An actor has one row for each checkpoint in which it changed, in their order.
@@ -59,7 +60,7 @@ pub enum Change {
     Reset(Shards),
     /// The [cursor](Changes::cursor) now covers all changes before this one.
     Progress,
-    /// A device cannot be read. This is said once, and its changes follow when it is back.
+    /// A device cannot be read. This is reported once, and the device's changes follow when it is back.
     Behind(Lacking),
 }
 
@@ -89,7 +90,7 @@ impl Shards {
 pub struct Changes<A> {
     selection: Arc<Selection>,
     cursor: Cursor,
-    /// Each with the cursor that holds from then on, if that is a new one.
+    /// Each change comes with the new cursor, if the cursor has advanced.
     queue: mpsc::Receiver<Result<(Change, Option<Cursor>), TableError>>,
     actor: PhantomData<fn() -> A>,
     _following: JoinSet<()>,
@@ -101,7 +102,7 @@ impl Client {
         Feed::new(self.clone(), A::schema())
     }
 
-    /// Does the same for a type that is known only by its schema.
+    /// Like [`Client::changes`], for a type that is known only by its schema.
     pub fn changes_of(&self, schema: &Schema) -> Feed<Untyped> {
         Feed::new(self.clone(), schema.clone())
     }
@@ -117,7 +118,8 @@ impl<A> Feed<A> {
     /// Begins to follow the changes. From [`Start::Now`], none is missed that is made after this has returned.
     ///
     /// # Errors
-    /// If the query is wrong, or the cursor is of another table. From now, also if a device cannot be read.
+    /// If the query is invalid, or the cursor belongs to another table. With [`Start::Now`], also if a device cannot be
+    /// read.
     pub async fn start(self, start: Start) -> Result<Changes<A>, TableError> {
         let (selection, table::Query { type_id, tenant, .. }) = (self.checked()?, self.query.clone());
         let cursor = match &start {
@@ -143,8 +145,8 @@ impl<A> Feed<A> {
         following.spawn(follower.run());
         following.spawn(async move {
             loop {
-                sleep(KEEP_EVERY).await;
-                let _ = client.ask_table(Request::KeepHistories, PAGE_LIMIT).await;
+                sleep(KEEP_INTERVAL).await;
+                let _ = client.ask_table(Request::KeepHistories, PAGE_TIMEOUT).await;
             }
         });
         Ok(Changes { selection, cursor, queue, actor: PhantomData, _following: following })
@@ -152,8 +154,8 @@ impl<A> Feed<A> {
 }
 
 impl<A> Changes<A> {
-    /// Waits for the next change. It goes on by itself after a node or the connection has failed; changes since the last
-    /// [`Change::Progress`] may then come again, in their order.
+    /// Waits for the next change. The feed resumes automatically after a node or the connection fails. Delivery is at
+    /// least once: changes since the last [`Change::Progress`] may then be repeated, in order.
     ///
     /// # Errors
     /// If a node refuses the query, or the client is closed. No more changes come then.
@@ -165,7 +167,7 @@ impl<A> Changes<A> {
         Ok(change)
     }
 
-    /// Returns from where to go on after a break: see [`Change::Progress`].
+    /// Returns the position from which to resume: see [`Change::Progress`].
     pub fn cursor(&self) -> &Cursor {
         &self.cursor
     }
@@ -193,7 +195,7 @@ struct Follower {
     unmatched: bool,
     selection: Arc<Selection>,
     cursor: Cursor,
-    /// The devices of the last round with whether they own shards, and those that could not be read.
+    /// The devices of the last round, each with whether it owns shards, and the devices that could not be read.
     devices: Vec<(Device, bool)>,
     behind: BTreeSet<DeviceNumber>,
     to: mpsc::Sender<Result<(Change, Option<Cursor>), TableError>>,
@@ -216,7 +218,7 @@ impl Follower {
                 }
                 ended => ended?,
             }
-            sleep_until(began + ROUND_EVERY).await;
+            sleep_until(began + POLL_INTERVAL).await;
         }
     }
 
@@ -263,13 +265,14 @@ impl Follower {
                 let waited = Error::Timeout { doing: "the changes of devices that are busy", waited: SNAPSHOT_WITHIN };
                 return Err(if lacking.is_empty() { waited.into() } else { TableError::Incomplete(lacking) });
             }
-            sleep_until(began + ROUND_EVERY).await;
+            sleep_until(began + POLL_INTERVAL).await;
         }
     }
 
-    /// Returns the devices that own shards or have some in their position, and forgets the positions of those that are gone.
+    /// Returns the devices that own shards or have some in their position, and forgets the positions of removed
+    /// devices.
     async fn devices(&mut self) -> Result<Vec<(Device, bool)>, TableError> {
-        let Response::Devices(devices) = self.client.ask_table(Request::Devices, DEVICES_LIMIT).await? else {
+        let Response::Devices(devices) = self.client.ask_table(Request::Devices, DEVICES_TIMEOUT).await? else {
             return Err(self.client.broken("a list of devices"));
         };
         self.cursor.devices.retain(|number, _| devices.iter().any(|(device, _)| device.number == *number));
@@ -285,7 +288,7 @@ impl Follower {
         ranges(Run::unpack(runs).map(|(shard, _)| shard as u32))
     }
 
-    /// Says that a device cannot be read, unless that is known.
+    /// Reports once that a device cannot be read.
     async fn fall_behind(&mut self, device: &Device, why: String) -> Result<(), TableError> {
         match self.behind.insert(device.number) {
             true => self.send(Change::Behind(device.lacking(self.shards_of(device), why)), None).await,
@@ -301,7 +304,7 @@ impl Follower {
         Run::pack((0..SHARDS).filter(|shard| !is_known[*shard]).map(|shard| (shard, 0)))
     }
 
-    /// Passes on what is new of a device, or skips it. Returns whether the device's position has changed.
+    /// Forwards a device's new changes, or skips them. Returns whether the device's position has changed.
     async fn read(&mut self, device: &Device, from_now: bool) -> Result<bool, TableError> {
         let (since, wanted) = (self.cursor.devices.get(&device.number).cloned().unwrap_or_default(), self.wanted());
         if since.shards.is_empty() && wanted.is_empty() {

@@ -27,7 +27,7 @@ pub use ringhold_wire::wire::table::{Cursor, Lacking};
 pub use snapshot::{SNAPSHOT_WITHIN, Snapshot};
 
 /// How long a node may take for a page.
-const PAGE_LIMIT: Duration = Duration::from_secs(30);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a table or its changes cannot be read.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -76,7 +76,8 @@ pub struct ActorRow<A: Actor> {
     pub state: Box<A::State>,
 }
 
-/// Which actors of the type `A` to read, and what of them: a [`Table`] or a [`Feed`]. Its texts are checked when it is read.
+/// A selection of actors of the type `A` and of their columns: a [`Table`] or a [`Feed`]. Filters and columns are
+/// checked when it is read.
 #[must_use]
 pub struct Query<A, From> {
     from: From,
@@ -144,7 +145,7 @@ impl<A, From> Query<A, From> {
 struct DeviceReader {
     client: Client,
     device: Device,
-    /// What is missing if it cannot be read.
+    /// The shards that are missing if the device cannot be read.
     shards: Vec<Range<u32>>,
     /// The request for the next page; `None` after the last.
     next: Option<table::Request>,
@@ -166,7 +167,7 @@ impl DeviceReader {
     /// Returns the next page. A device that cannot be read is [`TableError::Incomplete`].
     async fn page(&mut self) -> Result<Option<Page>, TableError> {
         let Some(request) = self.next.take() else { return Ok(None) };
-        match self.client.ask_table(request, PAGE_LIMIT).await? {
+        match self.client.ask_table(request, PAGE_TIMEOUT).await? {
             table::Response::Page(page) => {
                 self.pages += 1;
                 self.next =

@@ -17,10 +17,10 @@ use crate::client::Client;
 /// How long [`Client::snapshot`] waits for nodes that are away, and for shards that move.
 pub const SNAPSHOT_WITHIN: Duration = Duration::from_secs(10);
 /// How much longer the last attempt may take: it makes a checkpoint of every device.
-const ATTEMPT_LIMIT: Duration = Duration::from_secs(45);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(45);
 /// How often the nodes are told that a snapshot is still wanted, and how long that or its end may take.
-const KEEP_EVERY: Duration = Duration::from_secs(5);
-const KEEP_LIMIT: Duration = Duration::from_secs(2);
+const KEEP_INTERVAL: Duration = Duration::from_secs(5);
+const KEEP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// All actors of a cluster at one moment. Clones share it. Until the last is dropped, nodes keep its checkpoints on their disks.
 #[derive(Clone)]
@@ -48,21 +48,21 @@ impl Client {
         Err(TableError::Incomplete(lacking))
     }
 
-    /// Takes a snapshot of all devices or, after `limit`, of those that can take part: look at [`Snapshot::lacking`].
+    /// Takes a snapshot of all devices or, after `limit`, of the available ones: check [`Snapshot::lacking`].
     ///
     /// # Errors
-    /// If the cluster has no majority, or the tenant has too many snapshots.
+    /// If the cluster has no quorum, or the tenant has too many snapshots.
     pub async fn snapshot_within(&self, limit: Duration) -> Result<Snapshot, TableError> {
         let request = Request::Snapshot { within_ms: limit.as_millis().try_into().unwrap_or(u64::MAX), tenant: 0 };
-        let Response::Snapshot(about) = self.ask_table(request, limit.saturating_add(ATTEMPT_LIMIT)).await? else {
+        let Response::Snapshot(about) = self.ask_table(request, limit.saturating_add(ATTEMPT_TIMEOUT)).await? else {
             return Err(self.broken("a snapshot"));
         };
         let (client, snapshot, (close, mut closed)) = (self.clone(), about.id, oneshot::channel());
         let keeping = tokio::spawn(async move {
-            while timeout(KEEP_EVERY, &mut closed).await.is_err() {
-                let _ = client.ask_table(Request::Keep { snapshot }, KEEP_LIMIT).await;
+            while timeout(KEEP_INTERVAL, &mut closed).await.is_err() {
+                let _ = client.ask_table(Request::Keep { snapshot }, KEEP_TIMEOUT).await;
             }
-            let _ = client.ask_table(Request::Close { snapshot }, KEEP_LIMIT).await;
+            let _ = client.ask_table(Request::Close { snapshot }, KEEP_TIMEOUT).await;
         });
         Ok(Snapshot(Arc::new(Taken { client: self.clone(), about, keeping: Mutex::new(Some((close, keeping))) })))
     }
@@ -74,7 +74,7 @@ impl Snapshot {
         Table::new(self.clone(), A::schema())
     }
 
-    /// Does the same for a type that is known only by its schema.
+    /// Like [`Snapshot::table`], for a type that is known only by its schema.
     pub fn table_of(&self, schema: &Schema) -> Table<Untyped> {
         Table::new(self.clone(), schema.clone())
     }
@@ -89,7 +89,8 @@ impl Snapshot {
         &self.0.about.lacking
     }
 
-    /// Has the nodes release it now, for all its clones. Call it before the program ends: otherwise they do so after a minute.
+    /// Releases the snapshot on the nodes, for all clones. Call this before the program exits, or the nodes keep it for
+    /// another minute.
     pub async fn close(self) {
         let keeping = self.0.keeping.lock().take();
         if let Some((close, keeping)) = keeping {
