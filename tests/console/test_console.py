@@ -210,7 +210,7 @@ def test_the_page_says_when_nothing_answers_and_goes_on_by_itself(console, page,
     expect(page.get_by_role("article")).to_have_count(3)
 
     server.stop()
-    expect(banner).to_contain_text(re.compile("ringhold http does not answer.*figures below are old"))
+    expect(banner).to_contain_text(re.compile("ringhold http does not answer.*data below is old"))
     expect(heading).to_contain_text("Last known", use_inner_text=True)
     console.review("silent")
     http(listen=server.address)

@@ -39,7 +39,7 @@ export function show(root, [type], signal) {
     return;
   }
   const types = live(signal, 2000, async (signal) => [typeTable(await get("/console/types", signal))]);
-  const about = "An actor has a type, a key and a state of its own. It handles one message at a time.";
+  const about = "An actor has a type, a key and a private state. It handles one message at a time.";
   const open = once(signal, "/actors", (/** @type {Schema[]} */ all) => [opener(all.map(({ name }) => name))]);
   root.append(el("h1", null, "Actors"), section("Types", about, types.element), openSection(open));
 }

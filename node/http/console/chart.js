@@ -55,7 +55,7 @@ export function chart(title, { timesUs, stepUs }, lines, format) {
   const paths = lines.map((line, i) => svg("path", { class: `line${i}`, d: trace(line) }));
   const plot = svg("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none" }, paths);
   const summaries = lines.map(({ name, values }, i) => {
-    if (known[i].length === 0) return `${name}: no figures`;
+    if (known[i].length === 0) return `${name}: no data`;
     return `${name}: now ${format(values.at(-1) ?? undefined)}, at most ${format(Math.max(...known[i]))}`;
   });
   const label = `${title}, from ${time(timesUs[0])} to ${time(endUs)}. ${summaries.join(". ")}`;

@@ -62,7 +62,7 @@ function headline({ agreed, nodes, problems }) {
   const silent = nodes.filter((node) => !node.answers).map((node) => node.number);
   if (silent.length === 1) return `Node ${silent[0]} does not answer`;
   if (silent.length > 1) return `${silent.length} of ${nodes.length} nodes do not answer`;
-  if (!agreed) return "No majority of the nodes agrees";
+  if (!agreed) return "The cluster has no quorum";
   return problems.length ? `${plural(problems.length, "thing needs", "things need")} attention` : "All is well";
 }
 

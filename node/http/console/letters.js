@@ -26,7 +26,7 @@ const LETTERS_MAX = 25;
 
 /** @param {Letter} letter */
 function messageOf(letter) {
-  const sender = el("small", null, `From ${letter.from ?? "a client"}; given up on ${place(letter)}`);
+  const sender = el("small", null, `From ${letter.from ?? "a client"}; became a dead letter on ${place(letter)}`);
   if (letter.message === null) return ["It cannot be decoded.", sender];
   return [el("bdi", { class: "value" }, json(letter.message)), sender];
 }

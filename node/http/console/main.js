@@ -88,7 +88,7 @@ function showSilence(error) {
   const reason = error instanceof ApiError && error.status !== 0 ? error.text : null;
   const what = error instanceof ApiError && error.status === 0 ? "`ringhold http`" : "The cluster";
   const headline = el("b", null, prose(`${what} does not answer, since ${time(silentSinceUs)}.`));
-  const old = answeredUs ? ` The figures below are old: they are from ${time(answeredUs)}.` : null;
+  const old = answeredUs ? ` The data below is old: it is from ${time(answeredUs)}.` : null;
   const why = reason ? el("small", null, prose(reason)) : null;
   fill(part("banner"), el("p", { class: "notice error" }, headline, old, " This page keeps trying.", why));
   document.body.classList.add("stale");

@@ -30,7 +30,7 @@ function failed({ failed }) {
 
 /** @param {{step_s: number, points: Record<string, number>[]}} history */
 function charts({ step_s, points }) {
-  if (points.length === 0) return empty(`No figures yet. Nodes add some every ${step_s} s.`);
+  if (points.length === 0) return empty(`No data yet. Nodes add a point every ${step_s} s.`);
   const axis = { timesUs: points.map((point) => point.at_us), stepUs: step_s * 1e6 };
   /** @type {(name: string, field: string) => import("./chart.js").Line} */
   const line = (name, field) => ({ name, values: points.map((point) => point[field]) });
@@ -131,7 +131,7 @@ export function show(root, _parts, signal) {
       section("Busiest actors", busy, panel("busy", 10000, busiest)),
       section("Traces", sample, panel("traces", 5000, traceTable)),
     ),
-    section("Slowest asks", "Nodes keep those of each hour, with where the time went.", panel("slow", 10000, slowest)),
+    section("Slowest asks", "Nodes keep each hour's slowest asks, with their timings.", panel("slow", 10000, slowest)),
     deadLetters(signal),
   );
 }

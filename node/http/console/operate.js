@@ -64,9 +64,9 @@ export function show(root, _parts, signal) {
 }
 
 function roleNote() {
-  if (may("operate")) return el("p", { class: "about" }, "Each action first shows what it will do, and asks.");
+  if (may("operate")) return el("p", { class: "about" }, "Each action shows a preview before it runs.");
   const text =
-    `This console has the role \`${session.you.role}\`, so it only shows. Actions need the role \`operate\`: ` +
+    `This console has the role \`${session.you.role}\`, so it is read-only. Actions need the role \`operate\`: ` +
     "start `ringhold http` with `--tls` and such a certificate.";
   return el("p", { class: "notice" }, prose(text));
 }
@@ -166,7 +166,7 @@ function rebalanceCard(cluster) {
 
 /** @param {Facts} facts */
 function backupCard({ files }) {
-  const about = ["Writes all actors, as they are at one moment, to a new folder in ", el("code", null, files), "."];
+  const about = ["Writes all actors, as of one moment, to a new directory in ", el("code", null, files), "."];
   return section("Back up", about, el("div", { class: "row" }, button("Back up", "backup", {})));
 }
 

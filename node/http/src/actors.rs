@@ -101,12 +101,12 @@ pub async fn admitted(
     timeout(limit, flushed).await.unwrap_or_else(|_| {
         Err(Error::new(
             Kind::Deadline,
-            format!("no node has confirmed it within {} ms. {UNCERTAIN}", limit.as_millis()),
+            format!("no node has confirmed the request within {} ms. {UNCERTAIN}", limit.as_millis()),
         ))
     })
 }
 
-const UNCERTAIN: &str = "What was told may or may not be handled: tell it again only if handling it twice does no harm";
+const UNCERTAIN: &str = "The tells may or may not be handled: send them again only if they are idempotent";
 
 /// Answers a request whose tells were admitted.
 pub fn sent(what: Value) -> Response {

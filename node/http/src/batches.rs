@@ -89,17 +89,17 @@ fn parse_line(session: &Session, found: &ActorType, line: &str) -> Result<(Key, 
     let line = parse(line).map_err(|why| {
         // Each line is parsed separately, so the parser's line number would mislead.
         let why = why.to_string().replace(" at line 1 column ", " at column ");
-        Error::invalid(format!("it is not valid JSON ({why}): {FORM}"))
+        Error::invalid(format!("the line is not valid JSON ({why}): {FORM}"))
     })?;
     let (Some(key), Some(message), Some(2)) =
         (line.get("key"), line.get("message"), line.as_object().map(|all| all.len()))
     else {
-        return Err(Error::invalid(format!("it is not an object with exactly `key` and `message`: {FORM}")));
+        return Err(Error::invalid(format!("the line is not an object with exactly `key` and `message`: {FORM}")));
     };
     let key = match key {
         Value::String(text) => parse_key(text)?,
         other => {
-            Key(other.as_u64().ok_or_else(|| Error::invalid("the key is neither text nor a whole number from 0"))?)
+            Key(other.as_u64().ok_or_else(|| Error::invalid("the key must be a string or a non-negative integer"))?)
         }
     };
     Ok((key, session.encode(found, message)?))

@@ -36,7 +36,7 @@ pub async fn text(body: &mut Incoming) -> Result<String, Error> {
         while body.size_hint().lower().saturating_add(bytes.len() as u64) <= REQUEST_BYTES_MAX as u64 {
             let Some(frame) = body.frame().await else { return Ok(bytes) };
             let frame =
-                frame.map_err(|why| Error::invalid(format!("the body cannot be read: {why}. Nothing was sent")))?;
+                frame.map_err(|why| Error::invalid(format!("cannot read the body: {why}. Nothing was sent")))?;
             bytes.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
         }
         Err(Error::new(
@@ -102,7 +102,7 @@ impl Writer {
     pub async fn write(&self, chunk: impl Into<Bytes>) -> Result<(), Error> {
         let written = self.0.send_timeout(Some(chunk.into()), WRITE_TIMEOUT).await;
         written.map_err(|_| {
-            Error::new(Kind::Slow, format!("its reader has taken nothing for {} s", WRITE_TIMEOUT.as_secs()))
+            Error::new(Kind::Slow, format!("the reader has accepted nothing for {} s", WRITE_TIMEOUT.as_secs()))
         })
     }
 }

@@ -34,8 +34,8 @@ impl Listen {
         match address.ok_or(FORMS)? {
             address if address.ip().is_loopback() => Ok(Listen::Tcp(address)),
             _ => Err(format!(
-                "it is not a loopback address, and whoever reaches it would act with this command's certificate: {FORMS}, and run \
-                 `ringhold http` on each machine that needs it"
+                "this is not a loopback address, and anyone who reaches it would act with the gateway's certificate: \
+                 {FORMS}, and run `ringhold http` on each machine that needs it"
             )),
         }
     }
@@ -109,7 +109,9 @@ async fn bind_tcp(address: SocketAddr) -> io::Result<Listener> {
 
 async fn bind_unix(path: &Path) -> io::Result<Listener> {
     match fs::symlink_metadata(path) {
-        Ok(found) if !found.file_type().is_socket() => return Err(io::Error::other("it exists, and is not a socket")),
+        Ok(found) if !found.file_type().is_socket() => {
+            return Err(io::Error::other("the file exists, and is not a socket"));
+        }
         Ok(_) => match UnixStream::connect(path).await {
             Ok(_) => return Err(io::Error::other("another process listens there")),
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => fs::remove_file(path)?,

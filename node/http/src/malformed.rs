@@ -29,8 +29,8 @@ impl<'a> ErrorRewriter<'a> {
     pub async fn finish(self, ended: hyper::Result<()>) -> io::Result<()> {
         if let (true, Err(why)) = (self.has_held_back, ended) {
             let error = Error::invalid(format!(
-                "the request cannot be read: {why}. Use HTTP/1.1, and percent-encode `<`, `>`, quotes and spaces in the URL, as `curl -G \
-                 --data-urlencode` does"
+                "cannot parse the request: {why}. Use HTTP/1.1, and percent-encode `<`, `>`, quotes and spaces in \
+                 the URL, as `curl -G --data-urlencode` does"
             ));
             let body = format!("{}\n", json!({"error": error.to_json()}));
             let headers =

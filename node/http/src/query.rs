@@ -26,12 +26,15 @@ impl Query {
             let (name, value) = pair.split_once('=').unwrap_or((&pair, ""));
             let name = decode(name)?;
             let Some(name) = known.iter().find(|known| **known == name) else {
-                let hint =
-                    if known.is_empty() { "it takes none".into() } else { suggest::hint(&name, known.iter().copied()) };
+                let hint = if known.is_empty() {
+                    "the path takes no parameters".into()
+                } else {
+                    suggest::hint(&name, known.iter().copied())
+                };
                 return Err(Error::invalid(format!("this path has no parameter `{name}`; {hint}")));
             };
             if query.text(name).is_some() {
-                return Err(wrong(name, "it is given twice: remove one"));
+                return Err(wrong(name, "the parameter is given twice: remove one"));
             }
             query.0.push((name, decode(value)?.into_owned()));
         }
@@ -52,7 +55,7 @@ impl Query {
     }
 
     pub fn number(&self, name: &str) -> Result<Option<u64>, Error> {
-        self.value(name, |text| text.parse().map_err(|_| format!("`{text}` is not a whole number from 0")))
+        self.value(name, |text| text.parse().map_err(|_| format!("`{text}` is not a non-negative integer")))
     }
 
     /// Returns whether a switch is on. Its name alone turns it on.

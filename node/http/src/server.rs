@@ -75,7 +75,7 @@ impl Server {
                 Ok(stream) => stream,
                 Err(error) => {
                     // The process has probably run out of file descriptors, until a connection closes.
-                    tracing::warn!("a connection cannot be accepted: {error}");
+                    tracing::warn!("cannot accept a connection: {error}");
                     sleep(Duration::from_millis(100)).await;
                     continue;
                 }

@@ -37,7 +37,10 @@ pub async fn count(server: &Server, request: Request, type_name: &str) -> Result
 
 pub async fn rows(server: &Server, request: Request, type_name: &str) -> Result<Response, Error> {
     if request.version() < Version::HTTP_11 {
-        return Err(Error::invalid("in HTTP/1.0 a table that breaks off would look whole: use HTTP/1.1"));
+        return Err(Error::invalid(
+            "cannot send a table over HTTP/1.0, where a truncated one would look complete: use \
+                                   HTTP/1.1",
+        ));
     }
     let query = Query::parse(request.uri(), &["where", "sort", "limit", "columns", "tenant", "format", "timeout"])?;
     let named = |name: &str| FORMATS.into_iter().find(|format| format.1 == name).ok_or("write jsonl, json or csv");

@@ -14,7 +14,7 @@ Message = str | Record | dict[str, Any]
 
 
 class BaseActors:
-    """What plain actor types and those of asyncio have in common."""
+    """The base of the blocking and the asyncio class for actor types."""
 
     # Without this, Python would iterate by `actors[0]`, `actors[1]` and so on, for ever.
     __iter__ = None
@@ -38,7 +38,7 @@ class BaseActors:
 
 
 class BaseActor:
-    """What plain actors and those of asyncio have in common."""
+    """The base of the blocking and the asyncio class for actors."""
 
     __slots__ = ("_key", "_type")
 

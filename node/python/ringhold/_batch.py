@@ -1,4 +1,4 @@
-"""Batches: what counts as a column, and the replies to many asks."""
+"""Batches: recognizing columns, and the replies to many asks."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ def _keys(keys: Any) -> Any:
 
 
 def _column(value: Any) -> Column | None:
-    """Returns `None` for what is one value."""
+    """Returns `None` for a scalar value."""
     # A library that the program has not imported cannot have made the value.
     numpy, pandas = sys.modules.get("numpy"), sys.modules.get("pandas")
     if isinstance(value, list | range):

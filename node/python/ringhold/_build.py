@@ -81,7 +81,7 @@ def build(
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").absolute() / "ringhold"
     clone = _clone(source or os.environ.get("RINGHOLD_SOURCE"), cache)
 
-    # All projects share one target folder, so each binary needs a name of its own.
+    # All projects share one target directory, so each binary needs a unique name.
     digest = hashlib.sha256(bytes(file) + b"\0" + bytes(clone)).hexdigest()[:12]
     name = f"actors-{re.sub(r'[^A-Za-z0-9]', '-', file.stem)[:40]}-{digest}"
     project = cache / "projects" / name
@@ -119,7 +119,7 @@ def _main(file: Path) -> str | None:
 
 
 def _clone(named: str | os.PathLike[str] | None, cache: Path) -> Path:
-    """Returns the folder with Ringhold's source."""
+    """Returns the directory with Ringhold's source."""
     advice = f"`git clone {REPOSITORY}`, and name the clone with `source=` or RINGHOLD_SOURCE"
     if named:
         clone = Path(named).expanduser().resolve()
@@ -188,12 +188,12 @@ def _compile(command: list[str], project: Path, file: Path) -> Path:
 
 @contextmanager
 def _locked(folder: Path) -> Iterator[None]:
-    """Creates a folder, and keeps other builds out of it."""
+    """Creates a directory, and locks it against other builds."""
     try:
         folder.mkdir(parents=True, exist_ok=True)
         lock = (folder / "lock").open("w")
     except OSError as error:
-        raise Error(f"`{folder}` cannot be written: {error.strerror}. XDG_CACHE_HOME names another place") from None
+        raise Error(f"cannot write `{folder}`: {error.strerror}. Set XDG_CACHE_HOME to move it") from None
     with lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield

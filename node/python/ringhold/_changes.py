@@ -39,7 +39,7 @@ class Change:
 
     @property
     def kind(self) -> Literal["rows", "deleted", "unmatched", "reset", "behind"]:
-        """What has happened."""
+        """The kind of change."""
         return self._native.kind
 
     @property
@@ -65,7 +65,7 @@ class Change:
         return len(self._rows)
 
     def __bool__(self) -> bool:
-        """One without rows says something too."""
+        """A change without rows is true too."""
         return True
 
     def __iter__(self) -> Iterator[dict[str, Any]]:

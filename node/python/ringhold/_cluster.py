@@ -24,8 +24,8 @@ def connect(
 
     Args:
         address: `HOST:PORT`, or several.
-        data_dir: The data folder of a node on this machine, which has certificates. By default `ringhold-data`.
-        tls: Instead, a folder that `ringhold cluster certificate` made.
+        data_dir: The data directory of a node on this machine, which has certificates. By default `ringhold-data`.
+        tls: Instead, a directory from `ringhold cluster certificate`.
         timeout: Seconds to wait for a connection, and for each reply.
         stuck_after: Seconds for which `flush` and `tell` wait while a node accepts nothing.
     """
@@ -33,7 +33,7 @@ def connect(
 
 
 class Cluster:
-    """A connection to a cluster, from `connect`. Threads may share it, and it reconnects by itself."""
+    """A connection to a cluster, from `connect`. Threads may share it, and it reconnects automatically."""
 
     def __init__(self, connection: _native.Connection) -> None:
         self._connection = connection
@@ -58,7 +58,7 @@ class Cluster:
         return self._actors[name]
 
     def flush(self) -> None:
-        """Waits until the nodes have everything that was told so far."""
+        """Waits until the nodes have admitted all earlier tells."""
         self._connection.flush().wait()
 
     def settle(self, timeout: float | None = None) -> None:
@@ -92,7 +92,7 @@ class Cluster:
         return Changes(call.wait(), timeout)
 
     def close(self) -> None:
-        """Delivers what was told, and disconnects."""
+        """Flushes all tells, and disconnects."""
         if call := self._connection.close():
             call.wait()
 

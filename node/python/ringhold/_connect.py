@@ -33,16 +33,16 @@ def begin(
         ca.open().close()
     except FileNotFoundError:
         if tls is not None:
-            raise Error(f"the folder {folder} holds no ca.pem: `ringhold cluster certificate` makes one") from None
+            raise Error(f"{folder} contains no ca.pem: `ringhold cluster certificate` creates one") from None
         raise Unreachable(
-            f"cannot connect to {addresses}: {ca} does not exist, so no node has been started with this data folder. "
-            "Start one with ringhold.start(), name the folder of the one that runs with data_dir=, "
-            "or a folder of certificates with tls="
+            f"cannot connect to {addresses}: {ca} does not exist, so no node has been started with this data "
+            "directory. Start one with ringhold.start(), name a running node's directory with data_dir=, "
+            "or a directory of certificates with tls="
         ) from None
     except OSError as error:
         raise Error(
-            f"cannot read {ca}: {error.strerror}. Run as the user of the node, or name a folder with certificates "
-            "of your own with tls=: `ringhold cluster certificate` makes one"
+            f"cannot read {ca}: {error.strerror}. Run as the node's user, or name a directory with your own "
+            "certificate with tls=: `ringhold cluster certificate` creates one"
         ) from None
     _close_at_exit_of_worker(os.getpid())
     return _native.connect(addresses, ca, _own(folder), timeout, stuck_after)
@@ -65,6 +65,6 @@ def _close_all() -> None:
 
 @functools.cache
 def _close_at_exit_of_worker(_pid: int) -> None:
-    """The children of `multiprocessing` end without `atexit`."""
+    """The children of `multiprocessing` exit without `atexit`."""
     if (multiprocessing := sys.modules.get("multiprocessing")) and multiprocessing.parent_process():
         multiprocessing.util.Finalize(None, _close_all, exitpriority=0)

@@ -20,12 +20,12 @@ def start(
 ) -> "LocalCluster":
     """Runs nodes as child processes on free ports of 127.0.0.1, and connects once they are ready.
 
-    The nodes end when the cluster is closed, or when Python ends.
+    The nodes stop when the cluster is closed, or when Python exits.
 
     Args:
         nodes: How many. Three or more can lose one.
         binary: A program with actor types of your own, as from `build`. By default the package's.
-        data_dir: A folder that keeps the actors for the next start. By default a temporary one.
+        data_dir: A directory that keeps the actors for the next start. By default a temporary one.
         config: Sections of the nodes' configuration file, such as `{"actors": {"committed": ["account"]}}`.
         timeout: As for `connect`.
         ready_timeout: Seconds that the nodes may take to start.
@@ -46,7 +46,7 @@ class LocalCluster(Cluster, Local):
         Local.__init__(self, processes)
 
     def close(self) -> None:
-        """Delivers what was told, and stops the nodes after a last checkpoint. Removes a temporary data folder."""
+        """Flushes all tells, and stops the nodes after a last checkpoint. Removes a temporary data directory."""
         try:
             super().close()
         finally:

@@ -52,7 +52,7 @@ class Node:
         return self._process.poll() is None
 
     def kill(self) -> None:
-        """Ends the node with SIGKILL, as a crash would, and waits until it is gone."""
+        """Kills the node with SIGKILL, as a crash would, and waits until it is gone."""
         self._process.kill()
         self._process.wait()
 
@@ -73,11 +73,11 @@ class Node:
                 raise self._failure(said["error"]["message"])
             self.address = said["listening"]
         except (ValueError, LookupError, TypeError):
-            raise self._failure("it ended or answered without an address. Is the binary Ringhold's?") from None
+            raise self._failure("it exited or answered without an address. Is the binary Ringhold's?") from None
 
 
 class Processes:
-    """The nodes of one cluster, and the temporary folder with their configurations and logs."""
+    """The nodes of one cluster, and the temporary directory with their configurations and logs."""
 
     def __init__(
         self,
@@ -114,7 +114,7 @@ class Processes:
         return _connect.begin([node.address for node in self.nodes], self.data_dir, None, timeout, _connect.STUCK_AFTER)
 
     def stop(self, *, orderly: bool = True) -> None:
-        """Ends the nodes, after a last checkpoint if `orderly`. Does nothing the second time, or after a fork."""
+        """Stops the nodes, after a last checkpoint if `orderly`. Does nothing the second time, or after a fork."""
         try:
             _running.remove(self)
         except KeyError:
@@ -143,7 +143,7 @@ class Processes:
             had = 1 + sum(map(_is_member, self.data_dir.glob("node-*")))
             raise Error(f"`{self.data_dir}` has the data of {had} nodes, not of {count}: start it with nodes={had}")
         returning = [folder for folder in folders[1:] if _is_member(folder)]
-        # A node of several reports its address only once a majority is back, and the others need it before that.
+        # A node of several reports its address only once there is a quorum, and the others need it before that.
         listen = _free_address() if returning else _ANY_PORT
         first = self._spawn("node-1", self.data_dir, "--listen", listen)
         for folder in returning:
@@ -212,7 +212,7 @@ class Processes:
                 return f"{voters} of {len(self.nodes)} nodes vote. {status['why_not']}"
             balancing = status["rebalance"]["balancing"] or {}
             if any(node["shards"] == 0 for node in status["nodes"]) or balancing.get("planned"):
-                # The cluster would do this by itself, after a pause.
+                # The cluster would do this automatically, after a pause.
                 self._ask(first, "cluster", "rebalance", "--yes")
                 return "the shards are not spread over all nodes"
             if balancing.get("moving"):
@@ -227,16 +227,16 @@ class Processes:
         return None
 
     def _pause(self, missing: str) -> None:
-        """Waits before the next look, or raises if waiting is of no use."""
+        """Waits before the next poll, or raises if waiting is of no use."""
         for node in self.nodes:
             if not node.running:
-                raise node._failure(f"it ended with status {node._process.returncode}")
+                raise node._failure(f"it exited with status {node._process.returncode}")
         if time.monotonic() > self._deadline:
             raise self.nodes[0]._failure(f"its cluster was not ready ({missing}); `ready_timeout` gives it longer")
         time.sleep(_POLL_S)
 
     def _ask(self, node: Node, *arguments: str) -> Any:
-        """Runs a command of the command line as the operator, and returns what it prints."""
+        """Runs a `ringhold` command as the operator, and returns its JSON output."""
         command = [str(self.binary), "--json", "--address", node.address, "--data-dir", str(self.data_dir), *arguments]
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
         try:
@@ -246,7 +246,7 @@ class Processes:
 
 
 class Local:
-    """What a cluster from `start` has beside its connection."""
+    """The nodes of a cluster from `start`."""
 
     def __init__(self, processes: Processes) -> None:
         self._processes = processes
@@ -255,7 +255,7 @@ class Local:
         self.address = self.nodes[0].address
         """The first node's address. With `data_dir`, it lets other programs connect."""
         self.data_dir = processes.data_dir
-        """The first node's data folder, which has the certificates."""
+        """The first node's data directory, which contains the certificates."""
 
     def __repr__(self) -> str:
         running = sum(node.running for node in self.nodes)
@@ -292,7 +292,7 @@ def _toml(value: object) -> str:
         return _toml(os.fspath(value))
     if isinstance(value, str | int | float):
         return json.dumps(value, ensure_ascii=False)
-    raise TypeError(f"config has {value!r}: it takes what TOML does, which is text, numbers, lists and dicts")
+    raise TypeError(f"invalid value {value!r} in config: use strings, numbers, lists and dicts")
 
 
 _running: set[Processes] = set()

@@ -15,7 +15,7 @@ from .errors import Error
 Paths = str | Iterable[str]
 """Columns or an order: `"_name, balance"` or `["_name", "balance"]`."""
 
-# Half of what nodes allow a tenant. With so many open, those that only a cycle of references holds are released first.
+# Half of a tenant's limit. With this many open, snapshots that only a reference cycle holds are released first.
 _COLLECT_FROM = 16
 _EPOCH = datetime.fromtimestamp(0, UTC)
 

@@ -89,7 +89,7 @@ class Actors(BaseActors):
 
 
 class Cluster:
-    """A connection to a cluster, from `connect`. Tasks and loops may share it, and it reconnects by itself."""
+    """A connection to a cluster, from `connect`. Tasks and loops may share it, and it reconnects automatically."""
 
     def __init__(self, connection: _native.Connection) -> None:
         self._connection = connection
@@ -114,7 +114,7 @@ class Cluster:
         return self._actors[name]
 
     async def flush(self) -> None:
-        """Waits until the nodes have everything that was told so far."""
+        """Waits until the nodes have admitted all earlier tells."""
         await _run(self._connection.flush())
 
     async def settle(self, timeout: float | None = None) -> None:
@@ -142,7 +142,7 @@ class Cluster:
         return Changes(await _run(call), timeout)
 
     async def close(self) -> None:
-        """Delivers what was told, and disconnects."""
+        """Flushes all tells, and disconnects."""
         if call := self._connection.close():
             await _run(call)
 
@@ -182,7 +182,7 @@ class LocalCluster(Cluster, Local):
         Local.__init__(self, processes)
 
     async def close(self) -> None:
-        """Delivers what was told, and stops the nodes after a last checkpoint. Removes a temporary data folder."""
+        """Flushes all tells, and stops the nodes after a last checkpoint. Removes a temporary data directory."""
         try:
             await super().close()
         finally:

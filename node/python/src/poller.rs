@@ -114,7 +114,7 @@ impl Poller {
                 return Ok(());
             }
             Ok(Poll::Ready(result)) => result,
-            Err(_) => Err(errors::error(py, "the client panicked: please report what it printed".into())),
+            Err(_) => Err(errors::error(py, "the client panicked: please report its output as a bug".into())),
         };
         let future = call.future.bind(py);
         if future.call_method0(intern!(py, "done"))?.is_truthy()? {

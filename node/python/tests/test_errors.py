@@ -136,9 +136,9 @@ def test_no_node_and_no_certificates(cluster, tmp_path):
         address = f"127.0.0.1:{silent.getsockname()[1]}"
         with pytest.raises(ringhold.Unreachable, match=address):
             ringhold.connect(address, data_dir=cluster.data_dir, timeout=0.1)
-    with pytest.raises(ringhold.Unreachable, match="no node has been started with this data folder"):
+    with pytest.raises(ringhold.Unreachable, match="no node has been started with this data directory"):
         ringhold.connect(cluster.address, data_dir=tmp_path)
-    with pytest.raises(ringhold.Error, match="holds no ca"):
+    with pytest.raises(ringhold.Error, match="contains no ca"):
         ringhold.connect(cluster.address, tls=tmp_path)
 
 

@@ -91,7 +91,7 @@ def test_a_failed_start_shows_the_error_of_the_node(cluster, tmp_path):
         ({"binary": "no/such/file"}, ringhold.Error, "is not a file"),
         ({"binary": Path(__file__).with_name("actors.rs")}, ringhold.Error, "ringhold.build"),
         ({"binary": "/bin/true"}, ringhold.Error, "Is the binary Ringhold's"),
-        ({"config": {"log": {"level": None}}}, TypeError, "config has None"),
+        ({"config": {"log": {"level": None}}}, TypeError, "invalid value None in config"),
     ],
 )
 def test_wrong_options_say_what_to_do(options, error, says):

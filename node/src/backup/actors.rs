@@ -116,7 +116,8 @@ impl Verified {
             let Some((tenant, _)) = tenants.iter().find(|(_, tenant)| type_id.of_tenant(**tenant) == id.type_id) else {
                 return Ok(());
             };
-            let layout_hash = layout_hash.ok_or_else(|| Stop::Damaged(format!("it names no layout of `{name}`")))?;
+            let layout_hash =
+                layout_hash.ok_or_else(|| Stop::Damaged(format!("the layout of `{name}` is not recorded")))?;
             each(BackedUp { tenant, layout_hash, row: Row { key: id.key, handled, faults, state } })
                 .map_err(Stop::Visitor)
         };

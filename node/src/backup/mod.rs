@@ -63,7 +63,7 @@ pub enum Error {
     NotEmpty(PathBuf),
     #[error("cannot {what} {}: {source}", path.display())]
     Io { what: &'static str, path: PathBuf, source: io::Error },
-    #[error("{} is no backup: it has no {CONTENTS}", .0.display())]
+    #[error("{} is not a backup: it contains no {CONTENTS}", .0.display())]
     NoBackup(PathBuf),
     #[error("{} is damaged ({what}): take another backup", path.display())]
     Contents { path: PathBuf, what: String },
@@ -87,7 +87,7 @@ pub enum Error {
     #[error("the backup has {0} devices, and a node runs at most {DEVICES_MAX} with its own")]
     TooManyDevices(usize),
     #[error(
-        "the first node of a cluster joins none: leave `node.join` out of its configuration until another node has joined it"
+        "cannot restore a backup on a node that joins a cluster: remove `node.join` from its configuration until another node has joined it"
     )]
     Joins,
     #[error("a node without checkpoints cannot restore a backup: set checkpoints.enabled")]

@@ -34,17 +34,19 @@ pub enum Error {
     Log(#[from] raft_log::Error),
     #[error(transparent)]
     Cluster(#[from] membership::Error),
-    #[error("{} is not a data folder: name that of a node that is left (`--data-dir`)", .0.display())]
+    #[error("{} is not a data directory: name the directory of a surviving node (`--data-dir`)", .0.display())]
     NoFolder(PathBuf),
-    #[error("the node of {} has never learned what its cluster agreed on: take the data folder of another", .0.display())]
+    #[error("cannot recover from {}: its node has never received the cluster's state. Use the data directory of \
+             another node", .0.display())]
     KnowsNothing(PathBuf),
-    #[error("{} is of cluster `{name}` ({id}), and {} of another: name only folders of one cluster", path.display(), first.display())]
+    #[error("{} belongs to cluster `{name}` ({id}), and {} to another: name only directories of one cluster", path.display(), first.display())]
     OtherCluster { path: PathBuf, name: String, id: String, first: PathBuf },
     #[error("{} is the first node's of cluster `{name}` and has not been started yet: start it (`ringhold node start`)", path.display())]
     NotStarted { path: PathBuf, name: String },
     #[error(
-        "cluster `{name}` has its majority: {nodes} can agree without the others. Start {nodes}, and the cluster goes on. To continue without a node \
-         that is gone for good, and without the shards of which nothing is left, run `ringhold node remove NODE --lose-shards` then"
+        "cannot recover cluster `{name}`: it still has a quorum, because {nodes} can agree without the others. Start \
+         {nodes}, and the cluster continues. Then `ringhold node remove NODE --lose-shards` removes a permanently \
+         lost node, and resets the shards that have no replica left"
     )]
     HasMajority { name: String, nodes: String },
     #[error(
@@ -59,7 +61,7 @@ pub enum Error {
     AlreadyRecovered { name: String, id: String, address: String },
     #[error("the cluster has {0} devices, and a node runs at most {DEVICES_MAX} with its own")]
     TooManyDevices(usize),
-    #[error("what has moved to device {0} cannot be read: it has a format that this build does not know")]
+    #[error("cannot read the shards that have moved to device {0}: this build does not know their format")]
     Adoption(DeviceNumber),
 }
 

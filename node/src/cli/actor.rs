@@ -211,7 +211,7 @@ fn message(argument: &str) -> Result<Value, Failure> {
         std::io::stdin()
             .take(MESSAGE_TEXT_BYTES_MAX)
             .read_to_string(&mut text)
-            .map_err(|why| Failure::usage(format!("the message cannot be read from stdin: {why}")))?;
+            .map_err(|why| Failure::usage(format!("cannot read the message from stdin: {why}")))?;
     }
     Ok(parse_message(&text)?)
 }

@@ -92,7 +92,7 @@ fn node_directory(globals: &Globals) -> Result<PathBuf, Failure> {
     match &config.tls.certificate_file {
         Some(file) => {
             let what = format!("the node reads its certificate from {} (`[tls]`)", file.display());
-            Err(Failure::usage(format!("{what}: name the folder with --out")))
+            Err(Failure::usage(format!("{what}: name the directory with --out")))
         }
         None => Ok(config.node.data_dir.join("tls")),
     }
@@ -105,7 +105,7 @@ fn revocable(which: &str) -> Result<(Vec<u8>, Option<u64>), Failure> {
     let text = if path.exists() { fs::read_to_string(path).unwrap_or_default() } else { which.into() };
     if text.trim_start().starts_with("rhjt") {
         // Without the token, which anyone who reads the error could use.
-        let bad = |why: TokenError| Failure::usage(format!("the join token cannot be revoked: {why}"));
+        let bad = |why: TokenError| Failure::usage(format!("cannot revoke the join token: {why}"));
         let token: Token = text.parse().map_err(bad)?;
         return Ok((token.serial(), Some(token.expires().as_secs())));
     }

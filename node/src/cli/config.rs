@@ -50,7 +50,7 @@ pub fn check(file: Option<&Path>, globals: &Globals, registry: &Registry, output
 fn from_stdin() -> Result<Source, Failure> {
     let mut bytes = Vec::new();
     let read = stdin().read_to_end(&mut bytes);
-    read.map_err(|e| Failure::usage(format!("the configuration cannot be read from stdin: {e}")))?;
+    read.map_err(|e| Failure::usage(format!("cannot read the configuration from stdin: {e}")))?;
     Ok(Source { file: None, bytes })
 }
 

@@ -87,23 +87,23 @@ pub fn options(globals: &Globals) -> Result<Options, Failure> {
     match (File::open(&files.ca), &globals.tls) {
         (Ok(_), _) => {}
         (Err(error), None) if error.kind() == io::ErrorKind::NotFound && config.tls.ca_file.is_some() => {
-            let what = "the node has certificates of its own (`[tls]` in its configuration)";
+            let what = "the node uses external certificates (`[tls]` in its configuration)";
             return Err(Failure::usage(format!(
-                "{what}: name a folder with those of a client or an operator with --tls"
+                "{what}: name a directory with a client's or an operator's certificate with --tls"
             )));
         }
         (Err(error), None) if error.kind() == io::ErrorKind::NotFound => {
             let message = format!(
-                "no node answers at {}, as far as can be told from here: {} does not exist, so no node has \
-                 been started with this data folder. Start one with `ringhold node start`, name the folder of the \
-                 one that runs with --data-dir, or certificates with --tls",
+                "no node answers at {}, as far as is known: {} does not exist, so no node has been started with this \
+                 data directory. Start one with `ringhold node start`, or name a running node's directory with \
+                 --data-dir, or certificates with --tls",
                 addresses.join(", "),
                 files.ca.display()
             );
             return Err(Failure::coded(Code::NoConnection, message));
         }
         (Err(error), Some(folder)) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(Failure::usage(format!("the folder {} holds no ca.pem", folder.display())));
+            return Err(Failure::usage(format!("the directory {} contains no ca.pem", folder.display())));
         }
         (Err(error), _) => return Err(not_readable(&files.ca, &error)),
     }
@@ -129,14 +129,15 @@ fn own(folder: &Path) -> Option<(PathBuf, PathBuf)> {
 fn not_readable(certificate: &Path, error: &io::Error) -> Failure {
     if error.kind() == io::ErrorKind::NotADirectory {
         return Failure::usage(format!(
-            "there is no {}: a part of the path is a file and not a folder",
+            "cannot open {}: a part of the path is a file and not a directory",
             certificate.display()
         ));
     }
     let user = rustix::process::geteuid().as_raw();
     let message = format!(
-        "user {user} cannot read the certificates needed to talk to the node: {}: {error}. Run the command as the user of the \
-         node, or name a folder with certificates of your own with --tls: `ringhold cluster certificate` makes one",
+        "user {user} cannot read the certificates needed to talk to the node: {}: {error}. Run the command as the \
+         node's user, or name a directory with your own certificate with --tls: `ringhold cluster certificate` \
+         creates one",
         certificate.display()
     );
     Failure::new(exit::REFUSED, message)

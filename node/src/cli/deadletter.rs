@@ -64,7 +64,7 @@ fn retry_or_drop(globals: &Globals, args: &LetterArgs, retry: bool, output: Outp
         }
         if !args.yes {
             let (effect, question) =
-                if retry { ("sent again", "Send them?") } else { ("deleted for good", "Drop them?") };
+                if retry { ("sent again", "Send them?") } else { ("deleted permanently", "Drop them?") };
             output.confirm(&format!("{} would be {effect}", counted(found.matching, "dead letter")), question)?;
         }
         let outcome =

@@ -13,14 +13,14 @@ pub const ACTOR: u8 = 5;
 pub const DEADLINE: u8 = 6;
 
 pub const HELP: &str = "Exit codes:
-  0  done
-  1  failed for another reason; the demo: something differed; storage verify: something is damaged;
-     storage export, import: something is left out; actor list, count: not all actors can be read;
-     health: no; deadletter: some are left where they were; cluster rebalance: not all could be done
-  2  arguments, a message or the configuration are wrong
-  3  no node answers, or it cannot serve yet: try again
-  4  the node, or this client, refuses the other: certificate, version, actor types' layout
-  5  the actor did not do it: it faulted, gave no reply, does not exist, or its device failed
+  0  success
+  1  any other failure, including: demo found a difference; storage verify found damage;
+     storage export or import left data out; actor list or count could not read all actors;
+     health answered no; deadletter left some letters; cluster rebalance is incomplete
+  2  invalid arguments, message or configuration
+  3  no node answers, or the node cannot serve yet: try again
+  4  the node and this client refuse each other: certificate, version or layout of an actor type
+  5  the actor faulted, gave no reply or does not exist, or its device failed
   6  no reply came before the deadline";
 
 /// Why a command failed.

@@ -11,8 +11,8 @@ use crate::membership::StoppedMember;
 use crate::membership::chain::adopted;
 
 /// Where everything is.
-const REMEDY: &str = "`ringhold cluster backup` takes all of a cluster while it runs, and `ringhold cluster recover` goes on from this folder if the \
-                      cluster's majority is lost";
+const REMEDY: &str = "`ringhold cluster backup` saves the whole running cluster, and `ringhold cluster recover` \
+                      continues from this directory if the cluster has lost its quorum";
 
 /// Lists the data that a file with these checkpoints lacks. `all` means that the file contains all of the node's
 /// configured devices. `member` is the node's view of its cluster, if it has one and its log is readable.

@@ -62,8 +62,8 @@ pub fn start(
         let drain_timeout = drain_timeout(config.node.drain_timeout, &killed_after.to_string_lossy())?;
         if drain_timeout < config.node.drain_timeout {
             info!(
-                "the node drains for at most {} ms instead of node.drain_timeout, because {STOP_TIMEOUT} says that it is \
-                 killed soon after",
+                "the node drains for at most {} ms instead of node.drain_timeout, because it is killed soon after, \
+                 according to {STOP_TIMEOUT}",
                 drain_timeout.as_millis()
             );
             config.node.drain_timeout = drain_timeout;
@@ -104,7 +104,8 @@ pub fn start(
             tokio::select! {
                 enrolled = super::cluster::enrol(&config, token) => enrolled?,
                 name = signals.next() => {
-                    info!("{name} before the node had joined: it ends. If its token is refused next time, make another");
+                    info!("{name} before the node had joined: exiting. If the token is refused next time, create \
+                           another");
                     return Ok(exit::OK);
                 }
             }
@@ -275,7 +276,7 @@ impl Run {
                 Ok(node) => return Ok(node),
                 Err(error) if error.is_final() => return Err(failed(&error)),
                 Err(error) => {
-                    let now = format!("this is mended: {error}");
+                    let now = format!("this is fixed: {error}");
                     if now != why {
                         tracing::warn!("the node cannot start again yet, and retries: {error}");
                         why = now;
@@ -301,7 +302,7 @@ impl Run {
             name = self.signals.next() => name,
             () = node.drain_asked() => "a client's request",
             why = node.failed() => {
-                let what = "the node ends at once, and continues from its last checkpoints when it is restarted";
+                let what = "the node exits immediately, and continues from its last checkpoints when it is restarted";
                 return Err(failed(&format!("{why}: {what}")));
             }
             why = node.dismissed() => {
@@ -317,7 +318,8 @@ impl Run {
                 tokio::select! {
                     _ = &mut ending => return Ok(Ended::SteppedDown),
                     name = self.signals.next() => {
-                        info!("{name}: the node ends once it has given its devices away; another signal ends it at once");
+                        info!("{name}: the node exits once it has handed over its devices; another signal stops it \
+                               immediately");
                     }
                 }
                 if let Some(service) = service {
@@ -326,12 +328,12 @@ impl Run {
                 return tokio::select! {
                     _ = ending => Ok(Ended::Stopped),
                     name = self.signals.next() => {
-                        Err(failed(&format!("{name} while the node was giving its devices away: it ended at once")))
+                        Err(failed(&format!("{name} while the node was handing over its devices: it exited immediately")))
                     }
                 };
             }
         };
-        info!("{why}: the node drains; another signal ends it at once");
+        info!("{why}: the node drains; another signal stops it immediately");
         let drain_timeout = self.config.node.drain_timeout;
         if let Some(service) = service {
             service.drains(drain_timeout);
@@ -339,7 +341,7 @@ impl Run {
         let drained = tokio::select! {
             drained = node.drain() => drained,
             name = self.signals.next() => {
-                return Err(failed(&format!("{name} while the node was draining: it ended at once")));
+                return Err(failed(&format!("{name} while the node was draining: it exited immediately")));
             }
         };
         if !drained.complete {
@@ -365,7 +367,7 @@ fn failed(error: &impl ToString) -> Failure {
 
 /// Keeps the process running when it receives SIGTERM, SIGHUP, or the SIGABRT of systemd's watchdog.
 fn outlive_service() -> Result<(), Failure> {
-    let failed = |error| failed(&format!("signals cannot be ignored: {error}"));
+    let failed = |error| failed(&format!("cannot ignore signals: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().map_err(failed)?;
     let _entered = runtime.enter();
     // tokio keeps handling a signal for the life of the process, even after the listener is dropped. `abort` still

@@ -102,7 +102,8 @@ pub fn written() -> Result<(), Failure> {
         Some(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Failure::new(
             exit::FAILED,
             format!(
-                "the output could not be written to stdout: {error}. The command itself was carried out, and its changes remain"
+                "cannot write the output to stdout: {error}. The command itself was carried out, and its changes \
+                 remain"
             ),
         )),
         _ => Ok(()),

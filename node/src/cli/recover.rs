@@ -33,7 +33,7 @@ pub fn recover(
     logs::start(&Log { level: logs::level_of_client(globals.verbose), format: Format::Text });
     let config = config::values(globals)?;
     if !config.checkpoints.enabled {
-        return Err(Failure::usage("a node without checkpoints cannot go on from any: set checkpoints.enabled"));
+        return Err(Failure::usage("cannot recover a cluster on a node without checkpoints: set checkpoints.enabled"));
     }
     let folders: Vec<PathBuf> = [std::slice::from_ref(&config.node.data_dir), also].concat();
     let remains = Remains::find(&folders, config.checkpoints.kept as usize, registry, &mut progress_of("read"));
@@ -41,7 +41,7 @@ pub fn recover(
     check_running(&config, &remains)?;
     let (left, missing) = (left_json(&remains), missing(&remains));
     if !yes {
-        let asked = output.confirm(&left_text(&remains, &missing), "Found the cluster again with this?");
+        let asked = output.confirm(&left_text(&remains, &missing), "Recover the cluster from this data?");
         let details = json!({"left": left, "missing": missing}).as_object().cloned();
         asked.map_err(|why| Failure { details: details.map(Value::Object), ..why })?;
         // Nodes may have started while the question was open.
@@ -146,7 +146,7 @@ fn left_text(remains: &Remains, missing: &[String]) -> String {
         ]);
     }
     let missing = match missing {
-        [] => "Nothing is missing that was committed, as far as the nodes that are left know.\n".into(),
+        [] => "No committed data is missing, as far as the surviving nodes know.\n".into(),
         missing => missing.iter().map(|what| format!("Missing: {what}\n")).collect::<String>(),
     };
     let lost = remains.lost_nodes().join(", ");
@@ -156,8 +156,9 @@ fn left_text(remains: &Remains, missing: &[String]) -> String {
     })
 ;
     format!(
-        "What is left of cluster `{name}` ({id}):\n\n{}\n{missing}{replaced}\nDo this only if its majority is lost for good. The nodes that are not used here ({lost}) \
-         stop for good when they reach the recovered cluster. Keep them stopped: until then they could serve outdated data.",
+        "The remains of cluster `{name}` ({id}):\n\n{}\n{missing}{replaced}\nDo this only if its quorum is \
+         permanently lost. The nodes that are not used here ({lost}) stop permanently when they reach the recovered \
+         cluster. Keep them stopped: until then they could serve outdated data.",
         table.text()
     )
 }

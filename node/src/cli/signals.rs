@@ -23,9 +23,8 @@ pub struct Signals {
 impl Signals {
     /// Receives the process's signals from now on: they no longer end it.
     pub fn new() -> Result<Signals, Failure> {
-        let listen = |kind| {
-            signal(kind).map_err(|error| Failure::new(exit::FAILED, format!("signals cannot be received: {error}")))
-        };
+        let listen =
+            |kind| signal(kind).map_err(|error| Failure::new(exit::FAILED, format!("cannot handle signals: {error}")));
         let (terminate, interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
         Ok(Signals { terminate, interrupt, hangup: listen(SignalKind::hangup())?, asked: None })
     }
@@ -38,8 +37,8 @@ impl Signals {
                 _ = self.interrupt.recv() => "SIGINT",
                 _ = self.hangup.recv() => {
                     tracing::info!(
-                        "SIGHUP: the node goes on. It reads changed certificates by itself, and a changed configuration when it \
-                         is restarted"
+                        "SIGHUP: the node continues. It reloads changed certificates automatically, and its \
+                         configuration at the next restart"
                     );
                     continue;
                 }

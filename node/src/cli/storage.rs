@@ -100,7 +100,7 @@ impl Store {
             Some(epoch) => Ok(epoch),
             None => match self.latest(device)?.checkpoint {
                 Some(manifest) => Ok(manifest.epoch),
-                None => Err(failed(format!("no checkpoint of `{device}` is whole"))),
+                None => Err(failed(format!("every checkpoint of `{device}` is damaged"))),
             },
         }
     }
@@ -113,7 +113,7 @@ fn config_of_existing_directory(globals: &Globals) -> Result<Config, Failure> {
     // Opening the directory reports any other problem.
     if std::fs::metadata(path.join("VERSION")).is_err_and(|e| e.kind() == ErrorKind::NotFound) {
         return Err(Failure::usage(format!(
-            "{} is not a data folder: name the node's with --data-dir",
+            "{} is not a data directory: name the node's with --data-dir",
             path.display()
         )));
     }
@@ -156,8 +156,9 @@ fn accept_loss(globals: &Globals, device: u16, yes: bool, output: Output) -> Res
     let data_dir = config_of_existing_directory(globals)?.node.data_dir;
     if !yes {
         let what = format!(
-            "If device {device} waits for a good copy on this node, it will continue from the best copy that is left. Acknowledged \
-             changes may be lost, and better copies on nodes that return later are overwritten."
+            "If device {device} waits for an in-sync replica on this node, it will continue from the best remaining \
+             replica. Acknowledged changes may be lost, and better replicas on nodes that return later are \
+             overwritten."
         );
         output.confirm(&what, "Accept the loss?")?;
     }
@@ -546,7 +547,7 @@ fn export_to(store: &Store, file: &Path, device: Option<&str>) -> Result<Written
         let chain = store.checkpoints.chain(device, *epoch).map_err(failed)?;
         total += chain.iter().map(|manifest| manifest.bytes()).sum::<u64>();
     }
-    let at = |error: &dyn ToString| failed(format!("{} cannot be written: {}", file.display(), error.to_string()));
+    let at = |error: &dyn ToString| failed(format!("cannot write {}: {}", file.display(), error.to_string()));
     if file.exists() {
         return Err(Failure::usage(format!("{} exists: choose another name, or remove it", file.display())));
     }
@@ -569,7 +570,7 @@ fn export_to(store: &Store, file: &Path, device: Option<&str>) -> Result<Written
 
 /// Imports the export at `from`, whose contents are in `file`.
 fn import(globals: &Globals, from: &Location, file: &Path, yes: bool, output: Output) -> Result<u8, Failure> {
-    let read = |error: &dyn ToString| failed(format!("{} cannot be imported: {}", file.display(), error.to_string()));
+    let read = |error: &dyn ToString| failed(format!("cannot import {}: {}", file.display(), error.to_string()));
     let open = || File::open(file).map(BufReader::new).map_err(|error| read(&error));
     let length = std::fs::metadata(file).map_err(|error| read(&error))?.len();
     let contents = export::look(&mut open()?, &mut progress(length, "read")).map_err(|error| read(&error))?;
@@ -577,8 +578,8 @@ fn import(globals: &Globals, from: &Location, file: &Path, yes: bool, output: Ou
     let store = Store::open_or_make(&config, || contents.node_id.into_bytes())?;
     if store.folder.node_id() != contents.node_id {
         return Err(Failure::usage(format!(
-            "{} is from node {}, but the data folder {} belongs to node {}: import it into the folder of its \
-             node, or into a new one (`--data-dir`)",
+            "{} is from node {}, but the data directory {} belongs to node {}: import it into its node's directory, \
+             or into a new one (`--data-dir`)",
             file.display(),
             contents.node_id,
             store.folder.path().display(),
@@ -598,7 +599,7 @@ fn import(globals: &Globals, from: &Location, file: &Path, yes: bool, output: Ou
     imported.map_err(|error| read(&error))?;
     let mut lacks = left_out::of_import(&store.checkpoints, &contents.checkpoints, &member(&store.folder));
     if let (Ok(lacks), false) = (&mut lacks, contents.whole) {
-        lacks.push("what the export left out, which said what that was".into());
+        lacks.push("the data that the export reported as left out".into());
     }
     let lacks = lacks.map_err(failed)?;
     let imported: Vec<Value> = contents

@@ -85,18 +85,18 @@ impl Manifest {
                 return Err(format!("it has the type `{name}` twice"));
             }
             if name.contains(char::is_control) {
-                return Err(format!("`{name}` is no name of a type"));
+                return Err(format!("`{name}` is not a valid type name"));
             }
             if Path::new(file).file_name().is_none_or(|plain| plain != file.as_str()) || file.contains(char::is_control)
             {
-                return Err(format!("the file of `{name}`, `{file}`, is not a name within the folder"));
+                return Err(format!("the file of `{name}`, `{file}`, is not a name within the directory"));
             }
             if schema.name != *name || format!("{:016x}", schema.layout_hash()) != *layout_hash {
                 return Err(format!("the name or the schema of `{name}` was changed after the export"));
             }
             let is_sound = [&schema.state, &schema.message, &schema.reply].into_iter().all(|ty| size(ty).is_some());
             if !is_sound || !matches!(schema.state, Type::Struct(_)) {
-                return Err(format!("the schema of `{name}` is that of no actor type"));
+                return Err(format!("the schema of `{name}` does not describe an actor type"));
             }
         }
         Ok(())
@@ -106,12 +106,12 @@ impl Manifest {
 fn no_manifest(folder: &Path) -> Error {
     let why = match folder.read_dir() {
         Ok(_) if folder.join(backup::CONTENTS).exists() => {
-            "it is a backup, of which `ringhold cluster restore FOLDER --type TYPE` brings back one type".into()
+            "it is a backup; `ringhold cluster restore FOLDER --type TYPE` restores one type from it".into()
         }
-        Ok(_) => format!("it has no {MANIFEST}"),
+        Ok(_) => format!("it contains no {MANIFEST}"),
         Err(error) if error.kind() == ErrorKind::NotFound => "it does not exist".into(),
         Err(error) if error.kind() == ErrorKind::NotADirectory => {
-            "it is a file; name the folder that `ringhold actor export` made".into()
+            "it is a file; name the directory that `ringhold actor export` created".into()
         }
         Err(error) => return io_at("list", folder)(error),
     };

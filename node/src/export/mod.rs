@@ -40,11 +40,11 @@ pub enum Error {
     Folder(#[from] backup::Error),
     #[error("cannot {what} {}: {source}", path.display())]
     Io { what: &'static str, path: PathBuf, source: io::Error },
-    #[error("{} is no export: {why}", folder.display())]
+    #[error("{} is not an export: {why}", folder.display())]
     NoExport { folder: PathBuf, why: String },
     #[error("{} has format {found}, and this build of Ringhold reads {FORMAT}: use the Ringhold that made it", path.display())]
     OtherFormat { path: PathBuf, found: u64 },
-    #[error("{} is damaged ({what}): copy the folder again, or make another export", path.display())]
+    #[error("{} is damaged ({what}): copy the directory again, or make another export", path.display())]
     Damaged { path: PathBuf, what: String },
     #[error("the nodes counted {counted} actors of `{name}` and sent {sent}: try again")]
     Count { name: String, counted: u64, sent: u64 },

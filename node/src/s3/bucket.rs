@@ -169,7 +169,7 @@ impl Bucket {
             }
             let response = self.send(action, Call::new("list", prefix)).await?;
             let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(response.body()))
-                .map_err(|_| self.unexpected("list", prefix, "it is no list of objects"))?;
+                .map_err(|_| self.unexpected("list", prefix, "not a list of objects"))?;
             for object in page.contents {
                 let bytes = object.size.ok_or_else(|| self.unexpected("list", prefix, "an object has no size"))?;
                 listing.objects.extend(object.key.strip_prefix(prefix).map(|name| (name.to_string(), bytes)));
@@ -230,14 +230,14 @@ impl Bucket {
         let call = Call { headers: vec![(WRITER, writer.into())], ..Call::new("upload", key) };
         let response = self.send(action, call).await?;
         let created = CreateMultipartUpload::parse_response(&String::from_utf8_lossy(response.body()));
-        Ok(created.map_err(|_| self.unexpected("upload", key, "it has no upload id"))?.upload_id().into())
+        Ok(created.map_err(|_| self.unexpected("upload", key, "no upload id"))?.upload_id().into())
     }
 
     /// Uploads the part with this number, counted from 1, and returns its ETag.
     pub(super) async fn put_part(&self, key: &str, id: &str, number: u16, body: Bytes) -> Result<String, Error> {
         let action = self.settings.bucket.upload_part(Some(&self.settings.credentials), key, number, id);
         let response = self.send(action, Call::upload(key, body, Vec::new())).await?;
-        header(&response, "etag").ok_or_else(|| self.unexpected("upload", key, "it has no ETag"))
+        header(&response, "etag").ok_or_else(|| self.unexpected("upload", key, "no ETag"))
     }
 
     /// Creates an object from its parts. Fails if the object exists.

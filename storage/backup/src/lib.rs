@@ -38,11 +38,13 @@ pub enum Error {
     Content(Box<dyn std::error::Error + Send + Sync>),
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("it is no file of a backup of Ringhold's")]
+    #[error("not a file of a Ringhold backup")]
     Foreign,
-    #[error("it has format {0}, and this build of Ringhold reads {FORMAT}: use the Ringhold that made the backup")]
+    #[error(
+        "the file has format {0}, and this build of Ringhold reads {FORMAT}: use the Ringhold that made the backup"
+    )]
     OtherFormat(u32),
-    #[error("it is damaged: {0}; take another backup")]
+    #[error("the file is damaged: {0}; take another backup")]
     Damaged(String),
 }
 
@@ -115,7 +117,7 @@ pub fn read(from: &mut impl Read, of: u32, each: &mut dyn FnMut(&[u8]) -> Result
         return Err(damaged("its head has another checksum"));
     }
     if field(12) != of {
-        return Err(damaged("it is another one's"));
+        return Err(damaged("it belongs to another device"));
     }
     let mut content = Vec::new();
     for number in 0.. {
@@ -143,7 +145,7 @@ pub fn read(from: &mut impl Read, of: u32, each: &mut dyn FnMut(&[u8]) -> Result
     }
     match summed.from.read(&mut [0])? {
         0 => Ok(Sum { crc32: summed.hasher.finalize(), ..summed.sum }),
-        _ => Err(damaged("it goes on behind its end")),
+        _ => Err(damaged("it has trailing data")),
     }
 }
 

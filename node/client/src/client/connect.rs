@@ -97,7 +97,7 @@ pub(super) async fn connect_again(
         let deadline = Instant::now() + options.connect_deadline.min(REUSE_TIMEOUT);
         match enter(options, deadline, lane, &address, endpoint, connection).await {
             Ok(connected) => return Ok(connected),
-            Err(error) => tracing::debug!("the connection cannot be reused: {error}"),
+            Err(error) => tracing::debug!("cannot reuse the connection: {error}"),
         }
     }
     connect_any(options, addresses, lane).await

@@ -74,7 +74,7 @@ impl fmt::Display for EditError {
             true => write!(f, "{}", self.cause),
             false => write!(
                 f,
-                "{}. Some actors were changed before that ({}): repeat it for the rest",
+                "{}. Some actors were changed before that ({}): repeat the call for the rest",
                 self.cause,
                 done.join(", ")
             ),

@@ -45,8 +45,8 @@ pub enum ManyError {
     },
     /// All actors have handled the message of a step, but the cluster had not settled at the time limit.
     #[error(
-        "all actors have begun the step, but the cluster has not come to rest within {} ms ({queued} messages are queued). \
-         `ringhold actor busy` lists the actors that are at work, and `ringhold cluster status` the nodes that are down",
+        "all actors have begun the step, but the cluster has not settled within {} ms ({queued} messages are queued). \
+         `ringhold actor busy` lists the busy actors, and `ringhold cluster status` the nodes that are down",
         limit.as_millis()
     )]
     Unsettled {

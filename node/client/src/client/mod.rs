@@ -41,6 +41,7 @@ mod link;
 mod many;
 mod outbox;
 mod retained;
+mod retry;
 mod routes;
 mod settle;
 mod shared;
@@ -67,7 +68,7 @@ use ringhold_wire::backoff::Backoff;
 use ringhold_wire::network::{BoxFuture, Network, RealNetwork, joined};
 use ringhold_wire::tls::{self, Files, Identity, Role};
 use ringhold_wire::wire::{Request, Response, TypeLayout, Welcome};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use asked::Asked;
 pub use batch::{BatchError, Messages};
@@ -76,6 +77,7 @@ pub use edit::{EditError, Edited, Existing, Import, ImportOptions};
 pub use error::each;
 pub use error::{AskError, Error};
 pub use many::{ManyError, WINDOW};
+use retry::retry;
 pub use ringhold_actor::message::Reason;
 pub use ringhold_table::{ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive, Row, Rows, Selection};
 pub use ringhold_wire::wire::{Code, Failed, Retry, Settled};
@@ -520,26 +522,6 @@ impl Client {
                 .map_err(|_| AskError::Deadline { actor: name(), waited: limit })??,
         };
         Ok(Asked { client: self.clone(), ticket: Some(ticket), deadline, limit })
-    }
-}
-
-/// Repeats an idempotent request while its connection is lost or its error `is_transient`, for at most `limit`. `attempt` receives
-/// the remaining time. The client reconnects meanwhile. A connection also closes whenever shards leave its node.
-async fn retry<F: Future<Output = Result<Response, Error>>>(
-    limit: Duration,
-    is_transient: fn(&Error) -> bool,
-    attempt: impl Fn(Duration) -> F,
-) -> Result<Response, Error> {
-    let (began, mut lost) = (Instant::now(), None);
-    loop {
-        match attempt(limit.saturating_sub(began.elapsed())).await {
-            // The lost connection is the cause of the timeout.
-            Err(timeout @ Error::Timeout { .. }) => return Err(lost.unwrap_or(timeout)),
-            Err(error @ Error::ConnectionLost { .. }) if began.elapsed() < limit => lost = Some(error),
-            Err(error) if is_transient(&error) && began.elapsed() < limit => lost = None,
-            response => return response,
-        }
-        sleep(BACKOFF_MIN).await;
     }
 }
 

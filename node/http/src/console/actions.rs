@@ -135,7 +135,7 @@ async fn drain(console: &Console, number: NodeNumber, undo: bool) -> Result<Prev
     let (named, which) = (format!("node {number} ({})", node.name), number.to_string());
     let task = Task::Drain { node: number, undo };
     if undo {
-        let effects = vec![format!("{named} may be given shards and copies of checkpoints again")];
+        let effects = vec![format!("{named} may be given shards and replicas again")];
         let preview =
             Preview::new(task, format!("Stop draining {named}"), effects, &["node", "drain", "--undo", &which]);
         return Ok(preview.unless(!node.draining, "the node is not draining"));
@@ -145,7 +145,7 @@ async fn drain(console: &Console, number: NodeNumber, undo: bool) -> Result<Prev
         format!("{named} keeps running, and gets no more shards"),
         match report::setting(&status, "rebalance") {
             Some("auto") => format!("the cluster moves its {shards} to other nodes, if they can take them"),
-            _ => format!("it keeps its {shards} until you rebalance"),
+            _ => format!("the node keeps its {shards} until you rebalance"),
         },
         Resilience::after(&status, &[], Some(number)).to_string(),
     ];
@@ -318,13 +318,13 @@ fn certificate(
 fn revoke(console: &Console, serial: &str) -> Result<Preview, Error> {
     let bytes: Vec<u8> = unhex(serial.trim()).into_iter().flatten().skip_while(|byte| *byte == 0).collect();
     if bytes.is_empty() {
-        return Err(Error::invalid(format!("`{serial}` is no serial number: write it in hexadecimal")));
+        return Err(Error::invalid(format!("`{serial}` is not a serial number: write it in hexadecimal")));
     }
     let serial = hex(&bytes);
     let mut effects =
         vec![format!("all nodes refuse the certificate with the serial number {serial}. This cannot be undone")];
     if principal(&console.nodes)?.serial == bytes {
-        effects.push("it is the certificate of this console, which stops working".into());
+        effects.push("this is the console's own certificate, so the console stops working".into());
     }
     Ok(Preview::new(
         Task::Revoke(serial.clone()),

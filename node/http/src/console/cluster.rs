@@ -171,7 +171,8 @@ impl Sample {
             let named = format!("node {} ({})", node.number, node.name);
             if self.health.silent.contains_key(&node.number) {
                 silent.push(format!(
-                    "{named} does not answer at {}. Start it again, or remove it with `ringhold node remove {}` if it is gone for good",
+                    "{named} does not answer at {}. Restart it, or remove it with `ringhold node remove {}` if it is \
+                     permanently lost",
                     node.address, node.number
                 ));
             }
@@ -184,7 +185,7 @@ impl Sample {
         }
         let unowned = owners.iter().filter(|owned| owned.device.is_none()).flat_map(|owned| &owned.shards);
         if let shards @ 1.. = unowned.map(|range| u64::from(range.end - range.start)).sum() {
-            errors.push(format!("no device owns {}: `ringhold cluster plan` says why", counted(shards, "shard")));
+            errors.push(format!("no device owns {}: `ringhold cluster plan` shows why", counted(shards, "shard")));
         }
         let now_s = RealNetwork.wall_us() / 1_000_000;
         if let Some(expires_s) = expires_s.filter(|expires_s| *expires_s < now_s + EXPIRY_WARNING_S) {

@@ -36,7 +36,7 @@ pub async fn answer(nodes: &Arc<Nodes>, query: Query) -> Answer {
 pub fn trace_id(text: &str) -> Result<u128, Error> {
     let is_id = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     let id = u128::from_str_radix(text, 16).ok().filter(|_| is_id);
-    id.ok_or_else(|| Error::invalid(format!("`{text}` is no id of a trace: it has 32 hexadecimal digits")))
+    id.ok_or_else(|| Error::invalid(format!("`{text}` is not a trace id, which has 32 hexadecimal digits")))
 }
 
 fn point(point: &Point) -> Value {

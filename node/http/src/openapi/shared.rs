@@ -44,7 +44,7 @@ fn problem(schemas: &mut Schemas) -> Value {
     let properties = json!({
         "kind": schemas.define("ErrorKind", json!({"type": "string", "enum": kinds})),
         "status": {"type": "integer"},
-        "message": about("What is wrong and what to do, for people."),
+        "message": about("The cause and the remedy, for people."),
         "code": about("The error code, if the error comes from the cluster or its client."),
         "retry_safe": {"type": "boolean", "description": "With `code`: whether the request may be repeated unchanged."},
         "parameter": about("The parameter that is wrong."),
@@ -69,7 +69,7 @@ fn actor_type() -> Value {
     let others =
         [("version", json!({"type": ["integer", "null"]})), ("examples", array(json!({"description": "A message."})))];
     let mut schema = object(texts.into_iter().chain(counts.map(|name| (name, count()))).chain(layouts).chain(others));
-    schema["description"] = "An actor type. Its counts are those of one node.".into();
+    schema["description"] = "An actor type, with the counters of one node.".into();
     schema["additionalProperties"] = true.into();
     schema
 }

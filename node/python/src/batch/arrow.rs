@@ -57,7 +57,7 @@ unsafe fn next<T>(py: Python<'_>, stream: NonNull<ArrowArrayStream>, get: Getter
             return Ok(taken);
         }
         let why = stream.as_ref().get_last_error.map_or(std::ptr::null(), |last_error| last_error(stream.as_ptr()));
-        let why = if why.is_null() { c"it gives no reason" } else { CStr::from_ptr(why) };
+        let why = if why.is_null() { c"no reason was given" } else { CStr::from_ptr(why) };
         Err(errors::error(py, format!("cannot read a column from its Arrow stream: {}", why.to_string_lossy())))
     }
 }

@@ -80,7 +80,7 @@ impl StreamState {
                 Ok(Ok(rows)) => return rows.map_err(|error| error.to_string()),
                 Ok(Err(_still_waiting)) => {}
                 // Formatting that error would take the interpreter.
-                Err(_) => return Err("a table cannot be read after `fork`: connect in the child".into()),
+                Err(_) => return Err("cannot read a table after `fork`: connect again in the child".into()),
             }
         }
     }

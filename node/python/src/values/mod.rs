@@ -57,7 +57,7 @@ pub fn message(
 /// Decodes the value at the start of `bytes`.
 pub fn read(py: Python<'_>, ty: &Type, bytes: &[u8], names: &TypeNames) -> PyResult<Py<PyAny>> {
     if !ty.accepts(bytes) {
-        return Err(errors::error(py, format!("the node sent {} bytes that are no `{}`", bytes.len(), ty.name())));
+        return Err(errors::error(py, format!("cannot decode the node's {} bytes as `{}`", bytes.len(), ty.name())));
     }
     read::value(py, ty, bytes, names).map(Bound::unbind)
 }

@@ -46,7 +46,7 @@ pub fn remove(globals: &Globals, which: &[String], loses: bool, yes: bool, outpu
             what += &format!("\n{left}");
             if !owning.is_empty() {
                 what += &format!(
-                    "\nThe state of the actors of {} is lost for good, except for what older copies have",
+                    "\nThe state of the actors of {} is permanently lost, except for outdated replicas",
                     counted(owning.iter().map(|node| u64::from(node.shards)).sum(), "shard")
                 );
             }
@@ -94,8 +94,8 @@ fn surviving_replica(status: &Status, gone: &[&Node]) -> Option<String> {
     let (device, other) = held.find(|(_, node)| !is_gone(*node))?;
     let name = status.nodes.iter().find(|node| node.number == other).map_or("?", |node| node.name.as_str());
     Some(format!(
-        "node {other} (`{name}`) has a complete copy of device {device}: start it, and the device loses nothing. \
-         If it runs, try again in a moment. If it is gone for good as well, name both nodes"
+        "node {other} (`{name}`) has a complete copy of device {device}: start that node, and the device loses \
+         nothing. If it is running, try again in a moment. If it is permanently lost too, name both nodes"
     ))
 }
 
@@ -121,7 +121,7 @@ mod tests {
         let devices = vec![device(0, &[1]), device(1, &[2, 3]), device(2, &[3, 2])];
         let status = Status { devices, nodes, ..Status::default() };
         let why = surviving_replica(&status, &[&status.nodes[1]]).unwrap();
-        assert!(why.starts_with("node 3 (`n3`) has a complete copy of device 1: start it"), "{why}");
+        assert!(why.starts_with("node 3 (`n3`) has a complete copy of device 1: start that node"), "{why}");
         assert_eq!(surviving_replica(&status, &[&status.nodes[1], &status.nodes[2]]), None);
         assert_eq!(surviving_replica(&status, &[&status.nodes[0]]), None);
     }

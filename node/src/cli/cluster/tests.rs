@@ -15,7 +15,7 @@ fn it_is_asked_before_copies_are_deleted_and_not_otherwise() {
     let status = Status { devices, settings: vec![factor], ..Status::default() };
     let asked = |factor: &str| deleted_replicas(&status, &[("voters_max", "3"), ("replication_factor", factor)]);
     let said = asked("1").unwrap();
-    assert!(said.contains("of 3 devices would be deleted") && said.contains("none is left"), "{said}");
+    assert!(said.contains("of 3 devices would be deleted") && said.contains("no other node keeps one"), "{said}");
     let said = asked("2").unwrap();
     assert!(said.contains("of 2 devices would be deleted") && said.contains("one on another node"), "{said}");
     assert_eq!(asked("3"), None);

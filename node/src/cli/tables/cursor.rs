@@ -27,7 +27,7 @@ impl CursorFile {
         let mut bytes = Vec::new();
         // A device such as /dev/null must not be replaced.
         if path.exists() && !path.is_file() {
-            return Err(wrong("it is not a regular file".into()));
+            return Err(wrong("not a regular file".into()));
         }
         match File::open(path).and_then(|file| file.take(CURSOR_BYTES_MAX).read_to_end(&mut bytes)) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(wrong(error.to_string())),
@@ -36,7 +36,9 @@ impl CursorFile {
         let stored = String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').trim().to_owned();
         let cursor = (!stored.is_empty()).then(|| stored.parse()).transpose().map_err(|_| {
             wrong(
-                "the file holds no cursor, and is left as it is. Name another one, or delete it to begin again".into(),
+                "the file contains no cursor, and is left unchanged. Name another file, or delete this one to begin \
+                 again"
+                    .into(),
             )
         })?;
         Ok((CursorFile { path: path.into(), stored, stored_at: Instant::now() }, cursor))
@@ -52,7 +54,7 @@ impl CursorFile {
         let text = cursor.to_string();
         if text != self.stored {
             self.replace(&text).map_err(|error| {
-                Failure::new(exit::FAILED, format!("the cursor cannot be written to {}: {error}", self.path.display()))
+                Failure::new(exit::FAILED, format!("cannot write the cursor to {}: {error}", self.path.display()))
             })?;
             (self.stored, self.stored_at) = (text, Instant::now());
         }

@@ -38,7 +38,7 @@ fn import_from(globals: &Globals, args: &ImportArgs, folder: &Path, output: Outp
         let mut scope = Scope::of(admin, args.tenant.as_deref()).await?;
         if args.tenant.is_none() {
             let (from, own) = (&manifest.origin.tenant, scope.tenant.clone());
-            let hint = format!("the export is of tenant `{from}`: `--tenant {own}` imports it into your own");
+            let hint = format!("the export belongs to tenant `{from}`: `--tenant {own}` imports it into your own");
             scope.enter(from).map_err(|failure| failure.and(&hint))?;
         }
         // An import for one tenant changes shared types only on request.

@@ -89,7 +89,10 @@ pub fn list(globals: &Globals, args: &ListArgs, output: Output) -> Result<u8, Fa
 fn if_lacking(partial: bool) -> IfLacking {
     match partial {
         true => IfLacking::Read,
-        false => IfLacking::Fail("--partial shows what the other devices have; a longer --deadline waits for a node"),
+        false => IfLacking::Fail(
+            "--partial shows the actors of the other devices; a longer --deadline waits for a \
+                                  node",
+        ),
     }
 }
 

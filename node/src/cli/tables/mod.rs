@@ -41,7 +41,7 @@ fn progress(what: &'static str) -> impl FnMut(u64, u64) {
 /// Returns the format that was asked for; `None` with `--json`.
 fn format(asked: Option<Format>, output: Output) -> Result<Option<Format>, Failure> {
     match (asked, output.json) {
-        (Some(_), true) => Err(Failure::usage("--json and --format both say how to print: leave one out")),
+        (Some(_), true) => Err(Failure::usage("--json and --format both choose the output format: use only one")),
         (None, true) => Ok(None),
         (asked, false) => Ok(Some(asked.unwrap_or(Format::Table))),
     }

@@ -70,7 +70,10 @@ fn restore_copy(
         let notes = notes(name, args, &others);
         if !args.yes && !files.is_empty() {
             let place = scope.exact_place();
-            let what = format!("{actors} in {place} would lose their present state, and get that of {from}\n{notes}");
+            let what = format!(
+                "{actors} in {place} would lose their present state, and get their state from \
+                                {from}\n{notes}"
+            );
             confirm(output, what.trim_end().into(), "Restore them?").await?;
         }
         let Edited { created, replaced, .. } =
@@ -160,7 +163,7 @@ async fn extract(
 }
 
 fn no_scratch(error: &std::io::Error) -> Failure {
-    Failure::new(exit::FAILED, format!("the backup cannot be unpacked: {error}. TMPDIR names another folder for that"))
+    Failure::new(exit::FAILED, format!("cannot unpack the backup: {error}. Set TMPDIR to use another directory"))
 }
 
 /// The actors that are to be restored, by layout.

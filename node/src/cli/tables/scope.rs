@@ -73,7 +73,8 @@ impl<'a> Scope<'a> {
         match self.other_tenant().filter(|_| self.is_shared(schema)) {
             None => Ok(()),
             Some(tenant) => Err(Failure::usage(format!(
-                "tenant `{tenant}` has no actors of `{}` of its own: all tenants share them. `--tenant {DEFAULT_TENANT}` changes them for all",
+                "cannot change `{}` for tenant `{tenant}` alone: all tenants share its actors. `--tenant \
+                 {DEFAULT_TENANT}` changes them for all",
                 schema.name
             ))),
         }

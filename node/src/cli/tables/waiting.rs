@@ -12,7 +12,7 @@ use crate::cli::output::{self, Output};
 /// Does the work. Returns `None` if SIGINT or SIGTERM comes first.
 pub async fn until_signal<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<Option<T>, Failure> {
     let listen =
-        |kind| signal(kind).map_err(|error| Failure::new(exit::FAILED, format!("signals cannot be received: {error}")));
+        |kind| signal(kind).map_err(|error| Failure::new(exit::FAILED, format!("cannot handle signals: {error}")));
     let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
     tokio::select! {
         biased;

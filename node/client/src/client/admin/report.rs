@@ -81,7 +81,7 @@ pub fn deleted_replicas(status: &Status, set: &[(&str, &str)]) -> Option<String>
     // A device's temporary extra replicas are deleted anyway.
     let fewer = status.devices.iter().filter(|device| wanted < now && device.replicas.len() >= wanted).count();
     let left = match wanted {
-        1 => "none is left on any other node, and a lost node takes its actors' state with it",
+        1 => "no other node keeps one, so losing a node loses its actors' state",
         _ => "each keeps one on another node",
     };
     let devices = counted(fewer as u64, "device");
@@ -92,7 +92,8 @@ pub fn deleted_replicas(status: &Status, set: &[(&str, &str)]) -> Option<String>
 pub fn effect_of_adding(name: &str, is_first: bool) -> String {
     let first = if is_first { ", and clients of tenants that are not added are refused" } else { "" };
     format!(
-        "the cluster has no tenant `{name}`. Once it is added, its clients have actors of their own and reach no others{first}"
+        "the cluster has no tenant `{name}`. Once it is added, its clients get separate actors and cannot reach any \
+         others{first}"
     )
 }
 

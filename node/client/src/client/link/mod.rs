@@ -124,9 +124,10 @@ impl Link {
         let state = self.state.lock();
         match (&state.connection, &state.failed) {
             (None, Some(failed)) => failed.clone(),
-            (None, None) => "it is not connected".into(),
+            (None, None) => "the node is not connected".into(),
             (Some(_), _) => {
-                "the node is connected, but has no room or may not run its devices now. `ringhold status` and its log say more"
+                "the node is connected, but is full or may not run its devices now: see `ringhold status` and the \
+                 node's log"
                     .into()
             }
         }

@@ -35,8 +35,8 @@ pub(in crate::client) fn request_name(request: &Request) -> &'static str {
         Request::Latencies => "how long messages take",
         Request::LogLevel { .. } => "a change of its log level",
         Request::Tenancy | Request::Table(_) => "tables of actors",
-        Request::Recent(_) => "recent figures, slow asks and traces",
-        Request::TenantUse => "what tenants use",
+        Request::Recent(_) => "recent metrics, slow asks and traces",
+        Request::TenantUse => "the usage of tenants",
     }
 }
 

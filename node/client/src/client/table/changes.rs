@@ -126,7 +126,8 @@ impl<A> Feed<A> {
             Start::After(cursor) if (cursor.type_id, &cursor.tenant) != (type_id, &tenant) => {
                 let name = &self.schema.name;
                 return Err(TableError::Cursor(format!(
-                    "the cursor is of another actor type than `{name}`, or of another tenant: use one for each table"
+                    "cannot resume: the cursor belongs to another actor type than `{name}`, or to another tenant. \
+                     Use one cursor for each table"
                 )));
             }
             Start::After(cursor) => cursor.clone(),
