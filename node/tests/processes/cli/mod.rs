@@ -156,7 +156,7 @@ fn output_that_cannot_be_written_is_an_error_and_a_reader_that_is_gone_is_none()
     for args in commands {
         let into = |stdout: Stdio| Ran::of(command(folder.path(), args).stdout(stdout), args);
         let full = fs::File::options().write(true).open("/dev/full").unwrap();
-        into(full.into()).ends(1).says("could not be written to stdout: No space left on device");
+        into(full.into()).ends(1).says("cannot write the output to stdout: No space left on device");
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
         assert_eq!(into(writer.into()).ends(0).stderr, "");
@@ -217,7 +217,7 @@ fn certificates_that_cannot_be_read_are_no_missing_node() {
     let folder = scratch();
     fs::write(folder.path().join("file"), "").unwrap();
     for place in ["--tls", "--data-dir"] {
-        run(folder.path(), &["status", place, "file"]).ends(2).says("is a file and not a folder");
+        run(folder.path(), &["status", place, "file"]).ends(2).says("is a file and not a directory");
     }
 }
 

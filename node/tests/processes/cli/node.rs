@@ -375,7 +375,7 @@ fn every_way_an_ask_can_end_has_its_exit_code() {
     node.fails(&ask("mute"), 5, &["without a reply"]);
     node.fails(&ask("lost"), 5, &["the state of its actors was lost"]);
     node.fails(&ask("silent"), 6, &["did not reply within 400 ms"]);
-    node.fails(&ask("odd"), 1, &["not a reply of account"]);
+    node.fails(&ask("odd"), 1, &["the reply of account odd"]);
     node.fails(&["actor", "inspect", "account", "nobody"], 5, &["the actor does not exist"]);
     let stdout = node.fails(&[&ask("fault")[..], &["--json"]].concat(), 5, &[]);
     let error: Value = serde_json::from_str(&stdout).unwrap();
@@ -475,7 +475,7 @@ fn dead_letters_are_listed_shown_sent_again_and_dropped() {
     node.fails(&["deadletter", "show", "8"], 1, &["no dead letter 8 is kept"]);
 
     node.fails(&["deadletter", "drop", "7"], 2, &["1 dead letter would be deleted", "--yes"]);
-    node.fails(&["deadletter", "drop", "--yes"], 2, &["say which"]);
+    node.fails(&["deadletter", "drop", "--yes"], 2, &["no dead letters were selected"]);
     node.fails(&["deadletter", "drop", "8", "--yes"], 1, &["no such dead letter"]);
     let dropped = node.json(&["deadletter", "drop", "7", "--yes"]);
     assert_eq!(dropped, json!({"dropped": 1, "matching": 1, "not_kept": 0, "left": {}, "silent": []}));
@@ -505,7 +505,7 @@ fn without_the_right_certificate_nobody_gets_in_and_everybody_is_told_why() {
     copy(&foreign, &["ca.pem"]);
     node.fails(&["status", "--tls", "foreign"], 4, &["operator.pem", "another authority signed it"]);
 
-    node.fails(&["status", "--tls", "none"], 2, &["the folder none holds no ca.pem"]);
+    node.fails(&["status", "--tls", "none"], 2, &["the directory none contains no ca.pem"]);
     let copied = node.path().join("copied");
     copy(&copied, &["ca.pem", "client.pem", "client.key"]);
     assert_eq!(node.run(&["status", "--tls", "copied"]).0, 0);

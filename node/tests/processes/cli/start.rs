@@ -108,7 +108,7 @@ fn a_closed_terminal_ends_neither_a_node_nor_its_devices() {
     let host = node.json(&["status"])["devices"][0]["pid"].as_i64().unwrap();
     kill_process(Pid::from_raw(host as i32).unwrap(), Signal::HUP).unwrap();
     node.signal(Signal::HUP);
-    until("the node to say so", || node.log().contains("SIGHUP: the node goes on").then_some(()));
+    until("the node to say so", || node.log().contains("SIGHUP: the node continues").then_some(()));
     assert_eq!(add(), json!({"Count": {"count": 2}}));
     let device = node.json(&["status"])["devices"][0].clone();
     assert_eq!((&device["pid"], &device["restarts"]), (&json!(host), &json!(0)), "{device}");

@@ -223,7 +223,7 @@ fn damage_is_named_with_what_it_costs_and_the_exit_code_says_so() {
     assert!(ran.stderr.contains("warning: cpu0: checkpoint 2 of `cpu0` is damaged"), "{}", ran.stderr);
 
     damage(&scratch.path("ringhold-data"), 1);
-    scratch.run(&["show", "cpu0"]).fails(1, &["no checkpoint of `cpu0` is whole", "the actors start anew"]);
+    scratch.run(&["show", "cpu0"]).fails(1, &["every checkpoint of `cpu0` is damaged", "the actors start anew"]);
     let value = scratch.json(1, &["verify"]);
     let said = value["checkpoints"][0]["damage"].as_str().unwrap();
     assert!(said.contains("chunk 0 of") && said.contains("checksum"), "{value}");
@@ -250,7 +250,7 @@ fn an_export_goes_into_a_new_folder_or_that_of_the_same_node() {
         &["cuda1, checkpoint 9"],
     ]);
     scratch.run(&["export", "saved"]).fails(2, &["saved exists"]);
-    scratch.run(&["export", "no/folder"]).fails(1, &["no/folder cannot be written"]);
+    scratch.run(&["export", "no/folder"]).fails(1, &["cannot write no/folder"]);
     assert_eq!(
         scratch.json(0, &["export", "one", "--device", "cuda1"])["checkpoints"],
         json!([{"device": "cuda1", "epoch": 9}])
@@ -296,7 +296,7 @@ fn an_export_that_leaves_something_out_says_so_and_so_does_its_import() {
     assert_eq!(scratch.json(1, &["export", "again"])["lacks"].as_array().unwrap().len(), 2);
     let ran = scratch.run(&["import", "saved", "--data-dir", "new"]);
     assert!(ran.stdout.contains("cpu0: checkpoint 2"), "what there is, is imported: {}", ran.stdout);
-    ran.fails(1, &["new lacks what the export left out"]);
+    ran.fails(1, &["new lacks the data that the export reported as left out"]);
     // What was asked for is all there.
     assert_eq!(scratch.json(0, &["export", "one", "--device", "cuda1"])["lacks"], json!([]));
     assert_eq!(scratch.json(0, &["export", "copy", "--device", "replica/5"])["lacks"], json!([]));
@@ -381,12 +381,12 @@ fn a_file_that_is_damaged_or_of_another_node_changes_nothing() {
     bytes[middle] ^= 1;
     fs::write(scratch.path("damaged"), &bytes).unwrap();
     let before = scratch.json(0, &["list"])["checkpoints"].clone();
-    scratch.run(&["import", "damaged", "--yes"]).fails(1, &["damaged cannot be imported", "has another checksum"]);
+    scratch.run(&["import", "damaged", "--yes"]).fails(1, &["cannot import damaged", "has another checksum"]);
     assert_eq!(scratch.json(0, &["list"])["checkpoints"], before);
     // Nor is a folder made for it.
     scratch.run(&["import", "damaged", "--data-dir", "new"]).fails(1, &["damaged"]);
     assert!(!scratch.path("new").exists());
-    scratch.run(&["import", "nothing"]).fails(1, &["nothing cannot be imported", "No such file"]);
+    scratch.run(&["import", "nothing"]).fails(1, &["cannot import nothing", "No such file"]);
 
     drop(open(&scratch.path("other"), 8));
     scratch.run(&["import", "saved", "--yes", "--data-dir", "other"]).fails(2, &["is from node", "07070707"]);
@@ -396,7 +396,7 @@ fn a_file_that_is_damaged_or_of_another_node_changes_nothing() {
 #[test]
 fn a_folder_that_is_none_or_that_a_node_has_open_is_refused() {
     let scratch = Scratch::new();
-    scratch.run(&["list"]).fails(2, &["ringhold-data is not a data folder", "--data-dir"]);
+    scratch.run(&["list"]).fails(2, &["ringhold-data is not a data directory", "--data-dir"]);
     assert!(!scratch.path("ringhold-data").exists());
     let held = open(&scratch.path("ringhold-data"), 7);
     for args in [&["list"][..], &["verify"], &["compact"], &["export", "saved"]] {

@@ -212,9 +212,9 @@ fn wrong_input(user: &User) {
         ("actor count account --where 'balance <'", "--where for `account`"),
         ("actor list account --sort size", "--sort for `account`"),
         ("actor changes account --columns size", "--columns for `account`"),
-        ("actor list account --json --format csv", "leave one out"),
+        ("actor list account --json --format csv", "use only one"),
         ("actor list account --tenant shop", "no tenant `shop`"),
-        ("actor changes account --cursor a.toml", "holds no cursor"),
+        ("actor changes account --cursor a.toml", "contains no cursor"),
         ("actor export account --out friday", "is not empty"),
         ("actor import friday", "it is a backup"),
         ("actor delete account", "<KEY|--where <FILTER>|--all>"),
@@ -267,9 +267,9 @@ fn exports(user: &User) {
     refuses(&rows, &[&bytes[1..], &bytes[..1]].concat(), 1, "checksum does not match");
     fs::write(&rows, &bytes).unwrap();
     refuses(&manifest, &text.as_bytes()[..text.len() / 2], 1, "it is not JSON");
-    refuses(&manifest, b"[]", 2, "is no export");
+    refuses(&manifest, b"[]", 2, "is not an export");
     refuses(&manifest, text.replace("\"format\": 1", "\"format\": 2").as_bytes(), 1, "has format 2");
-    refuses(&manifest, text.replace("1-account", "../rich/1-account").as_bytes(), 1, "not a name within the folder");
+    refuses(&manifest, text.replace("1-account", "../rich/1-account").as_bytes(), 1, "not a name within the directory");
     let with_state = |from: &str, to: &str| {
         let mut changed: Value = serde_json::from_str(&text.replacen(from, to, 1)).unwrap();
         let of = &mut changed["types"][0];
@@ -277,7 +277,7 @@ fn exports(user: &User) {
         of["layout_hash"] = format!("{:016x}", schema.layout_hash()).into();
         changed.to_string().into_bytes()
     };
-    refuses(&manifest, &with_state("\"offset\": 8", "\"offset\": 4294967295"), 1, "that of no actor type");
+    refuses(&manifest, &with_state("\"offset\": 8", "\"offset\": 4294967295"), 1, "does not describe an actor type");
     refuses(
         &manifest,
         &with_state("\"operations\"", "\"deposits\""),
@@ -314,12 +314,12 @@ fn tenants(operator: &User) {
     observer.run("actor count account --tenant shop").ends(1).says("`operate`");
     observer.run("actor delete account --all --yes").ends(1).says("needs the role `use`");
     observer.run("actor import rich --yes").ends(1).says("needs the role `use`");
-    shop.run("actor import rich --yes").ends(1).says("the export is of tenant `default`: `--tenant shop`");
+    shop.run("actor import rich --yes").ends(1).says("the export belongs to tenant `default`: `--tenant shop`");
 
     let exported = operator.json("actor export --tenant shop --out shop");
     assert_eq!((&exported["actors"], &exported["left_out"]), (&json!(1), &json!(["counter"])));
     operator.json("cluster backup saturday");
-    operator.run("actor delete counter --all --tenant shop --yes").ends(2).says("all tenants share them");
+    operator.run("actor delete counter --all --tenant shop --yes").ends(2).says("all tenants share its actors");
     assert_eq!(operator.json("actor delete --tenant shop --all --yes")["deleted"], 1);
     assert_eq!((shop.count("account"), shop.count("counter")), (0, 1));
     assert_eq!(operator.json("actor import shop --yes")["tenant"], "shop");

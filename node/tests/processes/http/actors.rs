@@ -68,8 +68,8 @@ pub fn wrong_input(http: &Http) {
         ("/actors/account/bob/ask?timeout=5", "Read", 400, "invalid", "500ms"),
         ("/actors/account/bob/ask?timeout=9999999m", "Read", 400, "invalid", "at most"),
         ("/actors/account/bob/ask?timeot=5s", "Read", 400, "invalid", "did you mean `timeout`"),
-        ("/actors/account/ask", "\"Read\"", 400, "invalid", "line 1: it is not an object"),
-        ("/actors/account/ask", r#"{"key": -1, "message": "Read"}"#, 400, "invalid", "whole number"),
+        ("/actors/account/ask", "\"Read\"", 400, "invalid", "line 1: the line is not an object"),
+        ("/actors/account/ask", r#"{"key": -1, "message": "Read"}"#, 400, "invalid", "non-negative integer"),
         (
             "/actors/rod/bar/ask",
             r#"{"Warm": {"cell": 5000, "millidegrees": 1}}"#,

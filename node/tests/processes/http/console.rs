@@ -189,7 +189,7 @@ fn roles(http: &Http, node: &Node, files: &Path) {
     assert!(named(&seen["tenants"], "-team")["quota"]["actors"] == 5 && each(&seen["tenants"]).count() == 1, "{seen}");
     assert_eq!(named(&seen["settings"], "weights")["value"], "0=3");
     assert_eq!(observer.shows("cluster", |cluster| cluster["devices"][1]["shards"] == 1_024)["you"]["role"], "observe");
-    observer.post("/console/operate/backup", "{}").fails(403, "denied", "needs the role `operate`");
+    observer.post("/console/operate/backup", "{}").fails(403, "denied", "require the role `operate`");
 
     let member = issue("operate", "-team");
     let cluster = member.shows("cluster", |cluster| cluster["nodes"][0]["answers"] == true);

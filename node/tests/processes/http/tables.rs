@@ -32,7 +32,7 @@ pub fn tables(http: &Http) {
         ("where=balance<0", "percent-encode `<`"),
         ("where=", "the parameter `where`"),
         ("limit=1&limit=2", "twice"),
-        ("limit=-1", "whole number"),
+        ("limit=-1", "non-negative integer"),
         ("format=xml", "jsonl, json or csv"),
     ] {
         http.get(&format!("/tables/account?{query}")).fails(400, "invalid", words);
