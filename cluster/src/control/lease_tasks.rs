@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use ringhold_wire::network::BoxFuture;
+use ringhold_wire::wire::{Code, Failed};
 use tokio::time::{Instant, sleep};
 
 use super::lease::LOOKS_PER_LEASE;
@@ -63,26 +64,26 @@ impl Control {
     ///
     /// # Errors
     /// If there is no leader, or the leader refuses.
-    pub fn abandon(&self, node: NodeNumber, within: Duration) -> BoxFuture<'_, Result<(), String>> {
+    pub fn abandon(&self, node: NodeNumber, within: Duration) -> BoxFuture<'_, Result<(), Failed>> {
         Box::pin(async move {
             let deadline = Instant::now() + within;
             loop {
                 let left = deadline.saturating_duration_since(Instant::now());
                 if left.is_zero() {
-                    return Err(self.no_leader(within).to_string());
+                    return Err(Failed::new(Code::NoQuorum, self.no_leader(within).to_string()));
                 }
                 let seen = self.changes();
                 let answer = match self.find_leader(left).await {
                     Some(leader) if leader == self.number() => self.0.lease_manager.abandon_here(node),
                     Some(leader) => {
                         let asked = self.ask_leader(leader, &Request::Forsake { node }, left).await;
-                        asked.map_err(|why| why.to_string())?
+                        asked.map_err(|why| Failed::new(Code::OutcomeUnknown, why.to_string()))?
                     }
                     None => Answer::NotLeader,
                 };
                 match answer {
                     Answer::Ended => return Ok(()),
-                    Answer::Failed(why) => return Err(why),
+                    Answer::Failed(why) => return Err(Failed::new(Code::Conflict, why)),
                     _ => self.pause(seen, deadline).await,
                 }
             }

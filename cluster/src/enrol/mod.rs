@@ -376,7 +376,10 @@ const ANSWER_DEADLINE: std::time::Duration = std::time::Duration::from_secs(30);
 fn lost(lost: &Lost) -> String {
     match lost {
         Lost::CertificateRefused(why) => format!("it does not accept the token: {why}"),
-        Lost::PeerCertificate(why) => format!("it is not of the token's cluster: {why}"),
+        Lost::CertificateOutOfTime => format!("it does not accept the token: {}", transport::EXPIRED_THERE),
+        Lost::PeerCertificate(why) | Lost::PeerCertificateOutOfTime(why) => {
+            format!("it is not of the token's cluster: {why}")
+        }
         lost => lost.to_string(),
     }
 }

@@ -11,7 +11,7 @@ use quinn::{Connection, Endpoint, RecvStream, SendStream};
 use ringhold_wire::backoff::Backoff;
 use ringhold_wire::log_limit::LogLimit;
 use ringhold_wire::network::{self, Network};
-use ringhold_wire::tls::{self, NODE_NAME};
+use ringhold_wire::tls::NODE_NAME;
 use ringhold_wire::transport::{self, EXPIRED_THERE, Lost};
 use ringhold_wire::wire::{
     self, Close, ControlError, PEER_HELLO_BYTES_MAX, PeerState, PeerStatus, Preamble, StreamKind, VERSION, VERSION_MIN,
@@ -366,12 +366,12 @@ async fn connect_to(
     let endpoint = inner.pool(traffic).endpoint(&inner.network, to).map_err(|e| unreachable(e.to_string()))?;
     let connecting = endpoint.connect_with(config, to, NODE_NAME).map_err(|e| unreachable(e.to_string()))?;
     let lost = |lost: Lost| match lost {
-        Lost::PeerCertificate(why) if tls::is_about_validity(&why) => {
+        Lost::PeerCertificateOutOfTime(why) => {
             CallError::OutOfTime { whose: format!("the certificate of the node at {address}"), why }
         }
-        Lost::CertificateRefused(why) if why == EXPIRED_THERE => {
+        Lost::CertificateOutOfTime => {
             let whose = format!("this node's certificate, as the node at {address} says,");
-            CallError::OutOfTime { whose, why: why.into() }
+            CallError::OutOfTime { whose, why: EXPIRED_THERE.into() }
         }
         // Retrying without a change is pointless.
         Lost::CertificateRequired | Lost::CertificateRefused(_) | Lost::PeerCertificate(_) => {

@@ -223,7 +223,11 @@ pub enum Lost {
     CertificateRequired,
     /// The peer refused this side's certificate; the text is the reason that TLS gives.
     CertificateRefused(&'static str),
-    /// This side refused the peer's certificate.
+    /// The peer refused this side's certificate because it has expired or is not valid yet.
+    CertificateOutOfTime,
+    /// This side refused the peer's certificate for the same reason. The text names the dates.
+    PeerCertificateOutOfTime(String),
+    /// This side refused the peer's certificate for another reason.
     PeerCertificate(String),
     /// The peer speaks TLS but not this protocol.
     Protocol,
@@ -291,7 +295,7 @@ impl Lost {
                 match code {
                     CERTIFICATE_REQUIRED => Lost::CertificateRequired,
                     NO_APPLICATION_PROTOCOL => Lost::Protocol,
-                    CERTIFICATE_EXPIRED => Lost::PeerCertificate(in_words(&e.reason)),
+                    CERTIFICATE_EXPIRED => Lost::PeerCertificateOutOfTime(in_words(&e.reason)),
                     UNKNOWN_CA => Lost::PeerCertificate("another authority signed it".into()),
                     _ if certificate_alert(code).is_some() => Lost::PeerCertificate(
                         e.reason.trim_start_matches("invalid peer certificate: ").trim_end_matches('.').to_owned(),
@@ -305,6 +309,7 @@ impl Lost {
                 match (code, certificate_alert(code)) {
                     (CERTIFICATE_REQUIRED, _) => Lost::CertificateRequired,
                     (NO_APPLICATION_PROTOCOL, _) => Lost::Protocol,
+                    (CERTIFICATE_EXPIRED, _) => Lost::CertificateOutOfTime,
                     (_, Some(why)) => Lost::CertificateRefused(why),
                     _ => Lost::Other(close.to_string()),
                 }
@@ -325,6 +330,7 @@ impl Lost {
     pub fn is_final(&self) -> bool {
         match self {
             Lost::CertificateRequired | Lost::CertificateRefused(_) | Lost::PeerCertificate(_) | Lost::Protocol => true,
+            Lost::CertificateOutOfTime | Lost::PeerCertificateOutOfTime(_) => true,
             Lost::Closed { close, .. } => matches!(close, Some(Close::Preamble | Close::Refused | Close::Control)),
             Lost::TimedOut | Lost::Reset | Lost::Here | Lost::Other(_) => false,
         }
@@ -336,7 +342,10 @@ impl fmt::Display for Lost {
         match self {
             Lost::CertificateRequired => f.write_str("a certificate is required and none was shown"),
             Lost::CertificateRefused(why) => write!(f, "the certificate was refused: {why}"),
-            Lost::PeerCertificate(why) => write!(f, "the peer's certificate is not acceptable: {why}"),
+            Lost::CertificateOutOfTime => write!(f, "the certificate was refused: {EXPIRED_THERE}"),
+            Lost::PeerCertificate(why) | Lost::PeerCertificateOutOfTime(why) => {
+                write!(f, "the peer's certificate is not acceptable: {why}")
+            }
             Lost::Protocol => f.write_str("the peer does not speak Ringhold's protocol"),
             Lost::TimedOut => f.write_str("the peer stopped responding"),
             Lost::Reset => f.write_str("the peer has restarted"),
@@ -447,7 +456,13 @@ mod tests {
         let late = text(CertificateError::ExpiredContext { time: at(then), not_after: at(now) });
         let says = "it expired at 2026-01-01 00:00:00 UTC, and this machine's clock says 2027-01-01 00:00:00 UTC: ";
         assert!(late.starts_with(says), "{late}");
-        assert!(tls::is_about_validity(&early) && tls::is_about_validity(&late));
+    }
+
+    #[test]
+    fn a_certificate_outside_its_validity_is_recognised_by_the_alert() {
+        let code = quinn::TransportErrorCode::crypto(45);
+        let close = quinn::ConnectionClose { error_code: code, frame_type: None, reason: "any text".into() };
+        assert_eq!(Lost::of(&ConnectionError::ConnectionClosed(close)), Lost::CertificateOutOfTime);
     }
 
     #[test]

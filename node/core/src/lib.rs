@@ -14,13 +14,16 @@ mod layers;
 pub mod admin;
 pub mod config;
 pub mod device;
+mod import;
 pub mod membership;
 pub mod messaging;
 pub mod migration;
 pub mod node;
+mod query;
 pub mod runtime;
 pub mod server;
 pub mod shipped;
+mod snapshot;
 pub mod telemetry;
 
 use ringhold_kernels::rt;

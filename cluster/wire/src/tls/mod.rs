@@ -225,14 +225,6 @@ fn is_about_time(error: &rustls::Error) -> bool {
     )
 }
 
-const NOT_YET: &str = "it is valid from";
-const EXPIRED: &str = "it expired at";
-
-/// Returns whether this text says that a certificate has expired or is not valid yet: its authority is the right one.
-pub fn is_about_validity(why: &str) -> bool {
-    [NOT_YET, EXPIRED].iter().any(|begins| why.starts_with(begins))
-}
-
 /// How the certificate of a running node is renewed, for people.
 pub const RENEW_NODE: &str = "On the machine of the node whose certificate it is, run `ringhold cluster certificate --role node --address \
                               ANOTHER-NODE` (without --address if that node alone has `ca.key`); the node takes it while it runs";
@@ -241,14 +233,13 @@ pub const RENEW_NODE: &str = "On the machine of the node whose certificate it is
 /// Both are seconds since the Unix epoch.
 pub fn out_of_time(now_s: u64, limit_s: u64) -> String {
     let (now, limit) = (utc(now_s), utc(limit_s));
-    match now_s < limit_s {
-        true => format!(
-            "{NOT_YET} {limit} on, and this machine's clock says {now}: set the clock, which is at least {} behind",
+    if now_s < limit_s {
+        format!(
+            "it is valid from {limit} on, and this machine's clock says {now}: set the clock, which is at least {} behind",
             span(limit_s - now_s)
-        ),
-        false => {
-            format!("{EXPIRED} {limit}, and this machine's clock says {now}: renew it, or set the clock")
-        }
+        )
+    } else {
+        format!("it expired at {limit}, and this machine's clock says {now}: renew it, or set the clock")
     }
 }
 

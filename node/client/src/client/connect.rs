@@ -332,13 +332,15 @@ fn not_open(options: &Options, address: &str, connection: &Connection, error: &C
 fn connect_error(options: &Options, address: &str, lost: &Lost) -> Error {
     let address = address.to_owned();
     let files = &options.identity.files;
+    let own = || files.own.as_ref().map_or_else(Default::default, |(certificate, _)| certificate.clone());
     match lost {
         Lost::CertificateRequired => Error::CertificateRequired { address },
-        Lost::CertificateRefused(why) => {
-            let certificate = files.own.as_ref().map_or_else(Default::default, |(certificate, _)| certificate.clone());
-            Error::CertificateRefused { address, certificate, why }
+        Lost::CertificateRefused(why) => Error::CertificateRefused { address, certificate: own(), why },
+        Lost::CertificateOutOfTime => {
+            Error::CertificateRefused { address, certificate: own(), why: transport::EXPIRED_THERE }
         }
-        Lost::PeerCertificate(why) => Error::ForeignNode { address, ca: files.ca.clone(), why: why.clone() },
+        Lost::PeerCertificate(why) => Error::foreign_node(address, &files.ca, why),
+        Lost::PeerCertificateOutOfTime(why) => Error::expired_node(address, &files.ca, why),
         Lost::Protocol => Error::NotRinghold { address },
         Lost::Closed { close: Some(Close::Stopping), .. } => {
             Error::Refused { address, refused: wire::Refused::Stopping }

@@ -12,65 +12,159 @@ use ringhold_wire::wire::{Code, Failed, Refused};
 /// Why a client operation failed. The message is for people: programs use [`Error::code`].
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
+    /// The options contain no address.
     #[error("no address to connect to was given: name a node as HOST:PORT")]
     NoAddress,
+    /// An address cannot be resolved.
     #[error("cannot find `{address}`: {detail}. Write it as HOST:PORT, and check the name")]
-    Resolve { address: String, detail: String },
+    Resolve {
+        /// The address, as it was given.
+        address: String,
+        /// The resolver's error.
+        detail: String,
+    },
+    /// The client cannot load its certificates or open a socket.
     #[error("cannot set up a connection: {0}")]
     Setup(String),
+    /// No node answers at an address.
     #[error("cannot reach a node at {address}: {detail}. Is it running there, and is UDP allowed?")]
-    Unreachable { address: String, detail: String },
-    /// The addresses that were tried, and why each failed.
+    Unreachable {
+        /// The node's address.
+        address: String,
+        /// Why the attempt failed.
+        detail: String,
+    },
+    /// No node answers at any of several addresses.
     #[error("cannot reach a node at any of {} addresses: {}. Is one running there, and is UDP allowed?", tried.len(), each(tried))]
-    NoneAnswers { tried: Vec<(String, String)> },
+    NoneAnswers {
+        /// Each address, and why it failed.
+        tried: Vec<(String, String)>,
+    },
+    /// The client presented no certificate.
     #[error(
         "the node at {address} requires a certificate signed by its authority, and this client presents none. \
-         The node created one when it first started: pass `client.pem` and `client.key` from the directory `tls` in its \
-         data directory (with the command line: --tls FOLDER), or have its authority issue one"
+         The node created one when it first started: pass `client.pem` and `client.key` from `tls` in its data directory \
+         (on the command line, with --tls), or have its authority issue one"
     )]
-    CertificateRequired { address: String },
+    CertificateRequired {
+        /// The node's address.
+        address: String,
+    },
+    /// The node does not accept the client's certificate.
     #[error(
         "the node at {address} refused this client's certificate {}: {why}. Use one signed by the node's authority: \
-         `client.pem` and `client.key` from the directory `tls` in its data directory",
+         `client.pem` and `client.key` from `tls` in its data directory",
         certificate.display()
     )]
-    CertificateRefused { address: String, certificate: PathBuf, why: &'static str },
-    #[error("{}", unacceptable(address, ca, why))]
-    ForeignNode { address: String, ca: PathBuf, why: String },
+    CertificateRefused {
+        /// The node's address.
+        address: String,
+        /// The file of the client's certificate.
+        certificate: PathBuf,
+        /// The reason that TLS gives.
+        why: &'static str,
+    },
+    /// The client does not accept the node's certificate.
+    #[error("cannot trust the node at {address}: {why}")]
+    ForeignNode {
+        /// The node's address.
+        address: String,
+        /// The file of the authority that the client trusts.
+        ca: PathBuf,
+        /// The cause and the remedy.
+        why: String,
+    },
+    /// The server speaks another protocol.
     #[error("the server at {address} is not a Ringhold node of this release: check the port and the versions")]
-    NotRinghold { address: String },
+    NotRinghold {
+        /// The server's address.
+        address: String,
+    },
+    /// The handshake with a node was refused.
     #[error("{}", refused_text(address, refused))]
-    Refused { address: String, refused: Refused },
+    Refused {
+        /// The node's address.
+        address: String,
+        /// The reason.
+        refused: Refused,
+    },
+    /// The connection was lost during an operation.
     #[error(
         "the connection to {address} was lost while waiting for {doing}: {lost}{}. The client reconnects automatically",
         unconfirmed_text(*unconfirmed)
     )]
-    ConnectionLost { address: String, doing: &'static str, lost: Lost, unconfirmed: u64 },
-    /// See [`Options::stuck_after`](super::Options::stuck_after).
+    ConnectionLost {
+        /// The node's address.
+        address: String,
+        /// The operation, for people.
+        doing: &'static str,
+        /// Why the connection was lost.
+        lost: Lost,
+        /// The number of tells that may not have arrived.
+        unconfirmed: u64,
+    },
+    /// A node accepts no messages: see [`Options::stuck_after`](super::Options::stuck_after).
     #[error(
         "the node at {address} has accepted nothing for {} s. Earlier messages are kept, and are sent as soon as possible. {why}",
         waited.as_secs()
     )]
-    Stuck { address: String, waited: Duration, why: String },
+    Stuck {
+        /// The node's address.
+        address: String,
+        /// How long the client has waited.
+        waited: Duration,
+        /// The likely cause.
+        why: String,
+    },
+    /// The client was closed.
     #[error("the client was closed")]
     Closed,
+    /// The client's options do not list an actor type.
     #[error(
         "the actor type `{name}` is not registered with this client, so its layout was not compared with the node's: \
          add `.with::<…::Actor>()` of its module to the client's options"
     )]
-    NotRegistered { name: &'static str },
+    NotRegistered {
+        /// The name of the type.
+        name: &'static str,
+    },
+    /// The node does not have an actor type.
     #[error("the node has no actor type `{name}`; it has {}", list(known))]
-    UnknownType { name: String, known: Vec<String> },
+    UnknownType {
+        /// The name of the type.
+        name: String,
+        /// The node's types.
+        known: Vec<String>,
+    },
+    /// A message is larger than the node's slots.
     #[error(
         "a message of {len} bytes does not fit the node's slots, which take {max}: send less, or configure larger slots"
     )]
-    TooLarge { len: usize, max: usize },
+    TooLarge {
+        /// The size of the message, in bytes.
+        len: usize,
+        /// The node's limit, in bytes.
+        max: usize,
+    },
+    /// A request was refused or has failed. [`Failed::code`] tells why.
     #[error("{0}")]
     Failed(Failed),
+    /// A request was not answered in time.
     #[error("the node gave no answer within {} ms to a request for {doing}", waited.as_millis())]
-    Timeout { doing: &'static str, waited: Duration },
+    Timeout {
+        /// The request, for people.
+        doing: &'static str,
+        /// How long the client has waited.
+        waited: Duration,
+    },
+    /// The node's answer violates the protocol.
     #[error("the node at {address} broke the protocol: {detail}. Use a client and a node of the same release")]
-    Protocol { address: String, detail: String },
+    Protocol {
+        /// The node's address.
+        address: String,
+        /// The violation.
+        detail: String,
+    },
 }
 
 fn refused_text(address: &str, refused: &Refused) -> String {
@@ -96,17 +190,6 @@ fn list(names: &[String]) -> String {
 pub fn each(tried: &[(String, String)]) -> String {
     let tried: Vec<String> = tried.iter().map(|(address, why)| format!("{address} ({why})")).collect();
     tried.join(", ")
-}
-
-fn unacceptable(address: &str, ca: &Path, why: &str) -> String {
-    match tls::is_about_validity(why) {
-        true => format!("the certificate of the node at {address} is not valid now: {why}. {}", tls::RENEW_NODE),
-        false => format!(
-            "the node at {address} presents a certificate that the authority {} does not vouch for: {why}. Either it is \
-             another cluster's node, or this client was given the wrong `ca.pem`: take the one beside the node's own",
-            ca.display()
-        ),
-    }
 }
 
 impl Error {
@@ -169,6 +252,20 @@ impl Error {
         Error::Refused { address: address.into(), refused }
     }
 
+    pub(super) fn foreign_node(address: String, ca: &Path, why: &str) -> Error {
+        let why = format!(
+            "the authority {} does not vouch for its certificate: {why}. Either it is another cluster's node, or this client \
+             was given the wrong `ca.pem`: use the one beside the node's certificate",
+            ca.display()
+        );
+        Error::ForeignNode { address, ca: ca.into(), why }
+    }
+
+    pub(super) fn expired_node(address: String, ca: &Path, why: &str) -> Error {
+        let why = format!("its certificate is not valid now: {why}. {}", tls::RENEW_NODE);
+        Error::ForeignNode { address, ca: ca.into(), why }
+    }
+
     pub(super) fn resolve(address: &str, error: &io::Error) -> Error {
         Error::Resolve { address: address.into(), detail: error.to_string() }
     }
@@ -191,18 +288,41 @@ impl From<ringhold_wire::tls::Error> for Error {
 pub enum AskError {
     /// The node or the actor's device gives the reason.
     #[error("{actor} did not reply: {reason}{}", detail(.text))]
-    NotHandled { actor: String, reason: Reason, text: String },
+    NotHandled {
+        /// The actor's name.
+        actor: String,
+        /// Why it did not reply.
+        reason: Reason,
+        /// Further details; may be empty.
+        text: String,
+    },
+    /// No reply arrived in time.
     #[error("{actor} did not reply within {} ms. The message may still be handled", waited.as_millis())]
-    Deadline { actor: String, waited: Duration },
+    Deadline {
+        /// The actor's name.
+        actor: String,
+        /// How long the client has waited.
+        waited: Duration,
+    },
+    /// The connection was lost, and the node no longer knows the outcome.
     #[error(
         "the connection was lost before {actor} replied. The message may or may not have been handled: ask again only \
          if handling it twice does no harm"
     )]
-    ConnectionLost { actor: String },
+    ConnectionLost {
+        /// The actor's name.
+        actor: String,
+    },
+    /// The reply cannot be decoded.
     #[error(
         "the reply of {actor} ({bytes} bytes) does not match its type: the node does not use the layout that it announced"
     )]
-    Reply { actor: String, bytes: usize },
+    Reply {
+        /// The actor's name.
+        actor: String,
+        /// The size of the reply.
+        bytes: usize,
+    },
     /// The message was never sent.
     #[error(transparent)]
     NotSent(#[from] Error),
@@ -261,14 +381,14 @@ mod tests {
 
     #[test]
     fn an_expired_certificate_is_not_called_that_of_another_cluster() {
-        let error =
-            |why: &str| Error::ForeignNode { address: "a:1".into(), ca: "ca.pem".into(), why: why.into() }.to_string();
-        let expired = error("it expired at 2026-01-01 00:00:00 UTC");
+        let ca = Path::new("ca.pem");
+        let expired = Error::expired_node("a:1".into(), ca, "it expired at 2026-01-01 00:00:00 UTC").to_string();
         assert!(
             expired.contains("the node at a:1") && expired.contains("cluster certificate --role node"),
             "{expired}"
         );
         assert!(!expired.contains("another cluster"), "{expired}");
-        assert!(error("another authority signed it").contains("another cluster's node"));
+        let foreign = Error::foreign_node("a:1".into(), ca, "another authority signed it");
+        assert!(foreign.to_string().contains("another cluster's node"));
     }
 }

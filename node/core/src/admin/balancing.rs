@@ -42,7 +42,7 @@ impl Admin {
                 state: &state,
                 silent,
                 stopping: stopping(&cluster, &state),
-                backs_up: self.backups.is_under_way(),
+                backs_up: self.snapshots.is_backing_up(),
                 moves: self.migrator.is_moving(),
             };
             let next = balancer.look(began.elapsed(), &seen);

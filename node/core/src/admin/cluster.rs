@@ -94,7 +94,7 @@ impl ClusterAdmin<'_> {
     }
 
     async fn abandon(&self, node: NodeNumber) -> Result<Response, Failed> {
-        self.0.control().abandon(node, CHANGE_LIMIT).await.map_err(|why| Failed::new(Code::Conflict, why))?;
+        self.0.control().abandon(node, CHANGE_LIMIT).await?;
         let owns = |state: &State| state.devices_of(node).any(|(device, _)| state.shards_of(device).next().is_some());
         let until = Instant::now() + ABANDON_TIMEOUT;
         loop {
@@ -128,12 +128,7 @@ impl ClusterAdmin<'_> {
                 format!("a token is valid for 1 s to {} days, not for {valid_s} s", TOKEN_VALID_MAX_S / 86_400),
             ));
         }
-        match self
-            .0
-            .issue(Issue::Token { valid_s, for_holder })
-            .await
-            .map_err(|why| Failed::new(Code::Conflict, why))?
-        {
+        match self.0.issue(Issue::Token { valid_s, for_holder }).await? {
             Issued::Token { text, expires_s } => Ok(Response::Token { text, expires_s }),
             _ => Err(unexpected()),
         }
@@ -144,7 +139,7 @@ impl ClusterAdmin<'_> {
         let authority = std::fs::read_to_string(ca).map_err(|why| {
             Failed::new(Code::Storage, format!("cannot read the authority's certificate {}: {why}", ca.display()))
         })?;
-        match self.0.issue(Issue::Certificates(vec![request])).await.map_err(|why| Failed::new(Code::Conflict, why))? {
+        match self.0.issue(Issue::Certificates(vec![request])).await? {
             Issued::Certificates(mut signed) if signed.len() == 1 => {
                 Ok(Response::Certificate { certificate: signed.remove(0), authority })
             }
@@ -222,7 +217,7 @@ impl ClusterAdmin<'_> {
 }
 
 /// Converts the state machine's refusal of a command.
-pub(super) fn refusal(refused: &Refused) -> Failed {
+pub(crate) fn refusal(refused: &Refused) -> Failed {
     let code = match refused {
         Refused::NoSuchNode(_) | Refused::NoSuchDevice(_) | Refused::NoSuchSetting(_) => Code::NotFound,
         Refused::BadName { .. } | Refused::BadSetting { .. } | Refused::NoSuchShards { .. } => Code::InvalidRequest,
@@ -232,7 +227,7 @@ pub(super) fn refusal(refused: &Refused) -> Failed {
 }
 
 /// Converts a failure to reach agreement.
-pub(super) fn control_failure(error: &control::Error) -> Failed {
+pub(crate) fn control_failure(error: &control::Error) -> Failed {
     use control::Error::*;
     let code = match error {
         NoLeader { .. } | NotLeader(_) => Code::NoQuorum,

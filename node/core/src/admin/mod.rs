@@ -12,20 +12,15 @@
 //! | automatic rebalancing | `balancing.rs` |
 //! | removing a node safely | `removal.rs` |
 //! | removing a tenant | `tenant_removal.rs` |
-//! | tables of actors, and their changes | `table/` |
-//! | importing and deleting actors | `edit/` |
 //! | recent metrics, slow asks and traces of all nodes | `recent.rs` |
-//! | backups | `backup/` |
 //! | the audit log | `audit.rs` |
 //! | forwarding a request to another node | `peers.rs` |
 
 mod actors;
 pub mod audit;
-pub(crate) mod backup;
 mod balancing;
 mod cluster;
 mod disks;
-pub(crate) mod edit;
 mod letters;
 mod peers;
 mod placing;
@@ -33,7 +28,6 @@ mod recent;
 mod removal;
 mod settle;
 mod status;
-pub(crate) mod table;
 mod tenant_removal;
 
 use std::sync::Arc;
@@ -46,17 +40,18 @@ use ringhold_wire::wire::{BusyActors, BusyOfTenants, Code, Failed, Health, Lette
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::import::Edits;
 use crate::membership::Requests;
 use crate::messaging::Router;
 use crate::migration::Migrator;
+use crate::query::Tables;
+use crate::snapshot::Snapshots;
 use crate::telemetry::health::{self, Pulse};
 use crate::telemetry::recent::Recent;
 use crate::telemetry::snapshot;
 use actors::Actors;
-use backup::Backups;
-use edit::Edits;
+pub(crate) use cluster::{control_failure, refusal};
 use letters::Letters;
-use table::Tables;
 
 /// Answers operators' requests.
 pub struct Admin {
@@ -65,7 +60,7 @@ pub struct Admin {
     actors: Actors,
     edits: Edits,
     letters: Letters,
-    backups: Backups,
+    snapshots: Snapshots,
     pub(crate) tables: Tables,
     pub(crate) recent: Arc<Recent>,
     pulse: Arc<Pulse>,
@@ -78,17 +73,17 @@ impl Admin {
     pub fn new(
         router: Arc<Router>,
         migrator: Arc<Migrator>,
-        backups: Backups,
+        snapshots: Snapshots,
         pulse: Arc<Pulse>,
         jobs: Arc<dyn Jobs>,
     ) -> Admin {
         Admin {
             actors: Actors { router: router.clone() },
             edits: Edits::new(router.clone(), migrator.clone(), jobs.clone()),
-            tables: Tables::new(router.clone(), migrator.clone(), jobs.clone()),
+            tables: Tables::new(router.clone(), migrator.clone(), jobs.clone(), snapshots.clone()),
             letters: Letters::new(router.clone(), jobs),
             recent: Arc::new(Recent::new(router.clone())),
-            backups,
+            snapshots,
             router,
             migrator,
             pulse,

@@ -19,7 +19,7 @@ use super::cluster::ClusterAdmin;
 use super::peers::{self, unexpected};
 use crate::device::Device;
 use crate::membership::shards::ShardSet;
-use crate::membership::{BackupRequest, Cluster};
+use crate::membership::{Cluster, Purpose};
 use crate::migration;
 
 /// How long a node has to report its status.
@@ -44,15 +44,14 @@ impl Admin {
             admin::Request::Balancing => self.balancing(cluster).await,
             admin::Request::Migrate { shards, to } => self.migrate(cluster, shards, to).await,
             admin::Request::BackUp { within_ms } => {
-                let begun = self.backups.back_up(cluster, Duration::from_millis(within_ms)).await?;
+                let begun = self.snapshots.back_up(Duration::from_millis(within_ms)).await?;
                 Ok(admin::Response::BackupBegun(Box::new(begun)))
             }
             admin::Request::BackupPart { id, node, device, number } => {
-                let part = BackupRequest::Part { id, device, number };
-                Ok(admin::Response::BackupPart(self.backups.backup_part(cluster, node, part).await?))
+                Ok(admin::Response::BackupPart(self.snapshots.backup_part(id, node, device, number).await?))
             }
             admin::Request::EndBackup { id } => {
-                self.backups.end_backup(cluster, id);
+                self.snapshots.close_everywhere(id, Purpose::Backup);
                 Ok(admin::Response::Done)
             }
             admin::Request::Remove { node } => self.remove(cluster, node).await,

@@ -58,9 +58,7 @@ impl Admin {
     }
 
     pub(super) fn leave_backend(&self, name: &str) -> Response {
-        let leaving = self
-            .device_called(name)
-            .and_then(|device| device.leave_backend().map_err(|why| Failed::new(Code::Conflict, why)));
+        let leaving = self.device_called(name).and_then(|device| device.leave_backend());
         match leaving {
             Ok(to) => Response::LeavingBackend(to),
             Err(failed) => Response::Failed(failed),

@@ -51,7 +51,7 @@ use ringhold_kernels::segment::{self, Segment};
 use ringhold_kernels::trace;
 use ringhold_storage::checkpoints::replica_name;
 use ringhold_wire::network::Network;
-use ringhold_wire::wire::{BackendStatus, BreakerState, DeviceState};
+use ringhold_wire::wire::{BackendStatus, BreakerState, Code, DeviceState, Failed};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
@@ -381,23 +381,29 @@ impl Device {
     ///
     /// # Errors
     /// If there is no other backend, or the device cannot move. The message includes the remedy.
-    pub fn leave_backend(&self) -> Result<String, String> {
+    pub fn leave_backend(&self) -> Result<String, Failed> {
         let name = &self.name;
         if !self.checkpointing.is_on() {
-            return Err(format!(
-                "device `{name}` makes no checkpoints (checkpoints.enabled), and cannot move to another backend"
+            return Err(Failed::new(
+                Code::NoCheckpoints,
+                format!(
+                    "device `{name}` makes no checkpoints (checkpoints.enabled), and cannot move to another backend"
+                ),
             ));
         }
         let report = self.report.lock();
         let serving = self.serving.lock().name.clone();
         if report.state != DeviceState::Running {
-            return Err(format!(
-                "device `{name}` does not run on {serving} now: try again once `ringhold status` says that it runs"
+            return Err(Failed::new(
+                Code::Unavailable,
+                format!(
+                    "device `{name}` does not run on {serving} now: try again once `ringhold status` says that it runs"
+                ),
             ));
         }
         let mut others = report.backends.iter().filter(|backend| backend.name != serving);
         let Some(other) = others.find(|backend| backend.breaker == BreakerState::Closed) else {
-            return Err(match report.backends.len() {
+            let why = match report.backends.len() {
                 1 => format!(
                     "device `{name}` runs on {serving} and has nothing to fall back to: give it `fallback = \"cpu\"` and restart \
                      the node, or move its shards to another device"
@@ -405,7 +411,8 @@ impl Device {
                 _ => format!(
                     "device `{name}` runs on {serving}, and no other backend is available now: see `ringhold status`"
                 ),
-            });
+            };
+            return Err(Failed::new(Code::Conflict, why));
         };
         self.lifecycle.request(Request::LeaveBackend);
         Ok(other.name.clone())

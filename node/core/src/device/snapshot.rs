@@ -56,7 +56,7 @@ impl Device {
 
     /// Returns the reason why the device currently cannot commit, if one is known.
     pub(crate) fn commits_nothing(&self) -> Option<String> {
-        let failed = || Some(format!("it makes no checkpoints now: {}", self.checkpointing.figures()?.failed?));
+        let failed = || Some(format!("its checkpoints are failing: {}", self.checkpointing.figures()?.failed?));
         self.given_up().map(|why| format!("it was given up: {why}")).or_else(failed)
     }
 

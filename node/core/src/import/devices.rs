@@ -17,15 +17,15 @@ use crate::device::edit::{Allowance, Edit, EditAction, EditError};
 use crate::membership::shards::ShardSet;
 use crate::messaging::tenants::part;
 
-/// A device rests this many times as long as an edit has paused it, but no longer than the second.
+/// A device rests this many times as long as an edit has paused it, up to [`REST_MAX`].
 const REST_FACTOR: u32 = 3;
 const REST_MAX: Duration = Duration::from_secs(60);
-/// Snapshots, backups and moves wait for an edit, also for one that changes nothing. They get as long as it took, up to this.
+/// Snapshots, backups and moves wait for an edit, also for one that changes nothing. The next edit leaves them a gap of the same length, up to this.
 const GAP_MAX: Duration = Duration::from_secs(2);
 /// How long an edit waits for a move of the device's shards, or for a backup to begin.
 const MOVES_LIMIT: Duration = Duration::from_secs(5);
-/// How often an edit that waits for its device looks whether the node is stopping.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// How often an edit that waits for its device checks whether the node is stopping.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Edits {
     /// Carries out an edit in those of these shards that devices of this node own.
@@ -68,7 +68,7 @@ impl Edits {
         let mut turn = self.turn.clone().lock_owned().await;
         if let Some(until) = turn.get(&device.index) {
             while Instant::now() < *until && !self.is_draining() {
-                sleep_until((*until).min(Instant::now() + LOOK_EVERY)).await;
+                sleep_until((*until).min(Instant::now() + POLL_INTERVAL)).await;
             }
         }
         let (edits, (done, outcome)) = (self.clone(), oneshot::channel());
@@ -97,9 +97,11 @@ impl Edits {
         // In the order in which a move takes them.
         let still = async { (self.migrator.moves.read().await, device.moves_alone().await) };
         let _still = timeout(MOVES_LIMIT, still).await.map_err(|_| not_now(&EditError::ShardsMove))?;
-        let has_lease = || match self.router.cluster.lease().is_none_or(|lease| lease.holds()) {
-            true => Ok(()),
-            false => Err(not_now(&"the node does not hold its lease, and another may own its actors by now")),
+        let has_lease = || {
+            let holds = self.router.cluster.lease().is_none_or(|lease| lease.holds());
+            holds
+                .then_some(())
+                .ok_or_else(|| not_now(&"the node does not hold its lease, and another may own its actors by now"))
         };
         has_lease()?;
         if self.is_draining() {
@@ -124,13 +126,12 @@ impl Edits {
             Err(why) => return Err(not_now(&why)),
         };
         (outcome.edited, outcome.keys) = (plan.edited, plan.some_keys().map(Into::into).collect());
-        match plan.changes_nothing() {
-            true => has_lease()?,
-            false => {
-                let (edited, paused_ms) = (plan.edited, paused.as_millis());
-                let (created, replaced, deleted) = (edited.created, edited.replaced, edited.deleted);
-                tracing::info!(device = device.name, created, replaced, deleted, paused_ms, "actors were edited");
-            }
+        if plan.changes_nothing() {
+            has_lease()?;
+        } else {
+            let (edited, paused_ms) = (plan.edited, paused.as_millis());
+            let (created, replaced, deleted) = (edited.created, edited.replaced, edited.deleted);
+            tracing::info!(device = device.name, created, replaced, deleted, paused_ms, "actors were edited");
         }
         Ok(outcome)
     }
@@ -144,7 +145,7 @@ impl Edits {
         self.router.shards().owned_by(device.index).and(shards)
     }
 
-    /// Returns what a device may take on of a type's actors now. A tenant that was removed has no quota left.
+    /// Returns a device's current limits for the actors of a type. A tenant that was removed has no quota left.
     fn allowance(&self, device: &Device, type_id: TypeId) -> Allowance {
         let node_bytes = self.router.shedder.memory_left();
         let number = self.router.registry.tenant_of(type_id).unwrap_or_default();

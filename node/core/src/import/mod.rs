@@ -3,14 +3,12 @@
 //! | idea | file |
 //! |---|---|
 //! | batches of rows that arrive in pieces | `staging.rs` |
-//! | their layout, and what makes a row valid | `rows.rs` |
+//! | the layout and validation of rows | `rows.rs` |
 //! | dividing an edit among the nodes, until every shard has it | `spread.rs` |
 //! | a node's part: its devices, one after the other | `devices.rs` |
-//! | what the audit log says | `audited.rs` |
 //!
-//! [`crate::device::edit`] has what a device does. An edit is atomic on each device, and not across devices.
+//! Imports and deletions are both called edits. [`crate::device::edit`] implements them on a device. An edit is atomic on each device, and not across devices.
 
-pub(crate) mod audited;
 mod devices;
 mod rows;
 mod spread;
@@ -29,7 +27,7 @@ use ringhold_kernels::registry::ActorType;
 use ringhold_kernels::tenant::Tenant;
 use ringhold_table::{Filter, state_hash};
 use ringhold_wire::wire::{
-    EDITED_KEYS_MAX, EditFailure, EditOutcome, EditRequest, EditResponse, EditScope, EditStep, Failed,
+    Code, EDITED_KEYS_MAX, EditFailure, EditOutcome, EditRequest, EditResponse, EditScope, EditStep, Failed,
     IMPORT_BATCH_BYTES_MAX, Response,
 };
 use tokio::time::Instant;
@@ -40,7 +38,7 @@ use crate::migration::Migrator;
 use rows::{RowBatch, RowLayout};
 use staging::{BatchId, NotStaged, Origin, Staging};
 
-/// The first version of what nodes agree on whose nodes all know edits.
+/// The first state version in which all nodes know edits.
 const EDITS_SINCE: u16 = 3;
 /// About how many copies of a batch a node has while it imports it.
 const BATCH_COPIES: u64 = 4;
@@ -49,12 +47,12 @@ const RETRY_LIMIT: Duration = Duration::from_secs(3_600);
 
 /// Carries out edits. Clones share everything.
 #[derive(Clone)]
-pub(super) struct Edits {
+pub(crate) struct Edits {
     router: Arc<Router>,
     migrator: Arc<Migrator>,
     jobs: Arc<dyn Jobs>,
     staging: Arc<Staging>,
-    /// Locked while a device of this node is edited. Until when each device rests, by its index.
+    /// Locked while a device of this node is edited. Maps the index of each device to the end of its rest.
     turn: Arc<tokio::sync::Mutex<BTreeMap<u16, Instant>>>,
 }
 
@@ -75,25 +73,26 @@ impl Edits {
         match self.try_answer(request).await {
             Ok(response) => Response::Edit(response),
             Err(NotStaged::NotNow(why)) => Response::Edit(EditResponse::NotStaged(why)),
-            Err(NotStaged::Invalid(why)) => Response::Failed(Failed::text(why)),
+            Err(NotStaged::Refused(failed)) => Response::Failed(failed),
         }
     }
 
     async fn try_answer(&self, request: EditRequest) -> Result<EditResponse, NotStaged> {
         let (registry, type_id) = (&self.router.registry, request.type_id);
         let Some((actor, tenant)) = registry.get(type_id).zip(registry.tenant_of(type_id)) else {
-            return Err(NotStaged::Invalid(
-                "the node has no such actor type: `ringhold actor types` lists them".into(),
-            ));
+            return Err(NotStaged::Refused(Failed::new(
+                Code::NotFound,
+                "the node has no such actor type: `ringhold actor types` lists them",
+            )));
         };
         if self.router.cluster.state().version() < Some(EDITS_SINCE) {
             let why =
                 "a node of the cluster runs an earlier release, which cannot import or delete actors: upgrade it first";
-            return Err(NotStaged::Invalid(why.into()));
+            return Err(NotStaged::Refused(Failed::new(Code::UpgradeRequired, why)));
         }
-        // The client then repeats the request, in the end at another node.
-        let goes_on = || if self.is_draining() { Err(NotStaged::NotNow(STOPPING.into())) } else { Ok(()) };
-        goes_on()?;
+        // The client then repeats the request, eventually at another node.
+        let check_running = || if self.is_draining() { Err(NotStaged::NotNow(STOPPING.into())) } else { Ok(()) };
+        check_running()?;
         let origin = match request.scope {
             EditScope::Cluster { .. } => Origin::Client,
             EditScope::Node { .. } => Origin::Node,
@@ -115,24 +114,24 @@ impl Edits {
                 let rows = self.staging.take(id(*batch))?;
                 let Some(layout) = RowLayout::of(registry, &request) else { return Ok(other_layout(actor)) };
                 let rows_max = layout.rows_in(IMPORT_BATCH_BYTES_MAX);
-                Work::Import(Arc::new(RowBatch::new(layout, rows, *existing, rows_max).map_err(NotStaged::Invalid)?))
+                Work::Import(Arc::new(RowBatch::new(layout, rows, *existing, rows_max).map_err(NotStaged::invalid)?))
             }
             EditStep::Delete { .. } if request.state_hash != state_hash(&actor.schema.state) => {
                 return Ok(other_layout(actor));
             }
             EditStep::Delete { filter } => {
                 let filter = filter.as_deref().map(|text| Filter::parse(text, &actor.schema.state)).transpose();
-                Work::Delete(filter.map_err(|why| NotStaged::Invalid(why.to_string()))?)
+                Work::Delete(filter.map_err(|why| NotStaged::invalid(why.to_string()))?)
             }
         };
         Ok(EditResponse::Ended(match &request.scope {
             EditScope::Node { shards } => self.on_devices(type_id, &work, &shard_set(shards)).await,
             EditScope::Cluster { limit_ms } => {
-                let shards = self.shards_of(&work).await.map_err(NotStaged::Invalid)?;
+                let shards = self.shards_of(&work).await.map_err(NotStaged::invalid)?;
                 let outcome =
                     self.spread(&request, &work, shards, Duration::from_millis(*limit_ms).min(RETRY_LIMIT)).await;
                 if matches!(outcome.failure, Some(EditFailure::NotNow(_))) {
-                    goes_on()?;
+                    check_running()?;
                 }
                 outcome
             }

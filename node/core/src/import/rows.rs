@@ -1,6 +1,6 @@
 //! Rows to import: which layout they have, and how each becomes the state of an actor.
 //!
-//! A state may hold whatever a client's message could put there. A host trusts only its bools and tags: lengths of `Ring` and `Map`,
+//! A state may contain any value that a client's message could produce. A host trusts only its bools and tags: lengths of `Ring` and `Map`,
 //! and the bytes of `Text`, are bounded where they are used. Askers and timers are the exception. They stand for asks and delayed
 //! messages that are not imported, and a forged asker could answer another client's ask, so both are cleared.
 

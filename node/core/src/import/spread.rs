@@ -18,7 +18,7 @@ use super::staging::Origin;
 use super::{Edits, STOPPING, Work, failed, is_refused, merge, shard_ranges, shard_set};
 use crate::membership::shards::ShardSet;
 
-/// The pause before shards are tried again grows from the first to the second.
+/// The bounds of the back-off before shards are retried.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 

@@ -10,11 +10,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::tenant::Tenant;
-use ringhold_wire::wire::{IMPORT_BATCH_BYTES_MAX, IMPORT_PIECE_BYTES, PEER_REQUEST_BYTES_MAX};
+use ringhold_wire::wire::{Code, Failed, IMPORT_BATCH_BYTES_MAX, IMPORT_PIECE_BYTES, PEER_REQUEST_BYTES_MAX};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-/// A batch of which no piece has come for this long is dropped.
+/// A batch is dropped if none of its pieces arrives for this long.
 const IDLE_LIMIT: Duration = Duration::from_secs(30);
 /// Room is counted in units of this size, and each batch takes at least one.
 const UNIT_BYTES: usize = 16 << 20;
@@ -55,7 +55,7 @@ pub(super) struct StagedRows {
 
 struct Arriving {
     rows: StagedRows,
-    /// Which pieces have come.
+    /// Which pieces have arrived.
     has: Vec<bool>,
     touched: Instant,
     /// Dropped with the batch, which ends the task that would expire it.
@@ -66,7 +66,13 @@ struct Arriving {
 pub(super) enum NotStaged {
     /// The batch may be staged again later.
     NotNow(String),
-    Invalid(String),
+    Refused(Failed),
+}
+
+impl NotStaged {
+    pub fn invalid(why: String) -> NotStaged {
+        NotStaged::Refused(Failed::new(Code::InvalidRequest, why))
+    }
 }
 
 /// See the module's documentation.
@@ -89,7 +95,7 @@ impl Staging {
     ) -> Result<impl Future<Output = ()> + use<>, NotStaged> {
         if !(1..=IMPORT_BATCH_BYTES_MAX as u64).contains(&bytes) {
             let why = format!("a batch of rows has 1 to {IMPORT_BATCH_BYTES_MAX} bytes, and this one has {bytes}");
-            return Err(NotStaged::Invalid(why));
+            return Err(NotStaged::invalid(why));
         }
         let (bytes, mut batches) = (bytes as usize, self.batches.lock());
         batches.remove(&id);
@@ -130,7 +136,7 @@ impl Staging {
         let batch = batches.get_mut(&id).ok_or_else(lost)?;
         let place = batch.rows.bytes.chunks_mut(id.origin.piece_bytes()).nth(number as usize);
         let Some(place) = place.filter(|place| place.len() == piece.len()) else {
-            return Err(NotStaged::Invalid(format!("the batch has no piece {number} of {} bytes", piece.len())));
+            return Err(NotStaged::invalid(format!("the batch has no piece {number} of {} bytes", piece.len())));
         };
         place.copy_from_slice(piece);
         (batch.has[number as usize], batch.touched) = (true, Instant::now());

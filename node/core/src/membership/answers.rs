@@ -13,6 +13,7 @@ use ringhold_cluster::peers::{CallError, PeerHello, PeerName, PeerRefused, PeerS
 use ringhold_cluster::state::{self, Admission, Command, Member, NodeNumber, Outcome, Refused, State, id_text};
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::tls::SigningRequest;
+use ringhold_wire::wire::Tagged;
 use serde_json::json;
 
 use super::calls::call;
@@ -76,7 +77,11 @@ impl PeerService for Cluster {
             let message = protocol::decode(&request)?;
             let is_for_actors = matches!(
                 message,
-                Message::MigrationRequest(_) | Message::Backup(_) | Message::Request(_) | Message::Table(_)
+                Message::MigrationRequest(_)
+                    | Message::Backup(_)
+                    | Message::Request(_)
+                    | Message::Table(_)
+                    | Message::Snapshot(_)
             );
             let reply = tokio::select! {
                 biased;
@@ -119,7 +124,7 @@ impl PeerService for Cluster {
             if self.control.get().is_none() {
                 return Err("the node is starting".into());
             }
-            match self.issue_elsewhere(Issue::Certificates(requests)).await? {
+            match self.issue_elsewhere(Issue::Certificates(requests)).await.map_err(|failed| failed.text)? {
                 Issued::Certificates(signed) => Ok(signed),
                 _ => Err("unexpected response from the node that has the key".into()),
             }
@@ -159,7 +164,11 @@ impl Cluster {
                 }
             }
             Message::Backup(asked) => match self.inlet.get().and_then(Weak::upgrade) {
-                Some(inlet) => Ok(Reply::Backup(inlet.backing(asked).await)),
+                Some(inlet) => Ok(Reply::Backup(inlet.backing(asked).await.map_err(Tagged))),
+                None => Err("the node is starting".into()),
+            },
+            Message::Snapshot(request) => match self.inlet.get().and_then(Weak::upgrade) {
+                Some(inlet) => Ok(Reply::Snapshot(inlet.snapshot(request).await)),
                 None => Err("the node is starting".into()),
             },
             Message::Table(asked) => match self.inlet.get().and_then(Weak::upgrade) {
@@ -182,7 +191,7 @@ impl Cluster {
                 None => Err("the node is starting".into()),
             },
             Message::Issue(wanted) => match self.control.get() {
-                Some(_) => Ok(Reply::Issued(self.issue_for(&from, wanted))),
+                Some(_) => Ok(Reply::Issued(self.issue_for(&from, wanted).map_err(Tagged))),
                 None => Err("the node is starting".into()),
             },
             Message::Heard => Ok(Reply::Heard(self.leads().then(|| self.heard_here().into_iter().collect()))),

@@ -6,10 +6,10 @@ use ringhold_cluster::control::Calls;
 use ringhold_cluster::peers::{CallError, Peers};
 use ringhold_cluster::state::{NodeNumber, Refused, State};
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::{Failed, Request, Response};
+use ringhold_wire::wire::{Code, Failed, Request, Response};
 
-use super::protocol::{BackupRequest, BackupResponse, MigrationRequest, MigrationResponse};
 use super::protocol::{Message, Reply, TableRequest, TableResponse};
+use super::protocol::{MigrationRequest, MigrationResponse};
 use super::{Cluster, protocol};
 
 /// The timeout for the node that owns an actor to answer. The actor's state may arrive in many parts, each of which
@@ -59,7 +59,7 @@ impl Cluster {
     pub async fn ask_node(&self, node: NodeNumber, request: Request) -> Result<Response, Failed> {
         let state = self.state();
         let Some(member) = state.nodes.get(&node) else {
-            return Err(Failed::text(Refused::NoSuchNode(node).to_string()));
+            return Err(Failed::new(Code::NotFound, Refused::NoSuchNode(node).to_string()));
         };
         let (within, look) = match &request {
             Request::Cluster(ringhold_wire::wire::admin::Request::Migrate { .. }) => (
@@ -68,11 +68,13 @@ impl Cluster {
             ),
             _ => (OWNER_LIMIT, "`ringhold cluster status` shows unreachable nodes and unavailable shards"),
         };
+        // The audited requests are those that change something.
+        let unanswered = if request.rule().is_audited { Code::OutcomeUnknown } else { Code::Unavailable };
         let asked = self.call_member(&state, node, &Message::Request(Box::new(request)), within).await;
         match asked {
             Ok(Reply::Response(response)) => Ok(*response),
-            Ok(_) => Err(Failed::text(format!("unexpected response from node `{}`", member.name))),
-            Err(why) => Err(Failed::text(format!("node `{}` did not answer: {why}. {look}", member.name))),
+            Ok(_) => Err(Failed::new(Code::Internal, format!("unexpected response from node `{}`", member.name))),
+            Err(why) => Err(Failed::new(unanswered, format!("node `{}` did not answer: {why}. {look}", member.name))),
         }
     }
 
@@ -119,33 +121,17 @@ impl Cluster {
         }
     }
 
-    /// Sends another node a backup request.
-    pub(crate) async fn ask_backing(
-        &self,
-        node: NodeNumber,
-        asked: BackupRequest,
-        within: Duration,
-    ) -> Result<BackupResponse, String> {
-        let state = self.state();
-        let member = state.nodes.get(&node).ok_or_else(|| Refused::NoSuchNode(node).to_string())?;
-        match self.call_member(&state, node, &Message::Backup(asked), within).await {
-            Ok(Reply::Backup(answer)) => answer.map_err(|why| format!("node `{}`: {why}", member.name)),
-            Ok(_) => Err(format!("unexpected response from node `{}`", member.name)),
-            Err(why) => Err(format!("the call to node `{}` failed: {why}", member.name)),
-        }
-    }
-
     /// Sends a table request to another node.
     pub(crate) async fn ask_table(
         &self,
         node: NodeNumber,
         asked: TableRequest,
         within: Duration,
-    ) -> Result<TableResponse, String> {
+    ) -> Result<TableResponse, Failed> {
         match self.call_member(&self.state(), node, &Message::Table(asked), within).await {
             Ok(Reply::Table(answer)) => Ok(answer),
-            Ok(_) => Err(format!("unexpected response from node {node}")),
-            Err(why) => Err(format!("its node does not answer: {why}")),
+            Ok(_) => Err(Failed::new(Code::Internal, format!("unexpected response from node {node}"))),
+            Err(why) => Err(Failed::new(Code::Unavailable, format!("the node does not answer: {why}"))),
         }
     }
 

@@ -8,7 +8,7 @@ use ringhold_cluster::peers::PeerName;
 use ringhold_cluster::state::{Member, NodeNumber, State};
 use ringhold_wire::tls::{self, Authority, SigningRequest, Token, hex, serial_of_pem};
 use ringhold_wire::wire::admin;
-use ringhold_wire::wire::{Request, Response};
+use ringhold_wire::wire::{Code, Failed, Request, Response, Tagged};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -102,22 +102,25 @@ impl Cluster {
     }
 
     /// Issues certificates or a token, on this node or on another one.
-    pub(crate) async fn issue(&self, wanted: Issue) -> Result<Issued, String> {
+    pub(crate) async fn issue(&self, wanted: Issue) -> Result<Issued, Failed> {
         match self.authority() {
             Ok(authority) => self.issue_with(&authority, wanted),
-            Err(why) => self.issue_elsewhere(wanted).await.map_err(|elsewhere| format!("{why}. {elsewhere}")),
+            Err(why) => self
+                .issue_elsewhere(wanted)
+                .await
+                .map_err(|elsewhere| Failed::new(elsewhere.code(), format!("{why}. {elsewhere}"))),
         }
     }
 
     /// Answers another node's [`Issue`].
-    pub(super) fn issue_for(&self, from: &PeerName, wanted: Issue) -> Result<Issued, String> {
+    pub(super) fn issue_for(&self, from: &PeerName, wanted: Issue) -> Result<Issued, Failed> {
         let authority = match (self.authority(), &wanted) {
             (authority, Issue::HasKey) => return Ok(Issued::HasKey(authority.is_ok())),
             (authority, _) => authority?,
         };
         // A node that is still joining gets its certificates with its join token instead.
         if self.state().by_id(&from.id).is_none() {
-            return Err("certificates and tokens are issued only to members".into());
+            return Err(Failed::new(Code::Conflict, "certificates and tokens are issued only to members"));
         }
         let what = match &wanted {
             Issue::HasKey => "nothing",
@@ -142,18 +145,18 @@ impl Cluster {
         Ok(issued)
     }
 
-    fn authority(&self) -> Result<Authority, String> {
-        Authority::of(&self.options.identity).map_err(|why| why.to_string())
+    fn authority(&self) -> Result<Authority, Failed> {
+        Authority::of(&self.options.identity).map_err(not_issued)
     }
 
-    fn issue_with(&self, authority: &Authority, wanted: Issue) -> Result<Issued, String> {
+    fn issue_with(&self, authority: &Authority, wanted: Issue) -> Result<Issued, Failed> {
         let network = &*self.options.network;
         match wanted {
             Issue::HasKey => Ok(Issued::HasKey(true)),
             Issue::Key => Ok(Issued::Key(Secret(authority.key_pem()))),
             Issue::Certificates(requests) => {
                 let signed = requests.iter().map(|request| authority.sign_request(request, network));
-                signed.collect::<Result<_, _>>().map(Issued::Certificates).map_err(|why| why.to_string())
+                signed.collect::<Result<_, _>>().map(Issued::Certificates).map_err(not_issued)
             }
             Issue::Token { valid_s, for_holder } => {
                 let name = self.state().cluster.as_ref().map(|cluster| cluster.name.clone()).unwrap_or_default();
@@ -162,7 +165,7 @@ impl Cluster {
                     true => authority.token_for_holder(&name, valid, network),
                     false => authority.token(&name, valid, network),
                 };
-                let token = token.map_err(|why| why.to_string())?;
+                let token = token.map_err(not_issued)?;
                 Ok(Issued::Token { text: token.to_string(), expires_s: token.expires().as_secs() })
             }
         }
@@ -200,7 +203,7 @@ impl Cluster {
             Ok(Reply::Issued(Ok(Issued::Key(Secret(key))))) => {
                 tls::keep_key(&self.options.identity, &key, &*self.options.network).map_err(|why| why.to_string())
             }
-            Ok(Reply::Issued(Err(why))) => Err(why),
+            Ok(Reply::Issued(Err(Tagged(why)))) => Err(why.text),
             Ok(_) => Err("its answer was unexpected".into()),
             Err(why) => Err(why.to_string()),
         };
@@ -224,7 +227,7 @@ impl Cluster {
     }
 
     /// Asks the members that have the key, one after another.
-    pub(super) async fn issue_elsewhere(&self, wanted: Issue) -> Result<Issued, String> {
+    pub(super) async fn issue_elsewhere(&self, wanted: Issue) -> Result<Issued, Failed> {
         let Holders { has_it, silent } = self.holders().await;
         let mut failed = Vec::new();
         for member in has_it {
@@ -242,7 +245,7 @@ impl Cluster {
             };
             match asked {
                 Ok(Reply::Issued(Ok(issued))) => return Ok(issued),
-                Ok(Reply::Issued(Err(why))) => failed.push(format!("node `{}`: {why}", member.name)),
+                Ok(Reply::Issued(Err(Tagged(why)))) => failed.push(format!("node `{}`: {why}", member.name)),
                 Ok(Reply::Response(response)) => match *response {
                     Response::Cluster(admin::Response::Token { text, expires_s }) => {
                         return Ok(Issued::Token { text, expires_s });
@@ -254,7 +257,9 @@ impl Cluster {
                 Err(why) => failed.push(why.to_string()),
             }
         }
-        Err(match (failed.is_empty(), silent.is_empty()) {
+        // A node that does not answer may have the key.
+        let code = if silent.is_empty() { Code::Conflict } else { Code::Unavailable };
+        let why = match (failed.is_empty(), silent.is_empty()) {
             (false, _) => format!("No other node could do it either: {}", failed.join("; ")),
             (true, false) => format!(
                 "No other node that answers has the key. These do not answer, and one of them has it: {}. Start it, and try again",
@@ -265,7 +270,8 @@ impl Cluster {
                              `docs/certificates.md` says how to go on with a new authority"
                     .into()
             }
-        })
+        };
+        Err(Failed::new(code, why))
     }
 
     /// Asks all other members in parallel whether they have the key.
@@ -295,6 +301,10 @@ impl Cluster {
         has_it.extend(former.into_iter().map(|(number, member)| (*number, member.clone())));
         Holders { has_it: has_it.into_iter().map(|(_, member)| member).collect(), silent }
     }
+}
+
+fn not_issued(error: tls::Error) -> Failed {
+    Failed::new(Code::Conflict, error.to_string())
 }
 
 /// The other members that have, or may have, the authority's key.

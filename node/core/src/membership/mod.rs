@@ -40,7 +40,7 @@ use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::log_limit::LogLimit;
 use ringhold_wire::network::{BoxFuture, Network};
 use ringhold_wire::tls::Identity;
-use ringhold_wire::wire::{NodeName, Owners, Request, Response};
+use ringhold_wire::wire::{Failed, NodeName, Owners, Request, Response};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -49,7 +49,9 @@ pub use disk_probe::DiskProbe;
 pub use join::{Error, LeftOut, StoppedMember, found, has_run, restore, stopped_member};
 pub use join::{keep_devices, record_store_damage};
 pub use protocol::{BackupRequest, BackupResponse, MigrationRequest, MigrationResponse, PinnedDevice, Stage};
-pub use protocol::{SnapshotStep, StepReached, TableRequest, TableResponse};
+pub use protocol::{
+    Purpose, Reached, SnapshotRequest, SnapshotResponse, SnapshotStep, StepReached, TableRequest, TableResponse,
+};
 pub use replicas::{Comparison, NotReplicated, ReplicaStore, Replicator};
 pub use table::NotMoved;
 pub(crate) use table::has;
@@ -142,8 +144,11 @@ pub trait Inlet: Send + Sync {
     /// Answers a migration request from another node.
     fn moving(&self, node: NodeNumber, asked: MigrationRequest) -> BoxFuture<'_, Result<MigrationResponse, String>>;
 
-    /// Answers a request from the node that is backing up the cluster.
-    fn backing(&self, asked: BackupRequest) -> BoxFuture<'_, Result<BackupResponse, String>>;
+    /// Answers a backup request in the form of release 0.1.
+    fn backing(&self, asked: BackupRequest) -> BoxFuture<'_, Result<BackupResponse, Failed>>;
+
+    /// Answers the coordinator of a snapshot.
+    fn snapshot(&self, request: SnapshotRequest) -> BoxFuture<'_, Result<SnapshotResponse, Failed>>;
 
     /// Answers a node that takes a snapshot, or forwards a client's request for a table.
     fn table(&self, asked: TableRequest) -> BoxFuture<'_, TableResponse>;

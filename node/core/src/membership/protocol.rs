@@ -39,9 +39,52 @@ pub enum Message {
     Serves,
     /// Sent by a node that takes a snapshot or forwards a table request. Requires version 3 of the agreed state.
     Table(TableRequest),
+    /// Sent by the coordinator of a snapshot. Requires version 4 of the agreed state.
+    Snapshot(SnapshotRequest),
 }
 
-/// A request from the node that makes a backup to a node that runs devices: see `admin/backup/`. `id` identifies the
+/// A coordinator's request to a node that takes part in a snapshot: see `snapshot/`. `id` identifies the attempt.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum SnapshotRequest {
+    /// Requests a step. It is repeated until the node has completed the step.
+    Step { id: u64, purpose: Purpose, step: SnapshotStep },
+    /// Ends an attempt for tables. Its pins are kept as these snapshots, each with its tenant.
+    End { id: u64, snapshots: Vec<(u64, u8)> },
+    /// Fetches the item with this number from a device's checkpoint in a backup.
+    Part { id: u64, device: DeviceNumber, number: u64 },
+    /// Releases one of the snapshots of `End`, or a backup at any step.
+    Close { id: u64, purpose: Purpose },
+}
+
+/// The use of a snapshot, which determines its steps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Purpose {
+    Table,
+    Backup,
+}
+
+/// The answer to a [`SnapshotRequest`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum SnapshotResponse {
+    /// `None` while the step is in progress.
+    Reached(Option<Reached>),
+    /// The snapshots for which the node has no room.
+    Refused(Vec<u64>),
+    /// `None` after the last item.
+    Part(#[serde(with = "serde_bytes")] Option<Vec<u8>>),
+    Closed,
+}
+
+/// A node's report of a completed step.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Reached {
+    /// For tables: the devices that are pinned or left out.
+    pub devices: StepReached,
+    /// For a backup: the pinned checkpoints.
+    pub chains: Vec<PinnedDevice>,
+}
+
+/// A backup request of release 0.1, which [`SnapshotRequest`] replaces: see `snapshot/legacy.rs`. `id` identifies the
 /// backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupRequest {
@@ -81,7 +124,7 @@ pub struct PinnedDevice {
     pub bytes: u64,
 }
 
-/// A request between nodes for tables and snapshots: see `admin/table/`. `id` identifies one attempt to take a
+/// A request between nodes for tables and snapshots: see `query/`. `id` identifies one attempt to take a
 /// snapshot.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum TableRequest {
@@ -106,21 +149,23 @@ pub enum TableRequest {
 /// The answer to a [`TableRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum TableResponse {
-    Led(Result<wire::table::Snapshot, String>),
+    Led(Result<wire::table::Snapshot, wire::Tagged>),
     /// `None` while the step is in progress.
-    Reached(Result<Option<StepReached>, String>),
+    Reached(Result<Option<StepReached>, wire::Tagged>),
     /// The snapshots for which the node has no room.
     Refused(Vec<u64>),
     Client(Result<wire::table::Response, wire::Failed>),
 }
 
-/// The steps of a snapshot, in order: see `admin/table/snapshot.rs`.
+/// The steps of a snapshot, in order: see `snapshot/mod.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SnapshotStep {
     Still,
     Hold,
     Cut,
     Pin,
+    /// Only in a [`SnapshotRequest`].
+    Release,
 }
 
 /// The progress of a node's devices in a snapshot.
@@ -202,11 +247,12 @@ pub enum Reply {
     Response(Box<wire::Response>),
     Replica(ReplicaResponse),
     MigrationResponse(Result<MigrationResponse, String>),
-    Backup(Result<BackupResponse, String>),
+    Backup(Result<BackupResponse, wire::Tagged>),
     WasRemoved(bool),
-    Issued(Result<Issued, String>),
+    Issued(Result<Issued, wire::Tagged>),
     Serves(bool),
     Table(TableResponse),
+    Snapshot(Result<SnapshotResponse, wire::Failed>),
 }
 
 /// The result of a successful join.

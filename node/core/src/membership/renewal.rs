@@ -81,7 +81,9 @@ impl Cluster {
         let network = self.options.network.clone();
         let (mut request, key) = SigningRequest::of_role(Role::Node, &*network).map_err(|why| why.to_string())?;
         request.valid_s = Some(valid_s.max(1));
-        let Issued::Certificates(mut signed) = self.issue(Issue::Certificates(vec![request])).await? else {
+        let Issued::Certificates(mut signed) =
+            self.issue(Issue::Certificates(vec![request])).await.map_err(|failed| failed.text)?
+        else {
             return Err("unexpected response from the node that has the authority's key".into());
         };
         let certificate = signed.pop().ok_or("no certificate was issued")?;

@@ -6,13 +6,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ringhold_cluster::state::{BACKUP_CLAIM_US, Command, SCHEDULES_BACKUPS_SINCE, id_text};
-use ringhold_wire::wire::{self, Failed, admin};
+use ringhold_wire::wire::{self, Code, Failed, admin};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::Node;
-use crate::admin::Admin;
+use crate::admin::{Admin, control_failure, refusal};
 use crate::membership::Requests;
 use crate::messaging::Router;
 
@@ -59,11 +59,15 @@ impl Coordinator {
                 return Ok(None);
             }
             if state.version() < Some(SCHEDULES_BACKUPS_SINCE) {
-                return Err(Failed::text("some nodes run an earlier release: upgrade them"));
+                return Err(Failed::new(Code::UpgradeRequired, "some nodes run an earlier release: upgrade them"));
             }
             propose(&router, Command::ClaimBackup { node, now_us: at_us }).await?;
-            let state =
-                router.cluster.control().read(QUORUM_TIMEOUT).await.map_err(|why| Failed::text(why.to_string()))?;
+            let state = router
+                .cluster
+                .control()
+                .read(QUORUM_TIMEOUT)
+                .await
+                .map_err(|why| Failed::new(Code::NoQuorum, why.to_string()))?;
             if state.backup_claimant(at_us) != Some(node) {
                 return Ok(None);
             }
@@ -100,7 +104,9 @@ impl Coordinator {
             match timeout(limit, admin.request(wire::Request::Cluster(request))).await {
                 Ok(wire::Response::Failed(failed)) => Err(failed),
                 Ok(response) => Ok(response),
-                Err(_) => Err(Failed::text(format!("the node did not answer within {} s", limit.as_secs()))),
+                Err(_) => {
+                    Err(Failed::new(Code::Unavailable, format!("the node did not answer within {} s", limit.as_secs())))
+                }
             }
         })
         .await
@@ -135,13 +141,11 @@ async fn renew(router: Weak<Router>) {
 }
 
 async fn propose(router: &Router, command: Command) -> Result<(), Failed> {
-    let outcome = router.cluster.control().propose(command, QUORUM_TIMEOUT).await;
-    outcome
-        .map_err(|why| why.to_string())
-        .and_then(|applied| applied.map(drop).map_err(|why| why.to_string()))
-        .map_err(Failed::text)
+    let applied =
+        router.cluster.control().propose(command, QUORUM_TIMEOUT).await.map_err(|why| control_failure(&why))?;
+    applied.map(drop).map_err(|refused| refusal(&refused))
 }
 
 fn stopped() -> Failed {
-    Failed::text("the node has stopped")
+    Failed::new(Code::Unavailable, "the node has stopped")
 }

@@ -6,21 +6,23 @@ use ringhold_cluster::fault::Fault;
 use ringhold_cluster::peers::lane::LaneStream;
 use ringhold_cluster::state::NodeNumber;
 use ringhold_wire::network::BoxFuture;
+use ringhold_wire::wire::Failed;
 
-use crate::admin::backup::Backups;
-use crate::admin::table::Tables;
 use crate::membership::{
-    BackupRequest, BackupResponse, Inlet, MigrationRequest, MigrationResponse, TableRequest, TableResponse,
+    BackupRequest, BackupResponse, Inlet, MigrationRequest, MigrationResponse, SnapshotRequest, SnapshotResponse,
+    TableRequest, TableResponse,
 };
 use crate::messaging::{Router, lanes};
 use crate::migration::Migrator;
+use crate::query::Tables;
+use crate::snapshot::Snapshots;
 use crate::telemetry::health::{self, Pulse};
 
 /// Receives messages and requests from other nodes.
 pub(super) struct PeerInlet {
     pub router: Arc<Router>,
     pub migrator: Arc<Migrator>,
-    pub backups: Backups,
+    pub snapshots: Snapshots,
     pub tables: Tables,
     pub pulse: Arc<Pulse>,
 }
@@ -34,8 +36,12 @@ impl Inlet for PeerInlet {
         Box::pin(self.migrator.clone().answer_moving(node, asked))
     }
 
-    fn backing(&self, asked: BackupRequest) -> BoxFuture<'_, Result<BackupResponse, String>> {
-        Box::pin(self.backups.answer_backing(asked))
+    fn backing(&self, asked: BackupRequest) -> BoxFuture<'_, Result<BackupResponse, Failed>> {
+        Box::pin(self.snapshots.answer_legacy_backup(asked))
+    }
+
+    fn snapshot(&self, request: SnapshotRequest) -> BoxFuture<'_, Result<SnapshotResponse, Failed>> {
+        self.snapshots.answer(request)
     }
 
     fn table(&self, asked: TableRequest) -> BoxFuture<'_, TableResponse> {

@@ -19,7 +19,6 @@ use tokio::time::Instant;
 
 use crate::admin::Admin;
 use crate::admin::audit::{Audit, By, Change};
-use crate::admin::backup::Backups;
 use crate::config::{self, Config};
 use crate::device::host::{Planned, workers};
 use crate::device::scrub::Scrubber;
@@ -33,6 +32,7 @@ use crate::runtime::critical::CriticalTasks;
 use crate::runtime::memory::{Limit, SetBy};
 use crate::server::Services;
 use crate::server::{self, Server};
+use crate::snapshot::Snapshots;
 use crate::telemetry::health::Pulse;
 use crate::telemetry::health::report::Reporter;
 use crate::telemetry::{health, metrics};
@@ -217,14 +217,14 @@ impl Node {
                 tracing::warn!("a later release cannot say how actor types have changed since this one: {why}");
             }
             let (migrator, moving) = Migrator::new(router.clone(), storage.checkpoints.is_some());
-            let backups = Backups::new(router.clone(), migrator.clone());
+            let snapshots = Snapshots::new(router.clone(), migrator.clone(), storage.jobs.clone());
             let admin =
-                Admin::new(router.clone(), migrator.clone(), backups.clone(), pulse.clone(), storage.jobs.clone());
+                Admin::new(router.clone(), migrator.clone(), snapshots.clone(), pulse.clone(), storage.jobs.clone());
             let admin = Arc::new(admin);
             let inlet: Arc<dyn Inlet> = Arc::new(PeerInlet {
                 router: router.clone(),
                 migrator: migrator.clone(),
-                backups,
+                snapshots,
                 tables: admin.tables.clone(),
                 pulse: pulse.clone(),
             });

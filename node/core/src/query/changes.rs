@@ -1,9 +1,9 @@
 //! Reads the changes of one device since a client's position: checkpoint by checkpoint, up to the last that is committed.
 //!
-//! A position names the shards that it is for. The changes of a shard that has left since are still read, but not its removals, since
-//! the device has removed all its actors. It is then no longer in the position, and the client asks the other devices for it. The one
-//! that owns it begins with its whole table, and so does one that no longer has the position's checkpoint, or finds a
-//! later checkpoint damaged.
+//! A position lists the shards that it covers. If a shard has left the device since, its changes are still read, but not its
+//! removals, because the device has removed all its actors. The shard then drops out of the position, and the client asks the other
+//! devices for it. The new owner starts with the shard's whole table. So does a device that no longer has the position's
+//! checkpoint, or that finds a later checkpoint damaged.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,12 +12,13 @@ use ringhold_cluster::jobs::on;
 use ringhold_cluster::state::{DeviceNumber, State, ranges};
 use ringhold_storage::checkpoints::{Changes, Error, Mark, Scan, Seen};
 use ringhold_wire::wire::table::{Device, Page, Part, Position, Run};
+use ringhold_wire::wire::{Code, compat};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
+use super::Tables;
 use super::reader::{NoPage, PAGE_BYTES, Pages, chunks_of_page};
 use super::selector::Selector;
-use super::{NO_CHECKPOINTS, Tables};
 use crate::membership::shards::ShardSet;
 
 /// How long a request waits for a checkpoint in progress. After that, nothing is new.
@@ -55,10 +56,10 @@ impl Tables {
         Asked { since, wanted, from_now, unmatched }: Asked,
     ) -> Result<ChangesReader, NoPage> {
         let device = self.router.routes.present().find(|device| device.number == named.number);
-        let device = device.ok_or_else(|| NoPage::Unavailable("it does not run there now".into()))?;
+        let device = device.ok_or_else(|| NoPage::Unavailable("the device does not run there now".into()))?;
         if !device.checkpointing.is_on() {
-            let why = named.lacking(Vec::new(), NO_CHECKPOINTS.into());
-            return Err(NoPage::Refused(format!("no changes can be read of {why}")));
+            let why = named.lacking(Vec::new(), compat::NO_CHECKPOINTS.into());
+            return Err(NoPage::refused(Code::NoCheckpoints, format!("cannot read the changes of {why}")));
         }
         let (known, none) = (shards_of(&since.shards), ShardSet::from_iter([]));
         let reader = ChangesReader {

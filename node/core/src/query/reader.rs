@@ -1,7 +1,8 @@
-//! What is read page by page. The last page is kept, because its answer may be lost with the client's connection.
+//! A reader that returns its results page by page. The last page is kept, because its answer may be lost with the client's connection.
 
 use ringhold_storage::checkpoints;
 use ringhold_wire::wire::table::Page;
+use ringhold_wire::wire::{Code, Failed};
 
 /// A page ends once it has this many bytes, or once this many chunks of 32 KiB were read for it.
 pub(super) const PAGE_BYTES: usize = 256 << 10;
@@ -9,8 +10,8 @@ const PAGE_CHUNKS: usize = 256;
 /// After so many chunks, about 0.1 ms, other threads get the core.
 const YIELD_CHUNKS: usize = 4;
 
-/// Has an item for each chunk that may be read for a page. In between it yields, because a thread that a message has woken would
-/// otherwise wait for the end of this one's time slice, whatever their priorities.
+/// Yields an item for each chunk that may be read for a page. It gives up the core in between, because a thread that a message has
+/// woken would otherwise wait for the end of this thread's time slice, whatever their priorities.
 pub(super) fn chunks_of_page() -> impl Iterator<Item = ()> {
     (1..=PAGE_CHUNKS).map(|chunk| {
         if chunk.is_multiple_of(YIELD_CHUNKS) {
@@ -28,9 +29,16 @@ pub(super) trait Pages: Send {
 /// Why there is no page.
 #[derive(Clone)]
 pub(super) enum NoPage {
-    /// Reading again is of no use.
-    Refused(String),
+    /// A retry would fail again.
+    Refused(Failed),
+    /// A retry may succeed.
     Unavailable(String),
+}
+
+impl NoPage {
+    pub fn refused(code: Code, why: impl ToString) -> NoPage {
+        NoPage::Refused(Failed::new(code, why.to_string()))
+    }
 }
 
 impl From<checkpoints::Error> for NoPage {
@@ -43,7 +51,7 @@ pub(super) struct Reader {
     id: u64,
     /// `None` after the last page, and after a failure.
     pages: Option<Box<dyn Pages>>,
-    /// With its number.
+    /// The last page, with its number.
     last: Option<(u64, Result<Page, NoPage>)>,
 }
 
@@ -63,7 +71,7 @@ impl Reader {
             last => last.as_ref().map_or(0, |(last, _)| last + 1),
         };
         let Some(mut pages) = self.pages.take_if(|_| number == next) else {
-            return Err(NoPage::Refused(format!("page {number} is not the next")));
+            return Err(NoPage::refused(Code::InvalidRequest, format!("page {number} is not the next")));
         };
         let mut page = Page::default();
         let read = pages.fill(&mut page).map(|has_more| {

@@ -7,15 +7,16 @@ use std::sync::Arc;
 
 use ringhold_storage::checkpoints::Scan;
 use ringhold_table::Order;
+use ringhold_wire::wire::Code;
 use ringhold_wire::wire::table::{Page, Part};
 
 use super::reader::{NoPage, PAGE_BYTES, Pages, chunks_of_page};
 use super::selector::Selector;
 use crate::device::snapshot::Committed;
 
-/// The rows that one reading sorts; half as many again are gathered before the surplus is dropped.
+/// The size of the rows that one pass sorts. Half as much again is gathered before the surplus is dropped.
 const SORTED_BYTES: usize = 16 << 20;
-/// What a row takes there beside its bytes.
+/// The memory overhead of a row that is being sorted.
 const ENTRY_BYTES: usize = 32;
 
 pub(super) struct TableReader {
@@ -32,9 +33,9 @@ pub(super) struct TableReader {
 struct Sorting {
     order: Order,
     first: First,
-    /// The result of the last reading, as far as it has not been returned.
+    /// The rows of the last pass that have not been returned yet.
     sorted: VecDeque<Box<[u8]>>,
-    /// The last entry of the readings so far.
+    /// The last entry of the passes so far.
     after: Option<Box<[u8]>>,
     /// Whether there may be entries after it.
     has_more: bool,
@@ -54,10 +55,10 @@ impl TableReader {
     }
 
     /// # Errors
-    /// What is wrong with the order.
-    pub fn new(of: Arc<Committed>, selector: Selector, order: Option<&str>, limit: u64) -> Result<TableReader, String> {
+    /// If the order is invalid.
+    pub fn new(of: Arc<Committed>, selector: Selector, order: Option<&str>, limit: u64) -> Result<TableReader, NoPage> {
         let order = order.map(|text| Order::parse(text, &selector.actor_type().schema.state));
-        let sorting = order.transpose().map_err(|why| why.to_string())?.map(|order| {
+        let sorting = order.transpose().map_err(|why| NoPage::refused(Code::InvalidRequest, why))?.map(|order| {
             let fit = SORTED_BYTES / (order.key_bytes() + selector.selection.row_bytes() + ENTRY_BYTES);
             let first = First { most: limit.min(fit as u64).max(1) as usize, entries: Vec::new(), bound: None };
             Sorting { order, first, sorted: VecDeque::new(), after: None, has_more: true }

@@ -6,13 +6,14 @@ use ringhold_kernels::id::TypeId;
 use ringhold_kernels::registry::{ActorType, Registry};
 use ringhold_storage::checkpoints::Seen;
 use ringhold_table::{Filter, Row, Selection, state_hash};
+use ringhold_wire::wire::Code;
 use ringhold_wire::wire::table::Query;
 
 use super::reader::NoPage;
 
-/// Which actors are wanted, and what of them.
+/// The actors and columns that a query selects.
 pub(super) struct Selector {
-    /// With its tenant's mark.
+    /// The id of the tenant's actors of the type.
     pub type_id: TypeId,
     pub selection: Selection,
     filter: Option<Filter>,
@@ -20,28 +21,34 @@ pub(super) struct Selector {
     /// The present layout of the type, and the size of its state.
     layout_hash: u64,
     state_bytes: usize,
-    /// Why the first actor that could not be converted could not.
+    /// The error of the first actor that could not be converted.
     failure: Option<String>,
 }
 
 impl Selector {
     /// # Errors
-    /// What is wrong with the query, for people. `node` is the name of this node.
-    pub fn new(query: &Query, registry: &Arc<Registry>, node: &str) -> Result<Selector, String> {
-        let of = registry.get(query.type_id).ok_or_else(|| format!("node `{node}` does not have this actor type"))?;
+    /// If the query is invalid. `node` is the name of this node.
+    pub fn new(query: &Query, registry: &Arc<Registry>, node: &str) -> Result<Selector, NoPage> {
+        let Some(of) = registry.get(query.type_id) else {
+            return Err(NoPage::refused(Code::NotFound, format!("node `{node}` does not have this actor type")));
+        };
         let state = &of.schema.state;
         if state_hash(state) != query.state_hash {
-            return Err(format!(
-                "on node `{node}` the state of `{}` has another layout (version {}) than the one that was asked for: a table \
+            return Err(NoPage::refused(
+                Code::StateLayout,
+                format!(
+                    "on node `{node}` the state of `{}` has another layout (version {}) than the one that was asked for: a table \
                  needs the same on all nodes and in the program that reads it. Finish the upgrade, and try again",
-                of.schema.name, of.version
+                    of.schema.name, of.version
+                ),
             ));
         }
         let filter = query.filter.as_deref().map(|text| Filter::parse(text, state));
         Ok(Selector {
             type_id: query.type_id,
-            filter: filter.transpose().map_err(|why| why.to_string())?,
-            selection: Selection::parse(query.columns.as_deref(), state).map_err(|why| why.to_string())?,
+            filter: filter.transpose().map_err(|why| NoPage::refused(Code::InvalidRequest, why))?,
+            selection: Selection::parse(query.columns.as_deref(), state)
+                .map_err(|why| NoPage::refused(Code::InvalidRequest, why))?,
             registry: registry.clone(),
             layout_hash: of.layout_hash,
             state_bytes: of.state_bytes,
@@ -78,12 +85,12 @@ impl Selector {
 
     #[cold]
     fn convert(&self, state: &[u8], layout_hash: u64) -> Result<Vec<u8>, String> {
-        let version = self.actor_type().former(layout_hash).ok_or("its layout is no version of its type")?;
+        let version = self.actor_type().former(layout_hash).ok_or("its layout is not a version of its type")?;
         version.state(state).map_err(|why| why.to_string())
     }
 
     /// Fails if an actor was left out because it could not be converted.
     pub fn check(&mut self) -> Result<(), NoPage> {
-        self.failure.take().map_or(Ok(()), |why| Err(NoPage::Refused(why)))
+        self.failure.take().map_or(Ok(()), |why| Err(NoPage::refused(Code::Conflict, why)))
     }
 }

@@ -1,6 +1,6 @@
-//! What a node keeps for clients that read tables: snapshots, readers between two pages, and histories of checkpoints.
+//! The state that a node keeps for clients of tables: readers between two pages, and histories of checkpoints.
 //!
-//! All of it is in memory, and ends by itself when its client is gone. The limits are for each tenant, so none can lock out another.
+//! It exists only in memory, and expires when its client is gone. Limits apply to each tenant, so that none can lock out another.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,29 +12,21 @@ use ringhold_storage::checkpoints::History;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::garbage::Garbage;
-use super::reader::Reader;
+use super::reader::{NoPage, Reader};
 use crate::device::snapshot::Committed;
+use crate::snapshot::pins::{EXPIRY_INTERVAL, IDLE_TIMEOUT, PinStore};
 
-pub(super) const SNAPSHOTS_MAX: usize = 32;
 const READERS_MAX: usize = 64;
-/// How long a snapshot is kept that its client neither reads nor asks to keep, and how long if another needs its place.
-const SNAPSHOT_IDLE: Duration = Duration::from_secs(60);
-const SNAPSHOT_DISPLACED: Duration = Duration::from_secs(15);
 /// How long histories and readers of changes are kept after they were last read.
-const CHANGES_IDLE: Duration = Duration::from_secs(600);
-/// A reader that has been idle for so long gives way to another.
-const READER_DISPLACED: Duration = Duration::from_secs(5);
-const EXPIRE_EVERY: Duration = Duration::from_secs(5);
-
-/// The checkpoints of a node's devices in a snapshot.
-pub(super) type Pins = BTreeMap<DeviceNumber, Arc<Committed>>;
+const CHANGES_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// A reader that has been idle for this long is evicted if its tenant needs the slot.
+const EVICT_AFTER: Duration = Duration::from_secs(5);
 
 pub(super) type SharedReader = Arc<tokio::sync::Mutex<Reader>>;
 
 struct Reading {
     tenant: u8,
-    /// It ends with this snapshot.
+    /// The reader is closed together with this snapshot.
     snapshot: Option<u64>,
     reader: SharedReader,
 }
@@ -47,101 +39,82 @@ impl Reading {
 }
 
 /// See the module's documentation.
-#[derive(Default)]
 pub(super) struct TableSessions {
     kept: Mutex<Kept>,
     added: Notify,
-    /// Receives everything that is removed from `kept`.
-    pub garbage: Arc<Garbage>,
+    /// Locked after `kept`, never before it.
+    pins: Arc<PinStore>,
 }
 
-/// Each with the time at which it was last used.
+/// The entries, each with the time of its last use.
 #[derive(Default)]
 struct Kept {
-    snapshots: BTreeMap<u64, (Instant, (u8, Pins))>,
     readers: BTreeMap<u64, (Instant, Reading)>,
     histories: BTreeMap<DeviceNumber, (Instant, History)>,
 }
 
 impl TableSessions {
-    /// Releases what is no longer used. Never returns.
+    pub fn new(pins: Arc<PinStore>) -> TableSessions {
+        TableSessions { kept: Mutex::default(), added: Notify::new(), pins }
+    }
+
+    /// Releases unused readers and histories. Never returns.
     pub async fn expire(self: Arc<TableSessions>) {
         loop {
             self.added.notified().await;
             let mut is_any = true;
             while is_any {
-                sleep(EXPIRE_EVERY).await;
-                let Kept { snapshots, readers, histories } = &mut *self.kept.lock();
-                retain(snapshots, &self.garbage, |used, _| used.elapsed() < SNAPSHOT_IDLE);
-                retain(histories, &self.garbage, |used, _| used.elapsed() < CHANGES_IDLE);
-                retain(readers, &self.garbage, |used, reading| match reading.snapshot {
-                    _ if reading.has_ended() => used.elapsed() < SNAPSHOT_IDLE,
-                    Some(snapshot) => snapshots.contains_key(&snapshot),
-                    None => used.elapsed() < CHANGES_IDLE,
+                sleep(EXPIRY_INTERVAL).await;
+                let Kept { readers, histories } = &mut *self.kept.lock();
+                self.pins.garbage.retain(histories, |used, _| used.elapsed() < CHANGES_IDLE_TIMEOUT);
+                self.pins.garbage.retain(readers, |used, reading| match reading.snapshot {
+                    _ if reading.has_ended() => used.elapsed() < IDLE_TIMEOUT,
+                    Some(snapshot) => self.pins.contains(snapshot),
+                    None => used.elapsed() < CHANGES_IDLE_TIMEOUT,
                 });
-                is_any = snapshots.len() + readers.len() + histories.len() > 0;
+                is_any = readers.len() + histories.len() > 0;
             }
         }
     }
 
-    /// Adds a snapshot. Returns false if its tenant has too many.
-    pub fn add(&self, id: u64, tenant: u8, pins: Pins) -> bool {
-        let snapshots = &mut self.kept.lock().snapshots;
-        let has_room = make_room(snapshots, &self.garbage, |(of, _)| *of == tenant, SNAPSHOTS_MAX, SNAPSHOT_DISPLACED);
-        if has_room {
-            snapshots.insert(id, (Instant::now(), (tenant, pins)));
-            self.added.notify_one();
-        }
-        has_room
-    }
-
-    pub fn keep(&self, snapshot: u64) {
-        if let Some((used, _)) = self.kept.lock().snapshots.get_mut(&snapshot) {
-            *used = Instant::now();
-        }
-    }
-
+    /// Closes a snapshot and its readers.
     pub fn close(&self, snapshot: u64) {
-        let mut kept = self.kept.lock();
-        if let Some(closed) = kept.snapshots.remove(&snapshot) {
-            self.garbage.add(closed);
-        }
-        retain(&mut kept.readers, &self.garbage, |_, reading| reading.snapshot != Some(snapshot));
+        self.pins.close(snapshot);
+        self.pins.garbage.retain(&mut self.kept.lock().readers, |_, reading| reading.snapshot != Some(snapshot));
     }
 
     /// Returns the checkpoint of a device in a snapshot.
-    pub fn pinned(&self, snapshot: u64, device: DeviceNumber) -> Result<Arc<Committed>, String> {
-        self.keep(snapshot);
-        let kept = self.kept.lock();
-        let pinned = kept.snapshots.get(&snapshot).and_then(|(_, (_, pins))| pins.get(&device).cloned());
-        pinned.ok_or_else(|| {
-            "the node no longer has this snapshot, because it has restarted or has not heard from the client: take another".into()
-        })
+    pub fn pinned(&self, snapshot: u64, device: DeviceNumber) -> Result<Arc<Committed>, NoPage> {
+        let why = "the node no longer has this snapshot, because it has restarted or has not heard from the client: take another";
+        self.pins.pinned(snapshot, device).ok_or_else(|| NoPage::Unavailable(why.into()))
     }
 
     /// Keeps a reader for its further pages.
-    pub fn add_reader(&self, id: u64, tenant: u8, snapshot: Option<u64>, reader: SharedReader) -> Result<(), String> {
-        let readers = &mut self.kept.lock().readers;
+    pub fn add_reader(&self, id: u64, tenant: u8, snapshot: Option<u64>, reader: SharedReader) -> Result<(), NoPage> {
+        let (readers, garbage) = (&mut self.kept.lock().readers, &self.pins.garbage);
         let has_ended = |other: &Reading| other.tenant == tenant && other.has_ended();
-        make_room(readers, &self.garbage, has_ended, READERS_MAX, Duration::ZERO);
+        garbage.make_room(readers, has_ended, READERS_MAX, Duration::ZERO);
         let is_active = |other: &Reading| other.tenant == tenant && !other.has_ended();
-        if !make_room(readers, &self.garbage, is_active, READERS_MAX, READER_DISPLACED) {
-            self.garbage.add(reader);
-            return Err(format!("the tenant is reading {READERS_MAX} tables of the node's devices already: try again"));
+        if !garbage.make_room(readers, is_active, READERS_MAX, EVICT_AFTER) {
+            garbage.add(reader);
+            let why = format!("the tenant is reading {READERS_MAX} tables of the node's devices already: try again");
+            return Err(NoPage::Unavailable(why));
         }
         readers.insert(id, (Instant::now(), Reading { tenant, snapshot, reader }));
         self.added.notify_one();
         Ok(())
     }
 
-    pub fn reader(&self, id: u64) -> Result<SharedReader, String> {
-        let Kept { snapshots, readers, .. } = &mut *self.kept.lock();
-        let (used, reading) = readers
-            .get_mut(&id)
-            .ok_or("the node has restarted, or has ended the reading because it stood still: read again")?;
+    pub fn reader(&self, id: u64) -> Result<SharedReader, NoPage> {
+        let readers = &mut self.kept.lock().readers;
+        let Some((used, reading)) = readers.get_mut(&id) else {
+            return Err(NoPage::Unavailable(
+                "the node has restarted, or has closed the idle reader: read again".into(),
+            ));
+        };
         *used = Instant::now();
-        if let Some((used, _)) = reading.snapshot.and_then(|snapshot| snapshots.get_mut(&snapshot)) {
-            *used = Instant::now();
+        if let Some(snapshot) = reading.snapshot {
+            self.pins.keep(snapshot);
         }
         Ok(reading.reader.clone())
     }
@@ -155,57 +128,5 @@ impl TableSessions {
         // Bound to a name, so that it is dropped after the lock is released.
         let _replaced = self.kept.lock().histories.insert(device, (Instant::now(), history));
         self.added.notify_one();
-    }
-}
-
-/// Moves the entries that `keeps` rejects to the garbage. `keeps` receives an entry and the time of its last use.
-fn retain<K: Copy + Ord, T: Send + 'static>(
-    entries: &mut BTreeMap<K, (Instant, T)>,
-    garbage: &Garbage,
-    keeps: impl Fn(Instant, &T) -> bool,
-) {
-    let rejected: Vec<K> =
-        entries.iter().filter(|(_, (used, entry))| !keeps(*used, entry)).map(|(id, _)| *id).collect();
-    for id in rejected {
-        garbage.add(entries.remove(&id));
-    }
-}
-
-/// Returns whether fewer than `most` entries count, if need be after removing one that has been idle for `displaced`.
-fn make_room<T: Send + 'static>(
-    entries: &mut BTreeMap<u64, (Instant, T)>,
-    garbage: &Garbage,
-    counts: impl Fn(&T) -> bool,
-    most: usize,
-    displaced: Duration,
-) -> bool {
-    let counted = || entries.iter().filter(|(_, (_, entry))| counts(entry)).map(|(id, (used, _))| (*used, *id));
-    if counted().count() < most {
-        return true;
-    }
-    let idle = counted().min().filter(|(used, _)| used.elapsed() >= displaced);
-    let Some((_, id)) = idle else { return false };
-    garbage.add(entries.remove(&id));
-    true
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn snapshots_are_limited_for_each_tenant_and_end_without_their_client() {
-        let sessions = Arc::new(TableSessions::default());
-        tokio::spawn(sessions.clone().expire());
-        let has = |id| sessions.kept.lock().snapshots.contains_key(&id);
-        assert!((0..SNAPSHOTS_MAX as u64).all(|id| sessions.add(id, 1, Pins::new())));
-        assert!(!sessions.add(100, 1, Pins::new()) && sessions.add(100, 2, Pins::new()));
-        sleep(SNAPSHOT_DISPLACED).await;
-        sessions.keep(0);
-        assert!(sessions.add(101, 1, Pins::new()) && has(0) && !has(1), "an idle one gives way");
-        sleep(SNAPSHOT_IDLE - EXPIRE_EVERY).await;
-        assert!(has(0) && !has(2) && !has(100));
-        sessions.close(0);
-        assert!(!has(0));
     }
 }

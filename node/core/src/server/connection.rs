@@ -11,7 +11,7 @@ use ringhold_cluster::fault::{Fault, control_fault, preamble, silence};
 use ringhold_cluster::peers::{self, PeerRefused};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
-use ringhold_wire::tls::{self, Principal};
+use ringhold_wire::tls::Principal;
 use ringhold_wire::transport::{self, Lost};
 use ringhold_wire::wire::{self, Close, Greeting, Hello, Refused, Resumed, StreamKind, Welcome};
 use tokio::task::JoinSet;
@@ -66,18 +66,24 @@ fn refused_handshake(lost: &Lost, from: SocketAddr, shared: &Shared) {
     let counters = &shared.counters;
     bump(match lost {
         Lost::CertificateRequired => &counters.refused_no_certificate,
-        Lost::PeerCertificate(_) | Lost::CertificateRefused(_) => &counters.refused_certificate,
+        Lost::PeerCertificate(_)
+        | Lost::PeerCertificateOutOfTime(_)
+        | Lost::CertificateRefused(_)
+        | Lost::CertificateOutOfTime => &counters.refused_certificate,
         Lost::TimedOut | Lost::Reset | Lost::Closed { .. } | Lost::Here => &counters.handshakes_lost,
         Lost::Protocol | Lost::Other(_) => &counters.refused_handshake,
     });
     let why = match lost {
         Lost::CertificateRequired => "it showed no certificate".into(),
-        Lost::PeerCertificate(why) => format!("its certificate is not acceptable: {why}"),
+        Lost::CertificateOutOfTime => format!("it refused this node's certificate: {}", transport::EXPIRED_THERE),
+        Lost::PeerCertificate(why) | Lost::PeerCertificateOutOfTime(why) => {
+            format!("its certificate is not acceptable: {why}")
+        }
         Lost::CertificateRefused(why) => format!("it refused this node's certificate: {why}"),
         _ => return,
     };
     let help = match lost {
-        Lost::PeerCertificate(why) if tls::is_about_validity(why) => {
+        Lost::PeerCertificateOutOfTime(_) => {
             "`ringhold cluster certificate` issues another, on the machine at that address (`--role node` if a node runs there)"
         }
         _ => "Both sides need certificates of the cluster's authority",

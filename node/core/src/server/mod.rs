@@ -8,6 +8,7 @@
 //! not read. QUIC's flow control then holds this client back, and no other.
 
 mod admission;
+mod audited;
 mod certificates;
 mod connection;
 mod lane;

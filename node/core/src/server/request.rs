@@ -14,10 +14,9 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::Shared;
 use super::connection::too_slow;
+use super::{Shared, audited};
 use crate::admin::audit::{By, Change};
-use crate::admin::edit::audited;
 use crate::messaging::catalog::Catalog;
 use crate::messaging::session::Session;
 
@@ -62,7 +61,7 @@ pub(super) async fn request(
     let by = By::Client { principal: session.principal(), name: session.client_name(), from: session.address() };
     let change = rule.is_audited.then(|| {
         let what = match &request {
-            Request::Edit(edit) => audited::what(edit, &shared.services().catalog),
+            Request::Edit(edit) => audited::describe(edit, &shared.services().catalog),
             request => serde_json::to_value(request).unwrap_or_else(|_| rule.what.into()),
         };
         let mut change = Change::begin(shared.audit.get().cloned(), shared.network.wall_us(), &by, what);

@@ -1,279 +1,149 @@
-//! Backups of a whole cluster while it runs: `ringhold cluster backup`.
+//! Takes the snapshot of a backup, and reads its checkpoints part by part. The node that receives the request coordinates.
 //!
-//! A backup is what a simultaneous power failure of all machines would leave: the newest durable checkpoint of each
-//! device, with the state that the cluster has agreed on. Whatever the moment, all devices recover from it with the
-//! guarantees of any recovery, since no device sends out anything that depends on state that is not durable yet
-//! (`docs/recovery.md`). A backup therefore only needs one common moment:
-//!
-//! | | the node that was asked | each node that runs devices |
-//! |---|---|---|
-//! | 1 | asks all to hold | no checkpoint is in progress or starts; no shard is about to move |
-//! | 2 | once **all** hold: asks all to pin | pins the newest checkpoint of each device that it holds |
-//! | 3 | reads the state that the cluster has agreed on | |
-//! | 4 | asks all to continue | continues, and reports whether it has held until now |
-//! | 5 | | returns the pinned checkpoints, part by part |
-//!
-//! **Why this is one moment.** Nothing becomes durable between the last answer of step 1 and the first request of step
-//! 4. The agreed state of step 3 is read after everything is pinned: it shows whether a device runs on another node by
-//! now, or in another term, and the backup is then aborted. No shard moves meanwhile, since that would need the nodes
-//! that run the devices, and they are all holding.
-//!
-//! A node holds for at most [`HOLD_LIMIT`](sessions); one that continues by itself reports so in step 4.
-
-mod sessions;
+//! A backup consists of the pinned checkpoints of all devices and the cluster's replicated state. That state is read between `Pin`
+//! and `Release`. If it shows that a device now runs on another node or in another term, the backup is aborted. No shard moves
+//! meanwhile, because a move needs the nodes that run the devices, and all of them are held.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
-use ringhold_wire::wire::Failed;
 use ringhold_wire::wire::admin::{BackupBegun, BackupDevice};
-use tokio::task::JoinSet;
+use ringhold_wire::wire::{Code, Failed};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::membership::{BackupRequest, BackupResponse, Cluster, PinnedDevice};
-use crate::messaging::Router;
-use crate::migration::Migrator;
-use sessions::{BackupSessions, HOLD_LIMIT, Hold};
+use super::participant::IDLE_TIMEOUT;
+use super::round::Round;
+use super::{Snapshots, unexpected};
+use crate::membership::{PinnedDevice, Purpose, SnapshotRequest, SnapshotResponse, SnapshotStep as Step};
 
-/// How long a node may take until no checkpoint is in progress and no shard is about to move.
-const STILL_LIMIT: Duration = Duration::from_secs(2);
-/// How long a node may take to report that, and for any other request while a backup begins.
-const ASK_LIMIT: Duration = Duration::from_secs(3);
+/// How long a node or the quorum may take to answer. A node of release 0.1 answers `Hold` only once it has completed the step.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+const _: () = assert!(IDLE_TIMEOUT.as_secs() < CALL_TIMEOUT.as_secs());
 /// How long reading a part may take.
-const PART_LIMIT: Duration = Duration::from_secs(5);
-/// Why a node cannot hold its devices while one of them gives or takes shards, and how soon it is asked again.
-const MOVES: &str = "shards are about to move on that node";
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
+const PART_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause before another attempt while shards are moving.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest that a backup may take to begin.
-const BEGIN_LIMIT_MAX: Duration = Duration::from_secs(30);
-const _: () = assert!(STILL_LIMIT.as_secs() < ASK_LIMIT.as_secs() && ASK_LIMIT.as_secs() < HOLD_LIMIT.as_secs());
+const BEGIN_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
-/// Takes part in backups. Clones share their state.
-#[derive(Clone)]
-pub struct Backups {
-    router: Arc<Router>,
-    migrator: Arc<Migrator>,
-    /// The devices held and the checkpoints pinned for backups.
-    sessions: Arc<BackupSessions>,
-}
-
-impl Backups {
-    pub fn new(router: Arc<Router>, migrator: Arc<Migrator>) -> Backups {
-        Backups { router, migrator, sessions: Arc::default() }
-    }
-
-    /// Returns whether a backup is being made of this node's devices.
-    pub(super) fn is_under_way(&self) -> bool {
-        self.sessions.is_any()
-    }
-
+impl Snapshots {
     /// Pins the newest checkpoints of all devices of the cluster at one moment.
-    pub(super) async fn back_up(&self, cluster: &Arc<Cluster>, within: Duration) -> Result<BackupBegun, Failed> {
-        let within = within.min(BEGIN_LIMIT_MAX);
-        let no_backup = |why: String| Failed::text(format!("no backup was made: {why}"));
-        // Check for a majority first: without one no device commits anything, and each would merely seem slow.
-        let state =
-            cluster.control().read(ASK_LIMIT.min(within / 2)).await.map_err(|why| no_backup(why.to_string()))?;
+    pub(crate) async fn back_up(&self, within: Duration) -> Result<BackupBegun, Failed> {
+        let begun = self.attempt_backups(within.min(BEGIN_TIMEOUT_MAX)).await;
+        begun.map_err(|failed| failed.context("no backup was made"))
+    }
+
+    async fn attempt_backups(&self, within: Duration) -> Result<BackupBegun, Failed> {
+        let cluster = &self.router.cluster;
+        // Check for a quorum first: without one no device commits anything, and each would merely seem slow.
+        let state = cluster.control().read(CALL_TIMEOUT.min(within / 2)).await.map_err(no_quorum)?;
         let nodes = state.devices.values().map(|device| device.node);
         let nodes: BTreeSet<NodeNumber> = nodes.filter(|node| cluster.has_taken_part(&state, *node)).collect();
         let until = Instant::now() + within;
         loop {
-            let mut id = [0; 8];
-            self.router.network.random(&mut id);
-            let id = u64::from_le_bytes(id);
-            let why = match timeout_at(until, self.begin_backup(cluster, id, &nodes)).await {
+            let mut round = Round::new(self.random_id(), Purpose::Backup, nodes.iter().copied());
+            let failed = match timeout_at(until, self.attempt_backup(&mut round)).await {
                 Ok(Ok(begun)) => return Ok(begun),
-                Ok(Err(why)) => why,
-                Err(_) => format!("not all nodes were ready for it within {} ms; try again", within.as_millis()),
+                Ok(Err(failed)) => failed,
+                Err(_) => {
+                    let why = format!("not all nodes were ready for it within {} ms; try again", within.as_millis());
+                    Failed::new(Code::Unavailable, why)
+                }
             };
-            self.end_backup(cluster, id);
-            // Shards that move by themselves do so for a moment, and then wait for the backup.
-            if !why.contains(MOVES) || Instant::now() + AGAIN_AFTER + STILL_LIMIT >= until {
-                return Err(no_backup(why));
+            self.close_everywhere(round.id, Purpose::Backup);
+            // Automatic moves are brief, and the balancer starts no new one during a backup.
+            if failed.code() != Code::ShardsMoving || Instant::now() + RETRY_INTERVAL + IDLE_TIMEOUT >= until {
+                return Err(failed);
             }
-            sleep(AGAIN_AFTER).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
-    async fn begin_backup(
-        &self,
-        cluster: &Arc<Cluster>,
-        id: u64,
-        nodes: &BTreeSet<NodeNumber>,
-    ) -> Result<BackupBegun, String> {
-        let began = Instant::now();
-        self.ask_all(cluster, nodes, BackupRequest::Hold { id }).await?;
-        let mut pinned = BTreeMap::new();
-        for (node, answer) in self.ask_all(cluster, nodes, BackupRequest::Pin { id }).await? {
-            let BackupResponse::Pinned(devices) = answer else { return Err(another_answer(node)) };
-            pinned.insert(node, devices);
+    async fn attempt_backup(&self, round: &mut Round) -> Result<BackupBegun, Failed> {
+        let (cluster, began) = (&self.router.cluster, Instant::now());
+        for step in [Step::Still, Step::Hold, Step::Pin] {
+            self.step_everywhere(round, step).await?;
         }
+        let pinned: BTreeMap<NodeNumber, Vec<PinnedDevice>> =
+            round.nodes.iter().map(|(node, reached)| (*node, reached.chains.clone())).collect();
         let at_us = self.router.network.wall_us();
-        let state = cluster.control().read(ASK_LIMIT).await.map_err(|e| e.to_string())?;
-        let has_nothing = |node| !nodes.contains(&node) && !cluster.has_taken_part(&state, node);
+        let state = cluster.control().read(CALL_TIMEOUT).await.map_err(no_quorum)?;
+        let has_nothing = |node| !pinned.contains_key(&node) && !cluster.has_taken_part(&state, node);
         let devices = all_pinned(&state, &pinned, has_nothing)?;
-        for (node, answer) in self.ask_all(cluster, nodes, BackupRequest::Release { id }).await? {
-            if answer != BackupResponse::Released(true) {
-                return Err(format!("node {node} resumed checkpoints before all nodes had pinned theirs; try again"));
-            }
-        }
+        self.step_everywhere(round, Step::Release).await?;
         let held_us = began.elapsed().as_micros() as u64;
+
         let mut agreed = State::clone(&state);
-        // There may be many of them.
+        // The used join tokens may be many, and a restored cluster does not need them.
         agreed.forget_tokens();
-        let state = agreed.to_bytes().map_err(|e| e.to_string())?;
+        let state = agreed.to_bytes().map_err(|why| Failed::new(Code::Internal, why.to_string()))?;
         tracing::info!(devices = devices.len(), held_us, "a backup has begun");
-        Ok(BackupBegun { id, at_us, held_us, state, devices })
+        Ok(BackupBegun { id: round.id, at_us, held_us, state, devices })
     }
 
-    /// Sends the same request to all of these nodes at once. The error has the reason of each node that failed.
-    async fn ask_all(
-        &self,
-        cluster: &Arc<Cluster>,
-        nodes: &BTreeSet<NodeNumber>,
-        asked: BackupRequest,
-    ) -> Result<BTreeMap<NodeNumber, BackupResponse>, String> {
-        let mut asking = JoinSet::new();
-        for node in nodes.iter().copied() {
-            let (cluster, backups) = (cluster.clone(), self.clone());
-            asking.spawn(async move {
-                let answer = match node == cluster.number() {
-                    true => backups.answer_backing(asked).await,
-                    false => cluster.ask_backing(node, asked, ASK_LIMIT).await,
-                };
-                (node, answer)
-            });
+    /// Takes a step that every node must complete. The error lists the reason of each node that dropped out.
+    async fn step_everywhere(&self, round: &mut Round, step: Step) -> Result<(), Failed> {
+        self.step_all(round, step, CALL_TIMEOUT).await;
+        if round.absent.is_empty() {
+            return Ok(());
         }
-        let (mut answers, mut failed) = (BTreeMap::new(), BTreeMap::new());
-        while let Some(answer) = asking.join_next().await {
-            match answer.map_err(|e| e.to_string())? {
-                (node, Ok(answer)) => drop(answers.insert(node, answer)),
-                (node, Err(why)) => drop(failed.insert(node, why)),
-            }
-        }
-        match failed.is_empty() {
-            true => Ok(answers),
-            false => Err(failed.into_values().collect::<Vec<_>>().join("; ")),
+        let is_reported = |code: &Code| round.absent.values().any(|failed| failed.code() == *code);
+        let code = [Code::NoCheckpoints, Code::ShardsMoving, Code::Storage].into_iter().find(is_reported);
+        let reasons: Vec<String> =
+            round.absent.iter().map(|(node, failed)| self.of_node(*node, failed.clone()).text).collect();
+        Err(Failed::new(code.unwrap_or(Code::Unavailable), reasons.join("; ")))
+    }
+
+    fn of_node(&self, node: NodeNumber, failed: Failed) -> Failed {
+        match self.router.cluster.state().nodes.get(&node) {
+            Some(member) => failed.context(format!("node `{}`", member.name)),
+            None => failed.context(format!("node {node}")),
         }
     }
 
-    /// Returns one part of a device's pinned checkpoint from the node that runs the device.
-    pub(super) async fn backup_part(
+    /// Fetches one part of a device's pinned checkpoint from the node that runs the device. Returns `None` after the last.
+    pub(crate) async fn backup_part(
         &self,
-        cluster: &Cluster,
+        id: u64,
         node: NodeNumber,
-        part: BackupRequest,
+        device: DeviceNumber,
+        number: u64,
     ) -> Result<Option<Vec<u8>>, Failed> {
-        let answer = match node == cluster.number() {
-            true => self.answer_backing(part).await,
-            false => cluster.ask_backing(node, part, PART_LIMIT).await,
+        match self.ask(node, SnapshotRequest::Part { id, device, number }, PART_TIMEOUT).await {
+            Ok(SnapshotResponse::Part(item)) => Ok(item),
+            Ok(_) => Err(unexpected()),
+            Err(failed) => Err(self.of_node(node, failed)),
+        }
+    }
+
+    /// Reads such a part on this node.
+    pub(super) async fn read_part(
+        &self,
+        id: u64,
+        device: DeviceNumber,
+        number: u64,
+    ) -> Result<Option<Vec<u8>>, Failed> {
+        let mut chain = self.pins.chain(id, device)?.lock_owned().await;
+        let Some(place) = self.router.routes.place_of(device) else {
+            return Err(Failed::new(Code::NotFound, format!("device {device} no longer runs there")));
         };
-        match answer.map_err(Failed::text)? {
-            BackupResponse::Part(item) => Ok(item),
-            _ => Err(Failed::text(another_answer(node))),
-        }
-    }
-
-    /// Asks all nodes to release a backup, without waiting for them: a node that this does not reach releases it by
-    /// itself.
-    pub(super) fn end_backup(&self, cluster: &Arc<Cluster>, id: u64) {
-        let (cluster, backups) = (cluster.clone(), self.clone());
-        self.migrator.run_with_node(async move {
-            let mut ending = JoinSet::new();
-            for node in cluster.state().nodes.keys().copied() {
-                let (cluster, backups) = (cluster.clone(), backups.clone());
-                // Ask each node separately: one that does not answer must not keep the others from releasing.
-                ending.spawn(async move {
-                    let _ = backups.ask_all(&cluster, &BTreeSet::from([node]), BackupRequest::End { id }).await;
-                });
-            }
-            ending.join_all().await;
-        });
-    }
-
-    /// Answers another node's request for a backup.
-    pub(crate) async fn answer_backing(&self, asked: BackupRequest) -> Result<BackupResponse, String> {
-        match asked {
-            BackupRequest::Hold { id } => self.hold_for_backup(id).await.map(|()| BackupResponse::Holds),
-            BackupRequest::Pin { id } => self.pin_for_backup(id).await.map(BackupResponse::Pinned),
-            BackupRequest::Release { id } => Ok(BackupResponse::Released(self.sessions.release(id))),
-            BackupRequest::Part { id, device, number } => {
-                let mut reading = self.sessions.reading(id, device)?.lock_owned().await;
-                let place = self
-                    .router
-                    .routes
-                    .place_of(device)
-                    .ok_or_else(|| format!("device {device} no longer runs there"))?;
-                // The read finishes even if nothing waits for it any more.
-                self.router.devices()[place]
-                    .checkpointing
-                    .on_store(move |_, _| reading.item(number))
-                    .await
-                    .map(BackupResponse::Part)
-            }
-            BackupRequest::End { id } => {
-                self.sessions.end(id);
-                Ok(BackupResponse::Ended)
-            }
-        }
-    }
-
-    async fn hold_for_backup(&self, id: u64) -> Result<(), String> {
-        if !self.migrator.makes_checkpoints() {
-            return Err("it makes no checkpoints (checkpoints.enabled)".into());
-        }
-        let until = Instant::now() + STILL_LIMIT;
-        let moving = || format!("{MOVES}: try again");
-        let alone = timeout_at(until, self.migrator.moves.clone().write_owned()).await.map_err(|_| moving())?;
-        if self.router.moving.is_under_way() {
-            return Err(moving());
-        }
-        let (mut guards, mut devices): (Vec<Box<dyn Send>>, _) = (vec![Box::new(alone)], Vec::new());
-        for device in self.router.routes.present() {
-            let still = timeout_at(until, device.checkpointing.hold()).await;
-            let why = || format!("device `{}` was still making a checkpoint after 2 s: try again", device.name);
-            guards.push(Box::new(still.map_err(|_| why())?));
-            devices.push(device.number);
-        }
-        let watching = self.sessions.begin(id, Hold { devices, guards })?;
-        self.migrator.run_with_node(watching);
-        Ok(())
-    }
-
-    async fn pin_for_backup(&self, id: u64) -> Result<Vec<PinnedDevice>, String> {
-        let cluster = &self.router.cluster;
-        let (mut pins, mut pinned) = (BTreeMap::new(), Vec::new());
-        for device in self.sessions.held(id)? {
-            let term = cluster.state().devices.get(&device).map_or(0, |device| device.term);
-            let place =
-                self.router.routes.place_of(device).ok_or_else(|| format!("device {device} no longer runs there"))?;
-            let pin = self.router.devices()[place]
-                .checkpointing
-                .on_store(|store, name| store.pin(name))
-                .await
-                .map_err(|e| e.to_string())?;
-            let checkpoint = pin.mark().map(|mark| (mark.epoch, mark.at_us));
-            pinned.push(PinnedDevice { device, term, checkpoint, bytes: pin.bytes() });
-            pins.insert(device, pin);
-        }
-        self.sessions.pin(id, pins)?;
-        Ok(pinned)
+        // The read completes even if this request is cancelled.
+        self.router.devices()[place].checkpointing.on_store(move |_, _| chain.item(number)).await
     }
 }
 
-fn another_answer(node: NodeNumber) -> String {
-    format!("unexpected response from node {node}")
+fn no_quorum(error: ringhold_cluster::control::Error) -> Failed {
+    Failed::new(Code::NoQuorum, error.to_string())
 }
 
-/// Returns the devices of a backup, provided that the node that runs each has pinned it in its current term, by the
-/// cluster's latest agreed state. `has_nothing`: the devices of this node have yet to start for the first time.
+/// Returns the devices of a backup, provided that each was pinned by the node that runs it in `state`, in its current term.
+/// `has_nothing` tells whether a node has never started its devices.
 fn all_pinned(
     state: &State,
     pinned: &BTreeMap<NodeNumber, Vec<PinnedDevice>>,
     has_nothing: impl Fn(NodeNumber) -> bool,
-) -> Result<Vec<BackupDevice>, String> {
+) -> Result<Vec<BackupDevice>, Failed> {
     let of = |(number, device): (&DeviceNumber, &ringhold_cluster::state::Device)| {
         if has_nothing(device.node) {
             return Ok(BackupDevice { device: *number, node: device.node, checkpoint: None, bytes: 0 });
@@ -286,9 +156,12 @@ fn all_pinned(
                 checkpoint: pinned.checkpoint,
                 bytes: pinned.bytes,
             }),
-            None => Err(format!(
-                "device {number} (`{}`) has just started on node {} or does not run there yet; try again",
-                device.about.name, device.node
+            None => Err(Failed::new(
+                Code::Unavailable,
+                format!(
+                    "device {number} (`{}`) has just started on node {} or does not run there yet; try again",
+                    device.about.name, device.node
+                ),
             )),
         }
     };
@@ -319,10 +192,10 @@ mod tests {
         let all_pinned = |pinned: &BTreeMap<_, _>| super::all_pinned(&state, pinned, |_| false);
         let all = all_pinned(&pins(vec![pin(0, 1)], vec![pin(1, 4)])).unwrap();
         assert_eq!(all.iter().map(|device| (device.device, device.node)).collect::<Vec<_>>(), [(0, 1), (1, 2)]);
-        // Its node was given up meanwhile, or the device's new node has not started it yet, or only just.
+        // The device has failed over, and its new node has not pinned it in the new term.
         assert!(all_pinned(&pins(vec![pin(0, 1)], vec![pin(1, 3)])).is_err());
         assert!(all_pinned(&pins(vec![pin(0, 1), pin(1, 4)], vec![])).is_err());
-        let error = all_pinned(&BTreeMap::from([(1, vec![pin(0, 1)])])).unwrap_err();
+        let error = all_pinned(&BTreeMap::from([(1, vec![pin(0, 1)])])).unwrap_err().text;
         assert!(error.contains("device 1 (`b`)") && error.contains("try again"), "{error}");
         let all = super::all_pinned(&state, &BTreeMap::from([(1, vec![pin(0, 1)])]), |node| node == 2).unwrap();
         assert_eq!((all.len(), all[1].checkpoint), (2, None), "it has never run");

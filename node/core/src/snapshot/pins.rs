@@ -1,7 +1,7 @@
-//! What a node holds and has pinned for backups.
+//! The checkpoints that a node keeps pinned for tables and backups.
 //!
-//! Nothing here outlives its client for long: a hold ends by itself, and checkpoints that are no longer read are
-//! released. Nothing is stored on disk, so a restarted node has no sessions.
+//! Pins exist only in memory, and expire when their client stops using them. Tables have a limit for each tenant, so that no tenant
+//! can lock out another.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,39 +10,139 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_cluster::state::DeviceNumber;
 use ringhold_storage::checkpoints::Pinned;
+use ringhold_wire::wire::{Code, Failed};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-/// The longest that a node keeps its devices from committing because of a backup, unless it is released earlier.
-pub(super) const HOLD_LIMIT: Duration = Duration::from_secs(5);
-/// How long a pinned checkpoint that is not being read is kept.
-pub(super) const IDLE_LIMIT: Duration = Duration::from_secs(60);
-/// The most backups at a time.
-const SESSIONS_MAX: usize = 8;
-/// The approximate size of an item.
+use super::garbage::Garbage;
+use crate::device::snapshot::Committed;
+
+/// The most open snapshots of one tenant.
+pub(super) const SNAPSHOTS_MAX: usize = 32;
+const BACKUPS_MAX: usize = 8;
+/// How long an unused snapshot or backup is kept.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A snapshot that has been unused for this long is evicted if its tenant needs the slot.
+const EVICT_AFTER: Duration = Duration::from_secs(15);
+pub(crate) const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The approximate size of a backup's item.
 const ITEM_BYTES: usize = 1 << 20;
+
+/// The checkpoints of a node's devices in a table's snapshot.
+pub(super) type Pins = BTreeMap<DeviceNumber, Arc<Committed>>;
+
+type SharedChain = Arc<tokio::sync::Mutex<ChainReader>>;
 
 /// See the module's documentation.
 #[derive(Default)]
-pub struct BackupSessions(Mutex<BTreeMap<u64, BackupSession>>);
-
-struct BackupSession {
-    /// `None` once the devices have resumed.
-    hold: Option<Hold>,
-    pins: BTreeMap<DeviceNumber, Arc<tokio::sync::Mutex<Reading>>>,
-    touched: Instant,
-    /// Notified when the session ends.
-    ended: Arc<Notify>,
+pub(crate) struct PinStore {
+    kept: Mutex<Kept>,
+    added: Notify,
+    /// Receives everything that is removed from `kept`.
+    pub garbage: Arc<Garbage>,
 }
 
-/// While this exists, these devices commit nothing, and no shard of this node moves.
-pub struct Hold {
-    pub devices: Vec<DeviceNumber>,
-    pub guards: Vec<Box<dyn Send>>,
+/// The entries by id, each with the time of its last use.
+#[derive(Default)]
+struct Kept {
+    snapshots: BTreeMap<u64, (Instant, (u8, Pins))>,
+    backups: BTreeMap<u64, (Instant, BTreeMap<DeviceNumber, SharedChain>)>,
 }
 
-/// A pinned checkpoint that is being read.
-pub struct Reading {
+impl PinStore {
+    /// Releases unused pins. Never returns.
+    pub(super) async fn expire(self: Arc<PinStore>) {
+        loop {
+            self.added.notified().await;
+            let mut is_any = true;
+            while is_any {
+                sleep(EXPIRY_INTERVAL).await;
+                let Kept { snapshots, backups } = &mut *self.kept.lock();
+                self.garbage.retain(snapshots, |used, _| used.elapsed() < IDLE_TIMEOUT);
+                let before = backups.len();
+                self.garbage.retain(backups, |used, _| used.elapsed() < IDLE_TIMEOUT);
+                if backups.len() < before {
+                    tracing::warn!("a backup is no longer being read: its pinned checkpoints are released");
+                }
+                is_any = snapshots.len() + backups.len() > 0;
+            }
+        }
+    }
+
+    /// Adds a table's snapshot. Returns false if its tenant has too many.
+    pub(super) fn add(&self, id: u64, tenant: u8, pins: Pins) -> bool {
+        let snapshots = &mut self.kept.lock().snapshots;
+        let has_room = self.garbage.make_room(snapshots, |(of, _)| *of == tenant, SNAPSHOTS_MAX, EVICT_AFTER);
+        if has_room {
+            snapshots.insert(id, (Instant::now(), (tenant, pins)));
+            self.added.notify_one();
+        }
+        has_room
+    }
+
+    pub fn contains(&self, snapshot: u64) -> bool {
+        self.kept.lock().snapshots.contains_key(&snapshot)
+    }
+
+    /// Restarts a snapshot's idle timeout.
+    pub fn keep(&self, snapshot: u64) {
+        if let Some((used, _)) = self.kept.lock().snapshots.get_mut(&snapshot) {
+            *used = Instant::now();
+        }
+    }
+
+    pub fn close(&self, snapshot: u64) {
+        if let Some(closed) = self.kept.lock().snapshots.remove(&snapshot) {
+            self.garbage.add(closed);
+        }
+    }
+
+    /// Returns the checkpoint of a device in a snapshot, unless the snapshot has expired.
+    pub fn pinned(&self, snapshot: u64, device: DeviceNumber) -> Option<Arc<Committed>> {
+        self.keep(snapshot);
+        self.kept.lock().snapshots.get(&snapshot).and_then(|(_, (_, pins))| pins.get(&device).cloned())
+    }
+
+    pub(super) fn add_backup(&self, id: u64, pins: BTreeMap<DeviceNumber, Pinned>) -> Result<(), Failed> {
+        let backups = &mut self.kept.lock().backups;
+        if backups.len() >= BACKUPS_MAX {
+            return Err(Failed::new(
+                Code::Unavailable,
+                format!("{BACKUPS_MAX} backups are already in progress: try again"),
+            ));
+        }
+        let reader = |pinned| Arc::new(tokio::sync::Mutex::new(ChainReader { pinned, next: 0, last: None }));
+        backups
+            .insert(id, (Instant::now(), pins.into_iter().map(|(device, pinned)| (device, reader(pinned))).collect()));
+        self.added.notify_one();
+        Ok(())
+    }
+
+    pub(super) fn has_backups(&self) -> bool {
+        !self.kept.lock().backups.is_empty()
+    }
+
+    /// Returns the reader of a device's checkpoint in a backup.
+    pub(super) fn chain(&self, backup: u64, device: DeviceNumber) -> Result<SharedChain, Failed> {
+        let backups = &mut self.kept.lock().backups;
+        let Some((used, chains)) = backups.get_mut(&backup) else {
+            let why = "the node no longer has this backup: it has restarted, or the backup was not read for a minute";
+            return Err(Failed::new(Code::NotFound, why));
+        };
+        *used = Instant::now();
+        let missing = || Failed::new(Code::NotFound, format!("the node has pinned no checkpoint of device {device}"));
+        chains.get(&device).cloned().ok_or_else(missing)
+    }
+
+    pub(super) fn close_backup(&self, backup: u64) {
+        if let Some(closed) = self.kept.lock().backups.remove(&backup) {
+            self.garbage.add(closed);
+        }
+    }
+}
+
+/// Reads a pinned checkpoint as the raw items of a backup.
+pub(super) struct ChainReader {
     pinned: Pinned,
     /// The number of the next item.
     next: u64,
@@ -50,104 +150,17 @@ pub struct Reading {
     last: Option<Vec<u8>>,
 }
 
-const UNKNOWN: &str =
-    "it no longer has this backup: it has restarted since, or the backup has not been read for a minute";
-
-impl BackupSessions {
-    /// Begins a session. It ends by itself if the returned future is run.
-    ///
-    /// # Errors
-    /// There are too many sessions, or this one exists already.
-    pub fn begin(self: &Arc<BackupSessions>, id: u64, hold: Hold) -> Result<impl Future<Output = ()> + use<>, String> {
-        let mut sessions = self.0.lock();
-        if sessions.len() >= SESSIONS_MAX || sessions.contains_key(&id) {
-            return Err(format!("{SESSIONS_MAX} backups are already in progress there: try again"));
-        }
-        let ended = Arc::new(Notify::new());
-        let session =
-            BackupSession { hold: Some(hold), pins: BTreeMap::new(), touched: Instant::now(), ended: ended.clone() };
-        sessions.insert(id, session);
-        Ok(self.clone().watch(id, ended))
-    }
-
-    async fn watch(self: Arc<BackupSessions>, id: u64, ended: Arc<Notify>) {
-        tokio::select! {
-            biased;
-            () = ended.notified() => return,
-            () = sleep(HOLD_LIMIT) => {}
-        }
-        if self.release(id) {
-            tracing::warn!("a backup was not released within {} s: devices resume checkpoints", HOLD_LIMIT.as_secs());
-        }
-        loop {
-            let Some(idle) = self.0.lock().get(&id).map(|session| session.touched.elapsed()) else { return };
-            if idle >= IDLE_LIMIT {
-                tracing::warn!("a backup is no longer being read: its pinned checkpoints are released");
-                return self.end(id);
-            }
-            tokio::select! {
-                biased;
-                () = ended.notified() => return,
-                () = sleep(IDLE_LIMIT - idle) => {}
-            }
-        }
-    }
-
-    /// Returns whether there is a session.
-    pub fn is_any(&self) -> bool {
-        !self.0.lock().is_empty()
-    }
-
-    /// Returns the devices that are kept from committing.
-    pub fn held(&self, id: u64) -> Result<Vec<DeviceNumber>, String> {
-        let sessions = self.0.lock();
-        let session = sessions.get(&id).ok_or(UNKNOWN)?;
-        session.hold.as_ref().map(|hold| hold.devices.clone()).ok_or_else(|| "it has already resumed".into())
-    }
-
-    /// Stores what was pinned while nothing was committed.
-    pub fn pin(&self, id: u64, pins: BTreeMap<DeviceNumber, Pinned>) -> Result<(), String> {
-        self.held(id)?;
-        let reading = |pinned| Arc::new(tokio::sync::Mutex::new(Reading { pinned, next: 0, last: None }));
-        if let Some(session) = self.0.lock().get_mut(&id) {
-            session.pins = pins.into_iter().map(|(device, pinned)| (device, reading(pinned))).collect();
-            session.touched = Instant::now();
-        }
-        Ok(())
-    }
-
-    /// Lets the devices commit again. Returns whether they were held until now.
-    pub fn release(&self, id: u64) -> bool {
-        let hold = self.0.lock().get_mut(&id).and_then(|session| session.hold.take());
-        hold.map(|hold| drop(hold.guards)).is_some()
-    }
-
-    /// Returns the pinned checkpoint of a device.
-    pub fn reading(&self, id: u64, device: DeviceNumber) -> Result<Arc<tokio::sync::Mutex<Reading>>, String> {
-        let mut sessions = self.0.lock();
-        let session = sessions.get_mut(&id).ok_or(UNKNOWN)?;
-        session.touched = Instant::now();
-        session.pins.get(&device).cloned().ok_or_else(|| format!("no checkpoint of device {device} is pinned there"))
-    }
-
-    pub fn end(&self, id: u64) {
-        let session = self.0.lock().remove(&id);
-        if let Some(session) = session {
-            session.ended.notify_one();
-        }
-    }
-}
-
-impl Reading {
-    /// Returns the item of this number; `None` after the last.
-    pub fn item(&mut self, number: u64) -> Result<Option<Vec<u8>>, String> {
-        if number + 1 == self.next {
+impl ChainReader {
+    /// Returns the item with this number; `None` after the last.
+    pub fn item(&mut self, number: u64) -> Result<Option<Vec<u8>>, Failed> {
+        if self.next.checked_sub(1) == Some(number) {
             return Ok(self.last.clone());
         }
         if number != self.next {
-            return Err(format!("part {number} was requested, but {} comes next", self.next));
+            let why = format!("part {number} was requested, but {} comes next", self.next);
+            return Err(Failed::new(Code::InvalidRequest, why));
         }
-        let item = self.pinned.next(ITEM_BYTES).map_err(|e| e.to_string())?;
+        let item = self.pinned.next(ITEM_BYTES).map_err(|why| Failed::new(Code::Storage, why.to_string()))?;
         (self.next, self.last) = (number + 1, item.map(|item| item.to_bytes()));
         Ok(self.last.clone())
     }
@@ -171,16 +184,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_hold_that_nobody_releases_ends_by_itself_and_so_does_what_nobody_reads() {
+    async fn a_backup_stays_pinned_while_it_is_read_and_expires_afterwards() {
         let blocks = Arc::new(InMemory::default());
         let store = Checkpoints::open(blocks.clone(), Options { kept: 1 }).unwrap();
-        let one = Arc::new(tokio::sync::Mutex::new(()));
-        let sessions = Arc::new(BackupSessions::default());
-        let hold = Hold { devices: vec![3], guards: vec![Box::new(one.clone().lock_owned().await)] };
-        tokio::spawn(sessions.begin(7, hold).unwrap());
-        assert!(sessions.begin(7, Hold { devices: Vec::new(), guards: Vec::new() }).is_err(), "it is there");
+        let pins = Arc::new(PinStore::default());
+        tokio::spawn(pins.clone().expire());
         commit(&store, 1);
-        sessions.pin(7, BTreeMap::from([(3, store.pin("cpu0").unwrap())])).unwrap();
+        pins.add_backup(7, BTreeMap::from([(3, store.pin("cpu0").unwrap())])).unwrap();
         // Counts the checkpoints that still have chunks.
         let chunks = || {
             let (mut sets, mut from) = (0, vec![b'c']);
@@ -190,40 +200,47 @@ mod tests {
             }
             sets
         };
-        sleep(HOLD_LIMIT - Duration::from_millis(1)).await;
-        assert!(one.try_lock().is_err(), "nothing is committed");
-        sleep(Duration::from_millis(2)).await;
-        assert!(one.try_lock().is_ok(), "the device has resumed");
-        assert!(!sessions.release(7), "a later release reports that it has resumed");
-        assert!(sessions.pin(7, BTreeMap::new()).is_err(), "nor can anything be pinned");
-
         commit(&store, 2);
         commit(&store, 3);
-        assert_eq!(chunks(), 2, "what is pinned is there beside the one that is kept");
-        // It is read from time to time.
+        assert_eq!(chunks(), 2, "the pinned checkpoint stays beside the newest");
         for _ in 0..3 {
-            sleep(IDLE_LIMIT - 2 * HOLD_LIMIT).await;
-            assert!(sessions.reading(7, 3).unwrap().lock().await.item(0).unwrap().is_some());
+            sleep(IDLE_TIMEOUT - 2 * EXPIRY_INTERVAL).await;
+            assert!(pins.chain(7, 3).unwrap().lock().await.item(0).unwrap().is_some());
         }
-        assert!(sessions.reading(7, 3).unwrap().lock().await.item(5).is_err());
-        assert!(sessions.reading(7, 4).is_err());
+        assert!(pins.chain(7, 3).unwrap().lock().await.item(5).is_err());
+        assert!(pins.chain(7, 4).is_err());
         assert_eq!(chunks(), 2);
-        sleep(IDLE_LIMIT + Duration::from_secs(1)).await;
-        assert!(sessions.reading(7, 3).is_err(), "it has not been read for a minute");
+        sleep(IDLE_TIMEOUT + 2 * EXPIRY_INTERVAL).await;
+        assert!(pins.chain(7, 3).is_err() && !pins.has_backups(), "it was not read for a minute");
+        drop(pins.garbage.take());
         commit(&store, 4);
         assert_eq!(chunks(), 1);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_session_that_is_over_leaves_nothing() {
-        let sessions = Arc::new(BackupSessions::default());
-        let one = Arc::new(tokio::sync::Mutex::new(()));
-        let hold = Hold { devices: Vec::new(), guards: vec![Box::new(one.clone().lock_owned().await)] };
-        let watching = tokio::spawn(sessions.begin(7, hold).unwrap());
-        assert!(sessions.release(7));
-        assert!(one.try_lock().is_ok());
-        sessions.end(7);
-        watching.await.unwrap();
-        assert!(sessions.held(7).is_err());
+    async fn backups_are_limited_and_closing_one_makes_room() {
+        let pins = PinStore::default();
+        assert!((0..BACKUPS_MAX as u64).all(|id| pins.add_backup(id, BTreeMap::new()).is_ok()));
+        assert_eq!(pins.add_backup(100, BTreeMap::new()).unwrap_err().code(), Code::Unavailable);
+        pins.close(0);
+        assert!(pins.add_backup(100, BTreeMap::new()).is_err(), "a table's client cannot close a backup");
+        pins.close_backup(0);
+        pins.add_backup(100, BTreeMap::new()).unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn snapshots_are_limited_for_each_tenant_and_expire_without_their_client() {
+        let pins = Arc::new(PinStore::default());
+        tokio::spawn(pins.clone().expire());
+        let has = |id| pins.contains(id);
+        assert!((0..SNAPSHOTS_MAX as u64).all(|id| pins.add(id, 1, Pins::new())));
+        assert!(!pins.add(100, 1, Pins::new()) && pins.add(100, 2, Pins::new()));
+        sleep(EVICT_AFTER).await;
+        pins.keep(0);
+        assert!(pins.add(101, 1, Pins::new()) && has(0) && !has(1), "an idle one is evicted");
+        sleep(IDLE_TIMEOUT - EXPIRY_INTERVAL).await;
+        assert!(has(0) && !has(2) && !has(100));
+        pins.close(0);
+        assert!(!has(0));
     }
 }

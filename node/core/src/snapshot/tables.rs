@@ -1,44 +1,34 @@
-//! Takes snapshots: a new checkpoint of every device, all of one moment. The leader does it, one at a time, and requests that have
-//! arrived meanwhile share the next.
-//!
-//! | step | each node that owns shards | what waits |
-//! |---|---|---|
-//! | `Still` | lets no shard move, and waits for checkpoints in progress | moves |
-//! | | the leader reads who owns what | |
-//! | `Hold` | lets no checkpoint begin | also commits |
-//! | `Cut` | holds all output of its devices, and then cuts them | also the replies of `fast` types |
-//! | `Pin` | releases the output and the shards; commits the checkpoints, and pins them | |
-//!
-//! Each step begins when all nodes have taken the one before.
-//!
-//! **Why this is one moment.** Nothing that a device does after its cut leaves it before all devices are cut. So no checkpoint has the
-//! effect of something that another does not have, neither through a message between actors nor through a client. A backup needs less,
-//! because it is only recovered from.
+//! Takes snapshots for tables. The leader coordinates them one at a time, and requests that arrive meanwhile share the next attempt.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State, ranges};
-use ringhold_wire::wire::table::{Request, Snapshot};
+use ringhold_wire::wire::table::{Device, Snapshot};
+use ringhold_wire::wire::{Code, Failed, compat};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::participant::{ANSWER_AFTER, MOVES, PIN_LIMIT};
-use super::sessions::SNAPSHOTS_MAX;
-use super::{NO_CHECKPOINTS, Tables, described};
-use crate::membership::{SnapshotStep as Step, StepReached, TableRequest, TableResponse};
+use super::participant::{ANSWER_AFTER, MOVES, PIN_TIMEOUT};
+use super::pins::SNAPSHOTS_MAX;
+use super::round::Round;
+use super::{Snapshots, unexpected};
+use crate::membership::protocol::{Message, Reply};
+use crate::membership::{
+    Purpose, SnapshotRequest, SnapshotResponse, SnapshotStep as Step, TableRequest, TableResponse,
+};
 
-/// The longest that a client may have a snapshot tried again.
+/// The longest that a client's snapshot is retried.
 const WITHIN_MAX: Duration = Duration::from_secs(300);
-/// How long a node may take to answer, and the cluster to confirm its state.
-const CALL_LIMIT: Duration = ANSWER_AFTER.saturating_add(Duration::from_millis(1_250));
-/// The same for the cut: the other nodes hold their output meanwhile, and give up after a second.
-const CUT_CALL_LIMIT: Duration = ANSWER_AFTER.saturating_add(Duration::from_millis(450));
-/// The least time from the beginning of an attempt to that of the next. Devices also get as long as they were held, up to
-/// [`REST_MAX`], so that clients cannot keep them from committing.
-const ATTEMPT_EVERY: Duration = Duration::from_millis(100);
+/// How long a node may take to answer, and the quorum to confirm the replicated state.
+const CALL_TIMEOUT: Duration = ANSWER_AFTER.saturating_add(Duration::from_millis(1_250));
+/// The same for the cut. The other nodes hold their output meanwhile, and give up after a second.
+const CUT_CALL_TIMEOUT: Duration = ANSWER_AFTER.saturating_add(Duration::from_millis(450));
+/// The least time between the starts of two attempts. Devices also rest for as long as they were held, up to [`REST_MAX`], so that
+/// clients cannot keep them from committing.
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 const REST_MAX: Duration = Duration::from_secs(1);
 
 /// The requests that wait for the next attempt. `None` while no task makes attempts.
@@ -47,55 +37,67 @@ pub(super) struct Waiters(Mutex<Option<Vec<Waiter>>>);
 
 struct Waiter {
     tenant: u8,
-    /// From then on it takes a snapshot that lacks devices.
+    /// After this time, the client accepts a snapshot that lacks devices.
     until: Instant,
-    answer: oneshot::Sender<Result<Snapshot, String>>,
+    answer: oneshot::Sender<Result<Snapshot, Failed>>,
 }
 
-/// One try to take a snapshot.
-struct Round {
-    id: u64,
-    /// The nodes that take part, with their last answers, and why the others do not.
-    nodes: BTreeMap<NodeNumber, StepReached>,
-    absent: BTreeMap<NodeNumber, String>,
-    /// When devices were first kept from committing.
-    held: Option<Instant>,
-}
+impl Snapshots {
+    /// Asks the leader for a snapshot for a client of this tenant.
+    pub(crate) async fn for_tables(&self, within: Duration, tenant: u8) -> Result<Snapshot, Failed> {
+        self.request_from_leader(within, tenant).await.map_err(|failed| {
+            let code = if failed.code() == Code::TooManySnapshots { failed.code() } else { Code::SnapshotUnavailable };
+            Failed::new(code, failed.text).context(compat::NO_SNAPSHOT)
+        })
+    }
 
-impl Tables {
-    /// Has the leader take a snapshot for a client of this tenant.
-    pub(super) async fn snapshot(&self, within: Duration, tenant: u8) -> Result<Snapshot, String> {
+    async fn request_from_leader(&self, within: Duration, tenant: u8) -> Result<Snapshot, Failed> {
         let (control, until) = (self.router.cluster.control(), Instant::now() + within.min(WITHIN_MAX));
+        let no_leader = |why: &str| Failed::new(Code::NoQuorum, why);
         loop {
             let left = until.saturating_duration_since(Instant::now());
-            let asked = TableRequest::Lead { within_ms: left.as_millis() as u64, tenant };
             let leader = control.leader();
             let replaced = async {
                 while control.leader() == leader {
-                    sleep(ATTEMPT_EVERY).await;
+                    sleep(ATTEMPT_INTERVAL).await;
                 }
             };
             let answer = match leader {
-                None => Err("the cluster has no leader: `ringhold cluster status` shows which nodes answer".into()),
+                None => Err(no_leader("the cluster has no leader: `ringhold cluster status` shows which nodes answer")),
                 Some(leader) => tokio::select! {
                     biased;
-                    answer = self.ask(leader as NodeNumber, asked, left + 2 * PIN_LIMIT) => {
-                        answer.map_err(|why| format!("the leader cannot be asked, since {why}"))
-                    }
-                    () = replaced => Err("the cluster's leader has changed meanwhile: try again".into()),
+                    answer = self.ask_leader(leader as NodeNumber, left, tenant) => answer,
+                    () = replaced => Err(no_leader("the cluster's leader has changed meanwhile: try again")),
                 },
             };
             match answer {
-                Ok(TableResponse::Led(taken)) => return taken,
-                Ok(_) => return Err("unexpected response from the leader".into()),
-                Err(why) if Instant::now() >= until => return Err(why),
-                Err(_) => sleep(ATTEMPT_EVERY).await,
+                Ok(taken) => return taken,
+                Err(failed) if Instant::now() >= until => return Err(failed),
+                Err(_) => sleep(ATTEMPT_INTERVAL).await,
             }
         }
     }
 
-    /// Waits for an attempt that begins after this call, and that is whole or comes after `within`.
-    pub(super) async fn lead(&self, within: Duration, tenant: u8) -> Result<Snapshot, String> {
+    /// Returns the leader's answer. The outer error means that there was none.
+    async fn ask_leader(
+        &self,
+        leader: NodeNumber,
+        within: Duration,
+        tenant: u8,
+    ) -> Result<Result<Snapshot, Failed>, Failed> {
+        if leader == self.router.cluster.number() {
+            return Ok(self.lead(within, tenant).await);
+        }
+        let request = Message::Table(TableRequest::Lead { within_ms: within.as_millis() as u64, tenant });
+        match self.call(leader, request, within + 2 * PIN_TIMEOUT).await {
+            Ok(Reply::Table(TableResponse::Led(taken))) => Ok(taken.map_err(Failed::from)),
+            Ok(_) => Ok(Err(unexpected())),
+            Err(failed) => Err(failed.context("cannot ask the leader")),
+        }
+    }
+
+    /// Waits for an attempt that begins after this call, and that is complete or begins after `within`.
+    pub(crate) async fn lead(&self, within: Duration, tenant: u8) -> Result<Snapshot, Failed> {
         let (answer, answered) = oneshot::channel();
         {
             let mut waiters = self.waiters.0.lock();
@@ -104,7 +106,7 @@ impl Tables {
             }
             waiters.get_or_insert_default().push(Waiter { tenant, until: Instant::now() + within, answer });
         }
-        answered.await.unwrap_or_else(|_| Err("the leader is stopping: try again".into()))
+        answered.await.unwrap_or_else(|_| Err(Failed::new(Code::Unavailable, "the leader is stopping: try again")))
     }
 
     async fn make_attempts(self) {
@@ -122,122 +124,133 @@ impl Tables {
             let began = Instant::now();
             let state = self.router.cluster.state();
             let owners = state.shard_counts().into_iter().filter(|(_, shards)| *shards > 0);
-            let nodes = owners.map(|(device, _)| (state.devices[&device].node, StepReached::default())).collect();
-            let mut round = Round { id: self.random(), nodes, absent: BTreeMap::new(), held: None };
-            let taken = self.attempt(&mut round, waiting.iter().any(|waiter| waiter.until <= began)).await;
-            let is_final = |snapshot: &Snapshot| snapshot.lacking.iter().all(|lacking| lacking.why == NO_CHECKPOINTS);
-            let is_done = matches!(&taken, Ok(snapshot) if is_final(snapshot));
-            let served = waiting.extract_if(.., |waiter| is_done || waiter.until <= began);
-            let served: Vec<(u64, Waiter)> = served.map(|waiter| (self.random(), waiter)).collect();
-            let snapshots = served.iter().filter(|_| taken.is_ok()).map(|(id, waiter)| (*id, waiter.tenant)).collect();
-            let refused = self.end(&round, snapshots).await;
-            for (id, Waiter { answer, .. }) in served {
-                let taken = match refused.contains(&id) {
-                    true => {
-                        Err(format!("the tenant has {SNAPSHOTS_MAX} open already: close one, or try again in a moment"))
-                    }
-                    false => taken.clone().map(|snapshot| Snapshot { id, ..snapshot }),
-                };
-                if taken.is_err() | answer.send(taken).is_err() {
-                    self.tell_all(Request::Close { snapshot: id });
-                }
-            }
-            let rest = round.held.map_or(Duration::ZERO, |held| held.elapsed().min(REST_MAX));
-            sleep_until((began + ATTEMPT_EVERY).max(Instant::now() + rest)).await;
+            let nodes: Vec<NodeNumber> = owners.map(|(device, _)| state.devices[&device].node).collect();
+            let (mut round, mut held_since) = (Round::new(self.random_id(), Purpose::Table, nodes), None);
+            let is_last = waiting.iter().any(|waiter| waiter.until <= began);
+            let taken = self.attempt(&mut round, is_last, &mut held_since).await;
+            let is_final =
+                |snapshot: &Snapshot| snapshot.lacking.iter().all(|lacking| lacking.code() == Code::NoCheckpoints);
+            let is_done = taken.as_ref().is_ok_and(is_final);
+            let served: Vec<Waiter> = waiting.extract_if(.., |waiter| is_done || waiter.until <= began).collect();
+            self.serve(&round, served, taken).await;
+            let rest = held_since.map_or(Duration::ZERO, |since| since.elapsed().min(REST_MAX));
+            sleep_until((began + ATTEMPT_INTERVAL).max(Instant::now() + rest)).await;
         }
     }
 
-    /// Takes the steps. Unless it `is_last`, it ends as soon as something lacks that another attempt may have.
-    async fn attempt(&self, round: &mut Round, is_last: bool) -> Result<Snapshot, String> {
-        let step = async |round: &mut Round, step| {
-            self.step_all(round, step).await;
-            let left_out = round.nodes.values().flat_map(|reached| reached.left_out.values());
-            let lacks = round.absent.values().filter(|why| *why != NO_CHECKPOINTS).chain(left_out).next();
-            lacks.filter(|_| !is_last).map_or(Ok(()), |why| Err(why.clone()))
+    /// Takes the steps. Unless it `is_last`, the attempt is aborted as soon as a device is missing that a later one may include.
+    async fn attempt(
+        &self,
+        round: &mut Round,
+        is_last: bool,
+        held_since: &mut Option<Instant>,
+    ) -> Result<Snapshot, Failed> {
+        let check = |round: &Round| match temporary_failure(round) {
+            Some(failed) if !is_last => Err(failed),
+            _ => Ok(()),
         };
-        step(round, Step::Still).await?;
-        let state = self.router.cluster.control().read(CALL_LIMIT).await.map_err(|why| why.to_string())?;
-        round.held = Some(Instant::now());
-        step(round, Step::Hold).await?;
-        step(round, Step::Cut).await?;
+        self.step_all(round, Step::Still, CALL_TIMEOUT).await;
+        check(round)?;
+        let state = self.router.cluster.control().read(CALL_TIMEOUT).await;
+        let state = state.map_err(|why| Failed::new(Code::NoQuorum, why.to_string()))?;
+        *held_since = Some(Instant::now());
+        self.step_all(round, Step::Hold, CALL_TIMEOUT).await;
+        check(round)?;
+        self.step_all(round, Step::Cut, CUT_CALL_TIMEOUT).await;
+        check(round)?;
         let at_us = self.router.network.wall_us();
-        self.step_all(round, Step::Pin).await;
+        self.step_all(round, Step::Pin, CALL_TIMEOUT).await;
 
         let mut snapshot = Snapshot { id: 0, at_us, devices: Vec::new(), lacking: Vec::new() };
         for (number, _) in state.shard_counts().into_iter().filter(|(_, shards)| *shards > 0) {
             let (device, shards) = (described(&state, number), ranges(state.shards_of(number)));
-            match round.lacks(&state, number) {
-                None => snapshot.devices.push((device, shards)),
-                Some(why) => snapshot.lacking.push(device.lacking(shards, why)),
+            match check_pinned(round, &state, number) {
+                Ok(()) => snapshot.devices.push((device, shards)),
+                Err(cause) => snapshot.lacking.push(device.left_out(shards, cause)),
             }
         }
         if state.shards.iter().any(|shard| shard.owner.is_none()) {
-            return Err("some shards belong to no device: see `ringhold cluster shards`".into());
+            return Err(Failed::new(
+                Code::Unavailable,
+                "some shards belong to no device: see `ringhold cluster shards`",
+            ));
         }
         Ok(snapshot)
     }
 
-    /// Has all nodes take a step at once. Those that fail take no further part.
-    async fn step_all(&self, round: &mut Round, step: Step) {
-        let (id, limit) = (round.id, if step == Step::Cut { CUT_CALL_LIMIT } else { CALL_LIMIT });
-        let take = |node: &NodeNumber| {
-            let (tables, node) = (self.clone(), *node);
-            async move {
-                loop {
-                    match tables.ask(node, TableRequest::Step { id, step }, limit).await {
-                        Ok(TableResponse::Reached(Ok(None))) => {}
-                        Ok(TableResponse::Reached(Ok(Some(reached)))) => return (node, Ok(reached)),
-                        Ok(TableResponse::Reached(Err(why))) | Err(why) => return (node, Err(why)),
-                        Ok(_) => return (node, Err("unexpected response".into())),
-                    }
-                }
-            }
-        };
-        for (node, reached) in round.nodes.keys().map(take).collect::<JoinSet<_>>().join_all().await {
-            match reached {
-                Ok(reached) => drop(round.nodes.insert(node, reached)),
-                Err(why) => drop((round.nodes.remove(&node), round.absent.insert(node, why))),
+    /// Ends an attempt, and gives each of these clients a separate snapshot of it.
+    async fn serve(&self, round: &Round, served: Vec<Waiter>, taken: Result<Snapshot, Failed>) {
+        let served: Vec<(u64, Waiter)> = served.into_iter().map(|waiter| (self.random_id(), waiter)).collect();
+        let snapshots = served.iter().filter(|_| taken.is_ok()).map(|(id, waiter)| (*id, waiter.tenant)).collect();
+        let refused = self.end(round, snapshots).await;
+        for (id, Waiter { answer, .. }) in served {
+            let own = if refused.contains(&id) {
+                let why = format!(
+                    "the tenant has {SNAPSHOTS_MAX} {}: close one, or try again in a moment",
+                    compat::OPEN_ALREADY
+                );
+                Err(Failed::new(Code::TooManySnapshots, why))
+            } else {
+                taken.clone().map(|snapshot| Snapshot { id, ..snapshot })
+            };
+            let is_taken = own.is_ok();
+            let is_delivered = answer.send(own).is_ok();
+            if !(is_taken && is_delivered) {
+                self.close_everywhere(id, Purpose::Table);
             }
         }
     }
 
-    /// Ends an attempt, and has the nodes keep it as these snapshots. Returns those for which a node has no room.
+    /// Tells the nodes to keep an attempt as these snapshots. Returns the snapshots for which a node has no room.
     async fn end(&self, round: &Round, snapshots: Vec<(u64, u8)>) -> BTreeSet<u64> {
         let end = |node: &NodeNumber, snapshots: &[(u64, u8)]| {
-            let (tables, node, asked) =
-                (self.clone(), *node, TableRequest::End { id: round.id, snapshots: snapshots.into() });
+            let (this, node, request) =
+                (self.clone(), *node, SnapshotRequest::End { id: round.id, snapshots: snapshots.into() });
             async move {
-                match tables.ask(node, asked, CALL_LIMIT).await {
-                    Ok(TableResponse::Refused(refused)) => refused,
-                    // The client learns of it when it reads.
+                match this.ask(node, request, CALL_TIMEOUT).await {
+                    Ok(SnapshotResponse::Refused(refused)) => refused,
+                    // The client notices the failure when it reads.
                     _ => Vec::new(),
                 }
             }
         };
         for absent in round.absent.keys().map(|node| end(node, &[])) {
-            self.migrator.run_with_node(async move { drop(absent.await) });
+            self.migrator.run_with_node(async move {
+                absent.await;
+            });
         }
         let ending: JoinSet<_> = round.nodes.keys().map(|node| end(node, &snapshots)).collect();
         ending.join_all().await.into_iter().flatten().collect()
     }
 }
 
-impl Round {
-    /// Returns why a device is not in the snapshot. It is only if its node has pinned it with the term and the shards that the
-    /// cluster has agreed on.
-    fn lacks(&self, state: &State, number: DeviceNumber) -> Option<String> {
-        let device = &state.devices[&number];
-        let starts = || "it has only just come to this node".to_string();
-        let Some(reached) = self.nodes.get(&device.node) else {
-            return Some(self.absent.get(&device.node).cloned().unwrap_or_else(starts));
-        };
-        if let Some(why) = reached.left_out.get(&number) {
-            return Some(why.clone());
-        }
-        match reached.pinned.iter().find(|(pinned, term, _)| (*pinned, *term) == (number, device.term)) {
-            Some((_, _, shards)) if *shards == ranges(state.shards_of(number)) => None,
-            Some(_) => Some(MOVES.into()),
-            None => Some(starts()),
-        }
+/// Returns why a node or device has dropped out, if another attempt may include it.
+fn temporary_failure(round: &Round) -> Option<Failed> {
+    let of_node = round.absent.values().find(|failed| failed.code() != Code::NoCheckpoints);
+    let of_device = round.nodes.values().flat_map(|reached| reached.devices.left_out.values()).next();
+    of_node.cloned().or_else(|| Some(Failed::new(Code::Unavailable, of_device?)))
+}
+
+/// Checks that a device's node has pinned it with the term and the shards that it has in the replicated state.
+fn check_pinned(round: &Round, state: &State, number: DeviceNumber) -> Result<(), Failed> {
+    let device = &state.devices[&number];
+    let starting = || Failed::new(Code::Unavailable, "the device has only just arrived on this node");
+    let Some(reached) = round.nodes.get(&device.node) else {
+        return Err(round.absent.get(&device.node).cloned().unwrap_or_else(starting));
+    };
+    if let Some(why) = reached.devices.left_out.get(&number) {
+        return Err(Failed::new(Code::Unavailable, why));
     }
+    match reached.devices.pinned.iter().find(|(pinned, term, _)| (*pinned, *term) == (number, device.term)) {
+        Some((_, _, shards)) if *shards == ranges(state.shards_of(number)) => Ok(()),
+        Some(_) => Err(Failed::new(Code::ShardsMoving, MOVES)),
+        None => Err(starting()),
+    }
+}
+
+/// Describes a device of this state for clients.
+pub(crate) fn described(state: &State, number: DeviceNumber) -> Device {
+    let device = &state.devices[&number];
+    let node_name = state.nodes.get(&device.node).map_or_else(|| device.node.to_string(), |node| node.name.clone());
+    Device { number, name: device.about.name.clone(), node: device.node, node_name }
 }

@@ -100,7 +100,7 @@ fn first_release<S: Plain>(bytes: &[u8], count: impl Fn(&S) -> u32) -> (u32, Vec
 
 /// Returns whether a node refused a read because its layout of the type differs from the reader's.
 pub fn is_other_layout(error: &TableError) -> bool {
-    error.to_string().contains("has another layout")
+    error.code() == ringhold_wire::wire::Code::StateLayout
 }
 
 /// Describes rows briefly, as keys with their counts.

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use ringhold_cluster::jobs::Jobs;
+use ringhold_wire::wire::compat::Severity;
 use ringhold_wire::wire::{BreakerState, DeviceHealth, DeviceState, DeviceStatus, DeviceVerdict, Health, Verdict};
 
 use report::Report;
@@ -113,14 +114,13 @@ fn judge(facts: &Facts) -> Health {
     let ok = against.is_empty();
     // These problems are reported, but the node is still ready.
     let degraded = devices.iter().filter(|device| device.verdict == DeviceVerdict::Degraded);
-    let degraded = degraded.map(|device| format!("degraded: device `{}`: {}", device.name, device.reason));
-    let letters = facts.letters_failed.iter().map(|why| format!("degraded: dead letters wait in memory: {why}"));
-    let spread = facts.spread.iter().map(|why| format!("degraded: {why}"));
-    let clock = facts.clock_differs.iter().map(|why| format!("degraded: {why}"));
-    let damage = facts.damage.iter().map(|what| format!("degraded: stored data is damaged: {what}"));
-    let one_disk = facts.one_disk.iter().map(|why| format!("warning: {why}"));
-    let reasons = against.into_iter().chain(degraded).chain(letters).chain(spread).chain(clock);
-    let reasons = reasons.chain(damage).chain(one_disk).collect();
+    let degraded = degraded.map(|device| format!("device `{}`: {}", device.name, device.reason));
+    let letters = facts.letters_failed.iter().map(|why| format!("dead letters wait in memory: {why}"));
+    let others = facts.spread.iter().chain(&facts.clock_differs).cloned();
+    let damage = facts.damage.iter().map(|damage| format!("stored data is damaged: {damage}"));
+    let degraded = degraded.chain(letters).chain(others).chain(damage).map(|why| Severity::Degraded.encode(why));
+    let one_disk = facts.one_disk.iter().map(|why| Severity::Warning.encode(why));
+    let reasons = against.into_iter().chain(degraded).chain(one_disk).collect();
     Health { live, ready: Verdict { ok, reasons }, devices }
 }
 

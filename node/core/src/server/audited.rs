@@ -1,4 +1,4 @@
-//! What the audit log says of an import or a deletion: the type, the tenant, the filter or the source, and what was changed.
+//! Describes an import or a deletion for the audit log: the type, the tenant, the filter or the source, and the changed actors.
 
 use ringhold_kernels::id::Key;
 use ringhold_wire::wire::{EditRequest, EditResponse, EditStep, Existing};
@@ -11,7 +11,7 @@ use crate::messaging::catalog::Catalog;
 const TEXT_CHARS_MAX: usize = 4 << 10;
 
 /// Describes a request whose type id is that of the tenant's actors.
-pub(crate) fn what(request: &EditRequest, catalog: &Catalog) -> Value {
+pub(super) fn describe(request: &EditRequest, catalog: &Catalog) -> Value {
     let (type_name, tenant) = catalog.names_of(request.type_id).unzip();
     let short = |text: &String| text.chars().take(TEXT_CHARS_MAX).collect::<String>();
     match &request.step {
@@ -26,8 +26,8 @@ pub(crate) fn what(request: &EditRequest, catalog: &Catalog) -> Value {
     }
 }
 
-/// Adds to a line what was changed, and returns why that is not everything.
-pub(crate) fn outcome(change: &mut Change, response: &EditResponse) -> Result<(), String> {
+/// Adds the changed actors to a line. Returns why the edit is incomplete, if it is.
+pub(super) fn outcome(change: &mut Change, response: &EditResponse) -> Result<(), String> {
     match response {
         EditResponse::Ended(outcome) => {
             change.add("actors", json!(outcome.edited));
