@@ -72,7 +72,6 @@ pub mod table;
 pub use authorize::*;
 pub use close::*;
 pub use code::*;
-pub use compat::RIGHTS_CHANGED;
 pub use control::*;
 pub use edit::*;
 pub use failed::*;

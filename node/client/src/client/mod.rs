@@ -35,7 +35,6 @@ mod connect;
 #[doc(hidden)]
 pub mod dynamic;
 mod edit;
-#[allow(missing_docs)]
 mod error;
 mod link;
 mod many;
