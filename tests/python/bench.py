@@ -26,7 +26,7 @@ def tell(cluster, options):
     tells the same rows to the same accounts, one by one from a vector, in a process of its own."""
     for count in 1, options.rows:
         accounts = Accounts(cluster, count)
-        ours, rust = sides.tell_many(accounts, options.rows), sides.rust_tells(accounts, options.rows, options.peers)
+        ours, rust = sides.tell_many(accounts, options.rows), sides.rust_tells(accounts, options.rows, options.bench)
         yield compare(f"tells to {count:,} actors" if count > 1 else "tells to one actor", 0.9, options, ours, rust)
 
 
@@ -60,7 +60,7 @@ def http(cluster, options):
         yield Comparison(name, budget, skipped="there is no `wrk`: install it")
         return
     with web.ringhold_http(accounts, options.binary) as address:
-        bare = web.bare_hyper(web.post(address, accounts.first), accounts, options.peers)
+        bare = web.bare_hyper(web.post(address, accounts.first), accounts, options.bench)
         yield compare(name, budget, options, web.asks(address, accounts), bare)
 
 
@@ -69,7 +69,7 @@ SECTIONS = {section.__name__: section for section in (tell, ask_many, aio, ask, 
 
 def parse_options():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("built", type=Path, help="the folder with the programs `ringhold` and `peers`: target/release")
+    parser.add_argument("built", type=Path, help="the folder with the programs `ringhold` and `bench`: target/release")
     parser.add_argument("--only", action="append", choices=SECTIONS, help="run this section; may be repeated")
     parser.add_argument("--quick", action="store_true", help="only show that it works: the figures are no measurement")
     parser.add_argument("--json", action="store_true", help="print one JSON object as the last line")
@@ -78,8 +78,8 @@ def parse_options():
         "--ray-python", metavar="PYTHON", help="an interpreter that has Ray; without it, Ray is skipped"
     )
     options = parser.parse_args()
-    options.binary, options.peers = options.built.resolve() / "ringhold", options.built.resolve() / "peers"
-    for program in options.binary, options.peers:
+    options.binary, options.bench = options.built.resolve() / "ringhold", options.built.resolve() / "bench"
+    for program in options.binary, options.bench:
         if not program.is_file():
             parser.error(f"there is no {program}: build it as tests/README.md says")
     options.warm_up = not options.quick

@@ -90,7 +90,8 @@ def redis_asyncio(program, count):
         for size in POOL_SIZES:
             # Only a pool with fewer connections than tasks has to make them wait, which costs time.
             kind = redis.asyncio.BlockingConnectionPool if size < count else redis.asyncio.ConnectionPool
-            pool = kind(host="127.0.0.1", port=port, max_connections=size, socket_timeout=None)
+            no_timeouts = {"socket_timeout": None, "socket_connect_timeout": None}
+            pool = kind(host="127.0.0.1", port=port, max_connections=size, **no_timeouts)
             stack.callback(loop.run, pool.disconnect())
             pooled = redis.asyncio.Redis(connection_pool=pool)
             sides[f"{name_of(redis, client)}, pool of {size:,}"] = functools.partial(turn, pooled)

@@ -66,11 +66,12 @@ def tell_many(accounts, rows):
 
 
 @contextlib.contextmanager
-def rust_tells(accounts, rows, peers):
+def rust_tells(accounts, rows, bench):
     """Tells the same accounts as `tell_many`, which checks the balances for both."""
     keys, cents = accounts.batch(rows)
     cluster = accounts.cluster
-    with Child(peers, "tell", cluster.address, cluster.data_dir, accounts.first, accounts.count, rows) as rust:
+    arguments = cluster.address, cluster.data_dir, accounts.first, accounts.count, rows
+    with Child(bench, "peer", "tell", *arguments) as rust:
 
         def turn(seconds):
             accounts.settle()

@@ -69,9 +69,9 @@ def asks(address, accounts):
 
 
 @contextlib.contextmanager
-def bare_hyper(reply, accounts, peers):
+def bare_hyper(reply, accounts, bench):
     headers, body = reply
-    with Child(peers, "http", body, *headers) as server:
+    with Child(bench, "peer", "http", body, *headers) as server:
         address = server.line()
         if post(address, accounts.first) != reply:
             raise Failed("the bare server's reply differs from that of `ringhold http`")

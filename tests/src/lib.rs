@@ -1,4 +1,4 @@
-//! Code shared by the tests and benchmarks.
+//! Code shared by the tests, the GPU suite and the PTX tools.
 
 pub mod differential;
 pub mod interpreted;

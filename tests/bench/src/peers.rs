@@ -1,11 +1,9 @@
 //! The Rust programs that `tests/python/bench.py` measures the Python package and `ringhold http` against.
 
-use std::error::Error;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Instant;
 
-use clap::{Args, Parser};
+use clap::{Args, Subcommand};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{HeaderName, HeaderValue};
@@ -17,48 +15,41 @@ use ringhold::client::{Client, Options};
 use ringhold::shipped::account;
 use tokio::net::TcpListener;
 
-/// The Rust peers of tests/python/bench.py, which starts them
-#[derive(Parser)]
-enum Peer {
-    /// Tell deposits with the typed client: for each number of seconds on stdin, print how many and in what time
+use crate::harness::Failure;
+
+#[derive(Subcommand)]
+pub enum Peer {
+    /// Tell deposits with the typed client: for each number of seconds on stdin, print their number and duration
     Tell(Deposits),
     /// Print a free address on loopback, and answer every HTTP request there with the same reply
     Http(Reply),
 }
 
 #[derive(Args)]
-struct Deposits {
+pub struct Deposits {
     address: String,
     data_dir: PathBuf,
     first_key: u64,
     actors: u64,
-    /// How many messages are told between two looks at the clock
+    /// How many messages are told between two readings of the clock
     batch: u64,
 }
 
 #[derive(Args)]
-struct Reply {
+pub struct Reply {
     body: String,
     /// Each as NAME:VALUE
     headers: Vec<String>,
 }
 
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> ExitCode {
-    let result = match Peer::parse() {
+pub async fn run(peer: Peer) -> Result<(), Failure> {
+    match peer {
         Peer::Tell(deposits) => tell(deposits).await,
         Peer::Http(reply) => serve(reply).await,
-    };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("error: {error}");
-            ExitCode::FAILURE
-        }
     }
 }
 
-async fn tell(Deposits { address, data_dir, first_key, actors, batch }: Deposits) -> Result<(), Box<dyn Error>> {
+async fn tell(Deposits { address, data_dir, first_key, actors, batch }: Deposits) -> Result<(), Failure> {
     let client = Client::connect(Options::from_data_dir(&address, data_dir)?.with::<account::Actor>()).await?;
     // The bench gives `tell_many` the same rows, and checks the balances that follow from them.
     let rows: Vec<(u64, i64)> = (0..batch).map(|row| (first_key + row % actors, 1 + row as i64 % 100)).collect();
@@ -78,7 +69,7 @@ async fn tell(Deposits { address, data_dir, first_key, actors, batch }: Deposits
     Ok(client.close().await?)
 }
 
-async fn serve(reply: Reply) -> Result<(), Box<dyn Error>> {
+async fn serve(reply: Reply) -> Result<(), Failure> {
     let mut headers = HeaderMap::new();
     for header in &reply.headers {
         let (name, value) = header.split_once(':').ok_or_else(|| format!("write `{header}` as NAME:VALUE"))?;

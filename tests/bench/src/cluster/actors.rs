@@ -250,11 +250,3 @@ pub mod wallet {
         }
     }
 }
-
-/// The types that a cluster may configure as `committed`, as the items of a TOML array.
-pub const COMMITTED: &str = r#""cell", "wallet""#;
-
-/// Adds the types that the clients of a cluster use.
-pub fn with_types(options: ringhold::client::Options) -> ringhold::client::Options {
-    options.with::<cell::Actor>().with::<pair::Actor>().with::<wallet::Actor>()
-}

@@ -8,14 +8,14 @@ use ringhold::Key;
 use ringhold::client::Client;
 use ringhold_cluster::state::NodeNumber;
 use ringhold_kernels::outbox::SHARDS;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::actors::cell;
-use crate::machine::{Cluster, PATIENCE, Settings, shard, status};
-use crate::report::{Report, progress};
-use crate::{Failure, percentile};
+use super::actors::cell;
+use crate::harness::{
+    Cluster, Failure, PATIENCE, Report, Settings, join_all, percentile, progress, settle, shard, status,
+};
 
 /// The number of actors that clients keep incrementing, to check that nothing is lost or duplicated.
 const COUNTED: u64 = 12;
@@ -97,8 +97,7 @@ pub async fn run(quick: bool, runs: usize, report: &mut Report) -> Result<(), Fa
             ("first answer from each of its shards", |run| run.last),
             ("first answer from each of all shards", |run| run.last_of_all),
         ] {
-            let mut figures: Vec<f64> = chosen.iter().map(|run| figure(run)).collect();
-            figures.sort_by(f64::total_cmp);
+            let figures: Vec<f64> = chosen.iter().map(|run| figure(run)).collect();
             let ms = |part| format!("{:.0} ms", percentile(&figures, part) * 1e3);
             let row = [end.name().into(), what.into(), chosen.len().to_string(), ms(0.5), ms(0.99), ms(1.0)];
             rows.push(row.to_vec());
@@ -112,8 +111,7 @@ pub async fn run(quick: bool, runs: usize, report: &mut Report) -> Result<(), Fa
         ));
     }
     report.table(&["what ends", "until", "runs", "p50", "p99", "longest"], &rows);
-    let mut last: Vec<f64> = all.iter().filter(|run| run.end.signal() == Signal::KILL).map(|run| run.last).collect();
-    last.sort_by(f64::total_cmp);
+    let last: Vec<f64> = all.iter().filter(|run| run.end.signal() == Signal::KILL).map(|run| run.last).collect();
     if let Some(p99) = (!last.is_empty()).then(|| percentile(&last, 0.99)) {
         report.budget("each shard of a killed node, p99", "at most 1 s", &format!("{:.0} ms", p99 * 1e3), p99 <= 1.0);
     }
@@ -150,9 +148,7 @@ async fn prepare(cluster: &Cluster, actors: u64, end: End) -> Result<Prepared, F
     for key in 0..actors {
         tells.send(Key(key), cell::Message::Touch).await?;
     }
-    if !client.settle(PATIENCE).await?.settled {
-        return Err("the actors did not settle".into());
-    }
+    settle(&client).await?;
     client.close().await?;
     // Once a replica is in sync, the device commits nothing that the replica does not have.
     let state = cluster.until("each device has a copy", |status| {
@@ -181,15 +177,13 @@ async fn prepare(cluster: &Cluster, actors: u64, end: End) -> Result<Prepared, F
     Ok(Prepared { victim, end, owners, probes, probing, counts, stop })
 }
 
-async fn kill(cluster: &Cluster, mut prepared: Prepared, actors: u64) -> Result<Run, Failure> {
+async fn kill(cluster: &Cluster, prepared: Prepared, actors: u64) -> Result<Run, Failure> {
     let victim = &cluster.nodes[prepared.victim];
     let began = Instant::now();
-    kill_process(Pid::from_child(&victim.process), prepared.end.signal())?;
+    victim.process.signal(prepared.end.signal())?;
     let answered = answers(&prepared.probing, &prepared.probes, actors, began).await?;
     prepared.stop.store(true, Relaxed);
-    while let Some(counted) = prepared.counts.join_next().await {
-        counted??;
-    }
+    join_all(prepared.counts).await?;
     let another = cluster.nodes.iter().find(|node| node.number != victim.number).ok_or("there are three")?;
     let status = status(&another.client().await?).await?;
     if status.devices.iter().any(|device| device.node == victim.number && device.shards > 0) {

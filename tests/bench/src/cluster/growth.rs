@@ -13,10 +13,8 @@ use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::network::{BoxFuture, RealNetwork};
 use serde_json::{Value, json};
 
-use crate::Failure;
-use crate::machine::PATIENCE;
-use crate::report::{Report, grouped};
-use crate::size::{address, admission, found};
+use super::size::{address, admission, found};
+use crate::harness::{Failure, PATIENCE, Report, grouped};
 
 const METHOD: &str = "\
 Control planes in one process, with the times of a node by default and disks in memory; calls between them go straight to each other and are counted: \

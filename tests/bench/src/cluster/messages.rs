@@ -11,10 +11,12 @@ use ringhold::Key;
 use ringhold::client::{Client, Options};
 use serde_json::{Map, Value, json};
 
-use crate::actors::pair;
-use crate::machine::{Cluster, PATIENCE, Settings, shard};
-use crate::report::{Report, grouped, median, progress, spread};
-use crate::{Failure, bare, peers, percentile};
+use super::actors::pair;
+use super::{bare, peers};
+use crate::harness::{
+    Cluster, Failure, PATIENCE, Report, Settings, grouped, median, on_this_thread, percentile, progress, shard, spread,
+    us_since,
+};
 
 /// The number of turns, and the load in each.
 struct Load {
@@ -45,7 +47,7 @@ receiver has said that it has read all. Asks: 64 bytes echoed. One thread at eac
 - *ractor_cluster* 0.16: TCP, unencrypted as it is by default; `cast`, then a `call` behind them. Asks: `call`.
 - *kameo* 0.22, remote actors: libp2p over QUIC. `tell().send_ack()`, 64 under way, for a peer drops more than 100. Asks: `ask`.";
 
-/// The figures of one candidate.
+/// The samples of one candidate.
 #[derive(Default)]
 struct Figures {
     tells_per_s: Vec<f64>,
@@ -70,9 +72,9 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
         ours.tells(load.tells / 10).await?;
         us.tells_per_s.push(ours.tells(load.tells).await?);
         let (tls, tells) = (cluster.tls(), load.tells);
-        let alone = tokio::task::spawn_blocking(move || bare::turn(&tls, asks, tells)).await??;
-        bare.asks_us.extend(alone.asks_us);
-        bare.tells_per_s.push(alone.messages_per_s);
+        let (asks_us, per_s) = tokio::task::spawn_blocking(move || bare::turn(&tls, asks, tells)).await??;
+        bare.asks_us.extend(asks_us);
+        bare.tells_per_s.push(per_s);
         if let Some(program) = &program {
             for ((framework, tells), figures) in load.peer_tells.iter().zip(&mut others) {
                 figures.tells_per_s.push(peers::tells_per_s(program, framework, *tells)?);
@@ -113,7 +115,7 @@ fn tell(
     report.table(&["", "tells a second", "ask p50", "p99"], &rows);
     if program.is_none() {
         report.say(&format!(
-            "*Skipped*: ractor_cluster and kameo, whose program does not lie beside this one. To build it: `{}`\n",
+            "skipped: ractor_cluster and kameo: their program is not in this one's directory. Build it with `{}`\n",
             peers::HOW
         ));
     }
@@ -125,9 +127,9 @@ fn tell(
         report.budget("tells", "at least 10 × ractor_cluster", &format!("{} ×", grouped(times, 1)), times >= 10.0);
     }
     let (bare50, _) = asks(bare);
-    for (what, p50) in [("ask p50, client", asks(us).0), ("ask p50, actor to actor", trip50)] {
+    for (subject, p50) in [("ask p50, client", asks(us).0), ("ask p50, actor to actor", trip50)] {
         let times = p50 / bare50;
-        report.budget(what, "at most 1.5 × bare quinn", &format!("{times:.2} ×"), times <= 1.5);
+        report.budget(subject, "at most 1.5 × bare quinn", &format!("{times:.2} ×"), times <= 1.5);
     }
     report.say("");
     report.raw("messages", Value::Object(raw));
@@ -135,21 +137,18 @@ fn tell(
 
 /// Returns p50 and p99 of the asks.
 fn asks(figures: &Figures) -> (f64, f64) {
-    let mut sorted = figures.asks_us.clone();
-    sorted.sort_by(f64::total_cmp);
-    (percentile(&sorted, 0.5), percentile(&sorted, 0.99))
+    (percentile(&figures.asks_us, 0.5), percentile(&figures.asks_us, 0.99))
 }
 
 /// Times asks in microseconds, after a warm-up of a tenth as many. The client has one thread, like the bare program.
 fn client_asks(options: Options, key: u64, count: usize) -> Result<Vec<f64>, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
+    on_this_thread(async {
         let client = Client::connect(options).await?;
         let mut taken = Vec::with_capacity(count + count / 10);
         for _ in 0..count + count / 10 {
             let began = Instant::now();
             client.ask(Key(key), pair::Message::Ask { padding: 1 }).await?;
-            taken.push(began.elapsed().as_secs_f64() * 1e6);
+            taken.push(us_since(began));
         }
         client.close().await?;
         Ok(taken.split_off(count / 10))

@@ -9,10 +9,10 @@ use ringhold::client::Client;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::actors::cell;
-use crate::machine::{Cluster, PATIENCE, Settings, migrate, shard, status};
-use crate::report::{Report, median, progress};
-use crate::{Failure, percentile};
+use super::actors::cell;
+use crate::harness::{
+    Cluster, Failure, Report, Settings, join_all, median, migrate, percentile, progress, settle, shard, status,
+};
 
 const ACTORS: usize = 1_000;
 /// The number of shards that move, in turns.
@@ -43,15 +43,9 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
         let name = if committed { "committed" } else { "fast" };
         let mut row = vec![name.to_string(), moves.to_string()];
         for figures in [&moved.pauses, &moved.before, &moved.others, &moved.stood] {
-            let mut sorted = figures.clone();
-            sorted.sort_by(f64::total_cmp);
-            for part in [0.5, 0.99, 1.0] {
-                row.push(format!("{:.1}", percentile(&sorted, part)));
-            }
-            if std::ptr::eq(figures, &moved.pauses) {
-                verdicts.push((name, percentile(&sorted, 0.99)));
-            }
+            row.extend([0.5, 0.99, 1.0].map(|part| format!("{:.1}", percentile(figures, part))));
         }
+        verdicts.push((name, percentile(&moved.pauses, 0.99)));
         row.push(format!("{:.0}", median(&moved.bytes)));
         rows.push(row);
         report.raw(
@@ -59,23 +53,11 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
             json!({ "pauses_ms": moved.pauses, "before_ms": moved.before, "others_ms": moved.others, "stood_ms": moved.stood, "bytes": moved.bytes }),
         );
     }
-    let head = [
-        "type",
-        "moves",
-        "pause p50, ms",
-        "p99",
-        "longest",
-        "before p50",
-        "p99",
-        "longest",
-        "others p50",
-        "p99",
-        "longest",
-        "stood p50",
-        "p99",
-        "longest",
-        "bytes",
-    ];
+    let mut head = vec!["type", "moves"];
+    for first in ["pause p50, ms", "before p50", "others p50", "stood p50"] {
+        head.extend([first, "p99", "longest"]);
+    }
+    head.push("bytes");
     report.table(&head, &rows);
     for (name, p99) in verdicts {
         report.budget(&format!("pause, {name}, p99"), "at most 50 ms", &format!("{p99:.1} ms"), p99 <= 50.0);
@@ -86,7 +68,7 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
 
 /// One value of each kind for each move. Times are in milliseconds.
 #[derive(Default)]
-struct MigrationResponse {
+struct Samples {
     pauses: Vec<f64>,
     before: Vec<f64>,
     others: Vec<f64>,
@@ -94,7 +76,7 @@ struct MigrationResponse {
     bytes: Vec<f64>,
 }
 
-async fn measure(cluster: &Cluster, moves: usize) -> Result<MigrationResponse, Failure> {
+async fn measure(cluster: &Cluster, moves: usize) -> Result<Samples, Failure> {
     cluster.deal().await?;
     let admin = cluster.nodes[0].client().await?;
     let devices = status(&admin).await?.devices;
@@ -116,7 +98,7 @@ async fn measure(cluster: &Cluster, moves: usize) -> Result<MigrationResponse, F
             Ok::<(), Failure>(())
         });
     }
-    let mut done = MigrationResponse::default();
+    let mut done = Samples::default();
     for number in 0..moves {
         let (shard, keys) = &shards[number % shards.len()];
         let there = (number / shards.len()).is_multiple_of(2);
@@ -148,9 +130,7 @@ async fn measure(cluster: &Cluster, moves: usize) -> Result<MigrationResponse, F
         progress("moves", number + 1, moves);
     }
     stop.store(true, Relaxed);
-    while let Some(ended) = beside.join_next().await {
-        ended??;
-    }
+    join_all(beside).await?;
     Ok(done)
 }
 
@@ -174,10 +154,8 @@ async fn populate(client: &Client, cluster: &Cluster) -> Result<Vec<(usize, Vec<
     for key in shards.iter().flat_map(|(_, keys)| keys) {
         tells.send(Key(*key), cell::Message::Touch).await?;
     }
-    match client.settle(PATIENCE).await?.settled {
-        true => Ok(shards),
-        false => Err("the actors did not settle".into()),
-    }
+    settle(client).await?;
+    Ok(shards)
 }
 
 /// Asks one actor repeatedly, and returns the time of each answer.

@@ -5,11 +5,11 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::Failure;
+use crate::harness::Failure;
 
 pub const HOW: &str = "cargo build --release --manifest-path tests/remote/Cargo.toml --target-dir target";
 
-/// Returns the path of the program, if it is in the same folder as this one.
+/// Returns the path of the program, if it is in the same directory as this one.
 pub fn program() -> Option<PathBuf> {
     let program = std::env::current_exe().ok()?.with_file_name("ringhold-remote-peers");
     program.exists().then_some(program)

@@ -6,15 +6,15 @@ use std::net::TcpListener;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, geteuid, kill_process};
+use rustix::process::{Signal, geteuid};
 
-use crate::Failure;
-use crate::machine::PATIENCE;
+pub use crate::harness::process::Process;
+use crate::harness::{Failure, PATIENCE};
 
-/// Where Debian has a folder for each major version.
+/// Where Debian has a directory for each major version.
 pub const VERSIONS: &str = "/usr/lib/postgresql";
 /// The user and group `nobody`. PostgreSQL does not run as root.
 const UNPRIVILEGED: u32 = 65_534;
@@ -30,19 +30,7 @@ pub struct Server {
     port: String,
 }
 
-/// A process that gets this signal when it is dropped, and is waited for.
-pub struct Process(pub Child, pub Signal);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        if let Ok(None) = self.0.try_wait() {
-            let _ = kill_process(Pid::from_child(&self.0), self.1);
-            let _ = self.0.wait();
-        }
-    }
-}
-
-/// Returns the folder with the programs of the newest server that is installed.
+/// Returns the directory with the programs of the newest server that is installed.
 pub fn installed() -> Option<PathBuf> {
     let versions = fs::read_dir(VERSIONS).ok()?.flatten().filter_map(|entry| {
         let version: u32 = entry.file_name().to_str()?.parse().ok()?;

@@ -1,4 +1,4 @@
-//! Measures the time from the SIGKILL of a replica's node until the device has all of its copies again.
+//! Measures the time from the SIGKILL of a replica's node until the device has all of its replicas again.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -6,13 +6,11 @@ use std::time::{Duration, Instant};
 use ringhold::Key;
 use ringhold::client::Client;
 use ringhold_wire::wire::admin::Status;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::json;
 
-use crate::Failure;
-use crate::actors::cell;
-use crate::machine::{Cluster, PATIENCE, Settings};
-use crate::report::Report;
+use super::actors::cell;
+use crate::harness::{Cluster, Failure, PATIENCE, Report, Settings, settle};
 
 const STATE_BYTES: usize = 256;
 /// The key of the actor that is asked meanwhile. No other actor has it.
@@ -43,7 +41,7 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the time until the device with the shards has three copies again, and the longest ask in that time.
+/// Returns the time until the device with the shards has three replicas again, and the longest ask in that time.
 async fn replace_a_replica(cluster: &Cluster, actors: u64) -> Result<(Duration, Duration), Failure> {
     let is_settled = |status: &Status| {
         let holds = |node| status.devices.iter().filter(|device| device.replicas.contains(&node)).count();
@@ -52,9 +50,7 @@ async fn replace_a_replica(cluster: &Cluster, actors: u64) -> Result<(Duration, 
     cluster.until("the replicas are spread", is_settled).await?;
     let client = cluster.client(&[0]).await?;
     client.tell_all(0..actors, |_| cell::Message::Touch).await?;
-    if !client.settle(PATIENCE).await?.settled {
-        return Err("the actors did not settle".into());
-    }
+    settle(&client).await?;
     // Its reply means that everything before it is committed.
     client.ask_with(Key(COUNTED), cell::Message::Read, PATIENCE).await?;
     let status = cluster.until("the device has three copies", |status| status.devices[0].in_sync.len() == 3).await?;
@@ -63,7 +59,7 @@ async fn replace_a_replica(cluster: &Cluster, actors: u64) -> Result<(Duration, 
     let victim = cluster.nodes.iter().find(|node| is_replica(node.number)).ok_or("the device has no replica")?;
 
     let began = Instant::now();
-    kill_process(Pid::from_child(&victim.process), Signal::KILL)?;
+    victim.process.signal(Signal::KILL)?;
     let is_replaced = |status: &Status| {
         let in_sync = &status.devices[0].in_sync;
         in_sync.len() == 3 && !in_sync.contains(&victim.number)

@@ -1,4 +1,4 @@
-//! A control plane of 1,000 nodes: what it costs to hold in memory, to persist and to start.
+//! A control plane of 1,000 nodes: the cost of holding it in memory, persisting it and starting it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,9 +13,7 @@ use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::network::{BoxFuture, RealNetwork};
 use serde_json::json;
 
-use crate::machine::PATIENCE;
-use crate::report::{Report, grouped};
-use crate::{Failure, percentile};
+use crate::harness::{Failure, PATIENCE, Report, grouped, ms_since, percentile, us_since};
 
 const METHOD: &str = "\
 No nodes run: the commands that a cluster of so many nodes has agreed on (each node admitted with one device and ten actor types, then \
@@ -37,17 +35,13 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
         let (admits, moves) = took.split_at(1 + nodes as usize);
         let began = Instant::now();
         let copy = state.clone();
-        let copied = began.elapsed().as_secs_f64() * 1e3;
+        let copied = ms_since(began);
         if copy != state {
             return Err("a copy of the state is another one".into());
         }
         let kept = kept(&commands, &state).await?;
         bytes_of.push((shards, kept.snapshot_bytes));
-        let apply = |took: &[f64]| {
-            let mut sorted = took.to_vec();
-            sorted.sort_by(f64::total_cmp);
-            format!("{:.0} / {:.0} µs", percentile(&sorted, 0.5), percentile(&sorted, 0.99))
-        };
+        let apply = |took: &[f64]| format!("{:.0} / {:.0} µs", percentile(took, 0.5), percentile(took, 0.99));
         let ms = |ms: f64| format!("{ms:.1} ms");
         rows.push(vec![
             grouped(nodes as f64, 0),
@@ -149,7 +143,7 @@ fn applied(commands: &[Command]) -> Result<(Vec<f64>, State), Failure> {
         let command = command.clone();
         let began = Instant::now();
         state.apply(command)?;
-        took.push(began.elapsed().as_secs_f64() * 1e6);
+        took.push(us_since(began));
     }
     Ok((took, state))
 }
@@ -191,16 +185,16 @@ async fn kept(commands: &[Command], expected: &State) -> Result<Kept, Failure> {
         }
         tokio::time::sleep(Duration::from_micros(200)).await;
     }
-    let start_ms = began.elapsed().as_secs_f64() * 1e3;
+    let start_ms = ms_since(began);
     let disk_bytes = control.status().log_bytes;
     control.shutdown().await;
     drop(control);
     // Time a snapshot of the state: the actual bytes, or as many bytes if none was made.
     let log = log(&path)?;
     let bytes = bincode::serde::encode_to_vec(expected, bincode::config::standard())?;
-    let timed = |what: &dyn Fn() -> Result<(), Failure>| {
+    let timed = |work: &dyn Fn() -> Result<(), Failure>| {
         let began = Instant::now();
-        what().map(|()| began.elapsed().as_secs_f64() * 1e3)
+        work().map(|()| ms_since(began))
     };
     let write_ms = timed(&|| Ok(log.set_snapshot(&bytes)?))?;
     let read_ms = timed(&|| match log.snapshot()? {

@@ -9,9 +9,7 @@ use ringhold_wire::wire::admin;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::Failure;
-use crate::machine::{Cluster, Settings, ask};
-use crate::report::{Report, spread};
+use crate::harness::{Cluster, Failure, Report, Settings, ask, join_all, spread};
 
 const METHOD: &str = "\
 Three nodes that all vote, each with its log in its own data folder on the disk of this machine. A command sets a setting, through a \
@@ -80,10 +78,7 @@ async fn writes(client: &Client, callers: usize, span: Duration) -> Result<f64, 
             Ok(done)
         });
     }
-    let mut all = 0;
-    while let Some(done) = tasks.join_next().await {
-        all += done??;
-    }
+    let all: u64 = join_all(tasks).await?.into_iter().sum();
     Ok(all as f64 / began.elapsed().as_secs_f64())
 }
 

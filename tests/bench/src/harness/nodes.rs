@@ -1,10 +1,9 @@
-//! Nodes on this machine, each a process with its own device hosts, and their clients.
+//! Nodes on this machine, each a process with its device hosts, and their clients.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use ringhold::Key;
@@ -12,18 +11,16 @@ use ringhold::client::{Client, Options};
 use ringhold_cluster::state::{DeviceNumber, NodeNumber};
 use ringhold_kernels::outbox::{SHARDS, shard_of};
 use ringhold_wire::wire::admin::{self, Migrated, Status};
-use ringhold_wire::wire::{Request, Response};
+use ringhold_wire::wire::{DeviceStatus, Request, Response, TypeLayout};
 
-use crate::Failure;
-use crate::actors;
+use super::process::{Process, this_program};
+use super::{Failure, PATIENCE};
 
-pub const PATIENCE: Duration = Duration::from_secs(60);
-
-/// A cluster in its own folder, which is removed with it.
+/// A cluster in a temporary directory.
 pub struct Cluster {
-    // Dropped before the folder.
+    // Dropped before the directory.
     pub nodes: Vec<Node>,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     settings: Settings,
 }
 
@@ -31,9 +28,11 @@ pub struct Cluster {
 #[derive(Clone)]
 pub struct Settings {
     pub lease: Duration,
-    /// Whether the types in [`actors::COMMITTED`] are `committed`.
+    /// Whether the types `cell` and `wallet` are `committed`.
     pub committed: bool,
-    /// The workers of each node's device.
+    /// The kind of each node's only device.
+    pub kind: &'static str,
+    /// The workers of that device.
     pub workers: u32,
     /// Further configuration, as `section.field = value`.
     pub more: Vec<String>,
@@ -41,13 +40,13 @@ pub struct Settings {
 
 impl Settings {
     pub fn new(lease: Duration, committed: bool) -> Settings {
-        Settings { lease, committed, workers: 1, more: Vec::new() }
+        Settings { lease, committed, kind: "cpu", workers: 1, more: Vec::new() }
     }
 }
 
 /// A running node, killed when dropped.
 pub struct Node {
-    pub process: Child,
+    pub process: Process,
     pub address: String,
     pub data: PathBuf,
     pub number: NodeNumber,
@@ -56,7 +55,7 @@ pub struct Node {
 impl Cluster {
     /// Starts a cluster of `count` nodes. Three of them vote if there are that many. The first node owns all shards.
     pub async fn start(count: usize, settings: Settings) -> Result<Cluster, Failure> {
-        let mut cluster = Cluster { nodes: Vec::new(), folder: tempfile::tempdir()?, settings };
+        let mut cluster = Cluster { nodes: Vec::new(), directory: tempfile::tempdir()?, settings };
         for number in 1..=count {
             let node =
                 cluster.start_node(number as NodeNumber, "127.0.0.1:0").await.map_err(|e| cluster.with_logs(e))?;
@@ -89,21 +88,22 @@ impl Cluster {
 
     async fn start_node(&self, number: NodeNumber, listen: &str) -> Result<Node, Failure> {
         let name = format!("n{number}");
-        let path = |what: &str| self.folder.path().join(format!("{name}{what}"));
+        let path = |suffix: &str| self.directory.path().join(format!("{name}{suffix}"));
         let (config, data, log) = (path(".toml"), path(""), path(".log"));
-        let committed = if self.settings.committed { actors::COMMITTED } else { "" };
+        let committed = if self.settings.committed { r#""cell", "wallet""# } else { "" };
         fs::write(
             &config,
             format!(
                 "{}\n[node]\nname = \"{name}\"\nlease = \"{}ms\"\n[actors]\ncommitted = [{committed}]\n[[devices]]\n\
-                 kind = \"cpu\"\nworkers = {}\n",
+                 kind = \"{}\"\nworkers = {}\n",
                 self.settings.more.join("\n"),
                 self.settings.lease.as_millis(),
+                self.settings.kind,
                 self.settings.workers
             ),
         )?;
-        let mut command = Command::new(std::env::current_exe()?);
-        command.args(["node", "start", "--json", "--listen", listen, "--data-dir"]).arg(&data);
+        let mut command = this_program("node")?;
+        command.args(["start", "--json", "--listen", listen, "--data-dir"]).arg(&data);
         command.arg("--config").arg(&config);
         if let Some(first) = self.nodes.first() {
             let client = first.client().await?;
@@ -114,30 +114,24 @@ impl Cluster {
             fs::write(path(".token"), token)?;
             command.args(["--join", &first.address, "--token"]).arg(path(".token"));
         }
-        let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(fs::File::create(log)?).spawn()?;
-        let mut line = String::new();
-        BufReader::new(process.stdout.take().expect("it is piped")).read_line(&mut line)?;
-        let said: serde_json::Value = serde_json::from_str(&line).unwrap_or_default();
-        let Some(address) = said["listening"].as_str().map(String::from) else {
-            let _ = process.kill();
-            let _ = process.wait();
-            return Err(format!("node {number} did not start: {line}").into());
-        };
-        Ok(Node { process, address, data, number })
+        let (process, line) = Process::start_server(command.stdin(Stdio::null()).stderr(fs::File::create(log)?))?;
+        let started: serde_json::Value = serde_json::from_str(&line).unwrap_or_default();
+        let address = started["listening"].as_str().ok_or_else(|| format!("node {number} did not start: {line}"))?;
+        Ok(Node { process, address: address.into(), data, number })
     }
 
     /// Adds the nodes' logs to an error.
     pub fn with_logs(&self, error: impl std::fmt::Display) -> Failure {
         let logs: String = (1..=self.nodes.len() + 1)
             .filter_map(|number| {
-                let log = fs::read_to_string(self.folder.path().join(format!("n{number}.log"))).ok()?;
+                let log = fs::read_to_string(self.directory.path().join(format!("n{number}.log"))).ok()?;
                 Some(format!("\nthe log of node {number}:\n{log}"))
             })
             .collect();
         format!("{error}{logs}").into()
     }
 
-    /// Returns the folder with the certificates of the first node.
+    /// Returns the directory with the certificates of the first node.
     pub fn tls(&self) -> PathBuf {
         self.nodes[0].data.join("tls")
     }
@@ -149,23 +143,23 @@ impl Cluster {
 
     /// Returns the options of such a client.
     pub fn options(&self, nodes: &[usize]) -> Result<Options, Failure> {
-        let mut options = options(&self.nodes[0])?;
+        let mut options = options_at(&self.nodes[0].address, &self.nodes[0].data)?;
         options.addresses = nodes.iter().map(|node| self.nodes[*node].address.clone()).collect();
         Ok(options)
     }
 
-    /// Polls the cluster's status until `is_so` holds.
-    pub async fn until(&self, what: &str, is_so: impl Fn(&Status) -> bool) -> Result<Status, Failure> {
+    /// Polls the cluster's status until it meets the condition.
+    pub async fn until(&self, description: &str, condition: impl Fn(&Status) -> bool) -> Result<Status, Failure> {
         let client = self.nodes[0].client().await?;
         let since = Instant::now();
         loop {
             if let Ok(status) = status(&client).await
-                && is_so(&status)
+                && condition(&status)
             {
                 return Ok(status);
             }
             if since.elapsed() > PATIENCE {
-                return Err(self.with_logs(format!("it never came to it that {what}")));
+                return Err(self.with_logs(format!("timed out waiting until {description}")));
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -203,26 +197,35 @@ impl Cluster {
 
 impl Node {
     pub async fn client(&self) -> Result<Client, Failure> {
-        Ok(Client::connect(options(self)?).await?)
+        Ok(Client::connect(options_at(&self.address, &self.data)?).await?)
     }
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-fn options(node: &Node) -> Result<Options, Failure> {
-    options_at(&node.address, &node.data)
-}
-
-/// Returns the options of an operator's client for the node with this address and data folder.
+/// Returns the options of an operator's client for the node with this address and data directory.
 pub fn options_at(address: &str, data: &Path) -> Result<Options, Failure> {
-    let mut options = actors::with_types(Options::for_operator(address, data)?);
-    options.ask_deadline = PATIENCE;
-    Ok(options)
+    Ok(with_types(Options::for_operator(address, data)?))
+}
+
+/// Adds the running benchmark's actor types to a client's options, and sets a long deadline for asks.
+pub fn with_types(options: Options) -> Options {
+    let types = crate::registry().types().iter().map(|actor| TypeLayout::of(&actor.schema)).collect();
+    Options { types, ask_deadline: PATIENCE, ..options }
+}
+
+/// Waits until every message is handled.
+pub async fn settle(client: &Client) -> Result<(), Failure> {
+    if !client.settle(PATIENCE).await?.settled {
+        return Err(format!("the nodes were still busy {PATIENCE:?} after the last message").into());
+    }
+    Ok(())
+}
+
+/// Returns the devices of the client's node.
+pub async fn devices(client: &Client, timeout: Duration) -> Result<Vec<DeviceStatus>, Failure> {
+    match client.request(Request::Devices, timeout).await? {
+        Response::Devices(devices) => Ok(devices),
+        other => Err(format!("{other:?}").into()),
+    }
 }
 
 /// Sends an admin request to the cluster.

@@ -1,49 +1,67 @@
-//! The results. They are printed as they arrive, and kept for one human-readable and one machine-readable file.
+//! The report of a run. It is printed as Markdown while the results arrive, and ends with JSON or files on request.
 
 use std::fs;
 use std::io::{IsTerminal, stderr};
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::Command;
 
+use clap::Args;
 use serde_json::{Map, Value, json};
 
-use crate::{Failure, percentile};
+use super::Failure;
+
+// The options of every benchmark. A doc comment here would replace the benchmark's description in the help.
+#[derive(Args, Clone)]
+pub struct Output {
+    /// Print the results as one JSON object, as the last line.
+    #[arg(long)]
+    json: bool,
+    /// A directory for report.md, any pictures, and BENCHMARK.json with all samples.
+    #[arg(long)]
+    out: Option<PathBuf>,
+}
 
 pub struct Report {
+    name: &'static str,
+    output: Output,
     text: String,
     raw: Map<String, Value>,
+    /// If there is a summary, `--json` prints it instead of the raw results.
+    summary: Map<String, Value>,
+    /// The name and the SVG text of each picture.
+    pictures: Vec<(&'static str, String)>,
+    failures: Vec<String>,
 }
 
 impl Report {
     /// Starts a report with the machine, the commit and the command line.
-    pub fn new(quick: bool) -> Report {
-        let cpu = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        let model =
-            cpu.lines().find_map(|line| line.strip_prefix("model name")?.split(": ").nth(1)).unwrap_or("unknown");
-        let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
-        let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-        let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
-        let command: Vec<String> = std::env::args().skip(1).collect();
-        let build = if cfg!(debug_assertions) { "dev" } else { "release" };
-        let (commit, kernel, load) = (commit(), kernel.trim(), load.trim());
-        let mut report = Report { text: String::new(), raw: Map::new() };
-        report.raw("machine", json!({ "cores": cores, "cpu": model, "kernel": kernel, "load_at_begin": load }));
+    pub fn new(name: &'static str, quick: bool, output: &Output) -> Result<Report, Failure> {
+        if let Some(out) = &output.out {
+            // Fail now rather than after an hour.
+            fs::create_dir_all(out).map_err(|error| format!("cannot create {}: {error}", out.display()))?;
+        }
+        let read = |path: &str| fs::read_to_string(path).unwrap_or_default().trim().to_string();
+        let (cpus, kernel, load) = (read("/proc/cpuinfo"), read("/proc/sys/kernel/osrelease"), read("/proc/loadavg"));
+        let cpu =
+            cpus.lines().find_map(|line| line.strip_prefix("model name")?.split(": ").nth(1)).unwrap_or("unknown");
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let command = std::env::args().skip(1).collect::<Vec<_>>().join(" ");
+        let (commit, build) = (commit(), if cfg!(debug_assertions) { "dev" } else { "release" });
+
+        let (text, raw, summary, pictures, failures) = Default::default();
+        let mut report = Report { name, output: output.clone(), text, raw, summary, pictures, failures };
+        report.say(&format!("# `bench {command}`\n"));
+        report.say(&format!("A {build} build of {commit}, on {cores} cores ({cpu}), Linux {kernel}. Load: {load}.\n"));
+        if quick || cfg!(debug_assertions) {
+            report.say("**These results are not measurements**, which need a release build without `--quick`.\n");
+        }
+        report.raw("machine", json!({ "cores": cores, "cpu": cpu, "kernel": kernel, "load_at_begin": load }));
+        report.raw("cores", json!(cores));
+        report.raw("command", json!(command));
         report.raw("commit", json!(commit));
         report.raw("build", json!(build));
         report.raw("quick", json!(quick));
-        report.say("# A cluster, measured\n");
-        report.table(
-            &["", ""],
-            &[
-                vec!["command".into(), format!("`cluster {}`, {build} build", command.join(" "))],
-                vec!["commit".into(), commit],
-                vec!["machine".into(), format!("{cores} cores, {model}; Linux {kernel}; load when it began: {load}")],
-            ],
-        );
-        if quick || cfg!(debug_assertions) {
-            report.say("**These figures are no measurement**: it was called with --quick, or is no release build.\n");
-        }
-        report
+        Ok(report)
     }
 
     /// Starts a section with its title and its method.
@@ -61,7 +79,7 @@ impl Report {
         let head: Vec<String> = head.iter().map(|cell| cell.to_string()).collect();
         let width = |column: usize| {
             let cells = std::iter::once(&head).chain(rows).map(|row| row[column].chars().count());
-            cells.max().unwrap_or(0)
+            cells.fold(1, usize::max)
         };
         let widths: Vec<usize> = (0..head.len()).map(width).collect();
         let line = |row: &[String]| {
@@ -73,76 +91,89 @@ impl Report {
         self.say(&text);
     }
 
-    /// Reports on its own line whether a budget is met.
-    pub fn budget(&mut self, what: &str, budget: &str, figure: &str, met: bool) {
+    /// Reports on one line whether a budget is met. A missed budget does not fail the run.
+    pub fn budget(&mut self, subject: &str, budget: &str, result: &str, met: bool) {
         let verdict = if met { "met" } else { "**missed**" };
-        self.say(&format!("- {what}: {figure}; budget {budget}: {verdict}"));
+        self.say(&format!("- {subject}: {result}; budget {budget}: {verdict}"));
     }
 
-    /// Stores raw figures.
+    /// Stores a field of the raw results.
     pub fn raw(&mut self, name: &str, value: Value) {
         self.raw.insert(name.into(), value);
     }
 
+    /// Stores a field of the summary.
+    pub fn summary(&mut self, name: &str, value: Value) {
+        self.summary.insert(name.into(), value);
+    }
+
+    pub fn picture(&mut self, name: &'static str, svg: String) {
+        self.pictures.push((name, svg));
+    }
+
+    /// Makes the run fail at its end.
+    pub fn fail(&mut self, reason: impl Into<String>) {
+        self.failures.push(reason.into());
+    }
+
+    /// Records the failure of a section, if it failed. The other sections are still worth running.
+    pub fn end_section(&mut self, section: impl std::fmt::Debug, outcome: Result<(), Failure>) {
+        if let Err(error) = outcome {
+            eprintln!("error: {error}");
+            self.fail(format!("the section {section:?} failed: {}", first_line(&error)));
+        }
+    }
+
+    pub fn failures(&self) -> &[String] {
+        &self.failures
+    }
+
+    /// Writes the files and prints the JSON.
+    ///
     /// # Errors
-    /// If a file cannot be written. The error says where.
-    pub fn write(&self, folder: &Path) -> Result<(), Failure> {
-        let json = format!("{:#}\n", Value::Object(self.raw.clone()));
-        let written = fs::create_dir_all(folder)
-            .and_then(|()| fs::write(folder.join("report.md"), &self.text))
-            .and_then(|()| fs::write(folder.join("cluster.json"), json));
-        written.map_err(|e| format!("cannot write to {}: {e}; name another folder with --out", folder.display()).into())
+    /// If the run has failed, or a file cannot be written.
+    pub fn finish(mut self) -> Result<(), Failure> {
+        if !self.failures.is_empty() {
+            self.say(&format!("**Failed**:\n\n- {}", self.failures.join("\n- ")));
+        }
+        if self.output.json {
+            println!("{}", json!(if self.summary.is_empty() { &self.raw } else { &self.summary }));
+        }
+        if !self.summary.is_empty() {
+            self.raw("summary", json!(self.summary));
+        }
+        if let Some(out) = &self.output.out {
+            let write = |file: &str, text: &str| {
+                let path = out.join(file);
+                fs::write(&path, text).map_err(|error| format!("cannot write {}: {error}", path.display()))
+            };
+            for (name, svg) in &self.pictures {
+                write(&format!("{name}.svg"), svg)?;
+                self.text += &format!("\n![{name}]({name}.svg)\n");
+            }
+            write("report.md", &self.text)?;
+            write(&format!("{}.json", self.name), &format!("{:#}\n", json!(self.raw)))?;
+        }
+        if self.failures.is_empty() { Ok(()) } else { Err(self.failures.join("; ").into()) }
     }
 }
 
+/// Returns an error without the logs that follow it.
+pub fn first_line(error: &Failure) -> String {
+    error.to_string().lines().next().unwrap_or_default().into()
+}
+
 /// Shows the progress of a section on a terminal.
-pub fn progress(what: &str, done: usize, of: usize) {
+pub fn progress(label: &str, done: usize, total: usize) {
     if stderr().is_terminal() {
-        let end = if done == of { "\r\x1b[2K" } else { "" };
-        eprint!("\r\x1b[2K{what}: {done} of {of}{end}");
+        let end = if done == total { "\r\x1b[2K" } else { "" };
+        eprint!("\r\x1b[2K{label}: {done} of {total}{end}");
     }
 }
 
 /// Returns the commit of the local sources, if there are any.
 fn commit() -> String {
-    let git = |arguments: &[&str]| {
-        let folder = env!("CARGO_MANIFEST_DIR");
-        let output = Command::new("git").arg("-C").arg(folder).args(arguments).output().ok()?;
-        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_string())
-    };
-    let Some(commit) = git(&["rev-parse", "--short", "HEAD"]) else { return "unknown".into() };
-    match git(&["status", "--porcelain", "--untracked-files=no"]) {
-        Some(changes) if changes.is_empty() => commit,
-        _ => format!("{commit} and what was changed since"),
-    }
-}
-
-/// Formats the median, with the minimum and the maximum in brackets.
-pub fn spread(figures: &[f64], digits: usize) -> String {
-    let mut sorted = figures.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    let [least, most] = [sorted[0], sorted[sorted.len() - 1]].map(|figure| grouped(figure, digits));
-    format!("{} ({least} to {most})", grouped(median(figures), digits))
-}
-
-pub fn median(figures: &[f64]) -> f64 {
-    let mut sorted = figures.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    percentile(&sorted, 0.5)
-}
-
-/// Formats 1234567 as `1,234,567`. Values below 1,000 get `digits` decimals.
-pub fn grouped(value: f64, digits: usize) -> String {
-    if value < 1_000.0 {
-        return format!("{value:.digits$}");
-    }
-    let whole = format!("{value:.0}");
-    let mut out = String::new();
-    for (i, digit) in whole.chars().enumerate() {
-        if i > 0 && (whole.len() - i).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    out
+    let describe = ["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty=, changed", "--exclude=*"];
+    let output = Command::new("git").args(describe).output().ok().filter(|output| output.status.success());
+    output.map_or("unknown".into(), |output| String::from_utf8_lossy(&output.stdout).trim().to_string())
 }

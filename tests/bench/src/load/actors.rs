@@ -68,7 +68,7 @@ pub mod cell {
     }
 }
 
-/// Adds up what it is told. The sum does not depend on the order of messages from several senders.
+/// Adds up the values that it receives. The sum does not depend on the order of messages from several senders.
 #[ringhold::actor]
 pub mod tally {
     pub struct State {
@@ -161,12 +161,4 @@ pub mod slow {
         state.count += 1;
         state.result = result;
     }
-}
-
-/// The types that a cluster may configure as `committed`, as the items of a TOML array.
-pub const COMMITTED: &str = r#""cell""#;
-
-/// Adds the types that the clients of a cluster use.
-pub fn with_types(options: ringhold::client::Options) -> ringhold::client::Options {
-    options.with::<cell::Actor>().with::<guest::Actor>()
 }

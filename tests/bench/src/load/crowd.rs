@@ -7,14 +7,13 @@ use ringhold::Key;
 use ringhold::client::{Client, Options};
 use tokio::task::JoinSet;
 
-use crate::Failure;
-use crate::actors::tally;
-use crate::cable::Cable;
-use crate::disturbances::{CROWD, Outcome, tell};
-use crate::machine::Cluster;
-use crate::nodes::options;
-use crate::plain::Differences;
-use crate::report::seconds;
+use super::actors::tally;
+use super::cable::Cable;
+use super::disturbances::{CROWD, Outcome, tell};
+use super::nodes::options;
+use super::plain::Differences;
+use super::seconds;
+use crate::harness::{Cluster, Failure, join_all};
 
 /// How many messages each client tells its own actor before the cut, and again after it.
 const MESSAGES: u64 = 10;
@@ -40,7 +39,7 @@ pub async fn crowd(cluster: &Cluster, count: u64) -> Result<Outcome, Failure> {
             Ok::<_, Failure>((client, number))
         });
     }
-    let clients = all(connecting).await?;
+    let clients = join_all(connecting).await?;
     let connected = began.elapsed();
 
     let began = Instant::now();
@@ -52,7 +51,7 @@ pub async fn crowd(cluster: &Cluster, count: u64) -> Result<Outcome, Failure> {
             Ok::<_, Failure>((client, counted))
         });
     }
-    let clients = all(again).await?;
+    let clients = join_all(again).await?;
     let reconnected = began.elapsed();
 
     let (mut differences, mut closing) = (Differences::default(), JoinSet::new());
@@ -63,7 +62,7 @@ pub async fn crowd(cluster: &Cluster, count: u64) -> Result<Outcome, Failure> {
         differences.compare(&[(told, MESSAGES * 2)], sum == (0..MESSAGES).sum::<u64>() * 2);
         closing.spawn(async move { Ok::<_, Failure>(client.close().await?) });
     }
-    all(closing).await?;
+    join_all(closing).await?;
     let connected = seconds(connected);
     let text = format!("{count} clients were answered within {connected}; once they were cut, again");
     Ok(Outcome { text, took: reconnected, differences })
@@ -74,12 +73,4 @@ async fn tell_and_ask(client: &Client, number: u64) -> Result<(u64, u64), Failur
     tell(client, MESSAGES, |_| CROWD + number).await?;
     let tally::Reply::Is { count, sum } = client.ask(Key(CROWD + number), tally::Message::Read).await?;
     Ok((count, sum))
-}
-
-async fn all<T: 'static>(mut tasks: JoinSet<Result<T, Failure>>) -> Result<Vec<T>, Failure> {
-    let mut ended = Vec::new();
-    while let Some(one) = tasks.join_next().await {
-        ended.push(one??);
-    }
-    Ok(ended)
 }

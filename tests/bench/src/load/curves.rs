@@ -4,11 +4,10 @@ use std::ops::Range;
 
 use serde_json::json;
 
-use crate::chart::{Line, Mark};
-use crate::percentile;
-use crate::report::Report;
-use crate::trend::Trend;
-use crate::watch::{Sample, Seen};
+use super::chart::{Line, Mark, svg};
+use super::trend::Trend;
+use super::watch::{Sample, Seen};
+use crate::harness::{Report, percentile, rounded};
 
 /// A curve that must not rise by more than `floor`, as a fraction of its mean, in the half that is judged.
 struct Curve {
@@ -66,13 +65,12 @@ pub fn judge(seen: &Seen, length_s: f64, marks: &[Mark], report: &mut Report) {
 /// Reports how each disturbance affected the other clients, compared with an undisturbed period.
 fn tell_disturbances(seen: &Seen, quiet: &Range<f64>, marks: &[Mark], report: &mut Report) {
     let head = ["from", "beside the steady load", "asks, p50", "p99", "longest", "handled"];
-    let mut rows = vec![head.map(String::from).to_vec()];
+    let mut rows = Vec::new();
     let disturbed = marks.iter().map(|mark| (mark.from_s..mark.to_s + 1.0, format!("{}: {}", mark.name, mark.text)));
-    for (time, what) in disturbed.chain([(quiet.clone(), "nothing".into())]) {
+    for (time, label) in disturbed.chain([(quiet.clone(), "nothing".into())]) {
         let samples: Vec<&Sample> = seen.samples.iter().filter(|sample| time.contains(&sample.at_s)).collect();
         let ms = |of: fn(&Sample) -> Option<f64>, part| {
-            let mut values: Vec<f64> = samples.iter().filter_map(|sample| of(sample)).collect();
-            values.sort_by(f64::total_cmp);
+            let values: Vec<f64> = samples.iter().filter_map(|sample| of(sample)).collect();
             if values.is_empty() { "-".into() } else { format!("{:.1} ms", percentile(&values, part)) }
         };
         let per_s = match &samples[..] {
@@ -81,20 +79,19 @@ fn tell_disturbances(seen: &Seen, quiet: &Range<f64>, marks: &[Mark], report: &m
         };
         rows.push(vec![
             format!("{:.0} s", time.start),
-            what,
+            label,
             ms(|sample| sample.p50_ms, 0.5),
             ms(|sample| sample.p99_ms, 0.5),
             ms(|sample| sample.longest_ms, 1.0),
             if per_s.is_nan() { "-".into() } else { format!("{per_s:.3} M/s") },
         ]);
     }
-    report.table(&rows);
+    report.table(&head, &rows);
 }
 
 /// Reports the curves of the undisturbed period, and whether they rise by more than `times` their `floor`.
 fn tell_trends(seen: &Seen, quiet: &Range<f64>, times: f64, report: &mut Report) {
-    let mut rows =
-        vec![["undisturbed", "mean", "slope a minute", "rises by", "at most", ""].map(String::from).to_vec()];
+    let mut rows = Vec::new();
     for curve in &CURVES {
         let judged: Vec<(f64, f64)> = points(seen, curve.of).into_iter().filter(|(s, _)| quiet.contains(s)).collect();
         let trend = Trend::of(&judged);
@@ -112,11 +109,11 @@ fn tell_trends(seen: &Seen, quiet: &Range<f64>, times: f64, report: &mut Report)
                 report.summary("memory_slope_bytes_per_s", json!((trend.slope * MIB).round()));
                 report.summary("memory_slope_error_bytes_per_s", json!((trend.error * MIB).round()));
             }
-            "latency p99" => report.summary("latency_p99_drift", json!((trend.drift() * 1e4).round() / 1e4)),
+            "latency p99" => report.summary("latency_p99_drift", json!(rounded(trend.drift(), 4))),
             _ => {}
         }
     }
-    report.table(&rows);
+    report.table(&["undisturbed", "mean", "slope a minute", "rises by", "at most", ""], &rows);
 }
 
 fn draw(seen: &Seen, marks: &[Mark], report: &mut Report) {
@@ -125,24 +122,19 @@ fn draw(seen: &Seen, marks: &[Mark], report: &mut Report) {
         line("nodes", |sample| Some(sample.memory_bytes as f64 / MIB)),
         line("clients", |sample| Some(sample.clients_memory_bytes as f64 / MIB)),
     ];
-    report.picture("memory", "Memory", "MiB", &bytes, marks);
+    report.picture("memory", svg("Memory", "MiB", &bytes, marks));
     let latency = [line("p50", |sample| sample.p50_ms), line("p99", |sample| sample.p99_ms)];
-    report.picture("latency", "Latency of asks", "ms", &latency, marks);
-    report.picture(
-        "files",
-        "File descriptors of the nodes",
-        "open",
-        &[line("files", |sample| Some(sample.files as f64))],
-        marks,
-    );
+    report.picture("latency", svg("Latency of asks", "ms", &latency, marks));
+    let files = line("files", |sample| Some(sample.files as f64));
+    report.picture("files", svg("File descriptors of the nodes", "open", &[files], marks));
     let disk = line("disk", |sample| Some(sample.disk_bytes as f64 / MIB));
-    report.picture("disk", "Data folders", "MiB", &[disk], marks);
+    report.picture("disk", svg("Data directories", "MiB", &[disk], marks));
     let rate = seen.samples.windows(2).map(|pair| {
         let handled = pair[1].handled.saturating_sub(pair[0].handled) as f64;
         (pair[1].at_s, handled / (pair[1].at_s - pair[0].at_s) / 1e6)
     });
     let rate = Line { name: "handled", points: rate.collect() };
-    report.picture("messages", "Messages, with those of the disturbances", "M/s", &[rate], marks);
+    report.picture("messages", svg("Messages, with those of the disturbances", "M/s", &[rate], marks));
 }
 
 fn points(seen: &Seen, of: fn(&Sample) -> Option<f64>) -> Vec<(f64, f64)> {

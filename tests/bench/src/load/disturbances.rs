@@ -7,12 +7,10 @@ use ringhold::Key;
 use ringhold::client::Client;
 use tokio::task::JoinSet;
 
-use crate::Failure;
-use crate::actors::{slow, tally};
-use crate::machine::Cluster;
-use crate::nodes::clients;
-use crate::plain::Differences;
-use crate::report::grouped;
+use super::actors::{slow, tally};
+use super::nodes::clients;
+use super::plain::Differences;
+use crate::harness::{Cluster, Failure, join_all, thousands};
 
 /// The outcome of a disturbance.
 pub struct Outcome {
@@ -59,10 +57,8 @@ pub async fn burst(cluster: &Cluster, messages: u64) -> Result<Outcome, Failure>
         });
     }
     let mut differences = Differences::default();
-    while let Some(ended) = sending.join_next().await {
-        differences += ended??;
-    }
-    let text = format!("{} messages to {} actors", grouped(messages), grouped(BURST_TALLIES));
+    join_all(sending).await?.into_iter().for_each(|part| differences += part);
+    let text = format!("{} messages to {} actors", thousands(messages), thousands(BURST_TALLIES));
     Ok(Outcome { text, took: began.elapsed(), differences })
 }
 
@@ -80,13 +76,10 @@ pub async fn hot_key(cluster: &Cluster, messages: u64) -> Result<Outcome, Failur
             Ok::<_, Failure>((count, sum))
         });
     }
-    let mut last = (0, 0);
-    while let Some(ended) = sending.join_next().await {
-        last = ended??.max(last);
-    }
+    let last = join_all(sending).await?.into_iter().max().unwrap_or_default();
     let mut differences = Differences::default();
     differences.compare(&[(last.0, each * HOT_CLIENTS)], last.1 == (0..each).sum::<u64>() * HOT_CLIENTS);
-    let text = format!("{} messages of {HOT_CLIENTS} clients to one actor", grouped(each * HOT_CLIENTS));
+    let text = format!("{} messages of {HOT_CLIENTS} clients to one actor", thousands(each * HOT_CLIENTS));
     Ok(Outcome { text, took: began.elapsed(), differences })
 }
 
@@ -107,11 +100,10 @@ pub async fn slow_consumer(cluster: &Cluster, work: Duration) -> Result<Outcome,
         });
     }
     let mut differences = Differences::default();
-    while let Some(ended) = sending.join_next().await {
-        let (count, was) = ended??;
+    for (count, was) in join_all(sending).await? {
         differences.compare(&[(count, each)], was == result);
     }
-    let text = format!("{} messages of {SLOW_HANDLER:?} each", grouped(each * SLOW_CLIENTS));
+    let text = format!("{} messages of {SLOW_HANDLER:?} each", thousands(each * SLOW_CLIENTS));
     Ok(Outcome { text, took: began.elapsed(), differences })
 }
 

@@ -1,26 +1,14 @@
 //! Runs real nodes under load: a stated mix of messages for an hour, with bursts and crowds on top. At the end it compares every
-//! actor's state with a plain computation.
-//!
-//! `cargo run --release -p ringhold-tests --bin load -- [--minutes N] [--nodes 1|3] [--actors N] [--rate N] [--workers N] [--gather MS]
-//! [--set SECTION.FIELD=VALUE]... [--only PART]... [--json] [--out FOLDER]`
-//!
-//! The mix is in `rounds.rs`; `tests/README.md` says what is judged. Nodes are processes of this program on this machine, with
-//! their own device hosts. Figures are worthless if anything else runs on the machine.
+//! actor's state with a sequential computation. [`rounds`] defines the mix.
 
-mod actors;
+pub mod actors;
 mod cable;
 mod chart;
 mod crowd;
 mod curves;
 mod disturbances;
-// Only part of it is used here.
-#[allow(dead_code)]
-#[path = "../cluster/machine.rs"]
-mod machine;
 mod nodes;
 mod plain;
-mod processes;
-mod report;
 mod rounds;
 mod size;
 mod steady;
@@ -28,19 +16,21 @@ mod tenants;
 mod trend;
 mod watch;
 
-use std::path::PathBuf;
-use std::process::ExitCode;
+use std::time::Duration;
 
-use clap::{Parser, ValueEnum};
+use clap::{Args, ValueEnum};
 use ringhold::Registry;
-use ringhold::device::host;
+use ringhold_kernels::registry;
+use serde_json::{Value, json};
+use tokio::signal::unix::{SignalKind, signal};
 
-use report::Report;
+use crate::harness::process::raise_file_limit;
+use crate::harness::{Failure, Output, Report, thousands};
+use actors::{cell, guest, slow, tally};
+use plain::Differences;
 
-/// Nodes under load.
-#[derive(Parser)]
-#[command(name = "load")]
-struct Arguments {
+#[derive(Args)]
+pub struct Arguments {
     /// How long the steady load lasts.
     #[arg(long, default_value_t = 60.0, value_parser = minutes)]
     minutes: f64,
@@ -65,18 +55,13 @@ struct Arguments {
     /// Only these parts. A disturbance implies the steady load.
     #[arg(long, value_enum)]
     only: Vec<Part>,
-    /// Ends with one line that is a JSON object.
-    #[arg(long)]
-    json: bool,
-    /// A folder for report.md, a picture of each curve, and load.json with all samples.
-    #[arg(long)]
-    out: Option<PathBuf>,
+    #[command(flatten)]
+    output: Output,
 }
 
-/// The parts of the program.
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// The steady load by itself.
+    /// The steady load alone.
     Steady,
     /// Ten messages for each actor, as fast as possible.
     Burst,
@@ -98,99 +83,65 @@ impl Arguments {
     }
 }
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+pub fn register(registry: &mut Registry) -> Result<(), registry::Error> {
+    registry.register::<cell::Actor>()?.register::<tally::Actor>()?;
+    registry.register::<guest::Actor>()?.register::<slow::Actor>()?;
+    Ok(())
+}
 
-fn main() -> ExitCode {
-    // This program also serves as the nodes, their device hosts, and the command that manages them.
-    if std::env::args().nth(1).is_some_and(|role| [host::ROLE, "node", "cluster"].contains(&role.as_str())) {
-        return ringhold::cli::main(registry());
-    }
-    let arguments = Arguments::parse();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime can be made");
-    let run = async {
-        tokio::select! {
-            done = run(&arguments) => done,
-            // Dropping the run here ends the nodes.
-            stopped = stopped() => Err(stopped),
-        }
-    };
-    match runtime.block_on(run) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            eprintln!("load: {error}");
-            ExitCode::FAILURE
-        }
+pub async fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    // Dropping the run kills its nodes.
+    tokio::select! {
+        outcome = run_parts(arguments) => outcome,
+        _ = interrupt.recv() => Err("interrupted".into()),
+        _ = terminate.recv() => Err("terminated".into()),
     }
 }
 
-fn registry() -> Registry {
-    let mut registry = Registry::new();
-    registry.register::<actors::cell::Actor>().expect("no other is called so");
-    registry.register::<actors::tally::Actor>().expect("no other is called so");
-    registry.register::<actors::guest::Actor>().expect("no other is called so");
-    registry.register::<actors::slow::Actor>().expect("no other is called so");
-    registry
-}
-
-/// Runs the selected parts, and returns whether all passed.
-async fn run(arguments: &Arguments) -> Result<bool, Failure> {
-    if let Some(folder) = &arguments.out {
-        // Fail now rather than after an hour.
-        std::fs::create_dir_all(folder).map_err(|e| format!("cannot make the folder {}: {e}", folder.display()))?;
-    }
+async fn run_parts(arguments: &Arguments) -> Result<(), Failure> {
     raise_file_limit();
-    let mut report = Report::new();
-    let is_apart = |part: &Part| matches!(part, Part::Tenants | Part::Size);
-    if (arguments.only.is_empty() || !arguments.only.iter().all(is_apart))
-        && let Err(error) = steady::run(arguments, &mut report).await
-    {
-        failed("steady load", &error, &mut report);
+    let mut report = Report::new("load", false, &arguments.output)?;
+    // These fields must be present whichever parts run.
+    for field in ["messages_per_s", "memory_slope_bytes_per_s", "latency_p99_drift"] {
+        report.summary(field, Value::Null);
     }
-    if arguments.wants(Part::Tenants)
-        && let Err(error) = tenants::run(arguments, &mut report).await
-    {
-        failed("part with tenants", &error, &mut report);
+    let mut differences = Differences::default();
+    if arguments.only.is_empty() || arguments.only.iter().any(|part| !matches!(part, Part::Tenants | Part::Size)) {
+        let outcome = steady::run(arguments, &mut report, &mut differences).await;
+        report.end_section(Part::Steady, outcome);
     }
-    if arguments.wants(Part::Size)
-        && let Err(error) = size::run(arguments, &mut report).await
-    {
-        failed("larger size", &error, &mut report);
+    if arguments.wants(Part::Tenants) {
+        let outcome = tenants::run(arguments, &mut report).await;
+        report.end_section(Part::Tenants, outcome);
     }
-    let ok = report.verdict();
-    if let Some(folder) = &arguments.out {
-        report.write(folder)?;
+    if arguments.wants(Part::Size) {
+        let outcome = size::run(arguments, &mut report, &mut differences).await;
+        report.end_section(Part::Size, outcome);
     }
-    if arguments.json {
-        println!("{}", report.line());
-    }
-    Ok(ok)
+    judge(differences, &mut report);
+    report.finish()
 }
 
-/// Waits for a signal that ends this program early.
-async fn stopped() -> Failure {
-    use tokio::signal::unix::{SignalKind, signal};
-    match (signal(SignalKind::interrupt()), signal(SignalKind::terminate())) {
-        (Ok(mut interrupt), Ok(mut terminate)) => {
-            tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} }
-            "stopped before its end".into()
-        }
-        (Err(error), _) | (_, Err(error)) => error.into(),
+/// Reports the comparison of all states, and completes the summary.
+fn judge(Differences { lost, doubled, states, compared }: Differences, report: &mut Report) {
+    if lost + doubled + states > 0 {
+        report.fail(format!("{lost} messages lost, {doubled} handled twice, {states} states differ"));
     }
+    report.say(&format!(
+        "{} states were compared with a sequential computation, and {states} differ.
+",
+        thousands(compared)
+    ));
+    report.summary("ok", json!(report.failures().is_empty()));
+    report.summary("why", json!(report.failures()));
+    report.summary("lost", json!(lost));
+    report.summary("doubled", json!(doubled));
+    report.summary("states_that_differ", json!(states));
 }
 
-/// Records that a part failed. The other parts are still worth running.
-fn failed(part: &str, error: &Failure, report: &mut Report) {
-    eprintln!("load: {error}");
-    report.fail(format!("the {part} failed: {}", error.to_string().lines().next().unwrap_or_default()));
-}
-
-/// Raises the limit on open files. Each client of the crowd has a socket, and many systems allow 1,024 files by default.
-fn raise_file_limit() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    // If that is refused, a crowd that is too large fails and says why.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
+fn seconds(time: Duration) -> String {
+    format!("{:.2} s", time.as_secs_f64())
 }
 
 fn minutes(text: &str) -> Result<f64, String> {
@@ -204,9 +155,4 @@ fn nodes_count(text: &str) -> Result<usize, String> {
         "3" => Ok(3),
         _ => Err("1, or 3".into()),
     }
-}
-
-/// Returns the value with the fraction `part` of the sorted figures at or below it.
-fn percentile<T: Copy>(sorted: &[T], part: f64) -> T {
-    sorted[((sorted.len() as f64 * part).ceil() as usize).clamp(1, sorted.len()) - 1]
 }

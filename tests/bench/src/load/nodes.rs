@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use ringhold::client::{Client, Options};
-use ringhold_wire::wire::{Request, Response};
 
-use crate::actors::{slow, tally};
-use crate::machine::{Cluster, PATIENCE, Settings};
-use crate::{Arguments, Failure};
+use super::Arguments;
+use crate::harness::{self, Cluster, Failure, Settings};
 
 /// Longer than the default, so that a busy node does not count as dead when nodes, device hosts and clients share a few cores.
 const LEASE: Duration = Duration::from_secs(3);
 
-/// How much each client may send ahead of a checkpoint. A few clients here send what usually comes from many.
+/// How much each client may send ahead of a checkpoint. A few clients here stand in for many.
 const RETAINED_BYTES: usize = 256 << 20;
 
 /// Starts fresh nodes that share the shards, each with one CPU device. They use defaults except for the lease and the arguments.
@@ -25,11 +23,10 @@ pub async fn start(arguments: &Arguments) -> Result<Cluster, Failure> {
     Ok(cluster)
 }
 
-/// Returns the options of a client that sends to every actor type.
+/// Returns the options of a client of all nodes.
 pub fn options(cluster: &Cluster) -> Result<Options, Failure> {
     let all: Vec<usize> = (0..cluster.nodes.len()).collect();
-    let options = Options { retained_bytes: RETAINED_BYTES, ..cluster.options(&all)? };
-    Ok(options.with::<tally::Actor>().with::<slow::Actor>())
+    Ok(Options { retained_bytes: RETAINED_BYTES, ..cluster.options(&all)? })
 }
 
 pub async fn clients(cluster: &Cluster, count: u64) -> Result<Vec<Client>, Failure> {
@@ -40,7 +37,7 @@ pub async fn clients(cluster: &Cluster, count: u64) -> Result<Vec<Client>, Failu
     Ok(clients)
 }
 
-/// Connects clients for the steady load, which batch messages for as long as the arguments say.
+/// Connects clients for the steady load, which batch messages for the time given by `--gather`.
 pub async fn senders(cluster: &Cluster, arguments: &Arguments, count: u64) -> Result<Vec<Client>, Failure> {
     let clients = clients(cluster, count).await?;
     clients.iter().for_each(|client| client.gather(4096, Duration::from_millis(arguments.gather)));
@@ -50,14 +47,12 @@ pub async fn senders(cluster: &Cluster, arguments: &Arguments, count: u64) -> Re
 /// Waits until the nodes have handled everything that was sent, including messages between actors on different nodes.
 pub async fn settle(clients: &[Client]) -> Result<(), Failure> {
     for client in clients.iter().chain(clients) {
-        if !client.settle(PATIENCE).await?.settled {
-            return Err(format!("the nodes were still busy {PATIENCE:?} after the last message").into());
-        }
+        harness::settle(client).await?;
     }
     Ok(())
 }
 
-/// What a node reports about its devices.
+/// The totals of a node's devices.
 #[derive(Clone, Debug, Default)]
 pub struct Devices {
     /// The processes of its device hosts.
@@ -72,19 +67,15 @@ pub struct Devices {
     pub pause_ms: u64,
 }
 
-pub async fn devices(client: &Client, limit: Duration) -> Result<Devices, Failure> {
-    match client.request(Request::Devices, limit).await? {
-        Response::Devices(devices) => {
-            let checkpoints = || devices.iter().flat_map(|device| &device.checkpoints);
-            Ok(Devices {
-                hosts: devices.iter().filter_map(|device| device.pid).collect(),
-                restarts: devices.iter().map(|device| device.restarts).sum(),
-                handled: devices.iter().map(|device| device.handled).sum(),
-                retained_bytes: checkpoints().map(|made| made.retained_bytes).sum(),
-                checkpoint_ms: checkpoints().map(|made| made.took_us / 1000).max().unwrap_or(0),
-                pause_ms: checkpoints().map(|made| made.pause_us / 1000).max().unwrap_or(0),
-            })
-        }
-        other => Err(format!("{other:?}").into()),
-    }
+pub async fn devices(client: &Client, timeout: Duration) -> Result<Devices, Failure> {
+    let devices = harness::devices(client, timeout).await?;
+    let checkpoints = || devices.iter().flat_map(|device| &device.checkpoints);
+    Ok(Devices {
+        hosts: devices.iter().filter_map(|device| device.pid).collect(),
+        restarts: devices.iter().map(|device| device.restarts).sum(),
+        handled: devices.iter().map(|device| device.handled).sum(),
+        retained_bytes: checkpoints().map(|made| made.retained_bytes).sum(),
+        checkpoint_ms: checkpoints().map(|made| made.took_us / 1000).max().unwrap_or(0),
+        pause_ms: checkpoints().map(|made| made.pause_us / 1000).max().unwrap_or(0),
+    })
 }

@@ -5,7 +5,7 @@
 
 use std::ops::{AddAssign, Range};
 
-use crate::actors::cell::{Account, FACTOR, KEPT};
+use super::actors::cell::{Account, FACTOR, KEPT};
 
 /// A cell passes on all but one in this many messages.
 pub const PASSES: u64 = 8;
@@ -72,7 +72,7 @@ impl Cells {
         cells
     }
 
-    /// Returns what the client has told this cell.
+    /// Returns the count and hash of the client's messages to this cell.
     pub fn told(&self, key: u64) -> Account {
         self.told.account(key)
     }
@@ -82,7 +82,7 @@ impl Cells {
         self.recent.wrapping_add(key.wrapping_mul(self.rounds.min(KEPT)))
     }
 
-    /// Returns what this cell has passed on.
+    /// Returns the count and hash of the values that this cell has passed on.
     pub fn passed_by(&self, key: u64) -> Account {
         self.passed[(key % PASSES) as usize].account(key)
     }

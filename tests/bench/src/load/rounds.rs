@@ -12,9 +12,9 @@ use ringhold::Key;
 use ringhold::client::Client;
 use tokio::task::JoinSet;
 
-use crate::Failure;
-use crate::actors::{cell, guest, tally};
-use crate::plain::{CELLS_A_GUEST, Cells, Differences, MESSAGES_A_ROUND, REGISTERS, guests, passes, value};
+use super::actors::{cell, guest, tally};
+use super::plain::{CELLS_A_GUEST, Cells, Differences, MESSAGES_A_ROUND, REGISTERS, guests, passes, value};
+use crate::harness::{Failure, join_all};
 
 /// Clients that send at the same time, each to a part of the cells.
 pub const CLIENTS: u64 = 4;
@@ -42,7 +42,7 @@ impl Until {
     }
 }
 
-/// What a client has sent.
+/// The cells and the number of rounds that a client has covered.
 #[derive(Clone, Debug)]
 pub struct Sent {
     pub cells: Range<u64>,
@@ -65,10 +65,7 @@ pub async fn send(clients: Vec<Client>, cells: u64, rate: Option<u64>, until: Un
         let pace = rate.map(|rate| count as f64 / rate as f64);
         sending.spawn(send_part(client, range, cells, pace, until.clone()));
     }
-    let mut sent = Vec::new();
-    while let Some(ended) = sending.join_next().await {
-        sent.push(ended??);
-    }
+    let mut sent = join_all(sending).await?;
     sent.sort_by_key(|sent| sent.cells.start);
     Ok(sent)
 }
@@ -134,9 +131,7 @@ pub async fn compare(clients: Vec<Client>, sent: &[Sent]) -> Result<Differences,
         comparing.spawn(compare_part(client, expected.clone(), part));
     }
     let mut differences = compare_guests(&first, sent).await?;
-    while let Some(ended) = comparing.join_next().await {
-        differences += ended??;
-    }
+    join_all(comparing).await?.into_iter().for_each(|part| differences += part);
     Ok(differences)
 }
 

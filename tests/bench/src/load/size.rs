@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::machine::Cluster;
-use crate::report::{Report, grouped};
-use crate::rounds::{self, CLIENTS, Until};
-use crate::{Arguments, Failure, nodes, processes};
+use super::plain::{Differences, MESSAGES_A_ROUND};
+use super::rounds::{self, CLIENTS, Until};
+use super::{Arguments, nodes};
+use crate::harness::process::memory_bytes;
+use crate::harness::{Cluster, Failure, Report, median, rounded, thousands};
 
 /// The rounds that each actor is sent. At two messages per round, that is ten messages for each actor.
 const ROUNDS: u64 = 5;
@@ -26,44 +27,48 @@ struct Taken {
     memory_bytes: f64,
 }
 
-pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Failure> {
-    report.say(
-        "## Ten times the size\n\nFresh nodes each; the time is that from the first message until all are handled.\n",
+pub async fn run(arguments: &Arguments, report: &mut Report, differences: &mut Differences) -> Result<(), Failure> {
+    report.section(
+        "Ten times the size",
+        "Each size has fresh nodes. The time is from the first message until all are handled.",
     );
     let mut turns = Vec::new();
     for _ in 0..TURNS {
-        turns.push(take(arguments, arguments.actors, report).await?);
+        turns.push(take(arguments, arguments.actors, differences).await?);
     }
-    let usual = Taken {
-        time_s: median(&turns, |taken| taken.time_s),
-        memory_bytes: median(&turns, |taken| taken.memory_bytes),
-    };
-    let large = take(arguments, arguments.actors * TIMES, report).await?;
+    let median_of = |field: fn(&Taken) -> f64| median(&turns.iter().map(field).collect::<Vec<_>>());
+    let usual = Taken { time_s: median_of(|taken| taken.time_s), memory_bytes: median_of(|taken| taken.memory_bytes) };
+    let large = take(arguments, arguments.actors * TIMES, differences).await?;
     let (time, memory) = (large.time_s / usual.time_s, large.memory_bytes / usual.memory_bytes);
 
-    let mut rows = vec![["actors", "messages", "time", "most memory"].map(String::from).to_vec()];
+    let mut rows = Vec::new();
     for (actors, taken) in [(arguments.actors, usual), (arguments.actors * TIMES, large)] {
-        let messages = grouped(actors * ROUNDS * crate::plain::MESSAGES_A_ROUND);
+        let messages = thousands(actors * ROUNDS * MESSAGES_A_ROUND);
         let memory = format!("{:.0} MiB", taken.memory_bytes / 1_048_576.0);
-        rows.push(vec![grouped(actors), messages, format!("{:.2} s", taken.time_s), memory]);
+        rows.push(vec![thousands(actors), messages, format!("{:.2} s", taken.time_s), memory]);
     }
     rows.push(vec!["ratio".into(), "10".into(), format!("{time:.1} x"), format!("{memory:.1} x")]);
-    report.table(&rows);
-    for (what, ratio) in [("time", time), ("memory", memory)] {
-        report.summary(&format!("size_{what}_ratio"), json!((ratio * 100.0).round() / 100.0));
-        if ratio > RATIO_MAX && (what == "memory" || arguments.actors >= JUDGED_FROM) {
-            report.fail(format!("ten times the size takes {ratio:.1} times the {what}"));
+    report.table(&["actors", "messages", "time", "peak memory"], &rows);
+    for (resource, ratio) in [("time", time), ("memory", memory)] {
+        report.summary(&format!("size_{resource}_ratio"), json!(rounded(ratio, 2)));
+        if ratio > RATIO_MAX && (resource == "memory" || arguments.actors >= JUDGED_FROM) {
+            report.fail(format!("ten times the size takes {ratio:.1} times the {resource}"));
         }
     }
     Ok(())
 }
 
-async fn take(arguments: &Arguments, actors: u64, report: &mut Report) -> Result<Taken, Failure> {
+async fn take(arguments: &Arguments, actors: u64, differences: &mut Differences) -> Result<Taken, Failure> {
     let cluster = nodes::start(arguments).await?;
-    measure(&cluster, arguments, actors, report).await.map_err(|e| cluster.with_logs(e))
+    measure(&cluster, arguments, actors, differences).await.map_err(|e| cluster.with_logs(e))
 }
 
-async fn measure(cluster: &Cluster, arguments: &Arguments, actors: u64, report: &mut Report) -> Result<Taken, Failure> {
+async fn measure(
+    cluster: &Cluster,
+    arguments: &Arguments,
+    actors: u64,
+    differences: &mut Differences,
+) -> Result<Taken, Failure> {
     let clients = nodes::senders(cluster, arguments, CLIENTS).await?;
     let began = Instant::now();
     let sent = rounds::send(clients.clone(), actors, None, Until::Rounds(ROUNDS)).await?;
@@ -74,13 +79,8 @@ async fn measure(cluster: &Cluster, arguments: &Arguments, actors: u64, report: 
         processes.push(node.process.id());
         processes.extend(nodes::devices(&node.client().await?, Duration::from_secs(5)).await?.hosts);
     }
-    let memory_bytes = processes::most_memory(&processes) as f64;
-    report.compared(rounds::compare(clients, &sent).await?);
-    Ok(Taken { time_s, memory_bytes })
-}
-
-fn median(turns: &[Taken], of: fn(&Taken) -> f64) -> f64 {
-    let mut sorted: Vec<f64> = turns.iter().map(of).collect();
-    sorted.sort_by(f64::total_cmp);
-    sorted[sorted.len() / 2]
+    // Shared memory counts for each process.
+    let peak_bytes: u64 = processes.into_iter().filter_map(|pid| memory_bytes(pid, "VmHWM")).sum();
+    *differences += rounds::compare(clients, &sent).await?;
+    Ok(Taken { time_s, memory_bytes: peak_bytes as f64 })
 }

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::chart::Mark;
-use crate::crowd::crowd;
-use crate::disturbances::{burst, hot_key, slow_consumer};
-use crate::machine::Cluster;
-use crate::report::{Report, grouped, seconds};
-use crate::rounds::{self, Until};
-use crate::watch::Watch;
-use crate::{Arguments, Failure, Part, curves, nodes};
+use super::chart::Mark;
+use super::crowd::crowd;
+use super::disturbances::{burst, hot_key, slow_consumer};
+use super::plain::Differences;
+use super::rounds::{self, Until};
+use super::watch::Watch;
+use super::{Arguments, Part, curves, nodes, seconds};
+use crate::harness::{Cluster, Failure, Report, first_line, thousands};
 
 /// The factor by which clients exceed the requested rate, so that they reach it despite occasional stalls.
 const MORE: f64 = 1.03;
@@ -26,23 +26,28 @@ const CROWD_MAX: u64 = 1_000;
 /// How much work the slow consumer is sent, but at most a thirtieth of the whole run.
 const SLOW_WORK_MAX: Duration = Duration::from_secs(5);
 
-pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Failure> {
+pub async fn run(arguments: &Arguments, report: &mut Report, differences: &mut Differences) -> Result<(), Failure> {
     let cluster = nodes::start(arguments).await?;
-    bear(arguments, &cluster, report).await.map_err(|e| cluster.with_logs(e))
+    bear(arguments, &cluster, report, differences).await.map_err(|e| cluster.with_logs(e))
 }
 
-async fn bear(arguments: &Arguments, cluster: &Cluster, report: &mut Report) -> Result<(), Failure> {
+async fn bear(
+    arguments: &Arguments,
+    cluster: &Cluster,
+    report: &mut Report,
+    differences: &mut Differences,
+) -> Result<(), Failure> {
     let length = Duration::from_secs_f64(arguments.minutes * 60.0);
     let cells = arguments.actors;
     let rate = (arguments.rate > 0).then_some((arguments.rate as f64 * MORE) as u64);
-    report.say(&format!("## Steady load\n\n{} actors for {}.\n", grouped(cells), seconds(length)));
+    report.say(&format!("## Steady load\n\n{} actors for {}.\n", thousands(cells), seconds(length)));
 
     let clients = nodes::senders(cluster, arguments, rounds::CLIENTS).await?;
     let watch = Watch::start(cluster, cells)?;
     let (began, stop) = (watch.began, Arc::new(AtomicBool::new(false)));
     let until = Until::Stopped(stop.clone());
     let mut sending = tokio::spawn(rounds::send(clients.clone(), cells, rate, until));
-    let disturbing = disturb(arguments, cluster, began, length, report);
+    let disturbing = disturb(arguments, cluster, began, length, report, differences);
     let marks = tokio::select! {
         marks = disturbing => marks,
         ended = &mut sending => return Err(ended?.err().unwrap_or_else(|| "the clients stopped early".into())),
@@ -56,12 +61,16 @@ async fn bear(arguments: &Arguments, cluster: &Cluster, report: &mut Report) -> 
     let messages: u64 = sent.iter().map(rounds::Sent::messages).sum();
     let per_s = messages as f64 / took;
     report.summary("messages_per_s", json!(per_s.round()));
-    report.say(&format!("{} messages within {took:.1} s: {} a second.\n", grouped(messages), grouped(per_s as u64)));
+    report.say(&format!(
+        "{} messages within {took:.1} s: {} a second.\n",
+        thousands(messages),
+        thousands(per_s as u64)
+    ));
     if per_s < arguments.rate as f64 {
-        report.fail(format!("{} messages a second, and not {}", grouped(per_s as u64), grouped(arguments.rate)));
+        report.fail(format!("{} messages a second, and not {}", thousands(per_s as u64), thousands(arguments.rate)));
     }
     curves::judge(&seen, length.as_secs_f64(), &marks, report);
-    report.compared(rounds::compare(clients, &sent).await?);
+    *differences += rounds::compare(clients, &sent).await?;
     Ok(())
 }
 
@@ -72,6 +81,7 @@ async fn disturb(
     began: Instant,
     length: Duration,
     report: &mut Report,
+    differences: &mut Differences,
 ) -> Vec<Mark> {
     let mut marks = Vec::new();
     let parts = [(Part::Burst, "burst"), (Part::Hot, "hot key"), (Part::Slow, "slow consumer"), (Part::Crowd, "crowd")];
@@ -96,12 +106,12 @@ async fn disturb(
         };
         let text = match done {
             Ok(outcome) => {
-                report.compared(outcome.differences);
+                *differences += outcome.differences;
                 report.summary(&format!("{}_s", name.replace(' ', "_")), json!(outcome.took.as_millis() as f64 / 1e3));
                 format!("{} within {}", outcome.text, seconds(outcome.took))
             }
             Err(error) => {
-                let why = error.to_string().lines().next().unwrap_or_default().to_string();
+                let why = first_line(&error);
                 report.fail(format!("the part `{name}` failed: {why}"));
                 format!("**failed**: {why}")
             }

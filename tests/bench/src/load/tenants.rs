@@ -1,7 +1,6 @@
 //! A modest tenant, alone and beside a greedy one that sends all it can and has a quota.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -12,11 +11,11 @@ use ringhold_wire::tls::{Files, Identity, Role};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::actors::tally;
-use crate::disturbances::tell;
-use crate::machine::Cluster;
-use crate::report::{Report, grouped};
-use crate::{Arguments, Failure, nodes, percentile};
+use super::actors::tally;
+use super::disturbances::tell;
+use super::{Arguments, nodes};
+use crate::harness::process::this_program;
+use crate::harness::{Cluster, Failure, Report, join_all, ms_since, percentile, rounded, thousands};
 
 /// The messages per second that the greedy tenant may send. It tries to send many more.
 const QUOTA: u64 = 100_000;
@@ -55,27 +54,23 @@ async fn compare(cluster: &Cluster, report: &mut Report) -> Result<(), Failure> 
         }
         beside.extend(ask(&modest, TURN).await?);
         stop.store(true, Relaxed);
-        while let Some(ended) = sending.join_next().await {
-            sent += ended??;
-        }
+        sent += join_all(sending).await?.into_iter().sum::<u64>();
         sending_s += began.elapsed().as_secs_f64();
     }
-    alone.sort_by(f64::total_cmp);
-    beside.sort_by(f64::total_cmp);
     let ratio = percentile(&beside, 0.99) / percentile(&alone, 0.99);
-    let mut rows = vec![["asks of the modest tenant", "count", "p50", "p99"].map(String::from).to_vec()];
+    let mut rows = Vec::new();
     for (when, took) in [("alone", &alone), ("beside the greedy one", &beside)] {
         let ms = |part| format!("{:.2} ms", percentile(took, part));
         rows.push(vec![when.into(), took.len().to_string(), ms(0.5), ms(0.99)]);
     }
     rows.push(vec!["ratio".into(), String::new(), String::new(), format!("{ratio:.2} x")]);
-    let per_s = grouped((sent as f64 / sending_s) as u64);
+    let per_s = thousands((sent as f64 / sending_s) as u64);
     report.say(&format!(
         "## Two tenants\n\nThe greedy one sends as fast as it can. It may send {} messages a second, and sends {per_s}.\n",
-        grouped(QUOTA)
+        thousands(QUOTA)
     ));
-    report.table(&rows);
-    report.summary("modest_tenant_p99_ratio", json!((ratio * 100.0).round() / 100.0));
+    report.table(&["asks of the modest tenant", "count", "p50", "p99"], &rows);
+    report.summary("modest_tenant_p99_ratio", json!(rounded(ratio, 2)));
     // The ratio means little in a debug build or on a busy machine.
     if ratio > RATIO_MAX && !cfg!(debug_assertions) {
         report.fail(format!("a greedy tenant makes the p99 of a modest one {ratio:.2} times as long"));
@@ -86,13 +81,12 @@ async fn compare(cluster: &Cluster, report: &mut Report) -> Result<(), Failure> 
 /// Runs `ringhold cluster` with these arguments. This program also serves as that command.
 fn manage(cluster: &Cluster, arguments: &[&str]) -> Result<(), Failure> {
     let node = &cluster.nodes[0];
-    let mut command = Command::new(std::env::current_exe()?);
-    command.arg("cluster").args(arguments).args(["--address", &node.address, "--data-dir"]).arg(&node.data);
-    let done = command.output()?;
-    match done.status.success() {
-        true => Ok(()),
-        false => Err(format!("{arguments:?}: {}", String::from_utf8_lossy(&done.stderr)).into()),
+    let mut command = this_program("cluster")?;
+    let output = command.args(arguments).args(["--address", &node.address, "--data-dir"]).arg(&node.data).output()?;
+    if !output.status.success() {
+        return Err(format!("{arguments:?}: {}", String::from_utf8_lossy(&output.stderr)).into());
     }
+    Ok(())
 }
 
 async fn connect(cluster: &Cluster, tenant: &str, folder: &Path) -> Result<Client, Failure> {
@@ -116,18 +110,14 @@ async fn ask(client: &Client, length: Duration) -> Result<Vec<f64>, Failure> {
             while began.elapsed() < length {
                 let asked = Instant::now();
                 client.ask(Key(number % TALLIES), tally::Message::Read).await?;
-                took.push(asked.elapsed().as_secs_f64() * 1e3);
+                took.push(ms_since(asked));
                 number += ASKING;
                 tokio::time::sleep(REST).await;
             }
             Ok::<_, Failure>(took)
         });
     }
-    let mut all = Vec::new();
-    while let Some(ended) = asking.join_next().await {
-        all.extend(ended??);
-    }
-    Ok(all)
+    Ok(join_all(asking).await?.concat())
 }
 
 /// Sends until `stop` is set, and returns how many messages the node has accepted.

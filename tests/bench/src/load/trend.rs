@@ -1,5 +1,7 @@
 //! Tests whether a curve rises, with a least-squares line and the standard error of its slope.
 
+use crate::harness::median;
+
 /// The number of points that a curve is reduced to. Each is the median of a stretch, so that neither a single peak nor the
 /// correlation of neighbouring samples makes a slope look more certain than it is.
 const POINTS: usize = 30;
@@ -47,7 +49,6 @@ impl Trend {
 
 /// Returns the mean of the times and the median of the values.
 fn middle(samples: &[(f64, f64)]) -> (f64, f64) {
-    let mut values: Vec<f64> = samples.iter().map(|sample| sample.1).collect();
-    values.sort_by(f64::total_cmp);
-    (samples.iter().map(|sample| sample.0).sum::<f64>() / samples.len() as f64, values[values.len() / 2])
+    let values: Vec<f64> = samples.iter().map(|sample| sample.1).collect();
+    (samples.iter().map(|sample| sample.0).sum::<f64>() / samples.len() as f64, median(&values))
 }

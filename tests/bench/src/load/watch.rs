@@ -9,13 +9,12 @@ use std::time::{Duration, Instant};
 use ringhold::Key;
 use ringhold::client::{Client, Options};
 use serde::Serialize;
-use tokio::runtime::Builder;
 use tokio::sync::Mutex;
 
-use crate::actors::cell;
-use crate::machine::Cluster;
-use crate::nodes::{Devices, devices};
-use crate::{Failure, percentile, processes};
+use super::actors::cell;
+use super::nodes::{Devices, devices};
+use crate::harness::process::{allocated_bytes, open_files, resident_bytes};
+use crate::harness::{Cluster, Failure, ms_since, on_this_thread, percentile};
 
 /// The number of tasks that ask, one ask at a time, and the pause between an answer and the next ask.
 const ASKING: u64 = 8;
@@ -82,10 +81,7 @@ impl Watch {
         }
         let all: Vec<usize> = (0..nodes.len()).collect();
         let (options, into, until) = (cluster.options(&all)?, seen.clone(), stop.clone());
-        let thread = std::thread::Builder::new().name("watch".into()).spawn(move || {
-            let runtime = Builder::new_current_thread().enable_all().build()?;
-            runtime.block_on(watch(nodes, options, cells, began, into, until))
-        })?;
+        let thread = std::thread::spawn(move || on_this_thread(watch(nodes, options, cells, began, into, until)));
         Ok(Watch { began, seen, stop, thread })
     }
 
@@ -125,29 +121,29 @@ async fn watch(
                 *said = devices;
             }
         }
-        let mut took = std::mem::take(&mut *took.lock().await);
-        took.sort_by(f64::total_cmp);
+        let took = std::mem::take(&mut *took.lock().await);
+        let ask_ms = |part| (!took.is_empty()).then(|| percentile(&took, part));
         let mut sample = Sample {
             at_s: began.elapsed().as_secs_f64(),
             memory_bytes: 0,
             files: 0,
             disk_bytes: 0,
-            clients_memory_bytes: processes::memory(&[std::process::id()]),
+            clients_memory_bytes: resident_bytes(&[std::process::id()]),
             handled: said.iter().map(|said| said.handled).sum(),
             restarts: said.iter().map(|said| said.restarts).sum(),
             retained_bytes: said.iter().map(|said| said.retained_bytes).sum(),
             checkpoint_ms: said.iter().map(|said| said.checkpoint_ms).max().unwrap_or(0),
             pause_ms: said.iter().map(|said| said.pause_ms).max().unwrap_or(0),
             asks: took.len(),
-            p50_ms: (!took.is_empty()).then(|| percentile(&took, 0.5)),
-            p99_ms: (!took.is_empty()).then(|| percentile(&took, 0.99)),
-            longest_ms: took.last().copied(),
+            p50_ms: ask_ms(0.5),
+            p99_ms: ask_ms(0.99),
+            longest_ms: ask_ms(1.0),
         };
         for (node, said) in nodes.iter().zip(&said) {
             let processes: Vec<u32> = std::iter::once(node.process).chain(said.hosts.iter().copied()).collect();
-            sample.memory_bytes += processes::memory(&processes);
-            sample.files += processes::files(&processes);
-            sample.disk_bytes += processes::disk(&node.data);
+            sample.memory_bytes += resident_bytes(&processes);
+            sample.files += open_files(&processes);
+            sample.disk_bytes += allocated_bytes(&node.data);
         }
         seen.lock().await.samples.push(sample);
     }
@@ -161,7 +157,7 @@ async fn ask(client: Client, number: u64, cells: u64, took: Arc<Mutex<Vec<f64>>>
         key = key.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let asked = Instant::now();
         match client.ask(Key((key >> 20) % cells), cell::Message::Read).await {
-            Ok(_) => took.lock().await.push(asked.elapsed().as_secs_f64() * 1e3),
+            Ok(_) => took.lock().await.push(ms_since(asked)),
             Err(error) => {
                 let mut seen = seen.lock().await;
                 seen.asks_failed += 1;

@@ -1,5 +1,7 @@
 //! The actors that all measurements use.
 
+pub use crate::load::actors::tally;
+
 /// 256 bytes, all of which a touch changes.
 #[ringhold::actor]
 pub mod cell {
@@ -39,34 +41,6 @@ pub mod cell {
         state.touched += 1;
         for i in 0..31 {
             state.words[i] = state.touched;
-        }
-    }
-}
-
-/// A small actor.
-#[ringhold::actor]
-pub mod meter {
-    pub struct State {
-        pub added: u64,
-        pub sum: u64,
-    }
-
-    pub enum Message {
-        Add { amount: u64 },
-        Read,
-    }
-
-    pub enum Reply {
-        Is { added: u64, sum: u64 },
-    }
-
-    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
-        match message {
-            Message::Add { amount } => {
-                state.added += 1;
-                state.sum += amount;
-            }
-            Message::Read => ctx.reply(Reply::Is { added: state.added, sum: state.sum }),
         }
     }
 }

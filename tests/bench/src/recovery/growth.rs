@@ -1,60 +1,56 @@
-//! What a message costs with checkpoints, by the number of actors.
-//!
-//! A client tells each meter ten times, in rounds, and waits until everything is handled. The meters are new actors with 16 bytes
-//! of state each. The node is a separate process with one worker, and has the default configuration except for checkpoints.
+//! The cost of a message with checkpoints, by the number of actors.
 
 use std::time::Instant;
 
 use ringhold::Key;
+use serde_json::json;
 
-use crate::actors::meter;
-use crate::machine::{NodeProcess, PATIENCE};
-use crate::{Failure, percentile};
+use super::actors::tally;
+use super::start_node;
+use crate::harness::{Failure, Report, median, settle, thousands};
 
 const ROUNDS: u64 = 10;
 
-pub async fn run(quick: bool) -> Result<(), Failure> {
+const METHOD: &str = "\
+A client tells each actor ten times, in rounds, and waits until everything is handled. The actors are new, with 16 bytes of state \
+each. The node is a separate process with one worker. Results are medians of the turns.";
+
+pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
+    report.section("More actors", METHOD);
     let (turns, sizes) = if quick { (1, [1_000, 10_000]) } else { (3, [100_000, 1_000_000]) };
-    println!("\ngrowth: each actor is told {ROUNDS} times by one client, {turns} turns");
-    let mut by_size = Vec::new();
+    let (mut rows, mut raw, mut by_size) = (Vec::new(), Vec::new(), Vec::new());
     for actors in sizes {
-        let mut taken = [Vec::new(), Vec::new()];
+        let (mut off, mut on) = (Vec::new(), Vec::new());
         for _ in 0..turns {
-            for (checkpoints, taken) in [false, true].into_iter().zip(&mut taken) {
-                taken.push(tell_all(actors, checkpoints).await?);
-            }
+            off.push(tell_all(actors, false).await?);
+            on.push(tell_all(actors, true).await?);
         }
-        taken.iter_mut().for_each(|taken| taken.sort_by(f64::total_cmp));
-        let [without, with] = taken.map(|taken| percentile(&taken, 0.5));
-        println!(
-            "{actors:>9} actors: {without:>6.0} ns a message without checkpoints, {with:>6.0} ns with them ({:.2} x)",
-            with / without
-        );
-        by_size.push(with);
+        raw.push(json!({ "actors": actors, "without_ns": off, "with_ns": on }));
+        let (off, on) = (median(&off), median(&on));
+        rows.push(vec![thousands(actors), format!("{off:.0}"), format!("{on:.0}"), format!("{:.2}", on / off)]);
+        by_size.push(on);
     }
-    println!("a message of the larger number costs {:.2} x as much as one of the smaller", by_size[1] / by_size[0]);
+    report.table(&["actors", "ns a message without checkpoints", "with checkpoints", "ratio"], &rows);
+    report.say(&format!("With ten times the actors, a message costs {:.2} × as much.\n", by_size[1] / by_size[0]));
+    report.raw("growth", json!(raw));
     Ok(())
 }
 
 /// Returns the nanoseconds per message until everything is handled.
 async fn tell_all(actors: u64, checkpoints: bool) -> Result<f64, Failure> {
-    let folder = tempfile::tempdir()?;
-    let on_or_off = if checkpoints { "on" } else { "off" };
-    let node = NodeProcess::start_with(folder.path(), "cpu", &format!("[checkpoints]\nenabled = \"{on_or_off}\"\n"))?;
-    let client = node.client().await?;
+    let node = start_node("cpu", checkpoints).await?;
+    let client = node.client(&[0]).await?;
     let began = Instant::now();
     for round in 0..ROUNDS {
         for key in 0..actors {
-            client.tell(Key(key), meter::Message::Add { amount: round }).await?;
+            client.tell(Key(key), tally::Message::Add { value: round }).await?;
         }
     }
-    if !client.settle(PATIENCE).await?.settled {
-        return Err("the meters did not settle".into());
-    }
+    settle(&client).await?;
     let took = began.elapsed();
-    let meter::Reply::Is { added, sum } = client.ask(Key(actors - 1), meter::Message::Read).await?;
-    if (added, sum) != (ROUNDS, (0..ROUNDS).sum()) {
-        return Err(format!("the last meter was told {added} times, with {sum} in all").into());
+    let tally::Reply::Is { count, sum } = client.ask(Key(actors - 1), tally::Message::Read).await?;
+    if (count, sum) != (ROUNDS, (0..ROUNDS).sum()) {
+        return Err(format!("the last actor was told {count} times, with a sum of {sum}").into());
     }
     client.close().await?;
     Ok(took.as_secs_f64() * 1e9 / (actors * ROUNDS) as f64)

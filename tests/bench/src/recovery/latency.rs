@@ -1,70 +1,78 @@
-//! Times an ask of a `committed` type, whose answer waits for a checkpoint and thus for the disk. It alternates with the
-//! baseline: an fsync of 4 KiB written to a file in the same folder.
+//! Times an ask of a `committed` type, whose reply waits for the disk, beside a bare fsync.
 
 use std::fs::File;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 use ringhold::Key;
+use serde_json::json;
 
-use crate::actors::{cell, meter};
-use crate::machine::{LocalNode, touch};
-use crate::{Failure, percentile};
+use super::actors::{cell, tally};
+use super::local::LocalNode;
+use super::touch;
+use crate::harness::process::raise_file_limit;
+use crate::harness::{Failure, Report, median, percentile, us_since};
 
-pub async fn run(quick: bool) -> Result<(), Failure> {
-    const CELLS: u64 = 1_000;
+const CELLS: u64 = 1_000;
+/// The pause after an ask, whose commit may still be in progress.
+const PAUSE: Duration = Duration::from_millis(2);
+
+const METHOD: &str = "\
+One ask at a time, 500 times (20 with --quick), alternating with an fsync of 4 KiB in the same directory. Then the same asks with \
+more clients connected, each of which has sent a message.";
+
+pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
+    report.section("Committed asks", METHOD);
     let times = if quick { 20 } else { 500 };
-    println!("\nlatency: one ask at a time of a committed type, {times} times, beside an fsync of 4 KiB in turns");
-    let (mut figures, mut alone) = (Vec::new(), Vec::new());
-    for committed in [false, true] {
-        let here = LocalNode::start(|config| {
-            if committed {
-                config.actors.committed = vec!["cell".into()];
-            }
-        })
-        .await?;
-        touch(&here.client, CELLS, 1).await?;
-        let mut file = File::create(here.folder.path().join("fsync"))?;
-        let (mut asks, mut fsyncs) = (Vec::new(), Vec::new());
-        for time in 0..times {
-            let began = Instant::now();
-            here.client.ask(Key(time % CELLS), cell::Message::Read).await?;
-            asks.push(began.elapsed());
-            // Wait, because the checkpoint of the previous ask may still be in progress.
-            tokio::time::sleep(Duration::from_millis(2)).await;
-            let began = Instant::now();
-            file.write_all(&[time as u8; 4096])?;
-            file.sync_data()?;
-            fsyncs.push(began.elapsed());
-        }
-        asks.sort_unstable();
-        fsyncs.sort_unstable();
-        let (p50, p99) = (percentile(&asks, 0.5), percentile(&asks, 0.99));
-        let (fsync50, fsync99) = (percentile(&fsyncs, 0.5), percentile(&fsyncs, 0.99));
-        let name = if committed { "committed" } else { "fast" };
-        println!("{name:>12}: ask p50 {p50:.1?}, p99 {p99:.1?}; fsync p50 {fsync50:.1?}, p99 {fsync99:.1?}");
-        figures.push(p50);
-        alone.push(fsync50);
-        here.end().await?;
+    let (fast, committed) = (beside_fsync(false, times).await?, beside_fsync(true, times).await?);
+    let (mut rows, mut raw) = (Vec::new(), json!({}));
+    for (name, (asks, fsyncs)) in [("fast", &fast), ("committed", &committed)] {
+        let us = |samples: &[f64], part| format!("{:.0}", percentile(samples, part));
+        rows.push(vec![name.into(), us(asks, 0.5), us(asks, 0.99), us(fsyncs, 0.5), us(fsyncs, 0.99)]);
+        raw[name] = json!({ "asks_us": asks, "fsyncs_us": fsyncs });
     }
-    println!(
-        "a committed ask takes {:.1} x an fsync (p50), {:.1} x what it takes more than a fast one",
-        figures[1].as_secs_f64() / alone[1].as_secs_f64(),
-        figures[1].saturating_sub(figures[0]).as_secs_f64() / alone[1].as_secs_f64()
-    );
-    println!("the same with so many clients connected, each of which has sent something; p50");
+    report.table(&["type", "ask p50, µs", "p99", "fsync p50, µs", "p99"], &rows);
+    let (ask, fsync) = (median(&committed.0), median(&committed.1));
+    let (whole, extra) = (ask / fsync, (ask - median(&fast.0)) / fsync);
+    report.say(&format!("A committed ask takes {whole:.1} fsyncs, which is {extra:.1} more than a fast ask.\n"));
+
+    raise_file_limit();
+    let mut rows = Vec::new();
     for clients in if quick { vec![10] } else { vec![1, 100, 1_000] } {
-        let (fast, committed) = among(clients, times).await?;
-        println!("{clients:>12}: fast {fast:.1?}, committed {committed:.1?}");
+        let (fast, committed) = among_clients(clients, times).await?;
+        rows.push(vec![clients.to_string(), format!("{fast:.0}"), format!("{committed:.0}")]);
+        raw["by_clients"][clients.to_string()] = json!({ "fast_p50_us": fast, "committed_p50_us": committed });
     }
+    report.table(&["clients", "fast p50, µs", "committed p50, µs"], &rows);
+    report.raw("latency", raw);
     Ok(())
 }
 
-/// Times an ask of a fast type and one of a committed type, with `clients` clients connected.
-async fn among(clients: usize, times: u64) -> Result<(Duration, Duration), Failure> {
+/// Returns the times of the asks and of the fsyncs, in microseconds.
+async fn beside_fsync(committed: bool, times: u64) -> Result<(Vec<f64>, Vec<f64>), Failure> {
+    let here = LocalNode::start(|config| config.actors.committed.extend(committed.then(|| "cell".to_string()))).await?;
+    touch(&here.client, CELLS, 1).await?;
+    let mut file = File::create(here.directory.path().join("fsync"))?;
+    let (mut asks, mut fsyncs) = (Vec::new(), Vec::new());
+    for time in 0..times {
+        let began = Instant::now();
+        here.client.ask(Key(time % CELLS), cell::Message::Read).await?;
+        asks.push(us_since(began));
+        tokio::time::sleep(PAUSE).await;
+        let began = Instant::now();
+        file.write_all(&[time as u8; 4096])?;
+        file.sync_data()?;
+        fsyncs.push(us_since(began));
+    }
+    here.end().await?;
+    Ok((asks, fsyncs))
+}
+
+/// Returns the median ask of a fast type and of a committed type, in microseconds.
+async fn among_clients(clients: u64, times: u64) -> Result<(f64, f64), Failure> {
     let here = LocalNode::start(|config| config.actors.committed = vec!["cell".into()]).await?;
     let mut others = Vec::new();
-    for other in 1..clients as u64 {
+    for other in 1..clients {
         let client = here.another_client().await?;
         client.ask(Key(other), cell::Message::Read).await?;
         others.push(client);
@@ -72,16 +80,14 @@ async fn among(clients: usize, times: u64) -> Result<(Duration, Duration), Failu
     let (mut fast, mut committed) = (Vec::new(), Vec::new());
     for _ in 0..times {
         let began = Instant::now();
-        here.client.ask(Key(0), meter::Message::Read).await?;
-        fast.push(began.elapsed());
+        here.client.ask(Key(0), tally::Message::Read).await?;
+        fast.push(us_since(began));
         let began = Instant::now();
         here.client.ask(Key(0), cell::Message::Read).await?;
-        committed.push(began.elapsed());
-        tokio::time::sleep(Duration::from_millis(2)).await;
+        committed.push(us_since(began));
+        tokio::time::sleep(PAUSE).await;
     }
     drop(others);
     here.end().await?;
-    fast.sort_unstable();
-    committed.sort_unstable();
-    Ok((percentile(&fast, 0.5), percentile(&committed, 0.5)))
+    Ok((median(&fast), median(&committed)))
 }

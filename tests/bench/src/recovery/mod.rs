@@ -1,39 +1,36 @@
-//! Measures what checkpoints cost, and how fast a device and a node recover from a SIGKILL, each beside its bound in the same
-//! run.
-//!
-//! `cargo run --release -p ringhold-tests --bin recovery -- [--quick] [--only SECTION]...`
-//!
-//! Each module describes its method, which is also printed with its figures. Figures are worthless if anything else runs on the
-//! machine.
+//! The cost of checkpoints, and how fast a device and a node recover from SIGKILL. Each result has its bound beside it.
 
 mod actors;
 mod growth;
 mod latency;
-mod machine;
+mod local;
 mod pause;
 mod restart;
 mod throughput;
 
-use std::process::ExitCode;
+use std::time::Duration;
 
-use clap::{Parser, ValueEnum};
-use ringhold::Registry;
-use ringhold::device::host;
+use clap::{Args, ValueEnum};
+use ringhold::client::Client;
+use ringhold::{Key, Registry};
+use ringhold_kernels::registry;
 
-/// Benchmarks checkpoints and recovery.
-#[derive(Parser)]
-#[command(name = "recovery")]
-struct Arguments {
+use crate::harness::{Cluster, Failure, Output, Report, Settings, selected, settle};
+use actors::{cell, tally};
+
+#[derive(Args)]
+pub struct Arguments {
     /// Smaller sizes and fewer repetitions: a smoke test, not a measurement.
     #[arg(long)]
     quick: bool,
     /// Only these sections.
     #[arg(long, value_enum)]
     only: Vec<Section>,
+    #[command(flatten)]
+    output: Output,
 }
 
-/// The parts of the program.
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Section {
     /// How long a device pauses for a checkpoint, compared with a memcpy of the changed bytes.
     Pause,
@@ -43,57 +40,49 @@ enum Section {
     Latency,
     /// From SIGKILL to the first answer.
     Restart,
-    /// What a message costs with checkpoints, by the number of actors.
+    /// The cost of a message with checkpoints, by the number of actors.
     Growth,
 }
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
-
-fn main() -> ExitCode {
-    // This program also serves as the measured nodes and their device hosts.
-    if std::env::args().nth(1).is_some_and(|role| role == host::ROLE || role == "node") {
-        return ringhold::cli::main(registry());
-    }
-    let arguments = Arguments::parse();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime can be made");
-    match runtime.block_on(measure(&arguments)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("recovery: {error}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn registry() -> Registry {
-    let mut registry = Registry::new();
-    registry.register::<actors::cell::Actor>().expect("no other is called so");
-    registry.register::<actors::meter::Actor>().expect("no other is called so");
-    registry
-}
-
-async fn measure(arguments: &Arguments) -> Result<(), Failure> {
-    let wanted = |section| arguments.only.is_empty() || arguments.only.contains(&section);
-    machine::print();
-    if wanted(Section::Pause) {
-        pause::run(arguments.quick).await?;
-    }
-    if wanted(Section::Throughput) {
-        throughput::run(arguments.quick).await?;
-    }
-    if wanted(Section::Latency) {
-        latency::run(arguments.quick).await?;
-    }
-    if wanted(Section::Restart) {
-        restart::run(arguments.quick).await?;
-    }
-    if wanted(Section::Growth) {
-        growth::run(arguments.quick).await?;
-    }
+pub fn register(registry: &mut Registry) -> Result<(), registry::Error> {
+    registry.register::<cell::Actor>()?.register::<tally::Actor>()?;
     Ok(())
 }
 
-/// Returns the value with the fraction `part` of the sorted figures below it.
-fn percentile<T: Copy>(sorted: &[T], part: f64) -> T {
-    sorted[((sorted.len() - 1) as f64 * part).round() as usize]
+pub async fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let quick = arguments.quick;
+    let mut report = Report::new("recovery", quick, &arguments.output)?;
+    for section in selected(Section::value_variants(), &arguments.only) {
+        let outcome = match section {
+            Section::Pause => pause::run(quick, &mut report).await,
+            Section::Throughput => throughput::run(quick, &mut report).await,
+            Section::Latency => latency::run(quick, &mut report).await,
+            Section::Restart => restart::run(quick, &mut report).await,
+            Section::Growth => growth::run(quick, &mut report).await,
+        };
+        report.end_section(section, outcome);
+    }
+    report.finish()
+}
+
+/// Starts a node as a separate process, with one device of this kind. The node abandons a GPU at its first failure.
+async fn start_node(kind: &'static str, checkpoints: bool) -> Result<Cluster, Failure> {
+    let more = [
+        if checkpoints { "checkpoints.enabled = 'on'" } else { "checkpoints.enabled = 'off'" },
+        "supervision.restart_backoff_max = '100ms'",
+        "supervision.breaker_failures = 1",
+        "supervision.breaker_retry_min = '1h'",
+        "supervision.breaker_retry_max = '1h'",
+    ];
+    let default_lease = Duration::from_millis(400);
+    Cluster::start(1, Settings { kind, more: more.map(String::from).into(), ..Settings::new(default_lease, false) })
+        .await
+}
+
+/// Changes every `step`th of `cells` cells, and waits until the messages are handled.
+async fn touch(client: &Client, cells: u64, step: u64) -> Result<(), Failure> {
+    for key in (0..cells).step_by(step as usize) {
+        client.tell(Key(key), cell::Message::Touch).await?;
+    }
+    settle(client).await
 }

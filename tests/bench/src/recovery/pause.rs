@@ -10,29 +10,20 @@ use std::ptr::null_mut;
 use std::time::{Duration, Instant};
 
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
+use serde_json::json;
 
-use crate::machine::{LocalNode, PATIENCE, touch};
-use crate::{Failure, percentile};
+use super::local::LocalNode;
+use super::touch;
+use crate::harness::{Failure, PATIENCE, Report, median, percentile, thousands, us_since};
 
 const STATE_BYTES: u64 = 256;
 
-pub async fn run(quick: bool) -> Result<(), Failure> {
-    println!("\npause: the device stands still for a checkpoint; ratios are of medians; budget: 3 x a memcpy (warm)");
-    println!(
-        "{:>9} {:>7} {:>5} {:>12} {:>12} {:>12} {:>12} {:>12} {:>7} {:>7} {:>12} {:>14}",
-        "cells",
-        "changed",
-        "times",
-        "pause p50",
-        "p99",
-        "longest",
-        "memcpy warm",
-        "memcpy fresh",
-        "x warm",
-        "x fresh",
-        "bytes",
-        "until durable"
+pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
+    report.section(
+        "The pause for a checkpoint",
+        "Times are in µs, and ratios are of medians. Budget: 3 × a warm memcpy.",
     );
+    let (mut rows, mut raw) = (Vec::new(), Vec::new());
     let sizes: &[u64] = if quick { &[1_000] } else { &[100_000, 1_000_000] };
     for cells in sizes {
         // Checkpoints are made here and at no other time.
@@ -57,42 +48,41 @@ pub async fn run(quick: bool) -> Result<(), Failure> {
                 let began = Instant::now();
                 to.copy_from_slice(black_box(&from));
                 black_box(&mut to);
-                warm.push(began.elapsed());
+                warm.push(us_since(began));
                 fresh.push(copy_to_fresh(&from)?);
                 here.device().checkpoint(&*router).await?;
                 let made = here.device().status().checkpoints.ok_or("the device makes no checkpoints")?;
-                pauses.push(Duration::from_micros(made.pause_us));
-                took.push(Duration::from_micros(made.took_us));
+                pauses.push(made.pause_us as f64);
+                took.push(made.took_us as f64);
                 bytes = made.bytes;
             }
-            for figures in [&mut pauses, &mut warm, &mut fresh, &mut took] {
-                figures.sort_unstable();
-            }
-            let (pause, warm, fresh) = (percentile(&pauses, 0.5), percentile(&warm, 0.5), percentile(&fresh, 0.5));
-            println!(
-                "{cells:>9} {percent:>6}% {times:>5} {pause:>12.1?} {:>12.1?} {:>12.1?} {warm:>12.1?} {fresh:>12.1?} {:>7.1} \
-                 {:>7.1} {bytes:>12} {:>14.1?}",
-                percentile(&pauses, 0.99),
-                pauses[pauses.len() - 1],
-                pause.as_secs_f64() / warm.as_secs_f64(),
-                pause.as_secs_f64() / fresh.as_secs_f64(),
-                percentile(&took, 0.5),
-            );
+            let times_us = [(&pauses, 0.5), (&pauses, 0.99), (&pauses, 1.0), (&warm, 0.5), (&fresh, 0.5), (&took, 0.5)];
+            let mut row = vec![thousands(*cells), format!("{percent} %"), times.to_string(), thousands(bytes)];
+            row.extend(times_us.map(|(samples, part)| format!("{:.0}", percentile(samples, part))));
+            row.extend([&warm, &fresh].map(|copies| format!("{:.1}", median(&pauses) / median(copies))));
+            rows.push(row);
+            raw.push(json!({
+                "cells": cells, "changed_percent": percent, "bytes": bytes, "pauses_us": pauses, "warm_us": warm,
+                "fresh_us": fresh, "until_durable_us": took,
+            }));
         }
         tokio::time::timeout(PATIENCE, here.end()).await??;
     }
+    let head = "cells|changed|times|bytes|pause p50|p99|longest|memcpy warm|memcpy fresh|until durable|× warm|× fresh";
+    report.table(&head.split('|').collect::<Vec<_>>(), &rows);
+    report.raw("pause", json!(raw));
     Ok(())
 }
 
-/// Times a copy of these bytes into freshly mapped memory.
-fn copy_to_fresh(from: &[u8]) -> Result<Duration, Failure> {
+/// Times a copy of these bytes into freshly mapped memory, in microseconds.
+fn copy_to_fresh(from: &[u8]) -> Result<f64, Failure> {
     let began = Instant::now();
     // SAFETY: it is a new mapping of the same size, which nothing else refers to, and it is unmapped at the end.
     unsafe {
         let to = mmap_anonymous(null_mut(), from.len(), ProtFlags::READ | ProtFlags::WRITE, MapFlags::PRIVATE)?;
         to.cast::<u8>().copy_from_nonoverlapping(from.as_ptr(), from.len());
         black_box(to);
-        let took = began.elapsed();
+        let took = us_since(began);
         munmap(to, from.len())?;
         Ok(took)
     }

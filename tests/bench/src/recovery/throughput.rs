@@ -5,24 +5,27 @@
 //! time is not a second of a core, so the rate by the CPU time of the device's process is printed too. That includes the device's
 //! work for checkpoints, but not the node's work on another core.
 
-use std::fs;
 use std::time::{Duration, Instant};
 
 use ringhold::Key;
+use serde::Serialize;
+use serde_json::json;
 
-use crate::actors::cell;
-use crate::machine::LocalNode;
-use crate::{Failure, percentile};
+use super::actors::cell;
+use super::local::LocalNode;
+use crate::harness::process::cpu_time;
+use crate::harness::{Failure, Report, median, spread};
 
 const CELLS: u64 = 10_000;
 const TOKENS: u64 = 1_000;
 
-pub async fn run(quick: bool) -> Result<(), Failure> {
+pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
     let (rounds, window) = if quick { (1, Duration::from_millis(300)) } else { (9, Duration::from_secs(2)) };
-    println!(
-        "\nthroughput: {TOKENS} tokens in a ring of {CELLS} cells, {rounds} rounds of {window:?} each; budget: 1 s at least 97 % \
-         of off"
+    let method = format!(
+        "{TOKENS} tokens in a ring of {CELLS} cells, {rounds} rounds of {window:?} each. Budget: a checkpoint every second \
+         keeps 97 % of the rate."
     );
+    report.section("Throughput with checkpoints", &method);
     let intervals = [None, Some(Duration::from_secs(1)), Some(Duration::from_millis(10))];
     let mut rounds_of = [const { Vec::new() }; 3];
     for _ in 0..rounds {
@@ -30,35 +33,24 @@ pub async fn run(quick: bool) -> Result<(), Failure> {
             rounds.push(round(*interval, window).await?);
         }
     }
-    let sorted = |rounds: &[Round], of: fn(&Round) -> f64| {
-        let mut rates: Vec<f64> = rounds.iter().map(of).collect();
-        rates.sort_by(f64::total_cmp);
-        rates
-    };
-    let median = |rounds: &[Round], of| percentile(&sorted(rounds, of), 0.5);
+    let (mut rows, mut raw) = (Vec::new(), json!({}));
     for (interval, rounds) in intervals.iter().zip(&rounds_of) {
         let name = interval.map_or("off".into(), |interval| format!("every {interval:?}"));
-        let made: u64 = rounds.iter().map(|round| round.checkpoints).sum();
-        print!("{name:>12}, {made:>4} checkpoints:");
-        for (of, by) in
-            [((|round| round.per_s) as fn(&Round) -> f64, "the clock"), (|round| round.per_cpu_s, "CPU time")]
-        {
-            let (rates, off) = (sorted(rounds, of), median(&rounds_of[0], of));
-            let middle = percentile(&rates, 0.5);
-            print!(
-                " {:>6.1} M/s ({:.1} to {:.1}), {:>5.1} % of off, by {by};",
-                middle / 1e6,
-                rates[0] / 1e6,
-                rates[rates.len() - 1] / 1e6,
-                middle / off * 100.0
-            );
+        let mut row = vec![name.clone(), rounds.iter().map(|round| round.checkpoints).sum::<u64>().to_string()];
+        for rate in [(|round| round.per_s) as fn(&Round) -> f64, |round| round.per_cpu_s] {
+            let [rates, off] = [rounds, &rounds_of[0]].map(|rounds| rounds.iter().map(rate).collect::<Vec<f64>>());
+            row.extend([spread(&rates, 0), format!("{:.1} %", median(&rates) / median(&off) * 100.0)]);
         }
-        println!();
+        rows.push(row);
+        raw[name] = json!(rounds);
     }
+    report.table(&["checkpoints", "made", "messages a second", "of off", "by CPU time", "of off"], &rows);
+    report.raw("throughput", raw);
     Ok(())
 }
 
 /// Messages per second, and the checkpoints made meanwhile.
+#[derive(Serialize)]
 struct Round {
     per_s: f64,
     per_cpu_s: f64,
@@ -78,15 +70,15 @@ async fn round(interval: Option<Duration>, window: Duration) -> Result<Round, Fa
     here.client.flush().await?;
     // Everything has been touched and is warm.
     tokio::time::sleep(window / 4).await;
-    let look = || {
+    let sample = || {
         let status = here.device().status();
-        let cpu = cpu(status.pid.ok_or("the device has no process")?)?;
+        let cpu = cpu_time(status.pid.ok_or("the device has no process")?)?;
         let checkpoints = status.checkpoints.map_or(0, |checkpoints| checkpoints.count);
         Ok::<_, Failure>((Instant::now(), status.handled, cpu, checkpoints))
     };
-    let before = look()?;
+    let before = sample()?;
     tokio::time::sleep(window).await;
-    let after = look()?;
+    let after = sample()?;
     let handled = (after.1 - before.1) as f64;
     // The device would never become idle. Dropping the node kills its host.
     drop(here);
@@ -95,12 +87,4 @@ async fn round(interval: Option<Duration>, window: Duration) -> Result<Round, Fa
         per_cpu_s: handled / (after.2 - before.2).as_secs_f64(),
         checkpoints: after.3 - before.3,
     })
-}
-
-/// Returns a process's user and system time so far, from `/proc/PID/stat`, which counts in hundredths of a second.
-fn cpu(pid: u32) -> Result<Duration, Failure> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    let ticks = |number: usize| fields.get(number).and_then(|text| text.parse::<u64>().ok()).ok_or("a strange stat");
-    Ok(Duration::from_millis((ticks(11)? + ticks(12)?) * 10))
 }

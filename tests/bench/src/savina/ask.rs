@@ -2,7 +2,7 @@
 //!
 //! *Spinning*: asks follow back to back, and the asker polls for the answer. *Parked*: a pause precedes each ask, so that
 //! whatever runs the actor has gone to sleep, and the asker sleeps until the answer wakes it. The time to wake an idle core
-//! depends on the machine. So each figure is compared with a bare program that does the same with two threads and one atomic
+//! depends on the machine. So each result is compared with a bare program that does the same with two threads and one atomic
 //! word.
 
 use std::future::Future;
@@ -15,11 +15,14 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
+use serde_json::json;
 use tokio::sync::oneshot;
 
-use crate::ours;
-use crate::peers::actix::Actix;
-use crate::peers::{self, Flavour};
+use super::definitions::RUNNERS;
+use super::ours;
+use super::peers::actix::Actix;
+use super::peers::{self, Flavour};
+use crate::harness::{Report, percentile, rounded, us_since};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
@@ -37,7 +40,7 @@ impl Mode {
         }
     }
 
-    /// Waits for an answer the way the mode says.
+    /// Waits for an answer by spinning or by parking.
     pub fn wait<T>(self, future: impl Future<Output = T>) -> T {
         match self {
             Mode::Spinning => spin_on(future),
@@ -62,11 +65,11 @@ impl Asks {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Latency {
-    pub p50: Duration,
-    pub p99: Duration,
+    p50_us: f64,
+    p99_us: f64,
 }
 
-/// Makes the mode's number of asks, and returns their sorted times. The first tenth warms up and is not counted.
+/// Makes the mode's number of asks, and returns their percentiles. The first tenth warms up and is not counted.
 ///
 /// `ask` must return its argument plus something, so that no answer can be a stale one.
 pub fn sample(mode: Mode, asks: &Asks, mut ask: impl FnMut(u64) -> u64) -> Latency {
@@ -82,30 +85,40 @@ pub fn sample(mode: Mode, asks: &Asks, mut ask: impl FnMut(u64) -> u64) -> Laten
         }
         let start = Instant::now();
         let answer = ask(i as u64 + 1);
-        let elapsed = start.elapsed();
+        let elapsed = us_since(start);
         assert!(answer > i as u64, "an answer older than its ask");
         if i >= warm_up {
             taken.push(elapsed);
         }
     }
-    percentiles(taken)
+    Latency { p50_us: rounded(percentile(&taken, 0.5), 2), p99_us: rounded(percentile(&taken, 0.99), 2) }
 }
 
-pub fn percentiles(mut taken: Vec<Duration>) -> Latency {
-    taken.sort();
-    Latency { p50: taken[taken.len() / 2], p99: taken[taken.len() * 99 / 100] }
+/// The result of one runner on one flavour.
+struct Row {
+    name: &'static str,
+    flavour: &'static str,
+    mode: Mode,
+    latency: Latency,
 }
 
-/// One line of the section.
-pub struct Row {
-    pub name: &'static str,
-    pub flavour: &'static str,
-    pub mode: Mode,
-    pub latency: Latency,
+pub fn run(quick: bool, report: &mut Report) {
+    report.section("Asks from another thread", "Each runner counts with its faster flavour.");
+    let rows = measure(if quick { &Asks::QUICK } else { &Asks::FULL });
+    let (mut table, mut raw) = (Vec::new(), json!({}));
+    for (mode, name) in Mode::BOTH.into_iter().flat_map(|mode| RUNNERS.map(|name| (mode, name))) {
+        let rows = rows.iter().filter(|row| row.name == name && row.mode == mode);
+        let Some(row) = rows.min_by(|a, b| a.latency.p50_us.total_cmp(&b.latency.p50_us)) else { continue };
+        let Latency { p50_us, p99_us } = row.latency;
+        table.push(vec![mode.name().into(), name.into(), p50_us.to_string(), p99_us.to_string(), row.flavour.into()]);
+        raw[mode.name()][name] = json!({ "p50_us": p50_us, "p99_us": p99_us, "flavour": row.flavour });
+    }
+    report.table(&["asker", "runner", "p50, µs", "p99", "flavour"], &table);
+    report.raw("ask", raw);
 }
 
 /// Measures Ringhold, every peer on each of its flavours, and the bare program, in both modes.
-pub fn run(asks: &Asks) -> Vec<Row> {
+fn measure(asks: &Asks) -> Vec<Row> {
     let mut rows = Vec::new();
     for mode in Mode::BOTH {
         let latency = ours::asks(mode, asks);
@@ -146,7 +159,7 @@ impl<T> Serve<T> {
     }
 }
 
-/// Runs a framework on a thread of its own while `measure` asks the actor it hands over.
+/// Runs a framework on a dedicated thread while `measure` asks the actor it hands over.
 fn while_serving<T: Send + 'static, R>(
     server: impl FnOnce(Serve<T>) + Send + 'static,
     measure: impl FnOnce(&T) -> R,

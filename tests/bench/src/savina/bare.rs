@@ -1,14 +1,14 @@
-//! The bare loop: what a person would write by hand on one thread, with no runtime.
+//! The bare loop: each case written by hand on one thread, with no runtime.
 //!
 //! It has one queue of (actor, message), the actors' states in a `Vec`, and one `match` over all kinds of actors and messages in
 //! the program. It has no id lookups, hashing, allocation per message, stamps, counters or other threads. This is the baseline
-//! for what a runtime costs.
+//! for a runtime's overhead.
 
 use std::collections::VecDeque;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use crate::definitions::{BIG_ACTORS, Case, FORK_JOIN_ACTORS, RING_ACTORS, Runner, Shape, partner, seed};
+use super::definitions::{BIG_ACTORS, Case, FORK_JOIN_ACTORS, RING_ACTORS, Runner, Shape, partner, seed};
 
 pub struct Bare;
 

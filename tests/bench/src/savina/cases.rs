@@ -1,61 +1,50 @@
-//! Repetitions: every runner in turn, several times, each long enough to time.
+//! Runs the Savina cases: every runner in turn, several times, each long enough to time.
 
-use std::io::{IsTerminal, Write, stderr};
 use std::time::Duration;
 
-use crate::definitions::{Case, Runner, Shape};
+use serde_json::{Value, json};
 
-/// How long and how often.
-#[derive(Clone, Copy, Debug)]
-pub struct Plan {
-    pub shape: Shape,
-    pub repetitions: u32,
-    /// The duration that `n` is chosen to reach. A case exceeds it if even its smallest `n` does.
-    pub repetition_min: Duration,
+use super::definitions::{Case, RUNNERS, Runner, Shape};
+use super::ours::Ours;
+use crate::harness::{Report, median, percentile, progress, rounded, spread};
+
+/// The results of one runner in one case.
+struct Row {
+    name: &'static str,
+    flavour: &'static str,
+    /// The operations per second of each repetition.
+    rates: Vec<f64>,
 }
 
-impl Plan {
-    pub const FULL: Plan = Plan { shape: Shape::FULL, repetitions: 5, repetition_min: Duration::from_millis(250) };
-    pub const QUICK: Plan = Plan { shape: Shape::QUICK, repetitions: 3, repetition_min: Duration::from_millis(30) };
-}
-
-/// What one runner did in one case.
-pub struct Row {
-    pub name: &'static str,
-    pub flavour: &'static str,
-    /// Operations per second of each repetition, sorted.
-    pub rates: Vec<f64>,
-}
-
-impl Row {
-    pub fn median(&self) -> f64 {
-        median(&self.rates)
+pub fn run(quick: bool, cases: &[Case], runners: &[Box<dyn Runner>], repetitions: Option<u32>, report: &mut Report) {
+    report.section("Savina cases", "Each runner counts with its faster flavour. Rates are medians, with their range.");
+    let (shape, usual, run_min_ms) = if quick { (Shape::QUICK, 3, 30) } else { (Shape::FULL, 5, 250) };
+    let mut raw = json!({});
+    for &case in cases {
+        let rows = measure(case, runners, &shape, repetitions.unwrap_or(usual), Duration::from_millis(run_min_ms));
+        raw[case.name()] = report_case(case, &rows, report);
+        if case == Case::ThreadRing {
+            report_hop(&rows, report);
+        }
     }
+    report.raw("cases", raw);
 }
 
-/// Runs `case`. An untimed first run of each runner determines its `n`. Within each repetition all runners then take turns, so
-/// that a temporary slowdown of the machine affects them all.
-pub fn run(case: Case, runners: &[Box<dyn Runner>], plan: &Plan) -> Vec<Row> {
-    let sizes: Vec<u64> = runners
-        .iter()
-        .map(|runner| {
-            progress(case, runner.as_ref(), "warm-up");
-            size(case, runner.as_ref(), &plan.shape, plan.repetition_min)
-        })
-        .collect();
+/// Untimed first runs determine each runner's `n`. Within each repetition all runners then take turns, so that a temporary slowdown
+/// of the machine affects them all.
+fn measure(case: Case, runners: &[Box<dyn Runner>], shape: &Shape, repetitions: u32, run_min: Duration) -> Vec<Row> {
+    let sizes: Vec<u64> = runners.iter().map(|runner| size(case, runner.as_ref(), shape, run_min)).collect();
     let mut rows: Vec<Row> = runners
         .iter()
         .map(|runner| Row { name: runner.name(), flavour: runner.flavour(), rates: Vec::new() })
         .collect();
-    for repetition in 1..=plan.repetitions {
+    for repetition in 1..=repetitions {
         for ((runner, row), n) in runners.iter().zip(&mut rows).zip(&sizes) {
-            progress(case, runner.as_ref(), &format!("{repetition}/{}", plan.repetitions));
-            let elapsed = runner.run(case, &plan.shape, *n);
-            row.rates.push(case.operations(&plan.shape, *n) as f64 / elapsed.as_secs_f64());
+            let elapsed = runner.run(case, shape, *n);
+            row.rates.push(case.operations(shape, *n) as f64 / elapsed.as_secs_f64());
         }
+        progress(case.name(), repetition as usize, repetitions as usize);
     }
-    clear_progress();
-    rows.iter_mut().for_each(|row| row.rates.sort_by(f64::total_cmp));
     rows
 }
 
@@ -68,30 +57,53 @@ pub fn size(case: Case, runner: &dyn Runner, shape: &Shape, run_min: Duration) -
         if elapsed >= wanted {
             return n;
         }
-        // A short run says little about a long one, so grow at most 100-fold.
+        // A short run predicts a long one poorly, so grow at most 100-fold.
         n = (n as f64 * (wanted / elapsed * 1.1).min(100.0)).ceil() as u64;
     }
     n
 }
 
-fn progress(case: Case, runner: &dyn Runner, what: &str) {
-    if stderr().is_terminal() {
-        eprint!("\r\x1b[2K{}: {} on {} ({what})", case.name(), runner.name(), runner.flavour());
-        let _ = stderr().flush();
-    }
+fn fastest(rows: &[Row], is_wanted: impl Fn(&Row) -> bool) -> Option<&Row> {
+    rows.iter().filter(|row| is_wanted(row)).max_by(|a, b| median(&a.rates).total_cmp(&median(&b.rates)))
 }
 
-pub fn clear_progress() {
-    if stderr().is_terminal() {
-        eprint!("\r\x1b[2K");
+/// Prints one case, and returns its JSON.
+fn report_case(case: Case, rows: &[Row], report: &mut Report) -> Value {
+    let all = rows.iter().map(|row| {
+        let [low, median, high] = [0.0, 0.5, 1.0].map(|part| percentile(&row.rates, part).round());
+        json!({
+            "runner": row.name, "flavour": row.flavour, "median": median, "low": low, "high": high,
+            "repetitions": row.rates.len(),
+        })
+    });
+    let mut raw = json!({ "unit": case.unit(), "ratios": {}, "flavours": {}, "all": all.collect::<Value>() });
+    let ours = fastest(rows, |row| row.name == "ours").map(|row| median(&row.rates));
+    let mut table = Vec::new();
+    for name in RUNNERS {
+        let Some(row) = fastest(rows, |row| row.name == name) else { continue };
+        raw[name] = json!(median(&row.rates).round());
+        raw["flavours"][name] = json!(row.flavour);
+        let ratio = ours.filter(|_| name != "ours").map(|ours| ours / median(&row.rates));
+        if let Some(ratio) = ratio {
+            raw["ratios"][name] = json!(rounded(ratio, 3));
+        }
+        let ratio = ratio.map(|ratio| format!("{ratio:.2} ×")).unwrap_or_default();
+        table.push(vec![name.into(), spread(&row.rates, 0), ratio, row.flavour.into()]);
     }
+    report.table(&[case.name(), case.unit(), "ours is", "flavour"], &table);
+    raw
 }
 
-/// Returns the middle of sorted figures, or the mean of the middle two.
-pub fn median(sorted: &[f64]) -> f64 {
-    match sorted.len() {
-        0 => f64::NAN,
-        len if len % 2 == 1 => sorted[len / 2],
-        len => (sorted[len / 2 - 1] + sorted[len / 2]) / 2.0,
+/// Reports the time of one hop, from the rows of [`Case::ThreadRing`]. Ringhold's result is for one worker.
+fn report_hop(rows: &[Row], report: &mut Report) {
+    let (mut table, mut raw) = (Vec::new(), json!({}));
+    for name in RUNNERS {
+        let is_wanted = |row: &Row| row.name == name && (name != "ours" || row.flavour == Ours::OneWorker.flavour());
+        let Some(row) = fastest(rows, is_wanted) else { continue };
+        let ns = rounded(1e9 / median(&row.rates), 1);
+        table.push(vec![name.into(), ns.to_string()]);
+        raw[name] = json!(ns);
     }
+    report.table(&["one hop of the ring (ours on one worker)", "ns"], &table);
+    report.raw("hop_ns", raw);
 }

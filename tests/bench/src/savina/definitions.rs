@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-/// One Savina case. `n` in [`Runner::run`] is what grows until a repetition is long enough to time.
+/// One Savina case. `n` in [`Runner::run`] grows until a repetition is long enough to time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Case {
     /// Two actors with one message in flight. `n` pings, each answered by a pong: 2 n messages.
@@ -86,9 +86,12 @@ impl Shape {
     pub const QUICK: Shape = Shape { counting_batch: 100_000, fork_join_messages: 10, create_actors: 10_000 };
 }
 
+/// Ringhold first, then its peers.
+pub const RUNNERS: [&str; 5] = ["ours", "ractor", "kameo", "actix", "bare_loop"];
+
 /// One way of running the cases: a framework on one flavour of its runtime.
 pub trait Runner {
-    /// Returns the framework: one of [`crate::report::RUNNERS`].
+    /// Returns the framework: one of [`RUNNERS`].
     fn name(&self) -> &'static str;
 
     /// Returns the flavour. The report keeps the better one for each case.
@@ -98,7 +101,7 @@ pub trait Runner {
     /// waiting thread learns of the end.
     ///
     /// # Panics
-    /// If the actors' own counts say that anything was lost or done twice.
+    /// If the actors' own counts show that anything was lost or done twice.
     fn run(&self, case: Case, shape: &Shape, n: u64) -> Duration;
 }
 

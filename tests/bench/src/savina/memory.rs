@@ -1,118 +1,84 @@
-//! What an idle actor costs in memory, and how fast Ringhold creates actors.
+//! The memory of an idle actor, and how fast Ringhold creates actors.
 //!
-//! Each runner is measured in its own process, because memory that an earlier section has freed would hide what a later one
-//! takes. An idle actor holds 8 bytes of state, has handled one message, and is reachable. For the peers, the reference that
-//! makes it reachable is part of the cost.
-
-use std::process::Command;
+//! Each runner is measured in a new process, because reusing memory that an earlier section has freed would hide the growth. An idle
+//! actor holds 8 bytes of state, has handled one message, and is reachable. For the peers, the reference that makes the actor
+//! reachable is part of the cost.
 
 use serde_json::{Value, json};
 
-use crate::bench::median;
-use crate::ours;
-use crate::peers::actix::Actix;
-use crate::peers::{self, Flavour};
+use super::ours;
+use super::peers::actix::Actix;
+use super::peers::{self, Flavour};
+use crate::harness::process::{memory_bytes, this_program};
+use crate::harness::{Failure, Report, grouped, median, rounded, thousands};
 
-/// How many idle actors.
-#[derive(Clone, Copy, Debug)]
-pub struct Population {
-    pub ours: u64,
-    /// Fewer, because some peers take gigabytes for a million. The cost per actor does not depend on the number.
-    pub peers: u64,
-}
+/// The first argument of the measuring process. The runner and the number of actors follow.
+pub const ROLE: &str = "idle-actors";
+const STATE_BYTES: u64 = 8;
+const CREATION_REPETITIONS: usize = 5;
 
-impl Population {
-    pub const FULL: Population = Population { ours: 1_000_000, peers: 100_000 };
-    pub const QUICK: Population = Population { ours: 200_000, peers: 10_000 };
-
-    pub fn of(&self, name: &str) -> u64 {
-        if name == "ours" { self.ours } else { self.peers }
+pub fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
+    report.section("Idle actors", "The bytes of an actor beyond its 8 bytes of state.");
+    // Some peers need gigabytes for a million actors. The cost per actor does not depend on the number.
+    let (of_ours, of_peers): (u64, u64) = if quick { (200_000, 10_000) } else { (1_000_000, 100_000) };
+    let (mut rows, mut raw) = (Vec::new(), json!({}));
+    for (name, actors) in [("ours", of_ours), ("ractor", of_peers), ("kameo", of_peers), ("actix", of_peers)] {
+        let output = this_program(ROLE)?.args([name, &actors.to_string()]).output()?;
+        let result: Value = serde_json::from_slice(&output.stdout).map_err(|_| {
+            format!("cannot measure {name}: {}: {}", output.status, String::from_utf8_lossy(&output.stderr))
+        })?;
+        let fields = ["rss_bytes_over_state", "own_account_bytes_over_state", "created_per_s"];
+        let values = fields.map(|field| result[field].as_f64().map(|value| grouped(value, 0)).unwrap_or_default());
+        rows.push([name.into(), thousands(actors)].into_iter().chain(values).collect());
+        if name == "ours" {
+            report.raw("creations_per_s", result["created_per_s"].clone());
+        }
+        raw[name] = result;
     }
+    report.table(&["", "actors", "resident bytes", "bytes in the device's tables", "created a second"], &rows);
+    report.raw("idle_actors", raw);
+    Ok(())
 }
 
-pub const STATE_BYTES: u64 = 8;
-
-/// What the process of one runner prints.
-pub struct Idle {
-    pub name: &'static str,
-    pub actors: u64,
-    /// Growth of the resident set, state included, for each actor.
-    pub rss_bytes: f64,
-    /// Only for Ringhold. `fork_join_create` shows how fast the others are.
-    pub created_per_s: Option<f64>,
-    /// The runtime's own figure for its overhead per actor, if it keeps one.
-    pub own_account_bytes: Option<f64>,
-}
-
-/// Measures `name` in a process of its own.
-pub fn run(name: &'static str, population: &Population) -> Result<Idle, String> {
-    let actors = population.of(name);
-    let program = std::env::current_exe().map_err(|error| format!("finding this program: {error}"))?;
-    let output = Command::new(program)
-        .args(["--memory-child", name, "--memory-actors", &actors.to_string()])
-        .output()
-        .map_err(|error| format!("starting the process that measures {name}: {error}"))?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let line: Value = serde_json::from_str(text.lines().last().unwrap_or_default()).map_err(|_| {
-        format!(
-            "the process that measures {name} ended with {}: {}",
-            output.status,
-            String::from_utf8_lossy(&output.stderr)
-        )
-    })?;
-    Ok(Idle {
-        name,
-        actors,
-        rss_bytes: line["rss_bytes"].as_f64().unwrap_or(f64::NAN),
-        created_per_s: line["created_per_s"].as_f64(),
-        own_account_bytes: line["own_account_bytes"].as_f64(),
-    })
-}
-
-/// Runs the measuring process, which prints one line of JSON.
-pub fn child(name: &str, actors: u64) -> Result<(), String> {
-    let line = match name {
+/// Runs the measuring process, which prints one JSON object.
+pub fn child() -> Result<(), Failure> {
+    let arguments: Vec<String> = std::env::args().skip(2).collect();
+    let [name, actors] = &arguments[..] else { return Err(format!("usage: {ROLE} RUNNER ACTORS").into()) };
+    let actors = actors.parse()?;
+    let result = match name.as_str() {
         "ractor" => Flavour::CurrentThread.block_on(measure(actors, peers::ractor::idle(actors))),
         "kameo" => Flavour::CurrentThread.block_on(measure(actors, peers::kameo::idle(actors))),
         "actix" => Actix::OneArbiter.block_on(async |place| measure(actors, peers::actix::idle(place, actors)).await),
-        "ours" => ours(actors),
-        _ => return Err(format!("--memory-child {name}: must be ours, ractor, kameo or actix")),
+        _ => measure_ours(actors),
     };
-    println!("{line}");
+    println!("{result}");
     Ok(())
 }
 
 async fn measure<T>(actors: u64, create: impl Future<Output = T>) -> Value {
     let rss_before = rss_bytes();
-    let idle = create.await;
-    let grown = rss_bytes().saturating_sub(rss_before);
-    drop(idle);
-    json!({ "rss_bytes": grown as f64 / actors as f64 })
+    let _idle = create.await;
+    growth(actors, rss_before)
 }
 
-fn ours(actors: u64) -> Value {
+fn measure_ours(actors: u64) -> Value {
     let rss_before = rss_bytes();
     let first = ours::idle(actors);
-    let grown = rss_bytes().saturating_sub(rss_before);
-    let table_bytes = first.table_bytes;
+    let mut result = growth(actors, rss_before);
+    result["own_account_bytes_over_state"] = json!(rounded(first.table_bytes - STATE_BYTES as f64, 1));
     drop(first);
     // Measure the creation rate on fresh devices.
-    let mut rates: Vec<f64> =
+    let rates: Vec<f64> =
         (0..CREATION_REPETITIONS).map(|_| actors as f64 / ours::idle(actors).elapsed.as_secs_f64()).collect();
-    rates.sort_by(f64::total_cmp);
-    json!({
-        "rss_bytes": grown as f64 / actors as f64,
-        "created_per_s": median(&rates),
-        "own_account_bytes": table_bytes - STATE_BYTES as f64,
-    })
+    result["created_per_s"] = json!(median(&rates).round());
+    result
 }
 
-const CREATION_REPETITIONS: usize = 5;
+fn growth(actors: u64, rss_before: u64) -> Value {
+    let bytes = rss_bytes().saturating_sub(rss_before) as f64 / actors as f64 - STATE_BYTES as f64;
+    json!({ "actors": actors, "state_bytes": STATE_BYTES, "rss_bytes_over_state": rounded(bytes, 1) })
+}
 
-/// Returns the resident set size of this process.
-pub fn rss_bytes() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let kib =
-        status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB")?.trim().parse().ok());
-    kib.unwrap_or(0u64) * 1024
+fn rss_bytes() -> u64 {
+    memory_bytes(std::process::id(), "VmRSS").unwrap_or(0)
 }

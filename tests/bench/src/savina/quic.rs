@@ -1,282 +1,205 @@
-//! The cost of the network: a bare quinn stream over loopback, compared with Ringhold's client and node over loopback.
+//! The cost of the network: Ringhold's clients and node over loopback, beside bare quinn connections.
 //!
-//! All endpoints are in this process. Each server has its own thread and tokio current-thread runtime. Both clients share
-//! another, on which they take turns.
+//! All endpoints are in this process. Each server has a dedicated thread with a current-thread runtime. The clients share a third
+//! thread, on which they take turns.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
-use quinn::{ClientConfig, Connection, Endpoint, RecvStream, SendStream};
+use ringhold::Key;
 use ringhold::client::{Client, Options};
-use ringhold::config;
-use ringhold::config::Config;
+use ringhold::config::{self, Config};
 use ringhold::device::host::RealDevices;
 use ringhold::node::{Environment, Node, Storage};
-use ringhold::{Key, Registry};
 use ringhold_kernels::message::HEADER_BYTES;
 use ringhold_kernels::plain::Plain;
-use ringhold_wire::counters::Counters;
-use ringhold_wire::network::{Network, RealNetwork};
-use ringhold_wire::tls::{Authority, NODE_NAME, Role};
-use ringhold_wire::transport::{client_config, client_endpoint, server_endpoint};
+use ringhold_wire::network::RealNetwork;
+use ringhold_wire::tls::{Authority, Identity, Role};
+use serde_json::json;
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 
-use crate::ask::{Latency, percentiles};
-use crate::ours::actors::echo;
-use crate::ours::register;
-use crate::peers::Flavour;
-
-/// A message on the wire: a header and a small payload.
-pub const MESSAGE_BYTES: usize = 64;
-/// The size of each write to the stream.
-pub const WRITE_BYTES: usize = 64 * 1024;
-
-/// The number of asks, tells and repetitions.
-#[derive(Clone, Copy, Debug)]
-pub struct Load {
-    pub asks: usize,
-    pub tells: u64,
-    pub repetitions: u32,
-}
-
-impl Load {
-    pub const FULL: Load = Load { asks: 20_000, tells: 8 << 20, repetitions: 5 };
-    pub const QUICK: Load = Load { asks: 1_000, tells: 1 << 19, repetitions: 3 };
-}
-
-/// The results of one side.
-pub struct Figures {
-    pub ask: Latency,
-    /// Messages per second, from the first write until the sender knows that the last was handled; sorted.
-    pub tells_per_s: Vec<f64>,
-}
-
-pub type Failure = Box<dyn std::error::Error + Send + Sync>;
-
-/// Measures Ringhold and the bare program. Their clients share one runtime and take turns.
-pub fn run(load: &Load) -> Result<(Figures, Figures), Failure> {
-    let network: Arc<dyn Network> = Arc::new(RealNetwork);
-    let authority = Authority::in_memory(&*network)?;
-    let (stop_node, node_stopped) = oneshot::channel();
-    let (node, node_address) = serve_node(&network, &authority, node_stopped)?;
-    let (bare, bare_address) = serve_bare(&network, &authority)?;
-
-    let figures = Flavour::CurrentThread.block_on(async {
-        let identity = authority.identity(Role::Client, &*network)?;
-        let bare = Bare::connect(&network, client_config(&network, &identity)?, bare_address).await?;
-        let options = Options::new(node_address.to_string(), identity).with::<echo::Actor>();
-        let ours = Ours { client: Client::connect(options).await? };
-        let figures = take_turns(&ours, bare, load).await?;
-        ours.client.close().await?;
-        Ok::<_, Failure>(figures)
-    });
-    drop(stop_node);
-    node.join().expect("the node's thread does not panic")?;
-    bare.join().expect("the bare server's thread does not panic")?;
-    figures
-}
-
-/// Alternates between both. The first turn of each warms up and is not counted.
-async fn take_turns(ours: &Ours, mut bare: Bare, load: &Load) -> Result<(Figures, Figures), Failure> {
-    let (mut our_asks, mut bare_asks) = (Vec::new(), Vec::new());
-    for turn in 0..=ASK_TURNS {
-        let asks = load.asks / ASK_TURNS;
-        let (ours, bare) = (ours.asks(asks).await?, bare.echoes(asks).await?);
-        if turn > 0 {
-            our_asks.extend(ours);
-            bare_asks.extend(bare);
-        }
-    }
-    let bare = bare.end_echoes()?;
-    let (mut our_tells, mut bare_tells) = (Vec::new(), Vec::new());
-    for turn in 0..=load.repetitions {
-        let ours = ours.tells(load.tells, turn).await?;
-        let bare = bare.stream(load.tells).await?;
-        if turn > 0 {
-            our_tells.push(load.tells as f64 / ours.as_secs_f64());
-            bare_tells.push(load.tells as f64 / bare.as_secs_f64());
-        }
-    }
-    bare.end().await;
-    our_tells.sort_by(f64::total_cmp);
-    bare_tells.sort_by(f64::total_cmp);
-    Ok((
-        Figures { ask: percentiles(our_asks), tells_per_s: our_tells },
-        Figures { ask: percentiles(bare_asks), tells_per_s: bare_tells },
-    ))
-}
+use super::ours::actors::echo;
+use crate::harness::process::raise_file_limit;
+use crate::harness::quic::{self, Bare, LOOPBACK, MESSAGE_BYTES, Windows};
+use crate::harness::{Failure, Report, grouped, join_all, median, on_this_thread, percentile, rounded, us_since};
 
 const ASK_TURNS: usize = 10;
-pub const LOOPBACK: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
-
-pub type Serving = (JoinHandle<Result<(), Failure>>, SocketAddr);
-
-/// Starts a node with an in-process CPU device of one worker.
-pub fn serve_node(
-    network: &Arc<dyn Network>,
-    authority: &Authority,
-    stopped: oneshot::Receiver<()>,
-) -> Result<Serving, Failure> {
-    let network = network.clone();
-    let storage = Storage::in_memory("savina", authority.identity(Role::Node, &*network)?);
-    let (to_client, address) = mpsc::channel();
-    let thread = thread::spawn(move || {
-        Flavour::CurrentThread.block_on(async {
-            let mut config = Config::default();
-            config.node.listen = LOOPBACK;
-            config.devices.0[0].workers = Some(1);
-            config.devices.0[0].host = config::Host::InProcess;
-            let mut registry = Registry::new();
-            register(&mut registry)?;
-            let environment = Environment { network, devices: Arc::new(RealDevices::default()), storage };
-            let node = Node::start(&config, registry, environment).await?;
-            to_client.send(node.address())?;
-            let _ = stopped.await;
-            node.drain().await;
-            Ok(())
-        })
-    });
-    Ok((thread, address.recv().map_err(|_| "the node did not start")?))
-}
-
-/// Starts an endpoint with the code that sets up a node's: the same windows, datagram sizes, ciphers and certificates.
-fn serve_bare(network: &Arc<dyn Network>, authority: &Authority) -> Result<Serving, Failure> {
-    let network = network.clone();
-    let identity = authority.identity(Role::Node, &*network)?;
-    let (to_client, address) = mpsc::channel();
-    let thread = thread::spawn(move || {
-        Flavour::CurrentThread.block_on(async {
-            let endpoint = server_endpoint(&network, LOOPBACK, &identity, &Arc::new(Counters::default()))?;
-            to_client.send(endpoint.local_addr()?)?;
-            answer(endpoint).await
-        })
-    });
-    Ok((thread, address.recv().map_err(|_| "the bare server did not start")?))
-}
-
-/// Echoes the first stream, and answers each later stream with the number of bytes that it carried.
-async fn answer(endpoint: Endpoint) -> Result<(), Failure> {
-    let connection = endpoint.accept().await.ok_or("the endpoint closed")?.await?;
-    let (mut send, mut receive) = connection.accept_bi().await?;
-    let mut message = [0; MESSAGE_BYTES];
-    while receive.read_exact(&mut message).await.is_ok() {
-        send.write_all(&message).await?;
-    }
-    while let Ok((mut send, mut receive)) = connection.accept_bi().await {
-        let mut bytes = 0u64;
-        while let Some(chunk) = receive.read_chunk(usize::MAX, true).await? {
-            bytes += chunk.bytes.len() as u64;
-        }
-        send.write_all(&bytes.to_le_bytes()).await?;
-        send.finish()?;
-    }
-    endpoint.wait_idle().await;
-    Ok(())
-}
-
-/// The client's end of the bare program.
-struct Bare {
-    endpoint: Endpoint,
-    connection: Connection,
-    echo: (SendStream, RecvStream),
-}
-
-impl Bare {
-    async fn connect(network: &Arc<dyn Network>, config: ClientConfig, address: SocketAddr) -> Result<Bare, Failure> {
-        let endpoint = client_endpoint(network, address)?;
-        let connection = endpoint.connect_with(config, address, NODE_NAME)?.await?;
-        let echo = connection.open_bi().await?;
-        Ok(Bare { endpoint, connection, echo })
-    }
-
-    async fn echoes(&mut self, asks: usize) -> Result<Vec<Duration>, Failure> {
-        let (send, receive) = &mut self.echo;
-        let mut taken = Vec::with_capacity(asks);
-        let mut answer = [0; MESSAGE_BYTES];
-        for i in 0..asks {
-            let start = Instant::now();
-            send.write_all(&[i as u8; MESSAGE_BYTES]).await?;
-            receive.read_exact(&mut answer).await?;
-            taken.push(start.elapsed());
-            assert_eq!(answer, [i as u8; MESSAGE_BYTES]);
-        }
-        Ok(taken)
-    }
-
-    fn end_echoes(mut self) -> Result<Streaming, Failure> {
-        self.echo.0.finish()?;
-        Ok(Streaming { endpoint: self.endpoint, connection: self.connection })
-    }
-}
-
-/// The bare program once it streams.
-struct Streaming {
-    endpoint: Endpoint,
-    connection: Connection,
-}
-
-impl Streaming {
-    /// Times a stream until the receiver confirms that it has read everything.
-    async fn stream(&self, messages: u64) -> Result<Duration, Failure> {
-        let bytes = messages * MESSAGE_BYTES as u64;
-        let block = vec![0xa5; WRITE_BYTES];
-        let start = Instant::now();
-        let (mut send, mut receive) = self.connection.open_bi().await?;
-        let mut left = bytes;
-        while left > 0 {
-            let now = left.min(WRITE_BYTES as u64);
-            send.write_all(&block[..now as usize]).await?;
-            left -= now;
-        }
-        send.finish()?;
-        let mut arrived = [0; 8];
-        receive.read_exact(&mut arrived).await?;
-        let elapsed = start.elapsed();
-        assert_eq!(u64::from_le_bytes(arrived), bytes);
-        Ok(elapsed)
-    }
-
-    /// Closes the connection, so that the server need not wait for an idle timeout.
-    async fn end(self) {
-        self.connection.close(0u32.into(), b"measured");
-        self.endpoint.wait_idle().await;
-    }
-}
-
-/// Ringhold's client. `ASKED` is the actor that it asks. `TOLD` is the first of those that it tells, one per turn.
-struct Ours {
-    client: Client,
-}
-
-const ASKED: Key = Key(0);
-const TOLD: u64 = 1;
 
 const _: () = assert!(HEADER_BYTES + <echo::Message as Plain>::SIZE == MESSAGE_BYTES);
 
-impl Ours {
-    async fn asks(&self, asks: usize) -> Result<Vec<Duration>, Failure> {
-        let mut taken = Vec::with_capacity(asks);
-        for _ in 0..asks {
-            let start = Instant::now();
-            self.client.ask(ASKED, echo::Message::Ask { value: 1, padding: 0 }).await?;
-            taken.push(start.elapsed());
+/// Measures the asks and tells of one client.
+pub fn one_client(quick: bool, report: &mut Report) -> Result<(), Failure> {
+    report.section("Through QUIC on loopback", "One client, beside one bare quinn connection.");
+    let (asks, tells, turns) = if quick { (1_000, 1 << 19, 3) } else { (20_000, 8 << 20, 5) };
+    // Each pair has Ringhold's samples first. The first turn is a warm-up.
+    let (mut asks_us, mut tells_per_s) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+    with_servers(async |servers: &Servers| {
+        let (client, mut bare) = servers.connect().await?;
+        for turn in 0..=ASK_TURNS {
+            let times = [time_asks(&client, 0, asks / ASK_TURNS).await?, bare.echoes(asks / ASK_TURNS).await?];
+            if turn > 0 {
+                asks_us.iter_mut().zip(times).for_each(|(all, times)| all.extend(times));
+            }
         }
-        Ok(taken)
-    }
+        for turn in 0..=turns {
+            let times = [time_tells(&client, 1 + turn, tells).await?, bare.stream(tells).await?];
+            if turn > 0 {
+                tells_per_s.iter_mut().zip(times).for_each(|(all, time)| all.push(tells as f64 / time.as_secs_f64()));
+            }
+        }
+        Ok(client.close().await?)
+    })?;
 
-    /// Times tells until the actor has handled all of them. Messages are handled in order, so a final ask shows that.
-    async fn tells(&self, messages: u64, turn: u32) -> Result<Duration, Failure> {
-        let actor = Key(TOLD + u64::from(turn));
-        let start = Instant::now();
-        let mut tells = self.client.tells();
-        for _ in 0..messages {
-            tells.send(actor, echo::Message::Tell { value: 1, padding: 0 }).await?;
-        }
-        let reply = self.client.ask(actor, echo::Message::Read).await?;
-        let elapsed = start.elapsed();
-        assert!(matches!(reply, echo::Reply::Tells { count } if count == messages), "told {messages} times: {reply:?}");
-        Ok(elapsed)
+    let ask = median(&asks_us[0]) / median(&asks_us[1]);
+    let tell = median(&tells_per_s[0]) / median(&tells_per_s[1]);
+    let mut raw = json!({ "ask_p50_over_bare": rounded(ask, 3), "tells_over_bare": rounded(tell, 3) });
+    let mut rows = Vec::new();
+    for (side, name) in ["ours", "bare_quinn"].into_iter().enumerate() {
+        let [p50, p99] = [0.5, 0.99].map(|part| rounded(percentile(&asks_us[side], part), 2));
+        let tells = median(&tells_per_s[side]).round();
+        rows.push(vec![name.into(), p50.to_string(), p99.to_string(), grouped(tells, 0)]);
+        raw[name] = json!({ "ask_p50_us": p50, "ask_p99_us": p99, "tells_per_s": tells });
     }
+    rows.push(vec!["ratio".into(), format!("{ask:.2}"), String::new(), format!("{tell:.2}")]);
+    report.table(&["", "ask p50, µs", "p99", "tells a second"], &rows);
+    report.raw("quic", raw);
+    Ok(())
+}
+
+/// Measures the asks per second of many clients.
+pub fn many_clients(quick: bool, report: &mut Report) -> Result<(), Failure> {
+    report.section("Many clients", "Each client has a connection and an actor, and makes one ask at a time.");
+    raise_file_limit();
+    let (counts, asks, turns): (&[usize], usize, usize) =
+        if quick { (&[1, 100], 2_000, 1) } else { (&[1, 10, 100, 1_000], 10_000, 5) };
+    let (mut rows, mut raw) = (Vec::new(), Vec::new());
+    with_servers(async |servers: &Servers| {
+        for &count in counts {
+            let [ours, bare] = ask_rates(servers, count, asks / count, turns).await?;
+            rows.push(vec![count.to_string(), grouped(ours, 0), grouped(bare, 0), format!("{:.2}", ours / bare)]);
+            raw.push(json!({ "clients": count, "asks_per_s": ours.round(), "bare_per_s": bare.round() }));
+        }
+        Ok(())
+    })?;
+    report.table(&["clients", "asks a second", "bare quinn", "ratio"], &rows);
+    report.raw("clients", json!(raw));
+    Ok(())
+}
+
+/// Returns the median asks per second of all clients, and of as many bare connections.
+async fn ask_rates(servers: &Servers, count: usize, asks_each: usize, turns: usize) -> Result<[f64; 2], Failure> {
+    let (mut clients, mut bares) = (Vec::new(), Vec::new());
+    for _ in 0..count {
+        let (client, bare) = servers.connect().await?;
+        clients.push(client);
+        bares.push(bare);
+    }
+    let rate = |began: Instant| (asks_each * count) as f64 / began.elapsed().as_secs_f64();
+    let mut rates = [Vec::new(), Vec::new()];
+    for _ in 0..=turns {
+        let (began, mut asking) = (Instant::now(), JoinSet::new());
+        for (key, client) in (0..).zip(clients.iter().cloned()) {
+            asking.spawn(async move { time_asks(&client, key, asks_each).await });
+        }
+        join_all(asking).await?;
+        rates[0].push(rate(began));
+        let (began, mut echoing) = (Instant::now(), JoinSet::new());
+        for mut bare in bares {
+            echoing.spawn(async move { bare.echoes(asks_each).await.map(|_| bare) });
+        }
+        bares = join_all(echoing).await?;
+        rates[1].push(rate(began));
+    }
+    join_all(clients.into_iter().map(|client| async { client.close().await.map_err(Failure::from) }).collect()).await?;
+    // The first turn is a warm-up.
+    Ok(rates.map(|rates| median(&rates[1..])))
+}
+
+/// Times one ask after the other, in microseconds.
+async fn time_asks(client: &Client, key: u64, asks: usize) -> Result<Vec<f64>, Failure> {
+    let mut times_us = Vec::with_capacity(asks);
+    for _ in 0..asks {
+        let began = Instant::now();
+        client.ask(Key(key), echo::Message::Ask { value: 1, padding: 0 }).await?;
+        times_us.push(us_since(began));
+    }
+    Ok(times_us)
+}
+
+/// Times tells until a new actor has handled all of them. Messages are handled in order, so a final ask shows that.
+async fn time_tells(client: &Client, key: u64, messages: u64) -> Result<Duration, Failure> {
+    let began = Instant::now();
+    let mut tells = client.tells();
+    for _ in 0..messages {
+        tells.send(Key(key), echo::Message::Tell { value: 1, padding: 0 }).await?;
+    }
+    let reply = client.ask(Key(key), echo::Message::Read).await?;
+    let elapsed = began.elapsed();
+    assert!(matches!(reply, echo::Reply::Tells { count } if count == messages), "told {messages} times: {reply:?}");
+    Ok(elapsed)
+}
+
+/// The addresses of the node and of the bare server, and a certificate that both accept.
+struct Servers {
+    node: SocketAddr,
+    bare: SocketAddr,
+    identity: Identity,
+}
+
+impl Servers {
+    async fn connect(&self) -> Result<(Client, Bare), Failure> {
+        let options = Options::new(self.node.to_string(), self.identity.clone()).with::<echo::Actor>();
+        Ok((Client::connect(options).await?, Bare::connect(self.bare, &self.identity, Windows::ClientToNode).await?))
+    }
+}
+
+/// Runs `clients` on the calling thread, while a node and a bare server run on two others.
+fn with_servers(clients: impl AsyncFnOnce(&Servers) -> Result<(), Failure>) -> Result<(), Failure> {
+    let authority = Authority::in_memory(&RealNetwork)?;
+    let identity = |role| authority.identity(role, &RealNetwork);
+    let (of_node, of_bare, identity) = (identity(Role::Node)?, identity(Role::Node)?, identity(Role::Client)?);
+    let ((node_ready, node_address), (bare_ready, bare_address)) = (mpsc::channel(), mpsc::channel());
+    let ((stop_node, node_stopped), (stop_bare, bare_stopped)) = (oneshot::channel(), oneshot::channel::<()>());
+    let node = thread::spawn(move || on_this_thread(serve_node(of_node, node_ready, node_stopped)));
+    let bare = thread::spawn(move || {
+        let ready = move |address| bare_ready.send(address).expect("the clients wait for the address");
+        on_this_thread(async {
+            tokio::select! {
+                served = quic::serve(&of_bare, Windows::ClientToNode, ready) => served,
+                _ = bare_stopped => Ok(()),
+            }
+        })
+    });
+    let outcome = match (node_address.recv(), bare_address.recv()) {
+        (Ok(node), Ok(bare)) => on_this_thread(clients(&Servers { node, bare, identity })),
+        _ => Err("a server did not start".into()),
+    };
+    drop((stop_node, stop_bare));
+    for server in [node, bare] {
+        server.join().map_err(|_| "a server panicked")??;
+    }
+    outcome
+}
+
+/// Runs a node with an in-process CPU device of one worker.
+async fn serve_node(
+    identity: Identity,
+    ready: mpsc::Sender<SocketAddr>,
+    stopped: oneshot::Receiver<()>,
+) -> Result<(), Failure> {
+    let mut config = Config::default();
+    config.node.listen = LOOPBACK;
+    config.devices.0[0].workers = Some(1);
+    config.devices.0[0].host = config::Host::InProcess;
+    let storage = Storage::in_memory("savina", identity);
+    let environment =
+        Environment { network: Arc::new(RealNetwork), devices: Arc::new(RealDevices::default()), storage };
+    let node = Node::start(&config, crate::registry(), environment).await?;
+    ready.send(node.address())?;
+    let _ = stopped.await;
+    node.drain().await;
+    Ok(())
 }

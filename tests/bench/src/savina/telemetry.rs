@@ -1,42 +1,34 @@
-//! What telemetry costs. A node times some of its messages, and this module runs the same cases with and without that.
+//! The cost of telemetry. A node times some of its messages, and this module runs the same cases with and without that timing.
 //!
 //! The speed of a shared machine varies all the time, by more than the effect being measured. So short runs are taken in
 //! back-to-back pairs, in alternating order.
 
 use std::time::Duration;
 
-use crate::bench::{median, size};
-use crate::definitions::{Case, Runner, Shape};
-use crate::ours::{Ours, Untimed};
+use serde_json::json;
 
-/// The number of pairs for each case, and the minimum duration of a run.
-pub struct Pairs {
-    shape: Shape,
-    count: usize,
-    run_min: Duration,
+use super::cases::size;
+use super::definitions::{Case, Runner, Shape};
+use super::ours::{Ours, Untimed};
+use crate::harness::{Report, percentile, rounded};
+
+pub fn run(quick: bool, report: &mut Report) {
+    report.section("Telemetry", "The throughput of one worker with telemetry, as a fraction of that without.");
+    let (shape, pairs, run_min_ms) = if quick { (Shape::QUICK, 5, 10) } else { (Shape::FULL, 61, 60) };
+    let (mut rows, mut raw) = (Vec::new(), json!({}));
+    for case in Case::ALL {
+        let ratios = ratios(case, &shape, pairs, Duration::from_millis(run_min_ms));
+        let [low, median, high] = [0.25, 0.5, 0.75].map(|part| rounded(percentile(&ratios, part), 3));
+        rows.push(vec![case.name().into(), median.to_string(), format!("{low} to {high}")]);
+        raw[case.name()] = json!({ "median": median, "half": [low, high] });
+    }
+    report.table(&["case", "median", "half of the pairs"], &rows);
+    report.raw("telemetry", raw);
 }
 
-impl Pairs {
-    pub const FULL: Pairs = Pairs { shape: Shape::FULL, count: 61, run_min: Duration::from_millis(60) };
-    pub const QUICK: Pairs = Pairs { shape: Shape::QUICK, count: 5, run_min: Duration::from_millis(10) };
-}
-
-/// Throughput with telemetry, as a fraction of that without.
-pub struct Cost {
-    pub case: Case,
-    pub median: f64,
-    /// Half of the pairs lie between these.
-    pub half: (f64, f64),
-}
-
-/// Measures each case on one worker.
-pub fn run(pairs: &Pairs) -> Vec<Cost> {
-    Case::ALL.into_iter().map(|case| cost(case, pairs)).collect()
-}
-
-fn cost(case: Case, Pairs { shape, count, run_min }: &Pairs) -> Cost {
+fn ratios(case: Case, shape: &Shape, pairs: usize, run_min: Duration) -> Vec<f64> {
     let (timed, untimed) = (Ours::OneWorker, Untimed(Ours::OneWorker));
-    let n = size(case, &timed, shape, *run_min);
+    let n = size(case, &timed, shape, run_min);
     let with = || timed.run(case, shape, n).as_secs_f64();
     let without = || untimed.run(case, shape, n).as_secs_f64();
     let pair = |number: usize| {
@@ -48,7 +40,5 @@ fn cost(case: Case, Pairs { shape, count, run_min }: &Pairs) -> Cost {
             without / with()
         }
     };
-    let mut ratios: Vec<f64> = (0..*count).map(pair).collect();
-    ratios.sort_by(f64::total_cmp);
-    Cost { case, median: median(&ratios), half: (ratios[count / 4], ratios[count - 1 - count / 4]) }
+    (0..pairs).map(pair).collect()
 }

@@ -158,7 +158,7 @@ pub mod spray {
     }
 }
 
-/// Adds up what it is told. Its messages have 24 bytes: 64 with their header.
+/// Adds up the values that it receives. Its messages have 24 bytes: 64 with their header.
 #[ringhold::actor]
 pub mod echo {
     pub struct State {

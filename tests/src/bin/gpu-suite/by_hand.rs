@@ -1,4 +1,4 @@
-//! Handwritten device code for actor functions that do what no handler can.
+//! Handwritten device code for actor functions that the handler language cannot express.
 //!
 //! The macro generates a module's C++ as text, and devices compile the text that is in the registry. This module replaces the
 //! bodies of some functions in that text. The kernels are exactly the shipped ones, except for these actors.

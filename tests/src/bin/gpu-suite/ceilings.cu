@@ -1,4 +1,4 @@
-// Measures what the GPU itself can do, without Ringhold. Arguments are 8 bytes each.
+// Measures the limits of the GPU itself, without Ringhold. Arguments are 8 bytes each.
 
 typedef unsigned int u32;
 typedef unsigned long long u64;

@@ -52,7 +52,7 @@ pub fn measure(suite: &Suite) -> Measured {
     let stream = context.stream().map_err(failed)?;
     let run = |name: &str, grid: Grid, arguments: &[u64]| -> Result<(), String> {
         let kernel = module.kernel(name).map_err(failed)?;
-        // SAFETY: the arguments match `ceilings.cu`, and what they point to lives until `wait` or the end of the process.
+        // SAFETY: the arguments match `ceilings.cu`, and their memory lives until `wait` or the end of the process.
         unsafe { stream.launch_cooperative(&kernel, grid, arguments) }.map_err(failed)
     };
     let words = Words::new(2 + SAMPLES.max(32));

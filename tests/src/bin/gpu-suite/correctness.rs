@@ -13,7 +13,7 @@ use super::actors::{circle, echo, listener, row, slab, talker};
 use super::device::{Device, Failed, Kernel, expect};
 use super::model::Model;
 
-/// A description of what a check observed, or why it failed.
+/// A check's observations as text, or the reason for its failure.
 pub type Checked = Result<String, Failed>;
 
 /// Compiles the kernels for the later steps, in parallel.

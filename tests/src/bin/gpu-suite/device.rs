@@ -43,7 +43,7 @@ pub fn failed(error: impl std::fmt::Display) -> Failed {
     error.to_string()
 }
 
-/// What runs the ring kernels.
+/// The GPU or the emulation that runs the ring kernels.
 pub enum Machine {
     Emulated,
     Cuda { gpu: Gpu, compiler: Box<Compiler> },
@@ -275,7 +275,7 @@ impl<'a> Device<'a> {
         Ok(())
     }
 
-    /// Waits a moment for the device, which has been expected to do `what` since `began`.
+    /// Waits a moment for the device. Fails if the event that has been awaited since `began` is overdue.
     pub fn pause(&mut self, began: Instant, what: &str) -> Result<(), Failed> {
         if self.host.as_ref().is_none_or(Host::is_over) {
             let why = self.host.take().map(Host::join);
@@ -334,7 +334,7 @@ impl<'a> Device<'a> {
         self.push(Kind::Tell, to, 0, &message.to_bytes())
     }
 
-    /// Collects what the device has sent.
+    /// Collects the device's outgoing messages.
     pub fn collect(&mut self) -> usize {
         let answers = &mut self.answers;
         self.link.drain(1024, |header, payload| answers.push((*header, payload.to_vec())))

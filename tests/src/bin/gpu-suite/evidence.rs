@@ -34,7 +34,7 @@ pub fn note(segment: &Arc<Segment>, text: &Text) {
     devices.push((segment.clone(), text.clone()));
 }
 
-/// Writes a folder for each registered device.
+/// Writes a directory for each registered device.
 pub fn leave(folder: &Path) {
     let devices = std::mem::take(&mut *DEVICES.lock().unwrap_or_else(PoisonError::into_inner));
     for (number, (segment, text)) in devices.into_iter().enumerate() {
@@ -70,7 +70,7 @@ pub fn pack(folder: &Path, into: &Path) {
             eprintln!("{}: no PTX: {why}", device.display());
         }
     }
-    // A machine without `tar` keeps the folder.
+    // A machine without `tar` keeps the directory.
     let packed = Command::new("tar").arg("-czf").arg(into).arg("-C").arg(folder).arg(".").status();
     if packed.is_ok_and(|status| status.success()) {
         let _ = std::fs::remove_dir_all(folder);

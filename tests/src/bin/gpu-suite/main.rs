@@ -1,8 +1,8 @@
 //! Tests the ring kernel on a GPU, or on the emulated device: correctness first, then speed.
 //!
-//! Run `cargo build --profile suite -p ringhold-tests --bin gpu-suite`, then `gpu-suite --device cuda:0 --out FOLDER` on the
-//! machine with the GPU. `docs/internals/benchmarks.md` says what it tests and how to read the results. It exits with 0 if nothing failed,
-//! and with 1 otherwise.
+//! Run `cargo build --profile suite -p ringhold-tests --bin gpu-suite`, then `gpu-suite --device cuda:0 --out DIRECTORY` on the
+//! machine with the GPU. `docs/internals/benchmarks.md` explains the steps and their results. The suite exits with 0 if nothing
+//! failed, and with 1 otherwise.
 //!
 //! Each step runs in its own process, so that a hang or a crash loses only that step's result: see [`steps`].
 
@@ -34,16 +34,16 @@ use report::{Outcome, Report};
 /// Tests the ring kernel on a GPU, or on the emulated device.
 #[derive(Parser)]
 struct Arguments {
-    /// What runs it: `cuda:0` or another number, or `emulated`
+    /// The device: `cuda:0` or another number, or `emulated`
     #[arg(long, default_value = "cuda:0", value_parser = which)]
     device: Which,
-    /// The folder for gpu-suite.json and failures.tar.gz; defaults to the variable OUT, or else the current folder
+    /// The directory for gpu-suite.json and failures.tar.gz; defaults to the variable OUT, or else the current directory
     #[arg(long)]
     out: Option<PathBuf>,
     /// Only the steps whose names contain this text
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
-    /// The step that this process is for, and the folder of the suite that started it
+    /// The step that this process is for, and the directory of the suite that started it
     #[arg(long, hide = true, num_args = 3, value_names = ["STEP", "FOLDER", "SECONDS"])]
     step: Option<Vec<String>>,
 }
@@ -179,7 +179,7 @@ mod tests {
     fn nvrtc_takes_everything_that_the_suite_has_for_a_gpu() {
         let compiler = match Compiler::find() {
             Ok(compiler) => compiler,
-            Err(why) => return println!("skipped: {why}"),
+            Err(why) => return ringhold_kernels::trial::skipped(why),
         };
         let kernel = |(registry, sizes): (_, Sizes)| {
             let (shape, plan) = sizes.divide(&registry);

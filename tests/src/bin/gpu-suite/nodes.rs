@@ -73,7 +73,7 @@ struct Bench {
 impl Bench {
     /// Starts a node with `devices` devices. If they run on a GPU, they share it.
     fn start(suite: &Suite, devices: usize, change: impl FnOnce(&mut Config)) -> Result<Bench, Failed> {
-        // Steps run one at a time, so they can reuse what the previous one compiled.
+        // Steps run one at a time, so they can reuse the kernel that the previous one compiled.
         let folder = suite.folder.join("node");
         // They must not reuse its actors.
         let kept = folder.join("checkpoints");

@@ -12,7 +12,7 @@ use ringhold_kernels::gpu::pci;
 use super::Suite;
 use super::device::{Failed, Machine};
 
-/// Returns what is known of the location.
+/// Returns the known parts of the location.
 pub fn of(machine: &Machine) -> Place {
     let Machine::Cuda { gpu, .. } = machine else { return topology::of_this_process() };
     let nvlinks = Nvml::open().ok().and_then(|nvml| nvml.nvlinks(&gpu.pci_bus_id).ok());
@@ -37,7 +37,7 @@ pub fn is_known(suite: &Suite) -> Result<String, Failed> {
     }
 }
 
-/// Lists what is missing, given the driver's id for the GPU and NVML's address for it.
+/// Lists the missing parts of the location, given the driver's id for the GPU and NVML's address for it.
 fn missing(system: &Path, pci_bus_id: &str, nvml: Result<Option<String>, String>) -> Vec<String> {
     let Some(address) = pci::address(pci_bus_id) else {
         return vec![format!("the driver's `{pci_bus_id}` is no address on the PCI bus")];

@@ -250,7 +250,7 @@ impl Group<'_> {
         for step in 0..self.messages {
             let message = values::value(&schema.message, &types, &mut random);
             let sender = ActorId::new(*random.pick(&types), Key(random.bits() >> random.below(64)));
-            // Advance by more than the device's clock ticks by itself meanwhile.
+            // Advance by more than the device's clock ticks meanwhile.
             self.stamp = (self.stamp + (1 << 20) + (random.bits() >> 30)) & !BEGIN;
             let mut native_state = state.clone().unwrap_or_else(|| vec![0; schema.state.size()]);
             if random.chance(50) {
@@ -369,7 +369,7 @@ fn is_outcome(native: &Outcome, header: &Header, payload: &[u8]) -> bool {
     }
 }
 
-/// Returns whether a message matches what an actor sent.
+/// Returns whether a message matches the one that an actor sent.
 fn is_sent(sent: &Sent, from: ActorId, header: &Header, payload: &[u8]) -> bool {
     let kind = match sent.message_type {
         Some(_) => header.is(Kind::Tell),

@@ -1,4 +1,4 @@
-//! Actors that test what a device promises: here on the CPU device and the emulated one, and in `tests/src/bin/gpu-suite` on a
+//! Actors that test a device's guarantees: here on the CPU device and the emulated one, and in `tests/src/bin/gpu-suite` on a
 //! GPU. A crate that includes this module must have a crate named `ringhold`.
 
 /// Sends numbered notes to every listener, in bursts larger than any inbox.
@@ -31,7 +31,7 @@ pub mod talker {
     }
 }
 
-/// Counts what it hears, and what it hears out of order.
+/// Counts all notes, and the notes that arrive out of order.
 #[ringhold::actor]
 pub mod listener {
     pub struct State {

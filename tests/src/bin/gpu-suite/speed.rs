@@ -20,7 +20,7 @@ pub type Measured = Result<Vec<Figure>, Failed>;
 const RATES: [f64; 2] = [50.0, 1.0];
 
 pub fn compile_and_start(suite: &Suite) -> Measured {
-    // A folder with no cached kernels.
+    // A directory with no cached kernels.
     let folder = tempfile::tempdir().map_err(|e| format!("no temporary folder: {e}"))?;
     let compile = |sizes| Kernel::compile(&suite.machine, actors::for_kernels(), sizes, folder.path());
     let (kernel, short) = (compile(suite.usual())?, compile(suite.short())?);

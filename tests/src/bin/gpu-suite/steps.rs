@@ -137,11 +137,11 @@ pub fn pack_failures(out: &Path) {
     }
 }
 
-/// The folder in which a step leaves the evidence of its failure, and the one in which that is kept.
+/// The directory in which a step leaves the evidence of its failure, and the one in which that is kept.
 const LEFT: &str = "left";
 const FAILURES: &str = "failures";
 
-/// Moves a folder, if it exists, to another disk.
+/// Moves a directory, if it exists, to another disk.
 fn move_folder(from: &Path, to: &Path) -> std::io::Result<()> {
     if !from.exists() {
         return Ok(());
@@ -174,7 +174,7 @@ fn watch(limit: Duration, left: PathBuf) {
     });
 }
 
-/// The file in the folder that has a step's results, as JSON.
+/// The file in the directory that has a step's results, as JSON.
 const FOUND: &str = "found.json";
 
 fn run_in_a_process(step: &Step, which: Which, folder: &Path, limit: Duration) -> Found {

@@ -3,7 +3,7 @@
 //!
 //! `cargo run -p ringhold-tests --bin kernel-report -- [--source] [ARCHITECTURE]...`, as in `70 90`. The default is all.
 //!
-//! NVRTC compiles the kernel (`RINGHOLD_NVRTC` names its folder) and `ptxas` assembles it (`RINGHOLD_PTXAS` is its path). Without
+//! NVRTC compiles the kernel (`RINGHOLD_NVRTC` names its directory) and `ptxas` assembles it (`RINGHOLD_PTXAS` is its path). Without
 //! them the program reports that it skips, and exits with 0. It exits with 1 if a kernel is refused, if a block does not fit a
 //! multiprocessor, or if a register spills in the kernel of the shipped actors that are not wide.
 
@@ -178,7 +178,7 @@ fn rows(
     (rows, all_fit)
 }
 
-/// What one kernel uses: registers per thread, and otherwise bytes.
+/// The resources of one kernel: registers per thread, and otherwise bytes.
 struct Used {
     registers: u64,
     stack: u64,

@@ -1,5 +1,5 @@
 //! Interprets the GPU code that NVIDIA's compiler generates for ring kernels. It runs any number of seeds, each with a different
-//! schedule. `docs/internals/ring-kernel.md` says what is checked, and what the paths are.
+//! schedule. `docs/internals/ring-kernel.md` explains the checks and the paths.
 //!
 //! As `ptx demo` it also acts as the shipped binary, for a test that gives it a fake driver.
 //!
@@ -14,7 +14,7 @@ use ringhold_tests::differential::nvrtc::{self, Nvrtc};
 use ringhold_tests::interpreted::{driver, paths, seeds};
 use serde_json::{Map, json};
 
-/// Runs the GPU code of ring kernels in an interpreter, and reports what a message costs in it.
+/// Runs the GPU code of ring kernels in an interpreter, and reports the cost of a message.
 #[derive(Parser)]
 struct Arguments {
     /// The seeds, as in 0..100

@@ -1,4 +1,4 @@
-//! The accounts that the tables have, what each query must return, and how it is read.
+//! The accounts in the tables, and the queries with their expected results.
 
 use std::hint::black_box;
 use std::time::Duration;
@@ -8,9 +8,8 @@ use ringhold::client::{Client, ImportOptions, Row};
 use ringhold::rt::Actor;
 use serde::{Deserialize, Serialize};
 
-use crate::Failure;
-use crate::actors::account;
-use crate::machine::{Cluster, PATIENCE, Settings};
+use crate::cluster::actors::account;
+use crate::harness::{Cluster, Failure, PATIENCE, Settings};
 
 /// The same as [`fields`], in SQL.
 pub const SQL_COLUMNS: &str = "key * 7919 % 10000019 - 1000 AS balance, key % 10 AS district, 1700000000000000 + key AS opened_us, \
@@ -32,7 +31,7 @@ fn balance(key: i64) -> i64 {
     key * 7_919 % 10_000_019 - 1_000
 }
 
-/// The number of rows and the sum of their balances: what is checked of each result.
+/// The number of rows and the sum of their balances, by which each result is checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
     rows: u64,
@@ -50,7 +49,7 @@ impl Tally {
     }
 }
 
-/// What is read.
+/// A read of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Query {
     All,
@@ -68,7 +67,7 @@ impl Query {
         }
     }
 
-    /// Returns the result for a table of so many accounts.
+    /// Returns the result for a table of this size.
     pub fn expected(self, accounts: u64) -> Tally {
         let (mut tally, all) = (Tally::default(), (0..accounts as i64).map(balance));
         match self {
@@ -102,7 +101,7 @@ impl Query {
     }
 }
 
-/// Starts three nodes with a third of the shards each, and imports so many accounts. `committed` is the grade of the cells.
+/// Starts three nodes with a third of the shards each, and imports the accounts. `committed` is the grade of the cells.
 pub async fn cluster(accounts: u64, committed: bool) -> Result<Cluster, Failure> {
     let cluster = Cluster::start(3, Settings::new(Duration::from_secs(3), committed)).await?;
     cluster.deal().await?;
@@ -111,7 +110,7 @@ pub async fn cluster(accounts: u64, committed: bool) -> Result<Cluster, Failure>
     Ok(cluster)
 }
 
-/// Imports so many accounts into a cluster that has none.
+/// Imports the accounts into a cluster that has none.
 pub async fn import(client: &Client, accounts: u64) -> Result<(), Failure> {
     let options = ImportOptions { source: "the bench".into(), limit: PATIENCE, ..ImportOptions::default() };
     let mut import = client.import(&account::Actor::schema(), options);
@@ -125,7 +124,7 @@ pub async fn import(client: &Client, accounts: u64) -> Result<(), Failure> {
     }
 }
 
-/// Deletes the accounts that match, which must be so many.
+/// Deletes the accounts that match, and checks their number.
 pub async fn delete(client: &Client, filter: Option<&str>, accounts: u64) -> Result<(), Failure> {
     match client.delete_where(&account::Actor::schema(), filter, None, PATIENCE).await? {
         done if done.deleted == accounts => Ok(()),

@@ -1,19 +1,18 @@
 //! The time and the peak memory of one read of a table.
 //!
-//! The client is a new process of this program: memory that the bench has freed before would hide what the read needs.
+//! The client is a new process of this program, because reusing memory that the benchmark has freed would hide the growth.
 
 use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
 use ringhold::client::Client;
-use ringhold_wire::wire::{Request, Response};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
 use super::accounts::{Query, Tally};
-use crate::Failure;
-use crate::machine::{Cluster, PATIENCE, options_at};
+use crate::harness::process::{memory_bytes, this_program};
+use crate::harness::{Cluster, Failure, PATIENCE, devices, ms_since, on_all_cores, options_at};
 
 /// The first argument of the process that reads.
 pub const ROLE: &str = "read-table";
@@ -23,7 +22,7 @@ pub const ROLE: &str = "read-table";
 pub struct Footprint {
     pub tally: Tally,
     pub ms: f64,
-    /// How far the resident memory rose above what it was before: of the client, and of the node with its device host that rose most.
+    /// The growth of resident memory during the read: of the client, and the largest of a node with its device host.
     pub client_growth_mib: f64,
     pub node_growth_mib: f64,
     /// The peak of the largest node's own process. The actors are in its device host.
@@ -35,15 +34,13 @@ pub async fn measure(cluster: &Cluster, query: Query) -> Result<Footprint, Failu
     let mut nodes = Vec::new();
     for node in &cluster.nodes {
         let client = node.client().await?;
-        let Response::Devices(devices) = client.request(Request::Devices, PATIENCE).await? else {
-            return Err("a node did not list its devices".into());
-        };
+        let devices = devices(&client, PATIENCE).await?;
         client.close().await?;
         let pids = std::iter::once(node.process.id()).chain(devices.iter().filter_map(|device| device.pid));
         nodes.push(pids.map(HighWater::reset).collect::<Result<Vec<_>, _>>()?);
     }
-    let mut reader = Command::new(std::env::current_exe()?);
-    reader.args([ROLE, &serde_json::to_string(&query)?, &cluster.nodes[0].address]).arg(&cluster.nodes[0].data);
+    let mut reader = Command::from(this_program(ROLE)?);
+    reader.args([&serde_json::to_string(&query)?, &cluster.nodes[0].address]).arg(&cluster.nodes[0].data);
     let output = reader.kill_on_drop(true).output().await?;
     if !output.status.success() {
         return Err(String::from_utf8_lossy(&output.stderr).into());
@@ -64,11 +61,11 @@ pub fn read() -> Result<(), Failure> {
         return Err(format!("usage: {ROLE} QUERY ADDRESS FOLDER").into());
     };
     let query: Query = serde_json::from_str(query)?;
-    tokio::runtime::Runtime::new()?.block_on(async {
+    on_all_cores(async {
         let client = Client::connect(options_at(address, Path::new(data))?).await?;
         let (memory, began) = (HighWater::reset(std::process::id())?, Instant::now());
         let tally = query.read(&client).await?;
-        let (ms, client_growth_mib) = (super::ms_since(began), memory.growth_mib()?);
+        let (ms, client_growth_mib) = (ms_since(began), memory.growth_mib()?);
         println!("{}", serde_json::to_string(&Footprint { tally, ms, client_growth_mib, ..Footprint::default() })?);
         Ok(client.close().await?)
     })
@@ -94,8 +91,5 @@ impl HighWater {
 }
 
 fn peak_mib(pid: u32) -> Result<f64, Failure> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let kib =
-        status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse::<f64>().ok());
-    Ok(kib.ok_or_else(|| format!("process {pid} has ended"))? / 1024.0)
+    Ok(memory_bytes(pid, "VmHWM").ok_or_else(|| format!("process {pid} has exited"))? as f64 / 1_048_576.0)
 }

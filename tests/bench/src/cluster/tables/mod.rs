@@ -1,4 +1,4 @@
-//! Tables of actors: their speed beside PostgreSQL, how they grow, what they cost other clients, and imports and deletions.
+//! Tables of actors: their speed beside PostgreSQL, how they scale, their effect on other clients, and imports and deletions.
 
 mod accounts;
 pub mod memory;
@@ -13,9 +13,7 @@ use tokio::runtime::Handle;
 use tokio::task::{block_in_place, spawn_blocking};
 use tokio::time::sleep;
 
-use crate::machine::Cluster;
-use crate::report::{Report, grouped, median, spread};
-use crate::{Failure, percentile};
+use crate::harness::{Cluster, Failure, Report, grouped, median, ms_since, percentile, spread};
 use accounts::{Query, Tally};
 use memory::Footprint;
 use others::Others;
@@ -75,11 +73,11 @@ fn later(accounts: u64, committed: bool, at_once: bool) -> impl Future<Output = 
 async fn beside_postgres(cluster: &Cluster, plan: Plan, report: &mut Report) -> Result<(), Failure> {
     report.say(&format!("### {} actors, beside PostgreSQL\n\n{BESIDE_POSTGRES}\n", grouped(plan.accounts as f64, 0)));
     let start = |programs: std::path::PathBuf| block_in_place(|| Postgres::start(&programs, plan.accounts));
-    let mut peer = crate::postgres::installed().map(start).transpose()?;
+    let mut peer = super::postgres::installed().map(start).transpose()?;
     if peer.is_none() {
         report.say(&format!(
-            "PostgreSQL is skipped: {} has no server. Debian's package is `postgresql`.\n",
-            crate::postgres::VERSIONS
+            "skipped: PostgreSQL: {} contains no server. Debian's package is `postgresql`.\n",
+            super::postgres::VERSIONS
         ));
     }
     let client = cluster.client(&[0, 1, 2]).await?;
@@ -192,7 +190,7 @@ async fn asks_of_others(cluster: &Cluster, grade: &str, plan: Plan, report: &mut
     Ok(())
 }
 
-/// Runs a query at an interval for so long, or only waits. Returns how often it ran.
+/// Runs a query at an interval for `span`, or only waits. Returns how often it ran.
 async fn read_for(client: &Client, reads: Option<(Query, Tally, Duration)>, span: Duration) -> Result<u32, Failure> {
     let Some((query, expected, every)) = reads else {
         sleep(span).await;
@@ -236,8 +234,4 @@ async fn edits(cluster: &Cluster, plan: Plan, report: &mut Report) -> Result<(),
 async fn timed(work: impl Future<Output = Result<(), Failure>>) -> Result<f64, Failure> {
     let began = Instant::now();
     work.await.map(|()| ms_since(began))
-}
-
-fn ms_since(began: Instant) -> f64 {
-    began.elapsed().as_secs_f64() * 1e3
 }

@@ -10,14 +10,13 @@ use ringhold::client::Client;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 
-use crate::Failure;
-use crate::actors::cell;
-use crate::machine::Cluster;
+use crate::cluster::actors::cell;
+use crate::harness::{Cluster, Failure, ms_since};
 
 const CELLS: u64 = 1_000;
 const ASK_EVERY: Duration = Duration::from_millis(1);
 
-/// A client on a thread of its own, so that its asks do not wait for the tasks that read tables.
+/// A client on a dedicated thread, so that its asks do not wait for the tasks that read tables.
 pub struct Others {
     client: Client,
     /// `None` only while it is dropped.
@@ -44,7 +43,7 @@ impl Others {
         }
     }
 
-    /// Asks until `work` is done, whether or not earlier asks were answered. Returns how long the asks took: milliseconds, sorted.
+    /// Asks until `work` is done, whether or not earlier asks were answered. Returns the time of each ask, in milliseconds.
     pub async fn during<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<(T, Vec<f64>), Failure> {
         let stop = Arc::new(AtomicBool::new(false));
         let asking = self.runtime.as_ref().expect("it is not dropped").spawn(ask(self.client.clone(), stop.clone()));
@@ -56,7 +55,7 @@ impl Others {
 
 impl Drop for Others {
     fn drop(&mut self) {
-        // A task may not wait for a runtime to end.
+        // A task must not block on the shutdown of a runtime.
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }
 }
@@ -66,12 +65,10 @@ async fn ask(client: Client, stop: Arc<AtomicBool>) -> Result<Vec<f64>, Failure>
     for key in (0..CELLS).cycle() {
         ticks.tick().await;
         let (began, reply) = (Instant::now(), client.ask(Key(key), cell::Message::Count));
-        asks.spawn(async move { reply.await.map(|_| super::ms_since(began)) });
+        asks.spawn(async move { reply.await.map(|_| ms_since(began)) });
         if stop.load(Relaxed) {
             break;
         }
     }
-    let mut took = asks.join_all().await.into_iter().collect::<Result<Vec<f64>, _>>()?;
-    took.sort_by(f64::total_cmp);
-    Ok(took)
+    Ok(asks.join_all().await.into_iter().collect::<Result<Vec<f64>, _>>()?)
 }

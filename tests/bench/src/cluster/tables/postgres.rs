@@ -1,4 +1,4 @@
-//! A PostgreSQL server of the bench's own, with the same rows as the accounts.
+//! A dedicated PostgreSQL server with the same rows as the accounts.
 //!
 //! One `psql` stays connected, so that no query pays for a process or a connection.
 
@@ -9,8 +9,9 @@ use std::process::{ChildStdout, Stdio};
 use rustix::process::Signal;
 
 use super::accounts::{self, Tally};
-use crate::Failure;
-use crate::postgres::{Process, Server};
+use crate::cluster::postgres::Server;
+use crate::harness::Failure;
+use crate::harness::process::Process;
 
 /// The signature of a binary `COPY`, which its flags and the length of an extension follow.
 const SIGNATURE: &[u8] = b"PGCOPY\n\xff\r\n\0";

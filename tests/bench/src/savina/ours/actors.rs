@@ -386,7 +386,7 @@ pub mod brief {
     }
 }
 
-/// Adds up what it is told, and answers the sum when asked. Its messages have 24 bytes: 64 with their header.
+/// Adds up the values that it receives, and answers the sum when asked. Its messages have 24 bytes: 64 with their header.
 #[ringhold::actor]
 pub mod echo {
     pub struct State {

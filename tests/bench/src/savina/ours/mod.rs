@@ -20,8 +20,8 @@ use ringhold_kernels::plain::Plain;
 use ringhold_kernels::registry::{Error, Registry};
 use ringhold_kernels::segment::{Segment, Shape};
 
-use crate::ask::{Asks, Latency, Mode, sample};
-use crate::definitions::{BIG_ACTORS, Case, FORK_JOIN_ACTORS, RING_ACTORS, Runner, Shape as Sizes, seed};
+use crate::savina::ask::{Asks, Latency, Mode, sample};
+use crate::savina::definitions::{BIG_ACTORS, Case, FORK_JOIN_ACTORS, RING_ACTORS, Runner, Shape as Sizes, seed};
 use actors::{big, brief, counter, creator, driver, echo, idle, node, ping, pong, producer, sink, source, worker};
 
 /// Ringhold, by the number of workers in its device.
@@ -42,7 +42,7 @@ impl Ours {
     }
 }
 
-/// The same without timing any message, which shows what Ringhold's telemetry costs.
+/// The same without timing any message, which shows the cost of Ringhold's telemetry.
 #[derive(Clone, Copy, Debug)]
 pub struct Untimed(pub Ours);
 
@@ -214,7 +214,7 @@ impl Device {
         self.push(Kind::Tell, to, message);
     }
 
-    /// Asks from outside and waits as the mode says.
+    /// Asks from outside and waits in the given mode.
     fn ask<M: MessageOf>(&mut self, mode: Mode, to: ActorId, message: &M) -> <M::Actor as Actor>::Reply {
         self.ticket += 1;
         self.push(Kind::Ask, to, message);
@@ -274,10 +274,10 @@ pub fn asks(mode: Mode, asks: &Asks) -> Latency {
     })
 }
 
-/// What idle actors cost; see [`crate::memory`].
+/// The cost of idle actors; see [`crate::savina::memory`].
 pub struct Idle {
     pub elapsed: Duration,
-    /// What the device's tables hold for an actor, its state included.
+    /// The bytes per actor in the device's tables, its state included.
     pub table_bytes: f64,
     /// Keeps the actors alive until it is dropped.
     _device: Device,

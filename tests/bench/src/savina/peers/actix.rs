@@ -10,7 +10,7 @@ use ::actix::{Actor, Addr, Arbiter, ArbiterHandle, AsyncContext, Context, Handle
 use tokio::sync::oneshot;
 
 use super::{Done, report};
-use crate::definitions::{BIG_ACTORS, Case, FORK_JOIN_ACTORS, RING_ACTORS, Runner, Shape, partner, seed};
+use crate::savina::definitions::{BIG_ACTORS, Case, FORK_JOIN_ACTORS, RING_ACTORS, Runner, Shape, partner, seed};
 
 /// Where actors run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +101,7 @@ macro_rules! message {
     };
 }
 
-/// What an actor does with one type of message.
+/// An actor's handler for one type of message.
 macro_rules! handles {
     ($actor:ident, $message:ty, |$s:ident, $m:pat_param, $ctx:ident| $body:block) => {
         impl Handler<$message> for $actor {

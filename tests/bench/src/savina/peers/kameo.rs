@@ -14,7 +14,7 @@ use ::kameo::message::{Context, Message};
 use tokio::sync::oneshot;
 
 use super::{Done, Flavour, report};
-use crate::definitions::{BIG_ACTORS, Case, FORK_JOIN_ACTORS, RING_ACTORS, Runner, Shape, partner, seed};
+use crate::savina::definitions::{BIG_ACTORS, Case, FORK_JOIN_ACTORS, RING_ACTORS, Runner, Shape, partner, seed};
 
 pub struct Kameo(pub Flavour);
 
@@ -54,7 +54,7 @@ macro_rules! actor {
     };
 }
 
-/// What an actor does with one type of message.
+/// An actor's handler for one type of message.
 macro_rules! handles {
     ($actor:ident, $message:ty, |$s:ident, $m:pat_param, $ctx:ident| $body:block) => {
         handles!($actor, $message => (), |$s, $m, $ctx| $body);
