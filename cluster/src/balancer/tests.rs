@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringhold_kernels::trial::Random;
+
 use super::*;
 use crate::control::{failover, replicas};
 use crate::placement::{self, DeviceLoad, Place};
@@ -12,18 +14,6 @@ const SHARDS: u32 = 256;
 const STEP: Duration = Duration::from_millis(500);
 /// How long a new replica takes to catch up.
 const COPIES: Duration = Duration::from_secs(2);
-
-/// SplitMix64 (Steele, Lea and Flood, 2014).
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % limit
-    }
-}
 
 struct World {
     state: State,

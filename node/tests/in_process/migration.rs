@@ -11,6 +11,7 @@ use ringhold::membership::shards::ShardSet;
 use ringhold::migration;
 use ringhold::node::Node;
 use ringhold_kernels::outbox::{SHARDS, shard_of};
+use ringhold_kernels::trial::Random;
 use ringhold_storage::blocks::Sled;
 use ringhold_wire::tls::{Authority, Role};
 use tokio::task::JoinSet;
@@ -108,15 +109,6 @@ fn setup(authority: &Authority, devices: &[DeviceKind]) -> Setup {
 async fn client(node: &Node, authority: &Authority) -> Client {
     let options = options(node, authority, Role::Client);
     Client::connect(options.with::<ledger::Actor>().with::<jotter::Actor>()).await.unwrap()
-}
-
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-        (self.0 >> 33) % bound
-    }
 }
 
 /// Streams numbered tells and asks until `stop` is set. Returns the number of messages sent to each actor of each type.

@@ -18,7 +18,7 @@ use ringhold::shipped::account;
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::plain::Plain;
-use ringhold_kernels::trial::skipped;
+use ringhold_kernels::trial::{Random, skipped};
 use ringhold_wire::wire::{DeviceState, Request, Response};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::watch;
@@ -72,23 +72,11 @@ fn number_of(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| text.parse().expect("a number"))
 }
 
-/// Random numbers from a seed: splitmix64.
-pub struct Random(pub u64);
-
-impl Random {
-    pub fn seeded() -> Random {
-        let seed = number_of("RINGHOLD_CHAOS_SEED").unwrap_or(1);
-        println!("RINGHOLD_CHAOS_SEED={seed}");
-        Random(seed)
-    }
-
-    pub fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut x = self.0;
-        x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (x ^ (x >> 31)) % limit
-    }
+/// Returns random numbers from the seed in `RINGHOLD_CHAOS_SEED`.
+pub fn seeded() -> Random {
+    let seed = number_of("RINGHOLD_CHAOS_SEED").unwrap_or(1);
+    println!("RINGHOLD_CHAOS_SEED={seed}");
+    Random(seed)
 }
 
 /// What is known of one account. Its deposits are 1, 2, 4, …: one bit of its balance for each.
@@ -192,7 +180,7 @@ enum Blow {
 async fn kills_and_hangs_lose_and_double_nothing_that_was_answered() {
     const ASKERS: u64 = 8;
     let kills = number_of("RINGHOLD_CHAOS_KILLS").unwrap_or(8);
-    let mut random = Random::seeded();
+    let mut random = seeded();
 
     let folder = tempfile::tempdir().unwrap();
     let mut node = Node::start_with(folder.path(), CONFIG);
@@ -381,7 +369,7 @@ async fn a_damaged_disk_is_told_of_and_never_believed() {
     node.stop();
 
     let (mut refused, mut older, mut unharmed) = (0, 0, 0);
-    let mut random = Random::seeded();
+    let mut random = seeded();
     for round in 0..12 {
         let store = StoreFile::BOTH[round % 2].path(&folder.path().join("data"));
         let whole = fs::read(&store).unwrap();

@@ -3,22 +3,10 @@ use std::collections::{BTreeMap, VecDeque};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{self, Kind};
+use ringhold_kernels::trial::Random;
 use ringhold_wire::trace::TraceContext;
 
 use super::*;
-
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: u64) -> u64 {
-        // SplitMix64, of Steele, Lea and Flood.
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut x = self.0;
-        x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (x ^ (x >> 31)) % end
-    }
-}
 
 fn header(len: usize) -> Header {
     let id = |key| ActorId::new(TypeId(7), Key(key));

@@ -5,30 +5,12 @@ mod properties;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringhold_kernels::trial::Random;
+
 use super::*;
 use crate::state::{AboutDevice, Admission, Cluster, Command, DeviceNumber, Member, NodeNumber, ranges};
 
 const CLUSTER: [u8; 16] = [7; 16];
-
-/// SplitMix64 (Steele, Lea and Flood, 2014).
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % limit
-    }
-
-    fn chance(&mut self, percent: u64) -> bool {
-        self.below(100) < percent
-    }
-
-    fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
-        &from[self.below(from.len() as u64) as usize]
-    }
-}
 
 fn founded(shards: u32) -> State {
     let mut state = State::default();

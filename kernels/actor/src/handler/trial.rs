@@ -122,6 +122,35 @@ fn handle<A: Actor>(state: &mut A::State, payload: &[u8], delivery: Delivery) ->
     }
 }
 
+/// Repeatable random numbers for tests, from a seed: SplitMix64 (Steele, Lea and Flood, 2014).
+#[doc(hidden)]
+pub struct Random(pub u64);
+
+impl Random {
+    /// Returns 64 random bits.
+    pub fn bits(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        z ^ (z >> 31)
+    }
+
+    /// Returns a number below `limit`, which must not be zero.
+    pub fn below(&mut self, limit: u64) -> u64 {
+        self.bits() % limit
+    }
+
+    /// Returns true in `percent` of a hundred cases.
+    pub fn chance(&mut self, percent: u64) -> bool {
+        self.below(100) < percent
+    }
+
+    /// Returns one of the items.
+    pub fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
+        &from[self.below(from.len() as u64) as usize]
+    }
+}
+
 /// Reports that the calling test is skipped, and why. It writes directly to stderr, because the test harness hides the `println!`
 /// output of a test that passes.
 pub fn skipped(why: impl Display) {

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use ringhold::client::{Client, Options};
 use ringhold::shipped::account::{self, Message, Reply};
+use ringhold_kernels::trial::Random;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Files, Identity, Role};
 
 use super::NODES;
 use super::history::History;
 use super::net::{Lan, Namespace};
-use crate::chaos::Random;
 use crate::testkit::PATIENCE;
 
 pub const ACCOUNTS: u64 = 6;

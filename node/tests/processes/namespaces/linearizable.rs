@@ -11,12 +11,13 @@ use std::time::Instant;
 use ringhold::Key;
 use ringhold::shipped::account::{Message, Reply};
 use ringhold_kernels::outbox::shard_of;
+use ringhold_kernels::trial::Random;
 use rustix::process::Signal;
 
 use super::bank::{ACCOUNTS, Bank, OPENING_CENTS};
 use super::history::{History, Operation, describe_violation, is_linearizable};
 use super::{Cluster, NODES, lan, machine_of};
-use crate::chaos::Random;
+use crate::chaos::seeded;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -45,7 +46,7 @@ const FAULTS: [Fault; 8] = {
 #[test]
 fn accounts_are_linearizable_through_partitions_kills_pauses_and_disk_damage() {
     let Some(lan) = lan() else { return };
-    let random = &mut Random::seeded();
+    let random = &mut seeded();
     let mut cluster = Cluster::start(lan);
     cluster.json(0, &["cluster", "settings", "replication_factor=3"]);
     cluster.wait_for_replicas(NODES);

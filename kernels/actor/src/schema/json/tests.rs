@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::schema::Struct;
+use crate::trial::Random;
 
 fn field(name: &str, offset: u32, ty: Type) -> Field {
     Field { name: name.into(), offset, ty }
@@ -164,21 +165,7 @@ fn a_field_given_twice_is_refused_by_its_name() {
     assert!(parse("{\"a\": ").unwrap_err().is_eof());
 }
 
-/// SplitMix64 (Steele, Lea, Flood 2014).
-struct Random(u64);
-
 impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let x = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        x ^ (x >> 31)
-    }
-
-    fn below(&mut self, n: u64) -> u64 {
-        self.next() % n
-    }
-
     fn fields(&mut self, depth: u32, start: u32) -> (Vec<Field>, u32) {
         let mut end = start;
         let fields = (0..self.below(4)).map(|i| {
@@ -215,7 +202,7 @@ impl Random {
 
     /// Writes any bits that a value can have. Floats are often NaN, infinite or subnormal.
     fn bytes(&mut self, ty: &Type, to: &mut [u8]) {
-        let any = self.next();
+        let any = self.bits();
         match ty {
             Type::Bool => to[0] = (any & 1) as u8,
             Type::F32 => put(f32::from_bits([any as u32, 0x7f80_0000, 1, 0x8000_0000][self.below(4) as usize]), to),
@@ -258,8 +245,8 @@ fn random_json_never_panics_and_what_it_encodes_is_a_value() {
         match random.below(if depth == 0 { 5 } else { 7 }) {
             0 => Value::Null,
             1 => json!(random.below(2) == 0),
-            2 => json!(random.next() as i64),
-            3 => json!(random.next() as f64 / 1e3),
+            2 => json!(random.bits() as i64),
+            3 => json!(random.bits() as f64 / 1e3),
             4 => json!(["V0", "V1", "NaN", "JFK", ""][random.below(5) as usize]),
             5 => (0..random.below(4)).map(|_| any(random, depth - 1)).collect(),
             _ => {

@@ -4,25 +4,13 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::message::{Header, Kind};
 use ringhold_kernels::outbox::{SHARDS, shard_of};
+use ringhold_kernels::trial::Random;
 use ringhold_wire::frame::client_id;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use crate::membership::shards::ShardSet;
-
-/// Splitmix64.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut x = self.0;
-        x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (x ^ (x >> 31)) % limit
-    }
-}
 
 type Records = Vec<(u8, Vec<u8>)>;
 
