@@ -1,4 +1,4 @@
-//! Benchmarks the remote actors of other frameworks. The benchmark program `cluster` runs this program. One process
+//! Benchmarks the remote actors of other frameworks. `bench cluster` runs this program. One process
 //! tells or asks an actor in another process on this machine.
 //!
 //! ```text
