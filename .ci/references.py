@@ -5,8 +5,8 @@
     .ci/references.py BINARY --check    exits with 1 if a page is out of date
     .ci/references.py --errors          only the page of error codes, which needs no binary
 
-Metrics and cluster settings come from a temporary node on loopback. Error codes come from their table in the source, and a
-test beside that table compares the page with the compiled rows.
+Metrics and cluster settings come from a temporary node on loopback. Error codes come from their table in the source,
+and a test beside that table compares the page with the compiled rows.
 """
 
 import argparse

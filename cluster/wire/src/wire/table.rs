@@ -98,6 +98,11 @@ impl Lacking {
         if self.cause().code() == Code::NoCheckpoints { Code::NoCheckpoints } else { Code::Incomplete }
     }
 
+    /// Returns [`Lacking::why`] without the tag of its code.
+    pub fn message(&self) -> String {
+        self.cause().text
+    }
+
     fn cause(&self) -> Failed {
         Tagged::from(self.why.clone()).0
     }
@@ -114,7 +119,7 @@ impl fmt::Display for Lacking {
             let more = if shards.len() > SHOWN_MAX { ",…" } else { "" };
             write!(f, " ({count} of {SHARDS} shards: {shown}{more})")?;
         }
-        write!(f, ": {}", self.cause())
+        write!(f, ": {}", self.message())
     }
 }
 

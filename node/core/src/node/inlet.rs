@@ -52,3 +52,64 @@ impl Inlet for PeerInlet {
         health::node::report(&self.router, &self.pulse).serving.ok
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use ringhold_kernels::registry::Registry;
+    use ringhold_wire::wire::Code;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::config::{self, Config};
+    use crate::node::{Environment, Node};
+
+    const PATIENCE: Duration = Duration::from_secs(120);
+
+    /// Holds the node for a new backup, and returns its id. A busy machine may need several attempts.
+    async fn hold(inlet: &dyn Inlet, first_id: u64) -> u64 {
+        for id in first_id..first_id + 20 {
+            if inlet.backing(BackupRequest::Hold { id }).await == Ok(BackupResponse::Holds) {
+                return id;
+            }
+        }
+        panic!("the node never held its devices");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_coordinator_of_the_previous_release_gets_a_backup_and_cannot_hold_the_node_forever() {
+        let data = tempfile::tempdir().unwrap();
+        let device = config::Device {
+            kind: config::DeviceKind::Cpu,
+            workers: Some(1),
+            host: config::Host::InProcess,
+            ..Default::default()
+        };
+        let mut config = Config { devices: config::Devices(vec![device]), ..Config::default() };
+        config.node.listen = "127.0.0.1:0".parse().unwrap();
+        config.node.data_dir = data.path().into();
+        let mut registry = Registry::new();
+        registry.register::<crate::shipped::counter::Actor>().unwrap();
+        let node = Node::start(&config, registry, Environment::real(&config).unwrap()).await.unwrap();
+        let (inlet, device) = (&*node._inlet, node.router.routes.present().next().unwrap().clone());
+
+        let id = hold(inlet, 100).await;
+        assert!(timeout(Duration::ZERO, device.checkpointing.hold()).await.is_err(), "no checkpoint may begin");
+        drop(timeout(PATIENCE, device.checkpointing.hold()).await.expect("an abandoned hold expires"));
+        assert_eq!(inlet.backing(BackupRequest::Pin { id }).await.unwrap_err().code(), Code::Unavailable);
+        assert_eq!(inlet.backing(BackupRequest::Release { id }).await.unwrap_err().code(), Code::Unavailable);
+
+        let id = hold(inlet, 200).await;
+        let pinned = inlet.backing(BackupRequest::Pin { id }).await.unwrap();
+        assert!(matches!(&pinned, BackupResponse::Pinned(devices) if devices.len() == 1), "{pinned:?}");
+        assert_eq!(inlet.backing(BackupRequest::Release { id }).await, Ok(BackupResponse::Released(true)));
+        drop(timeout(PATIENCE, device.checkpointing.hold()).await.expect("checkpoints resume"));
+        let part = BackupRequest::Part { id, device: device.number, number: 0 };
+        assert!(matches!(inlet.backing(part).await, Ok(BackupResponse::Part(_))));
+        assert_eq!(inlet.backing(BackupRequest::End { id }).await, Ok(BackupResponse::Ended));
+        assert_eq!(inlet.backing(part).await.unwrap_err().code(), Code::NotFound);
+        drop(device);
+        node.drain().await;
+    }
+}

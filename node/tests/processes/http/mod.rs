@@ -1,6 +1,7 @@
 //! `ringhold http` from a user's point of view: the real binary in front of real nodes.
 
 mod actors;
+mod codes;
 mod console;
 mod limits;
 mod outages;

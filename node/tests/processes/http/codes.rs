@@ -1,0 +1,121 @@
+//! Every refusal of a node is classified alike by the Rust client, the command line and the gateway. A scripted node sends them.
+//! `node/python/tests/test_codes.py` adds Python, with the refusals of a real node.
+
+use std::sync::Arc;
+
+use ringhold::client::{self, Client, Code, Failed};
+use ringhold::membership::Requests;
+use ringhold::messaging::ingress::{self, About, ClientLedger, Home, Ingress};
+use ringhold::messaging::session::{Session, Sessions};
+use ringhold::server::{Options, Server};
+use ringhold::shipped::account;
+use ringhold_kernels::actor::Actor;
+use ringhold_kernels::message::Reason;
+use ringhold_wire::network::{BoxFuture, RealNetwork};
+use ringhold_wire::tls::{Authority, Files, Identity, Role};
+use ringhold_wire::wire::{ActorType, Key64, NodeName, Request, Response, TypeLayout};
+use serde_json::{Value, json};
+
+use super::{Http, command};
+use crate::testkit::{self, PATIENCE};
+
+/// Returns each refusal with the code that it must get: those of this release, of release 0.1 and of a later one.
+fn refusals() -> Vec<(Failed, Code)> {
+    let sent_by_nodes = Code::ALL.iter().filter(|code| **code < Code::InvalidArgument);
+    let mut refusals: Vec<_> = sent_by_nodes.map(|&code| (Failed::new(code, "refused"), code)).collect();
+    let older = [
+        ("to drain a node needs the role `operate`, and the certificate that was shown has `use`", Code::Denied),
+        ("only clients of the tenant `default` may name actors of another tenant", Code::Denied),
+        ("no snapshot was taken: the leader is stopping: try again", Code::SnapshotUnavailable),
+        ("no snapshot was taken: the tenant has 32 open already: close one", Code::TooManySnapshots),
+        ("there is no log level `loud`", Code::Unknown),
+    ];
+    refusals.extend(older.map(|(text, code)| (Failed::text(text), code)));
+    refusals.push((Failed { reason: Some(127), text: "a new kind of refusal".into() }, Code::Unknown));
+    refusals
+}
+
+/// Answers the inspection of the account `n` with refusal `n`.
+struct Refuser;
+
+impl Ingress for Refuser {
+    fn admit(&self, _: &Arc<Session>, batch: &[u8]) -> usize {
+        batch.len()
+    }
+
+    fn room(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64 {
+        ingress::fail_asks(session, batch, reason)
+    }
+
+    fn about(&self) -> About {
+        About {
+            home: Home { id: "id".into(), number: 0 },
+            node: NodeName { id: "id".into(), name: "a".into(), cluster: "c".into(), version: "0.2.0".into() },
+            payload_bytes_max: 60,
+            types: vec![TypeLayout::of(&account::Actor::schema())],
+        }
+    }
+}
+
+impl ClientLedger for Refuser {}
+
+impl Requests for Refuser {
+    fn request(&self, request: Request) -> BoxFuture<'_, Response> {
+        let schema = account::Actor::schema();
+        let (type_id, layout_hash) = (schema.type_id(), schema.layout_hash());
+        Box::pin(std::future::ready(match request {
+            Request::ActorTypes => {
+                Response::ActorTypes(vec![ActorType { type_id, layout_hash, schema, actors: 0, handled: 0, faults: 0 }])
+            }
+            Request::Inspect { key, .. } => Response::Failed(refusals().swap_remove(key.0 as usize).0),
+            _ => Response::Failed(Failed::new(Code::InvalidRequest, "the script has no answer")),
+        }))
+    }
+}
+
+#[test]
+fn every_refusal_is_classified_alike_in_rust_on_the_command_line_and_over_http() {
+    let data = tempfile::tempdir().unwrap();
+    let tls = data.path().join("tls");
+    Authority::open_or_create(&tls, &RealNetwork).unwrap();
+    let options = Options {
+        listen: "127.0.0.1:0".parse().unwrap(),
+        identity: Identity::load(Files::node(&tls), Role::Node, &RealNetwork).unwrap(),
+        network: Arc::new(RealNetwork),
+        sessions_max: 100,
+        peers: None,
+        waits_for: Default::default(),
+    };
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let _entered = runtime.enter();
+    let server = Server::start(options, Arc::new(Sessions::default()), Arc::new(Refuser)).unwrap();
+    let address = server.address().to_string();
+
+    let identity = Identity::load(Files::operator(&tls), Role::Operator, &RealNetwork).unwrap();
+    let options = client::Options { connect_deadline: PATIENCE, ..client::Options::new(address.clone(), identity) };
+    let client = runtime.block_on(Client::connect(options)).unwrap();
+    let http = Http::spawn(&address, data.path(), &["--listen", "127.0.0.1:0"]).unwrap();
+    http.until("/actors", 200);
+
+    for (key, (sent, code)) in (0..).zip(refusals()) {
+        let class = (&json!(code.name()), &json!(code.is_retry_safe()));
+
+        let inspect = Request::Inspect { type_id: account::Actor::schema().type_id(), key: Key64(key) };
+        let error = runtime.block_on(client.request(inspect, PATIENCE)).unwrap_err();
+        assert_eq!(error.code(), code, "{sent:?}");
+
+        let mut inspect = command(&address, data.path(), &["actor", "inspect", "account", &key.to_string()]);
+        let (exit_code, stdout, stderr) = testkit::run(&mut inspect);
+        assert_eq!(exit_code, i32::from(code.exit_code()), "{sent:?}: {stdout}{stderr}");
+        let printed: Value = serde_json::from_str(&stdout).unwrap();
+        assert_eq!((&printed["error"]["code"], &printed["error"]["retry_safe"]), class, "{sent:?}");
+
+        let answer =
+            http.get(&format!("/actors/account/{key}")).fails(code.http_status(), code.http_kind(), &sent.text);
+        assert_eq!((&answer["code"], &answer["retry_safe"]), class, "{sent:?}");
+    }
+}
