@@ -16,6 +16,7 @@ use super::connect;
 use super::exit::{self, Failure};
 use super::output::{Output, Table, counted, number};
 use super::{ActorArgs, Globals, MessageArgs, StopArgs, TenantArgs};
+use crate::client::admin::Admin;
 use crate::client::dynamic::{
     encode, examples, find_type, parse_key, parse_message, state_json, type_json, type_names, with_name,
 };

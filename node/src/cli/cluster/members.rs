@@ -107,7 +107,7 @@ mod tests {
     use crate::client::admin::report::SILENT_MS;
 
     #[test]
-    fn what_another_node_surviving_replica_of_is_not_given_up() {
+    fn a_device_with_a_surviving_replica_is_not_abandoned() {
         let node =
             |number, heard_ms| Node { number, name: format!("n{number}"), heard_ms, shards: 8, ..Node::default() };
         let device = |number, in_sync: &[NodeNumber]| Device {

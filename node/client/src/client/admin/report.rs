@@ -77,7 +77,7 @@ pub fn over_share(status: &Status, NodeShare { node, shards, share, .. }: &NodeS
 /// Describes the replicas that these settings would delete, if any.
 pub fn deleted_replicas(status: &Status, set: &[(&str, &str)]) -> Option<String> {
     let wanted = set.iter().rfind(|(name, _)| *name == "replication_factor")?.1.parse::<usize>().ok()?;
-    let now = setting(status, "replication_factor")?.parse().ok()?;
+    let now: usize = setting(status, "replication_factor")?.parse().ok()?;
     // A device's temporary extra replicas are deleted anyway.
     let fewer = status.devices.iter().filter(|device| wanted < now && device.replicas.len() >= wanted).count();
     let left = match wanted {

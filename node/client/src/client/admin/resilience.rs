@@ -39,7 +39,7 @@ impl Resilience {
         let current = status.nodes.iter().filter(|node| matches!(node.role, Role::Voter | Role::Leader));
         let current = current.map(|node| node.number.into()).collect();
         let voters = voters::choose(&candidates, &current, number("voters_max").unwrap_or(5));
-        let follows = |voter: &&u64| candidates.get(voter).is_some_and(|node| node.presence == Presence::Follows);
+        let follows = |voter: &&u64| candidates.get(*voter).is_some_and(|node| node.presence == Presence::Follows);
         let voters_up = voters.iter().filter(follows).count();
 
         let serving = || candidates.values().filter(|node| node.serving);
