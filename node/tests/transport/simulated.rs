@@ -359,7 +359,7 @@ async fn who_waits_for_a_node_that_takes_nothing_is_told_and_nothing_is_lost() {
     let started = Instant::now();
     let error = client.flush().await.unwrap_err();
     told_after(started, &error);
-    assert!(error.to_string().contains("has no room"), "{error}");
+    assert!(error.to_string().contains("is full"), "{error}");
     node.ingress.make_room(usize::MAX);
     client.flush().await.unwrap();
     assert!(node.ingress.numbers().into_iter().eq(0..told));

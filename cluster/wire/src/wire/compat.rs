@@ -1,6 +1,6 @@
 //! Compatibility with release 0.1, whose errors have no codes. This is the only module that may interpret the text of a message.
 //!
-//! It works in both directions. [`code_of`] recognises the messages that 0.1 nodes send. The constants are the phrases that 0.1
+//! It works in both directions. `code_of` recognises the messages that 0.1 nodes send. The constants are the phrases that 0.1
 //! clients and nodes search for, so this release's messages must keep them for as long as it speaks protocol version 8.
 
 use super::{Code, Failed};
@@ -92,7 +92,7 @@ mod tests {
             ("to drain a node needs the role `operate`, and the certificate that was shown has `use`. ", Code::Denied),
             ("only clients of the tenant `default` may name actors of another tenant", Code::Denied),
             ("no snapshot was taken: the leader is stopping: try again", Code::SnapshotUnavailable),
-            (&format!("no snapshot was taken: {too_many}"), Code::TooManySnapshots),
+            (&*format!("no snapshot was taken: {too_many}"), Code::TooManySnapshots),
             (too_many, Code::TooManySnapshots),
             ("it makes no checkpoints, and tables are read from them: set checkpoints.enabled", Code::NoCheckpoints),
             ("it makes no checkpoints (checkpoints.enabled)", Code::NoCheckpoints),

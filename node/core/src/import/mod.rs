@@ -7,7 +7,8 @@
 //! | dividing an edit among the nodes, until every shard has it | `spread.rs` |
 //! | a node's part: its devices, one after the other | `devices.rs` |
 //!
-//! Imports and deletions are both called edits. [`crate::device::edit`] implements them on a device. An edit is atomic on each device, and not across devices.
+//! Imports and deletions are both called edits. [`crate::device::edit`] implements them on a device. An edit is
+//! atomic on each device, and not across devices.
 
 mod devices;
 mod rows;
