@@ -17,7 +17,9 @@ use ringhold::Registry;
 
 // The paths by which `cluster::durable` imports the harness.
 use cluster::{actors, postgres};
-use harness::{self as machine, self as report, Failure, percentile};
+use harness as machine;
+use harness as report;
+use harness::{Failure, percentile};
 
 /// Names the running benchmark. Child processes inherit the variable, and so know that they are children.
 const RUNNING: &str = "RINGHOLD_BENCH_RUNNING";
