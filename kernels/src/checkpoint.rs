@@ -135,17 +135,17 @@ pub struct Error {
 /// What is wrong with a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
-    #[error("has the kind {0}, which is none")]
+    #[error("has the unknown kind {0}")]
     Kind(u8),
-    #[error("has the phase {0}, which its kind does not have")]
+    #[error("has the phase {0}, which is invalid for its kind")]
     Phase(u8),
-    #[error("has a body of {0} bytes, which its kind does not have")]
+    #[error("has a body of {0} bytes, which is invalid for its kind")]
     Length(u32),
-    #[error("has something else than zeros where there must be zeros")]
+    #[error("has padding or reserved bytes that are not zero")]
     Zeros,
-    #[error("is of an actor without a type")]
+    #[error("describes an actor without a type")]
     NoType,
-    #[error("holds a message of no kind")]
+    #[error("contains a message of an unknown kind")]
     Message,
     #[error("is cut short")]
     CutShort,
@@ -205,7 +205,7 @@ pub fn push_cut(out: &mut Vec<u8>, cut: &Cut) {
 /// # Panics
 /// If the kind is not in [`NODE_KINDS`], or the body is larger than [`BODY_BYTES_MAX`].
 pub fn push_node(out: &mut Vec<u8>, kind: u8, body: &[u8]) {
-    assert!(NODE_KINDS.contains(&kind), "{kind} is no kind of the node's");
+    assert!(NODE_KINDS.contains(&kind), "{kind} is not one of the node's record kinds");
     push_head(out, kind, 0, body.len());
     out.extend(body);
     out.resize(out.len().next_multiple_of(8), 0);

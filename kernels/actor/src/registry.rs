@@ -229,16 +229,16 @@ pub enum Error {
     )]
     SameModule(String, String, String),
     #[error(
-        "version {version} of actor type `{name}` looks like a later one, and nothing would tell their states apart: leave out `mod \
-         v{version}`, or give a field whose meaning has changed another name and convert it there, as with `pub fn state(old: \
+        "version {version} of actor type `{name}` has the same layout as a later version, so their states cannot be told apart: \
+         remove `mod v{version}`, or rename the field whose meaning has changed and convert it there with `pub fn state(old: \
          State) -> super::State`"
     )]
     SameLayout { name: String, version: u32 },
     #[error(
-        "version {version} of actor type `{name}` is not the next one by the names of its fields: {what}. Write {function}"
+        "cannot convert version {version} of actor type `{name}` to the next version by field names: {what}. Write {function}"
     )]
     Loses { name: String, version: u32, what: String, function: String },
-    #[error("actor type `{0}` is one too many: a binary has at most {TYPES_MAX}")]
+    #[error("cannot register actor type `{0}`: a binary can have at most {TYPES_MAX} types")]
     TooMany(String),
     #[error(
         "the state of actor type `{name}` takes {bytes} bytes, and the limit is {STATE_BYTES_MAX} (16 MiB), because an actor is \

@@ -20,8 +20,8 @@ use crate::ring_kernel::cuda::NVRTC_OPTIONS;
 pub const FOLDER_VARIABLE: &str = "RINGHOLD_NVRTC";
 
 /// How to get the compiler.
-pub const HOW_TO_GET_IT: &str = "install the CUDA toolkit, or the compiler alone (`pip install --target FOLDER \
-    'nvidia-cuda-nvrtc-cu12==12.9.*'`), and set RINGHOLD_NVRTC to the folder that holds libnvrtc.so.12";
+pub const HOW_TO_GET_IT: &str = "install the CUDA toolkit, or the compiler alone (`pip install --target DIR \
+     'nvidia-cuda-nvrtc-cu12==12.9.*'`), and set RINGHOLD_NVRTC to the directory that contains libnvrtc.so.12";
 
 /// Oldest first, because its output runs on the most drivers.
 const LIBRARIES: [&str; 3] = ["libnvrtc.so.12", "libnvrtc.so.13", "libnvrtc.so"];
@@ -65,15 +65,15 @@ pub struct Compiled {
 /// Why there is no compiler.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Absent {
-    #[error("there is no NVRTC, NVIDIA's run-time compiler, here: {0}; {HOW_TO_GET_IT}")]
+    #[error("cannot find NVRTC, NVIDIA's run-time compiler: {0}; {HOW_TO_GET_IT}")]
     NoLibrary(NotFound),
-    #[error("RINGHOLD_NVRTC names {} and no NVRTC loads from there: {looked}; {HOW_TO_GET_IT}", folder.display())]
+    #[error("cannot load NVRTC from {}, which RINGHOLD_NVRTC names: {looked}; {HOW_TO_GET_IT}", folder.display())]
     NotInFolder { folder: PathBuf, looked: NotFound },
     #[error(
         "{} lacks {}: it is broken, or older than CUDA 11.2; {HOW_TO_GET_IT}", library.display(), missing.join(", ")
     )]
     Broken { library: PathBuf, missing: Vec<&'static str> },
-    #[error("{} does not tell what it can do: {error}", library.display())]
+    #[error("cannot query the capabilities of {}: {error}", library.display())]
     Silent { library: PathBuf, error: Failed },
 }
 
@@ -278,8 +278,8 @@ impl fmt::Display for Failed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let meaning = match self.code {
             1 => " (out of memory)",
-            5 => " (an option that it does not know: it is too old, or too new)",
-            7 => " (its libnvrtc-builtins is not beside it, or is of another release)",
+            5 => " (unknown option: this NVRTC is too old or too new)",
+            7 => " (libnvrtc-builtins is missing from its directory, or is from another release)",
             _ => "",
         };
         write!(f, "{} failed with {}{meaning}", self.call, self.code)?;

@@ -96,17 +96,17 @@ pub struct Gpu {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Absent {
     #[error(
-        "there is no NVIDIA driver here: {0}; install one, and name its folder with LD_LIBRARY_PATH if it lies in an unusual place"
+        "cannot find an NVIDIA driver: {0}; install one, and add its directory to LD_LIBRARY_PATH if it is in an unusual location"
     )]
     NoLibrary(NotFound),
     #[error(
-        "the driver library {} lacks {}: it is broken, or older than CUDA {OLDEST}; install the NVIDIA driver anew",
+        "the driver library {} lacks {}: it is broken, or older than CUDA {OLDEST}; reinstall the NVIDIA driver",
         library.display(), missing.join(", ")
     )]
     Broken { library: PathBuf, missing: Vec<&'static str> },
-    #[error("the NVIDIA driver runs CUDA up to {0} and Ringhold needs {OLDEST}: install a newer driver")]
+    #[error("the NVIDIA driver supports CUDA up to {0}, but Ringhold needs {OLDEST}: install a newer driver")]
     Old(Version),
-    #[error("the NVIDIA driver does not start: {0}; `nvidia-smi` may say more, and so may the kernel's log")]
+    #[error("cannot initialize the NVIDIA driver: {0}; check `nvidia-smi` and the kernel log")]
     NotStarted(Error),
     #[error("the NVIDIA driver sees no GPU{}", match .0 {
         Some(visible) => format!(": CUDA_VISIBLE_DEVICES={visible:?} hides them, or there are none"),

@@ -42,15 +42,14 @@ pub enum Error {
     #[error("the ring kernel ended in an error: {0}")]
     Sticky(driver::Error),
     #[error(
-        "the ring kernel has no memory left for its actors, what they send, or their timers: give the device more (`memory_bytes` of its [[devices]])"
+        "the ring kernel has no memory left for its actors, messages or timers: give the device more (`memory_bytes` of its [[devices]])"
     )]
     KernelOutOfMemory,
     #[error(
-        "the ring kernel has no room for what the checkpoint holds: give the device more memory, by fewer devices on its GPU, or \
-         a larger GPU"
+        "the ring kernel has no room for the checkpoint's contents: put fewer devices on its GPU, or use a larger GPU"
     )]
     RestoreOutOfMemory,
-    #[error("the ring kernel ended by itself, with reason {0}")]
+    #[error("the ring kernel exited unexpectedly, with reason {0}")]
     KernelFailed(u32),
 }
 

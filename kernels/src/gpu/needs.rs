@@ -125,9 +125,8 @@ impl fmt::Display for Unmet {
             ),
             Unmet::CooperativeLaunch => write!(
                 f,
-                "its driver does not promise to run all blocks of a kernel at once, and blocks that wait for one that \
-                 never runs would wait for ever: use a GPU that is not shared out in parts by software, with the \
-                 newest driver"
+                "its driver does not support cooperative launches, without which the kernel's blocks could deadlock: use a GPU \
+                 that is not partitioned by software, with the newest driver"
             ),
             Unmet::Memory { needs_bytes, has_bytes } => write!(
                 f,
@@ -136,22 +135,21 @@ impl fmt::Display for Unmet {
                 mib(needs_bytes)
             ),
             Unmet::NoCompiler => {
-                write!(f, "there is no compiler (NVRTC) on this machine to make its code with: install one")
+                write!(f, "this machine has no compiler (NVRTC) for the GPU's code: install one")
             }
             Unmet::OldCompiler { has } => write!(
                 f,
-                "the compiler (NVRTC) on this machine is of CUDA {has}, and {COMPILER_MIN} is needed to make its code: {HOW_TO_GET_IT}"
+                "the compiler (NVRTC) on this machine is from CUDA {has}, but at least {COMPILER_MIN} is required: {HOW_TO_GET_IT}"
             ),
             Unmet::Driver { runs, compiler } => write!(
                 f,
-                "its driver runs CUDA up to {runs} and the compiler here makes code for CUDA {compiler}, which it \
-                 would refuse: install a newer driver, or name a compiler of CUDA {} with RINGHOLD_NVRTC",
+                "its driver supports CUDA up to {runs}, but the compiler generates code for CUDA {compiler}: install a newer \
+                 driver, or select a compiler from CUDA {} with RINGHOLD_NVRTC",
                 runs.major
             ),
             Unmet::Architecture { has, compiler } => write!(
                 f,
-                "its compute capability is {has} and the compiler here, of CUDA {}, makes no code for that: name {} \
-                 with RINGHOLD_NVRTC",
+                "its compute capability is {has} and the compiler, from CUDA {}, does not support it: select {} with RINGHOLD_NVRTC",
                 compiler.version,
                 match compiler.architectures.iter().min() {
                     Some(oldest) if has.architecture() < *oldest => "an older one",
@@ -160,11 +158,11 @@ impl fmt::Display for Unmet {
             ),
             Unmet::KernelTimeout => write!(
                 f,
-                "it drives a display, so its driver ends every kernel after some seconds, and a device's kernel runs \
-                 for as long as the node: use a GPU without a display, or run the machine without one"
+                "it drives a display, so its driver kills kernels after a few seconds, but a ring kernel runs for as long as the \
+                 node: use a GPU without a display, or run the machine without one"
             ),
             Unmet::ComputeProhibited => {
-                write!(f, "its compute mode lets nobody compute on it: `nvidia-smi -i GPU -c DEFAULT` changes that")
+                write!(f, "its compute mode prohibits all use: `nvidia-smi -i GPU -c DEFAULT` changes that")
             }
         }
     }
@@ -244,7 +242,7 @@ mod tests {
         );
         assert!(unmet[0].to_string().starts_with("its compute capability is 6.1 and 7.0 is needed"));
         assert!(unmet[2].to_string().starts_with("it has 1023 MiB of memory and a device needs 1024 MiB"));
-        assert!(unmet[3].to_string().contains("CUDA up to 12.8 and the compiler here makes code for CUDA 13.0"));
+        assert!(unmet[3].to_string().contains("CUDA up to 12.8, but the compiler generates code for CUDA 13.0"));
     }
 
     #[test]
@@ -260,7 +258,7 @@ mod tests {
         };
         let unmet = of(2);
         assert_eq!(unmet, [Unmet::OldCompiler { has: Version { major: 12, minor: 2 } }]);
-        assert!(unmet[0].to_string().contains("is of CUDA 12.2, and 12.3 is needed"), "{}", unmet[0]);
+        assert!(unmet[0].to_string().contains("is from CUDA 12.2, but at least 12.3 is required"), "{}", unmet[0]);
         assert!(matches!(of(3)[..], [Unmet::Architecture { .. }]));
     }
 
@@ -268,9 +266,12 @@ mod tests {
     fn a_compiler_must_know_the_gpu() {
         let with = |major, minor| Gpu { capability: Capability { major, minor }, ..h100() };
         let v100 = check(&with(7, 0), &newest());
-        assert!(v100.len() == 1 && v100[0].to_string().ends_with("name an older one with RINGHOLD_NVRTC"), "{v100:?}");
+        assert!(
+            v100.len() == 1 && v100[0].to_string().ends_with("select an older one with RINGHOLD_NVRTC"),
+            "{v100:?}"
+        );
         let next = check(&with(13, 0), &newest());
-        assert!(next.len() == 1 && next[0].to_string().ends_with("name a newer one with RINGHOLD_NVRTC"), "{next:?}");
+        assert!(next.len() == 1 && next[0].to_string().ends_with("select a newer one with RINGHOLD_NVRTC"), "{next:?}");
     }
 
     #[test]

@@ -29,9 +29,9 @@ pub struct Nvml {
 /// Why NVML is not available.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Absent {
-    #[error("there is no NVML, NVIDIA's management library, here: {0}; the driver brings it")]
+    #[error("cannot find NVML, NVIDIA's management library: {0}; it is installed with the driver")]
     NoLibrary(NotFound),
-    #[error("NVML, NVIDIA's management library, does not start: {0}")]
+    #[error("cannot initialize NVML, NVIDIA's management library: {0}")]
     NotStarted(Error),
 }
 
@@ -333,7 +333,8 @@ impl Health {
 
     /// Lists the problems that an operator should attend to, and how.
     pub fn notes(&self) -> Vec<String> {
-        const RESET: &str = "end what uses it and reset it (`nvidia-smi --gpu-reset -i GPU`), or restart the machine";
+        const RESET: &str =
+            "stop the processes that use it and reset it (`nvidia-smi --gpu-reset -i GPU`), or restart the machine";
         let mut notes = Vec::new();
         if let Some(count @ 1..) = self.ecc_uncorrected {
             notes.push(format!(
@@ -342,11 +343,10 @@ impl Health {
             ));
         }
         if self.repair_pending == Some(true) {
-            notes
-                .push(format!("a faulty part of its memory waits for a reset, to be replaced by a spare one: {RESET}"));
+            notes.push(format!("a faulty part of its memory is only remapped by a reset: {RESET}"));
         }
         if self.repair_failed == Some(true) {
-            notes.push("a faulty part of its memory could not be replaced: have its maker look at it".into());
+            notes.push("a faulty part of its memory could not be remapped: contact the vendor".into());
         }
         notes
     }

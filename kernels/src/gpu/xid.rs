@@ -12,31 +12,31 @@ pub struct Xid(pub u64);
 
 /// The Xids that are relevant to a device.
 pub const KNOWN: [(u64, Class, &str); 25] = [
-    (13, Class::Programmer, "a kernel did what it may not"),
-    (31, Class::Programmer, "a kernel accessed memory that is not its own"),
-    (43, Class::Programmer, "it stopped the work of a process that had failed"),
-    (45, Class::Transient, "it cleaned up after a process that had failed or was killed"),
-    (46, Class::Fatal, "it has stopped processing"),
-    (48, Class::Fatal, "its memory had an error of two bits, which cannot be corrected"),
-    (62, Class::Fatal, "a microcontroller of it has halted"),
-    (63, Class::Transient, "a faulty part of its memory is noted, and is replaced at its next reset"),
-    (64, Class::Fatal, "a faulty part of its memory could not be noted for replacement"),
-    (74, Class::Transient, "an error of NVLink"),
-    (79, Class::Fatal, "it has fallen off the bus"),
-    (92, Class::Transient, "its memory has many errors of one bit, which are corrected"),
-    (94, Class::Transient, "an error of its memory that ends the process that met it, and no other"),
-    (95, Class::Fatal, "an error of its memory that may have reached any process"),
-    (109, Class::Fatal, "it did not switch from one process's work to another's in time"),
+    (13, Class::Programmer, "a kernel raised an exception"),
+    (31, Class::Programmer, "a kernel accessed an invalid address"),
+    (43, Class::Programmer, "the GPU stopped the work of a failed process"),
+    (45, Class::Transient, "the GPU cleaned up after a process that failed or was killed"),
+    (46, Class::Fatal, "the GPU has stopped processing"),
+    (48, Class::Fatal, "an uncorrectable double-bit ECC error"),
+    (62, Class::Fatal, "an internal microcontroller has halted"),
+    (63, Class::Transient, "faulty memory was recorded, and will be remapped at the next reset"),
+    (64, Class::Fatal, "faulty memory could not be recorded for remapping"),
+    (74, Class::Transient, "an NVLink error"),
+    (79, Class::Fatal, "the GPU has fallen off the bus"),
+    (92, Class::Transient, "a high rate of corrected single-bit ECC errors"),
+    (94, Class::Transient, "a contained memory error, which affects only one process"),
+    (95, Class::Fatal, "an uncontained memory error, which may affect any process"),
+    (109, Class::Fatal, "a context switch timed out"),
     (110, Class::Fatal, "a security fault"),
-    (119, Class::Fatal, "its system processor (GSP) did not answer the driver"),
-    (120, Class::Fatal, "an error of its system processor (GSP)"),
+    (119, Class::Fatal, "the GPU's system processor (GSP) did not answer the driver"),
+    (120, Class::Fatal, "an error in the GPU's system processor (GSP)"),
     (136, Class::Fatal, "an NVLink could not be trained"),
-    (140, Class::Fatal, "an error of its memory that it has not recovered from"),
-    (143, Class::Fatal, "it could not be initialized"),
-    (154, Class::Transient, "the driver asks for another recovery of it than before"),
+    (140, Class::Fatal, "an unrecovered ECC error"),
+    (143, Class::Fatal, "the GPU could not be initialized"),
+    (154, Class::Transient, "the recovery action that the driver requires has changed"),
     (155, Class::Fatal, "an NVLink went down while it was in use"),
-    (156, Class::Fatal, "a faulty part of it is retired, which takes effect at its next reset"),
-    (158, Class::Fatal, "it has not answered the driver in time"),
+    (156, Class::Fatal, "a faulty part of the GPU will be retired at the next reset"),
+    (158, Class::Fatal, "the GPU has not answered the driver in time"),
 ];
 
 impl Xid {
@@ -73,6 +73,6 @@ mod tests {
         assert_eq!(of(Class::Fatal), fatal, "after each of them NVIDIA asks for a reset, at least");
         assert_eq!(of(Class::Programmer), [13, 31, 43]);
         assert_eq!((Xid(7).class(), Xid(79).class()), (Class::Transient, Class::Fatal));
-        assert_eq!(Xid(79).to_string(), "Xid 79, it has fallen off the bus");
+        assert_eq!(Xid(79).to_string(), "Xid 79, the GPU has fallen off the bus");
     }
 }

@@ -27,7 +27,7 @@ use crate::segment::bell::Bell;
 pub enum Error {
     #[error("no C++ compiler `{compiler}` ({error}): install one, or name one in the environment variable CXX")]
     NoCompiler { compiler: String, error: io::Error },
-    #[error("`{compiler}` refused the ring kernel, kept as {source_file}:\n{said}", source_file = source_file.display())]
+    #[error("`{compiler}` could not compile the ring kernel, whose source is in {source_file}:\n{said}", source_file = source_file.display())]
     Refused { compiler: String, source_file: PathBuf, said: String },
     #[error("{what} {path}: {error}", path = path.display())]
     Io { what: &'static str, path: PathBuf, error: io::Error },
@@ -39,12 +39,12 @@ pub enum Error {
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     #[error(
-        "the ring kernel has no memory left for its actors, what they send, or their timers: give the device more (`memory_bytes`)"
+        "the ring kernel has no memory left for its actors, messages or timers: give the device more (`memory_bytes`)"
     )]
     OutOfMemory,
-    #[error("the ring kernel has no room for what the checkpoint holds: give the device more (`memory_bytes`)")]
+    #[error("the ring kernel has no room for the checkpoint's contents: give the device more (`memory_bytes`)")]
     RestoreOutOfMemory,
-    #[error("the ring kernel ended by itself, with reason {0}")]
+    #[error("the ring kernel exited unexpectedly, with reason {0}")]
     Kernel(u32),
     #[error("{0}")]
     Host(String),
@@ -161,7 +161,7 @@ fn compile(source: &str, options: &[&str], folder: &Path, library: &Path, hash: 
         let path = path.to_owned();
         move |error| Error::Io { what, path, error }
     };
-    std::fs::create_dir_all(folder).map_err(io("cannot make the folder", folder))?;
+    std::fs::create_dir_all(folder).map_err(io("cannot create the directory", folder))?;
     std::fs::write(&file, source).map_err(io("cannot write", &file))?;
     let compiler = compiler();
     let name = compiler.to_string_lossy().into_owned();

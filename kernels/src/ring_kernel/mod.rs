@@ -162,7 +162,7 @@ pub enum Error {
 /// # Panics
 /// If the segment is not framed in flits.
 pub fn source(registry: &Registry, shape: &Shape, plan: &Plan) -> Result<String, Error> {
-    assert_eq!(shape.framing, Framing::Flits as u32, "a ring kernel speaks in flits");
+    assert_eq!(shape.framing, Framing::Flits as u32, "a ring kernel needs a segment with flit framing");
     if !plan.threads.is_power_of_two() || plan.threads > THREADS_MAX {
         return Err(Error::Threads(plan.threads));
     }

@@ -148,9 +148,7 @@ pub enum Error {
     Shape(&'static str, &'static str, u32),
     #[error("cannot {0} the shared segment of {1} bytes: {2}")]
     Io(&'static str, usize, io::Error),
-    #[error(
-        "the descriptor given is no Ringhold segment, or one of another build: start device hosts through the node"
-    )]
+    #[error("the file descriptor is not a Ringhold segment of this build: start device hosts through the node")]
     Foreign,
     #[error(
         "the node and the device host were built with different actor types (layouts {0:016x} and {1:016x}): use one binary"

@@ -212,7 +212,7 @@ fn a_layout_that_no_version_has_is_answered_with_what_to_write() {
     let (then, now) = (ActorType::of::<forgets::Actor>(), ActorType::of::<first::account1::Actor>());
     assert_eq!(
         ringhold_kernels::former::advice(Some(&then.schema), &now),
-        "write `#[ringhold::actor(version = 2)]`, say in the type's module what it looked like (`pub mod v1`), and write `pub fn \
+        "write `#[ringhold::actor(version = 2)]`, declare the old layout in the type's module (`pub mod v1`), and write `pub fn \
          state(old: State) -> super::State` in `mod v1`, and if a meaning has changed, write `pub fn message(old: Message) -> \
          super::Message` in `mod v1`, and write `pub fn reply(new: super::Reply) -> Reply` in `mod v1`"
     );

@@ -246,15 +246,15 @@ fn a_gpu_that_falls_off_the_bus_is_followed_by_the_cpu_and_is_back_when_somebody
     assert_eq!(node.json(&DEPOSIT), json!({"Balance": {"cents": 5}}));
     // A fault that any process may have caused is logged, and the device keeps running.
     machine.report(31);
-    machine.wait_for("cuda:0 reports Xid 31, a kernel accessed memory that is not its own (programmer error)");
+    machine.wait_for("cuda:0 reports Xid 31, a kernel accessed an invalid address (programmer error)");
     // The device also keeps running when the driver no longer asks for a recovery action.
     machine.report("154 0");
     machine
-        .wait_for("cuda:0 reports Xid 154, the driver asks for another recovery of it than before (transient error)");
+        .wait_for("cuda:0 reports Xid 154, the recovery action that the driver requires has changed (transient error)");
     assert_eq!(node.json(&DEPOSIT), json!({"Balance": {"cents": 10}}));
 
     machine.report(79);
-    machine.wait_for("device host is gone (fatal error: the GPU reported Xid 79, it has fallen off the bus)");
+    machine.wait_for("device host is gone (fatal error: the GPU reported Xid 79, the GPU has fallen off the bus)");
     machine.wait_for("the device moves to cpu");
     assert_eq!(node.json(&DEPOSIT), json!({"Balance": {"cents": 15}}), "with what it had");
     let status = node.json(&["status"]);
@@ -264,7 +264,7 @@ fn a_gpu_that_falls_off_the_bus_is_followed_by_the_cpu_and_is_back_when_somebody
     let own = json!({
         "name": "cuda:0",
         "breaker": "open",
-        "why": "fatal error: the GPU reported Xid 79, it has fallen off the bus",
+        "why": "fatal error: the GPU reported Xid 79, the GPU has fallen off the bus",
         "retry_ms": null,
     });
     assert_eq!(device["backends"][0], own);
@@ -328,7 +328,7 @@ fn a_gpu_that_falls_off_the_bus_costs_a_device_without_a_fallback_and_the_node_s
     let status = node.json(&["status"]);
     let device = &status["devices"][0];
     assert_eq!((&status["state"], &device["state"]), (&json!("degraded"), &json!("failed")));
-    assert_eq!(device["detail"], "fatal error: the GPU reported Xid 79, it has fallen off the bus");
+    assert_eq!(device["detail"], "fatal error: the GPU reported Xid 79, the GPU has fallen off the bus");
     assert_eq!(device["restarts"], 0);
     let args = [&DEPOSIT[..], &["--json", "--data-dir", "ringhold-data", "--address", &node.address]].concat();
     let output = machine.command(&args).output().unwrap();
@@ -344,7 +344,7 @@ fn what_a_gpu_reports_explains_its_drivers_error() {
     let machine = Machine::new(&["GIB=1", "CRASH=719"]);
     machine.library("libnvidia-ml.so.1", "nvml.c", &[]);
     machine.report(79);
-    let said = "device `cuda0` is given up: fatal error: the GPU reported Xid 79, it has fallen off the bus";
+    let said = "device `cuda0` is given up: fatal error: the GPU reported Xid 79, the GPU has fallen off the bus";
     let stderr = machine.refuses();
     assert!(stderr.contains(said), "{stderr}");
 }

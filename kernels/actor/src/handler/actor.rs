@@ -75,7 +75,7 @@ pub enum FaultKind {
     DivisionByZero = 1,
     #[error("index out of bounds")]
     IndexOutOfBounds = 2,
-    #[error("clamp with its low bound above its high bound")]
+    #[error("clamp with a lower bound above the upper bound")]
     ClampBounds = 3,
 }
 

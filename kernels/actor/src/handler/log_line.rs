@@ -71,7 +71,7 @@ impl LogLine {
     /// Formats the line, using the texts of the actor's type.
     pub fn text(&self, texts: &[&str]) -> String {
         let place = self.which & ((1 << PLACE_BITS) - 1);
-        let Some(text) = texts.get(place as usize) else { return "a line that this program does not know".into() };
+        let Some(text) = texts.get(place as usize) else { return "an unknown log line".into() };
         let mut parts = text.split("{}");
         let mut line = parts.next().unwrap_or_default().to_owned();
         for ((index, value), part) in self.values.iter().enumerate().zip(parts) {
@@ -102,6 +102,6 @@ mod tests {
             "18446744073709551615 of 2.5: 7"
         );
         assert_eq!(LogLine::new(0).text(&texts), "nothing");
-        assert_eq!(LogLine::new(2).text(&texts), "a line that this program does not know");
+        assert_eq!(LogLine::new(2).text(&texts), "an unknown log line");
     }
 }

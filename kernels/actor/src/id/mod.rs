@@ -71,7 +71,7 @@ impl Key {
     /// says how to write each. No two texts without a prefix are the same key.
     pub fn parse(text: &str) -> Result<Key, String> {
         if let Some(name) = text.strip_prefix(NAME) {
-            return Key::name(name).ok_or_else(|| format!("`{name}` is no name: a name has 1 to 8 bytes"));
+            return Key::name(name).ok_or_else(|| format!("`{name}` is not a valid name: a name has 1 to 8 bytes"));
         }
         if let Some(long) = text.strip_prefix(HASH) {
             return Ok(Key::hashed(long));
@@ -82,7 +82,7 @@ impl Key {
                 .split_once('/')
                 .and_then(|(group, member)| Some(Key::near(group.parse().ok()?, member.parse().ok()?)));
             return key.ok_or_else(|| {
-                format!("`{pair}` is no member of a group: write two numbers of 32 bits, `{GROUP}3/17`")
+                format!("`{pair}` is not a valid group and member: write two 32-bit numbers, as in `{GROUP}3/17`")
             });
         }
         if let Some(digits) = text.strip_prefix(NUMBER) {
@@ -229,7 +229,7 @@ fn is_digits(text: &str) -> bool {
 
 fn parse_number(digits: &str) -> Result<Key, String> {
     if !is_digits(digits) {
-        return Err(format!("`{digits}` is no number: write digits only"));
+        return Err(format!("`{digits}` is not a number: write digits only"));
     }
     digits.parse().map(Key).map_err(|_| format!("`{digits}` does not fit 64 bits: the largest key is {}", u64::MAX))
 }

@@ -92,7 +92,7 @@ impl Kind {
 pub enum Reason {
     #[error("no such actor type is registered on the device")]
     UnknownType = 1,
-    #[error("the payload is no message of the actor's type")]
+    #[error("the payload is not a valid message of the actor's type")]
     Malformed = 2,
     #[error("the message is larger than the slots of the device allow")]
     TooLarge = 3,
@@ -100,7 +100,7 @@ pub enum Reason {
     FaultDivisionByZero = 4,
     #[error("the handler's index was out of bounds")]
     FaultIndexOutOfBounds = 5,
-    #[error("the handler clamped with its low bound above its high bound")]
+    #[error("the handler called clamp with a lower bound above the upper bound")]
     FaultClampBounds = 6,
     #[error("the handler returned without a reply")]
     NoReply = 7,
@@ -118,7 +118,7 @@ pub enum Reason {
     NoActor = 13,
     #[error("no device is running")]
     NoDevice = 14,
-    #[error("the id sent to is of another actor type than the message")]
+    #[error("the message belongs to a different actor type than its receiver")]
     WrongType = 15,
     #[error("the device is out of memory")]
     OutOfMemory = 16,
@@ -130,11 +130,11 @@ pub enum Reason {
     Poison = 19,
     #[error("the node is overloaded and sheds load: try again later")]
     Overloaded = 20,
-    #[error("the node that has the actor could not be reached")]
+    #[error("the node that owns the actor could not be reached")]
     Unreachable = 21,
-    #[error("the actor had sent it to itself, and was stopped by an operator")]
+    #[error("an operator stopped the actor, which had sent this message to itself")]
     Stopped = 22,
-    #[error("its tenant has used up its quota")]
+    #[error("the tenant has used up its quota")]
     OverQuota = 23,
 }
 

@@ -112,9 +112,9 @@ fn lost_in(from: &Type, to: &Type, path: String, fixed: bool) -> Option<String> 
         (Type::Array(from, was), Type::Array(to, is)) if was == is || was < is && !fixed => {
             lost_in(from, to, format!("{path}[..]"), fixed)
         }
-        (Type::Array(_, from_length), Type::Array(_, to_length)) if from_length < to_length => {
-            Some(format!("`{path}` grows from {from_length} to {to_length} items, and their places may have a meaning"))
-        }
+        (Type::Array(_, from_length), Type::Array(_, to_length)) if from_length < to_length => Some(format!(
+            "`{path}` grows from {from_length} to {to_length} items, and their positions may be significant"
+        )),
         (Type::F32, Type::F64) => None,
         _ if from == to || is_wider(from, to) => None,
         _ => changed(),
@@ -184,7 +184,7 @@ fn differ_in(from: &[Field], to: &[Field], path: &str, all: &mut Vec<String>) {
     was.retain(|name| in_both.contains(name));
     is.retain(|name| was_all.contains(name));
     if was != is {
-        all.push(format!("the fields of `{path}` are in another order"));
+        all.push(format!("the fields of `{path}` are in a different order"));
     }
 }
 
@@ -389,7 +389,7 @@ mod tests {
         assert_eq!(lost(&variants(&["A", "B"]), &variants(&["B"]), true).unwrap(), "`E::A` is gone");
         // A ring buffer would be out of order.
         let array = |length| structure(vec![field("items", Type::Array(Type::U32.into(), length))]);
-        let grows = "`S.items` grows from 4 to 6 items, and their places may have a meaning";
+        let grows = "`S.items` grows from 4 to 6 items, and their positions may be significant";
         assert_eq!(lost(&array(4), &array(6), true).unwrap(), grows);
         assert_eq!(lost(&array(4), &array(6), false), None);
         assert_eq!(lost(&Text::<4>::describe(), &Text::<6>::describe(), true), None);

@@ -64,7 +64,7 @@ pub fn advice(then: Option<&Schema>, now: &ActorType) -> String {
     let version = now.version - u32::from(is_raised);
     let raise =
         if is_raised { String::new() } else { format!("write `#[ringhold::actor(version = {})]`, ", version + 1) };
-    let copy = format!("{raise}say in the type's module what it looked like (`pub mod v{version}`)");
+    let copy = format!("{raise}declare the old layout in the type's module (`pub mod v{version}`)");
     let Some(then) = then else {
         return format!(
             "{copy}, and unless its fields have kept their names, write {}",
@@ -148,17 +148,17 @@ impl Step {
 
 fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| text.to_string());
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "it said nothing".into())
+    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no message".into())
 }
 
 /// Why something of a former version has no counterpart today.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotConverted {
-    #[error("its bytes are no `{0}`")]
+    #[error("the bytes are not a valid `{0}`")]
     NoValue(String),
-    #[error("`{0}` has no such variant, or not all its fields")]
+    #[error("`{0}` lacks this variant or some of its fields")]
     NoCounterpart(String),
-    #[error("`{of}` has no such variant, or not all its fields: write {function}")]
+    #[error("`{of}` lacks this variant or some of its fields: write {function}")]
     NeedsFunction { of: String, function: String },
     #[error("{function} panicked: {text}")]
     Panicked { function: String, text: String },

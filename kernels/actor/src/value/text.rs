@@ -20,9 +20,9 @@ pub struct Text<const N: usize> {
 /// Why a string cannot become a [`Text`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("the text has {0} bytes, and {1} is the most here: shorten it")]
+    #[error("the text has {0} bytes, but the limit is {1}: shorten it")]
     TooLong(usize, usize),
-    #[error("the text has a zero byte in it: remove it")]
+    #[error("the text contains a zero byte: remove it")]
     Zero,
 }
 

@@ -40,7 +40,7 @@ pub fn parse(arguments: TokenStream, errors: &Errors) -> Options {
 }
 
 fn option(pair: &MetaNameValue, options: &mut Options, errors: &Errors) {
-    let twice = || errors.at(&pair.path, "given twice: keep one");
+    let twice = || errors.at(&pair.path, "given twice: remove one");
     if pair.path.is_ident("name") {
         let name = registered_name(&pair.value, errors);
         if options.name.is_some() {
@@ -60,22 +60,24 @@ fn option(pair: &MetaNameValue, options: &mut Options, errors: &Errors) {
         }
         options.version = options.version.or(version);
     } else {
-        let all = "no such option: there are `name = \"bank.account\"`, `threads_per_actor = 32` and `version = 2`";
+        let all =
+            "unknown option: the options are `name = \"bank.account\"`, `threads_per_actor = 32` and `version = 2`";
         errors.at(&pair.path, all);
     }
 }
 
 fn registered_name(value: &Expr, errors: &Errors) -> Option<String> {
     let Expr::Lit(ExprLit { lit: Lit::Str(text), .. }) = value else {
-        errors.at(value, "the name is a text: write `name = \"bank.account\"`");
+        errors.at(value, "the name must be a string: write `name = \"bank.account\"`");
         return None;
     };
     let name = text.value();
     let starts_well = name.starts_with(|c: char| c.is_ascii_alphabetic());
     let goes_on_well = name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_.-".contains(&b));
     if !starts_well || !goes_on_well || name.len() > NAME_MAX {
-        let rule =
-            format!("not a name for an actor type: up to {NAME_MAX} letters, digits, `_`, `.` and `-`, a letter first");
+        let rule = format!(
+            "invalid name for an actor type: use up to {NAME_MAX} letters, digits, `_`, `.` and `-`, starting with a letter"
+        );
         errors.at(text, rule);
         return None;
     }
@@ -88,8 +90,7 @@ fn threads_per_actor(value: &Expr, errors: &Errors) -> Option<u32> {
         _ => None,
     };
     if !number.is_some_and(|number| THREADS.contains(&number)) {
-        let rule =
-            "an actor is run by one thread, by a warp of 32, or by a block: write 1, 32, 64, 128, 256, 512 or 1024";
+        let rule = "`threads_per_actor` must be one thread, a warp or a block: write 1, 32, 64, 128, 256, 512 or 1024";
         errors.at(value, rule);
         // Treat it as wide, so that its loops cause no further errors.
         return Some(THREADS[1]);
@@ -103,7 +104,7 @@ fn version(value: &Expr, errors: &Errors) -> Option<u32> {
         _ => None,
     };
     if number.is_none_or(|number| number == 0) {
-        errors.at(value, "versions are counted from 1: write `version = 2` for the second");
+        errors.at(value, "invalid version: versions start at 1, so write `version = 2` for the second");
         return Some(u32::MAX);
     }
     number

@@ -27,14 +27,17 @@ impl Checker<'_, '_> {
     /// The name of a simple binding; reports what else it might be.
     pub fn plain_name(&mut self, name: &syn::PatIdent) -> Option<Ident> {
         if let Some(word) = &name.by_ref {
-            self.error(word, "patterns copy: remove `ref`");
+            self.error(word, "`ref` is not supported, because patterns copy values: remove it");
         }
         if self.world.consts.contains(&name.ident) {
             self.error(&name.ident, format!("`{}` is a constant: choose another name", name.ident));
             return None;
         }
         if let Some((_, inner)) = &name.subpat {
-            self.error(inner, "a `let` takes a name, or a struct's fields: `let Point { x, y } = point;`");
+            self.error(
+                inner,
+                "unsupported pattern in `let`: bind a name, or a struct's fields as in `let Point { x, y } = point;`",
+            );
         }
         Some(name.ident.clone())
     }
@@ -92,7 +95,9 @@ impl Checker<'_, '_> {
             }
             other => {
                 match other {
-                    Pat::Slice(_) => self.error(other, "no slice patterns: write `let a = items[0];` for each item"),
+                    Pat::Slice(_) => {
+                        self.error(other, "slice patterns are not supported: write `let a = items[0];` for each item")
+                    }
                     Pat::TupleStruct(of) if ["Some", "Ok", "Err"].iter().any(|name| of.path.is_ident(name)) => {
                         self.error(other, MAY_NOT_MATCH);
                     }

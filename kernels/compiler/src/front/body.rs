@@ -290,7 +290,7 @@ impl<'w, 'a> Checker<'w, 'a> {
         for (at, ty) in std::mem::take(&mut self.foreign_fields) {
             if self.vars.is_open_number(&ty) {
                 let example = if self.vars.kind(&ty) == Kind::Float { "5.0f64" } else { "5u32" };
-                self.error(&at, format!("this number's type is in another module: write `{example}`"));
+                self.error(&at, format!("cannot infer this number's type from another module: write `{example}`"));
             }
         }
     }
@@ -375,9 +375,10 @@ impl<'w, 'a> Checker<'w, 'a> {
                         statements.push(StatementNode::Expr(node));
                     }
                     Stmt::Item(Item::Use(_)) => {}
-                    Stmt::Item(item) => {
-                        this.error(&At::from(item.span()), "items go into the module: move it out of the function")
-                    }
+                    Stmt::Item(item) => this.error(
+                        &At::from(item.span()),
+                        "items are not supported inside functions: move it to the module",
+                    ),
                     Stmt::Macro(call) => {
                         refuse::macro_call(&call.mac.path, this.world.errors);
                         // A macro that never returns was meant to end the block: say nothing more.
@@ -432,7 +433,10 @@ impl<'w, 'a> Checker<'w, 'a> {
             let (code, pattern) = sugar::let_else(pattern, &init.expr, otherwise);
             let value = self.operand_or_reference(&code, Hint::None);
             if let Some(ty) = &ty {
-                self.error(&statement.pat, "write the type at the value, or leave it away");
+                self.error(
+                    &statement.pat,
+                    "a type annotation is not supported here: remove it, or put the type on the value",
+                );
                 self.vars.unify(ty, &Type::Error);
             }
             let ty = value.ty.clone();
@@ -461,7 +465,7 @@ impl<'w, 'a> Checker<'w, 'a> {
 
     fn let_later(&mut self, pattern: &Pat, ty: Option<Type>, out: &mut Vec<StatementNode>) {
         let Pat::Ident(name) = pattern else {
-            return self.error(pattern, "give it a value: `let name = value;`");
+            return self.error(pattern, "this `let` needs a value: write `let name = value;`");
         };
         let ty = ty.unwrap_or_else(|| self.vars.any());
         let Some(ident) = self.plain_name(name) else { return };

@@ -19,7 +19,7 @@ impl Checker<'_, '_> {
     pub fn call(&mut self, e: &Expr, call: &ExprCall, hint: Hint) -> Node {
         let at = At::of(e);
         let Expr::Path(function) = &*call.func else {
-            self.error(&call.func, "only functions of this module are called, by their name");
+            self.error(&call.func, "cannot call this expression: call a function of this module by its name");
             return Node::error(at);
         };
         let path = &function.path;
@@ -37,7 +37,7 @@ impl Checker<'_, '_> {
             if segments.iter().any(|name| refuse::outside(&name.to_string()).is_some()) {
                 return self.refuse_call(path, call, at);
             }
-            self.error(&segment.arguments, "no generics here: remove this");
+            self.error(&segment.arguments, "generic arguments are not supported: remove them");
             return Node::error(at);
         }
         match segments[..] {
@@ -62,7 +62,7 @@ impl Checker<'_, '_> {
     fn free_call(&mut self, name: &Ident, call: &ExprCall, at: At) -> Node {
         if let Some(local) = self.find(name) {
             if self.locals[local.0].ty != Type::Error {
-                self.error(name, format!("`{name}` is a local and no function: rename one of them"));
+                self.error(name, format!("cannot call `{name}`, which is a local variable here: rename one of them"));
             }
             return Node::error(at);
         }
@@ -87,10 +87,10 @@ impl Checker<'_, '_> {
             }
             Some(variant) => {
                 let fields = advice::given(&variant.fields, call.args.iter().map(sketch));
-                format!("fields have names: write `{owner_name}::{name} {{ {fields} }}`")
+                format!("fields must be named: write `{owner_name}::{name} {{ {fields} }}`")
             }
             None if *name == "default" => {
-                format!("nothing has a default here: write `{owner_name} {{ .. }}` with its fields")
+                format!("`default()` is not supported: write `{owner_name} {{ .. }}` with its fields")
             }
             None => format!("no function `{name}` in `{owner_name}`: write it in `impl {owner_name} {{ .. }}`"),
         };
@@ -116,11 +116,14 @@ impl Checker<'_, '_> {
                 )
             }
             (Some(_), "try_from") => refuse::method("try_from").to_owned(),
-            (Some(Type::Bool), "default") => "write the value: `false`".to_owned(),
-            (Some(_), "default") => format!("write the value: `0{text}`"),
-            (Some(_), _) => format!("write it as a method: `{}`", advice::method(&call.args, name, &text)),
+            (Some(Type::Bool), "default") => "`default()` is not supported: write `false`".to_owned(),
+            (Some(_), "default") => format!("`default()` is not supported: write `0{text}`"),
+            (Some(_), _) => {
+                format!("this function must be called as a method: write `{}`", advice::method(&call.args, name, &text))
+            }
             (None, _) if text == "ActorId" => {
-                "ids are made by `id(key)`, and by `other::id(key)` for other actors".to_owned()
+                "cannot construct an `ActorId` directly: use `id(key)`, or `other::id(key)` for another actor type"
+                    .to_owned()
             }
             (None, _) => return self.refuse_call_path(call, at),
         };
@@ -147,21 +150,22 @@ impl Checker<'_, '_> {
         } else if let Some(advice) = outside.filter(|_| self.world.foreign_named(first).is_none()) {
             advice.to_owned()
         } else if self.world.foreign_named(first).is_some() && path.segments.len() == 3 {
-            format!("fields have names: write `{text} {{ .. }}`, as the message of `ctx.send(id, ..)`")
+            format!("fields must be named: write `{text} {{ .. }}`, as the message of `ctx.send(id, ..)`")
         } else if self.world.foreign_named(first).is_some() {
             format!(
-                "of `{first}` there are only its ids, `{first}::id(key)`, and its messages in `ctx.send(id, {first}::Message::..)`"
+                "cannot use this item of the actor `{first}`: use only its ids, `{first}::id(key)`, and its messages in \
+                 `ctx.send(id, {first}::Message::..)`"
             )
         } else if ["Some", "Ok", "Err"].contains(&text.as_str()) {
             format!("`{text}` holds one value: write `{text}(value)`")
         } else if (self.world.named(first).is_some() || self.imported_variant(first).is_some())
             && path.segments.len() == 1
         {
-            format!("fields have names: write `{text} {{ .. }}`")
+            format!("fields must be named: write `{text} {{ .. }}`")
         } else if self.in_constant {
-            "a constant is computed from numbers, operators and other constants: write the value".to_owned()
+            "cannot evaluate this in a constant: use only numbers, operators and other constants".to_owned()
         } else {
-            format!("no function `{last}` in this module: an actor calls its own functions only, so write it here")
+            format!("no function `{last}` in this module: define it here, or in a `#[ringhold::shared]` module")
         };
         self.error(path, message);
         self.check_anyway(&call.args);
@@ -231,7 +235,7 @@ impl Checker<'_, '_> {
         at: At,
     ) -> Node {
         if self.in_constant {
-            self.error(name, "a constant calls no functions: write the value");
+            self.error(name, "cannot call a function in a constant: write the value");
             return Node::error(at);
         }
         let world = self.world;
@@ -268,7 +272,8 @@ impl Checker<'_, '_> {
         for ((argument, param), ty) in arguments.iter().zip(params).zip(types) {
             let node = self.argument(argument, param.kind, param.pass, ty);
             if nodes.iter().any(|other| borrows_clash(other, &node)) {
-                let advice = "this overlaps with what is passed as `&mut` beside it: copy the one that is only read";
+                let advice =
+                    "this argument overlaps with a `&mut` argument of the same call: copy the one that is only read";
                 self.error(argument, format!("{advice} into a `let` first"));
             }
             nodes.push(node);
@@ -302,7 +307,7 @@ impl Checker<'_, '_> {
     fn argument(&mut self, e: &Expr, kind: ParamKind, pass: Pass, ty: &Type) -> ArgumentNode {
         if kind == ParamKind::Context {
             if self.context_named(e).is_none() {
-                self.error(e, "this parameter is the context: pass `ctx` on as it is");
+                self.error(e, "this parameter is the context: pass `ctx` unchanged");
             }
             return ArgumentNode::Context;
         }
@@ -315,7 +320,10 @@ impl Checker<'_, '_> {
             let mutable = reference.mutability.is_some();
             let value = self.expect(&reference.expr, ty);
             if pass == Pass::RefMut && !mutable {
-                self.error(e, format!("this parameter is changed: write `&mut {}`", sketch(&reference.expr)));
+                self.error(
+                    e,
+                    format!("this parameter is a mutable reference: write `&mut {}`", sketch(&reference.expr)),
+                );
             }
             let lent = Type::Ref(Box::new(value.ty.clone()), mutable);
             return ArgumentNode::Value(Node::new(lent, At::of(e), move |f| ExprKind::Lend(value.boxed(f), mutable)));
@@ -328,7 +336,7 @@ impl Checker<'_, '_> {
             let node = self.expr(e, Hint::None);
             if !matches!(self.vars.shallow(&node.ty), Type::Ref(..) | Type::Error) {
                 let sign = if pass == Pass::RefMut { "&mut " } else { "&" };
-                let advice = "a reference is needed here: put it into a `let` first, and write";
+                let advice = "expected a reference: bind the value with `let` first, and write";
                 self.error(e, format!("{advice} `{sign}value`"));
                 return ArgumentNode::Value(node.retyped(Type::Error));
             }
@@ -357,24 +365,25 @@ impl Checker<'_, '_> {
             let mut place = self.place_or_reference(e);
             let was_reference = self.locals[place.root.0].was_reference && pass == Pass::Ref && !place.is_value();
             if !place.bare && !was_reference && place.ty != Type::Error {
-                let way = if place.temporary.is_some() { "put it into a `let` first, and write" } else { "write" };
+                let way =
+                    if place.temporary.is_some() { "bind the value with `let` first, and write" } else { "write" };
                 let example = if place.temporary.is_some() { format!("{sign}value") } else { format!("{sign}{text}") };
-                self.error(e, format!("a reference is needed here: {way} `{example}`"));
+                self.error(e, format!("expected a reference: {way} `{example}`"));
                 place.ty = Type::Error;
             }
             place.bare = false;
             return place;
         };
         if pass == Pass::RefMut && reference.mutability.is_none() {
-            self.error(e, format!("this parameter is changed: write `&mut {}`", sketch(&reference.expr)));
+            self.error(e, format!("this parameter is a mutable reference: write `&mut {}`", sketch(&reference.expr)));
         }
         let mut place = self.place_or_reference(&reference.expr);
         let inner = sketch(&reference.expr);
         if place.bare && place.ty != Type::Error {
-            self.error(e, format!("`{inner}` is a reference already: write `{inner}`"));
+            self.error(e, format!("`{inner}` is already a reference: write `{inner}`"));
             place.ty = Type::Error;
         } else if place.is_value() && place.ty != Type::Error {
-            self.error(e, format!("a reference to a value: put it into a `let` first, and write `{sign}name`"));
+            self.error(e, format!("cannot borrow a temporary value: bind it with `let` first, and write `{sign}name`"));
             place.ty = Type::Error;
         }
         place.bare = false;

@@ -304,14 +304,12 @@ impl Checker<'_, '_> {
         let (of_maps, found) = (!source.contains("iter"), self.world.quoted(&self.vars, ty));
         let message = match Sequence::of(ty) {
             Some((sequence, _)) if !of_maps || matches!(sequence, Sequence::Map(_)) => return Some(sequence),
-            Some(_) => format!("`{source}` is for a `Map`, found {found}: write `iter()`"),
+            Some(_) => format!("`{source}` requires a `Map`, found {found}: write `iter()`"),
             None if *ty == Type::Error => return None,
             None if matches!(ty, Type::Made(crate::ir::Made::Option, _)) => {
-                "an `Option` has no items to go over: write `if let Some(value) = ..`".to_owned()
+                "cannot iterate over an `Option`: write `if let Some(value) = ..`".to_owned()
             }
-            None => format!(
-                "a loop goes over integers, as in `0..10`, or over an array, a `Ring` or a `Map`, found {found}"
-            ),
+            None => format!("cannot iterate over {found}: use a range such as `0..10`, an array, a `Ring` or a `Map`"),
         };
         self.error(chain.base, message);
         None
@@ -322,7 +320,7 @@ impl Checker<'_, '_> {
         self.takes(call, 1, "a number").then_some(())?;
         let (value, known) = self.count_argument(&call.args[0]);
         if known == Some(0) && call.method == "step_by" {
-            self.error(&call.args, "a step of 0 never ends: write 1 or more");
+            self.error(&call.args, "the step must not be 0: write 1 or more");
             return None;
         }
         // A division by a literal cannot fault.
@@ -365,10 +363,10 @@ impl Checker<'_, '_> {
                 (count, Box::new(move |at| item(quote_spanned!(span=> (#at * #amount)))))
             }
             "zip" => {
-                self.takes(call, 1, "what to go over beside it").then_some(())?;
+                self.takes(call, 1, "a second sequence").then_some(())?;
                 let beside = self.iterable(&call.args[0]);
                 if let Some(call) = beside.adapters.iter().find(|call| is(call, &WITH_CLOSURE)) {
-                    self.error(&call.method, format!("write `{}` behind `zip(..)`, for the pairs", call.method));
+                    self.error(&call.method, format!("unsupported adapter inside `zip`: write `{}` after `zip(..)`, so that it applies to the pairs", call.method));
                     return None;
                 }
                 // Each side numbers its own items.
@@ -402,7 +400,12 @@ impl Checker<'_, '_> {
         } else if is(call, &COUNTED) {
             self.amount(looping, call)?
         } else if name == "zip" || name == "rev" {
-            self.error(&call.method, format!("write `{name}` before the first closure, or go on in a `for` loop"));
+            self.error(
+                &call.method,
+                format!(
+                    "`{name}` is not supported after a closure: move it before the first closure, or use a `for` loop"
+                ),
+            );
             return None;
         } else {
             self.takes(call, 0, "nothing").then_some(quote!())?
@@ -450,8 +453,9 @@ impl Checker<'_, '_> {
     pub fn is_kept_chain(&mut self, e: &Expr, call: &ExprMethodCall) -> bool {
         let is_chain = self.chain(e).is_some();
         if is_chain {
-            let advice = "write it behind `for item in`, or end it with `sum()`, `count()`, `any(..)` or their like";
-            self.error(&call.method, format!("an iterator is not kept: {advice}"));
+            let advice =
+                "use it after `for item in`, or consume it with a method such as `sum()`, `count()` or `any(..)`";
+            self.error(&call.method, format!("cannot store an iterator: {advice}"));
         }
         is_chain
     }

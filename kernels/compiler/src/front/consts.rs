@@ -93,7 +93,7 @@ impl World<'_> {
             Some(Entry::Waiting(item)) => item,
             Some(Entry::Known(ty, value)) => return Some((ty, value)),
             Some(Entry::Evaluating) => {
-                self.errors.at(used, format!("the constant `{name}` is computed from itself: write its value"));
+                self.errors.at(used, format!("the constant `{name}` depends on itself: write its value"));
                 return None;
             }
             Some(Entry::Broken) | None => return None,
@@ -108,8 +108,10 @@ impl World<'_> {
     fn evaluate(&self, item: &ItemConst) -> Option<(Ty, Value)> {
         let ty = self.ty(&item.ty, None);
         if !self.is_constant_type(&ty) {
-            self.errors
-                .at(&item.ty, "a constant is made of numbers, `bool`s and text: write a function that gives the value");
+            self.errors.at(
+                &item.ty,
+                "a constant can contain only numbers, `bool`s and text: write a function that returns the value",
+            );
             return None;
         }
         let value = Checker::constant(self, &item.expr, &ty)?;
@@ -137,7 +139,7 @@ impl World<'_> {
             Ok(length) if length > 0 => Some(length),
             _ => {
                 if self.errors.count() == errors {
-                    self.errors.at(e, "an array has at least one item: write a length from 1");
+                    self.errors.at(e, "an array must have at least one item: use a length of 1 or more");
                 }
                 None
             }
@@ -188,7 +190,7 @@ impl Evaluator<'_> {
             ExprKind::Block(block) => self.block(e, block),
             ExprKind::Place(place) => self.place(e, place),
             ExprKind::Builtin(builtin, arguments) => self.builtin(e, *builtin, arguments),
-            _ => self.refuse(e, "a constant is computed from numbers, operators and other constants: write the value"),
+            _ => self.refuse(e, "cannot evaluate this in a constant: use only numbers, operators and other constants"),
         }
     }
 
@@ -207,12 +209,12 @@ impl Evaluator<'_> {
                     let value = self.expr(value)?;
                     self.locals.insert(*local, value);
                 }
-                _ => return self.refuse(e, "statements have no place in a constant: write the value"),
+                _ => return self.refuse(e, "statements are not supported in a constant: write the value"),
             }
         }
         match &block.value {
             Some(value) => self.expr(value),
-            None => self.refuse(e, "this gives no value for the constant"),
+            None => self.refuse(e, "cannot evaluate the constant: this expression has no value"),
         }
     }
 
@@ -225,12 +227,13 @@ impl Evaluator<'_> {
                     value = Some(values.swap_remove(*index));
                     continue;
                 }
-                _ => return self.refuse(e, "a constant is computed from numbers, arrays and structs: write the value"),
+                _ => return self.refuse(e, "cannot evaluate this in a constant: use only numbers, arrays and structs"),
             };
             let Value::Int(at) = self.expr(index)? else { return None };
             value = usize::try_from(at).ok().and_then(|at| items.get(at).cloned());
             if value.is_none() {
-                return self.refuse(index, &format!("index {at} is outside of the array's {} items", items.len()));
+                return self
+                    .refuse(index, &format!("index {at} is out of bounds for an array of {} items", items.len()));
             }
         }
         value
@@ -276,7 +279,7 @@ impl Evaluator<'_> {
                 BinOp::Ge => a >= b,
                 _ => return None,
             })),
-            _ => self.refuse(e, "a constant is computed from numbers: write the value"),
+            _ => self.refuse(e, "cannot evaluate this in a constant: the operand is not a number"),
         }
     }
 
@@ -287,7 +290,7 @@ impl Evaluator<'_> {
             BinOp::Sub => a - b,
             // Both are below 2^64 in size, so that the product fits or is out of every type's limits.
             BinOp::Mul => a.checked_mul(b).unwrap_or(i128::MAX),
-            BinOp::Div | BinOp::Rem if b == 0 => return self.refuse(e, "this divides by zero"),
+            BinOp::Div | BinOp::Rem if b == 0 => return self.refuse(e, "division by zero"),
             BinOp::Div => a / b,
             BinOp::Rem => a % b,
             BinOp::BitAnd => a & b,
@@ -296,7 +299,7 @@ impl Evaluator<'_> {
             BinOp::Shl | BinOp::Shr => match shift() {
                 Some(count) if op == BinOp::Shl => return Some(Value::Int(wrap(a << count, int))),
                 Some(count) => a >> count,
-                None => return self.refuse(e, &format!("a shift by {b} is outside of the type's {} bits", bits(int))),
+                None => return self.refuse(e, &format!("cannot shift by {b}: the type has {} bits", bits(int))),
             },
             _ => return Some(Value::Bool(compare(op, &a, &b))),
         };
@@ -312,7 +315,7 @@ impl Evaluator<'_> {
             }
             (Builtin::Min, [Value::Int(a), Value::Int(b)], _) => Some(Value::Int(*a.min(b))),
             (Builtin::Max, [Value::Int(a), Value::Int(b)], _) => Some(Value::Int(*a.max(b))),
-            _ => self.refuse(e, "this method is not computed in a constant: write the value"),
+            _ => self.refuse(e, "cannot evaluate this method in a constant: write the value"),
         }
     }
 }

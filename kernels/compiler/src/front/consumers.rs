@@ -28,7 +28,7 @@ impl Checker<'_, '_> {
                 (1, "a closure")
             }
             "nth" => (1, "a number"),
-            "fold" => (2, "a first value and a closure"),
+            "fold" => (2, "an initial value and a closure"),
             _ => {
                 self.error(&call.method, format!("`{name}`: {}", advice(&name)));
                 return Node::error(at);
@@ -89,8 +89,8 @@ impl Checker<'_, '_> {
                 (quote!(let mut __left = #skipped;), round, quote!(None))
             }
             _ if looping.is_exclusive => {
-                let advice = "find its place with `iter().enumerate()`, and change the item there";
-                self.error(&call.method, format!("`{name}` gives no item to change: {advice}"));
+                let advice = "find its position with `iter().enumerate()`, and change the item there";
+                self.error(&call.method, format!("`{name}` cannot return a mutable reference: {advice}"));
                 return None;
             }
             "last" => (quote!(let mut __last = None;), quote!(__last = Some(__item);), quote!(__last)),
@@ -129,7 +129,7 @@ impl Checker<'_, '_> {
                 Some(self.world.ty(ty, self.owner))
             }
             _ => {
-                self.error(generics, "no generics here: remove this");
+                self.error(generics, "generic arguments are not supported: remove them");
                 None
             }
         }
@@ -159,15 +159,17 @@ impl Checker<'_, '_> {
 fn advice(name: &str) -> String {
     match name {
         "collect" | "unzip" | "partition" => {
-            "nothing is allocated here: `push` the items into a `Ring` in a `for` loop".into()
+            "heap allocation is not supported: `push` the items into a `Ring` in a `for` loop".into()
         }
-        "min_by" | "max_by" => format!("write `{name}_key(|item| ..)`, with the number to go by; it may be a float"),
-        "chain" => "write two loops, one behind the other".into(),
+        "min_by" | "max_by" => format!(
+            "write `{name}_key(|item| ..)`, with a closure that returns the number to compare, which may be a float"
+        ),
+        "chain" => "write two consecutive loops".into(),
         "flatten" | "flat_map" => {
-            "write a loop in a loop; for items that are an `Option`, `filter_map(|item| *item)`".into()
+            "write nested loops; for items that are an `Option`, `filter_map(|item| *item)`".into()
         }
         "reduce" => "write `fold(first, |a, b| ..)`".into(),
-        _ => format!("an iterator has {OF_ITERATORS}; for the rest write a `for` loop"),
+        _ => format!("iterators support {OF_ITERATORS}; for anything else, write a `for` loop"),
     }
 }
 

@@ -72,8 +72,8 @@ impl Checker<'_, '_> {
                 if let Type::Foreign(foreign) = message.ty {
                     let other = &self.world.foreign[foreign].ident;
                     let advice = format!(
-                        "`{other}` has other replies than this actor, and its asker expects one of these: send `ctx.asker()` in \
-                         a field of the message, and have `{other}` answer with `ctx.answer(asker, ..)`"
+                        "cannot forward to `{other}`, because the asker expects this actor's reply type: send `ctx.asker()` in a \
+                         field of the message, and have `{other}` answer with `ctx.answer(asker, ..)`"
                     );
                     self.error(&args[1], advice);
                 }
@@ -86,7 +86,7 @@ impl Checker<'_, '_> {
             "send" | "send_after" | "forward" | "answer" => Node::error(at),
             "threads" => self.refuse_threads(call, at),
             other => {
-                self.error(name, format!("the context has no `{other}`: it offers {CONTEXT_OFFERS}"));
+                self.error(name, format!("the context has no method `{other}`: its methods are {CONTEXT_OFFERS}"));
                 self.check_anyway(args);
                 Node::error(at)
             }
@@ -118,7 +118,7 @@ impl Checker<'_, '_> {
             }
             ty => {
                 let found = self.world.quoted(&self.vars, &ty);
-                self.error(&args[0], format!("expected an `Asker`, found {found}: `ctx.asker()` gives one"));
+                self.error(&args[0], format!("expected an `Asker`, found {found}: `ctx.asker()` returns one"));
                 Node::error(at)
             }
         };
@@ -153,12 +153,15 @@ impl Checker<'_, '_> {
             _ => {
                 let name = &self.world.foreign[foreign].ident;
                 let what = if which == "Message" { "messages" } else { "replies" };
-                self.error(path, format!("write one of its {what}: `{name}::{which}::Variant {{ .. }}`"));
+                self.error(
+                    path,
+                    format!("expected one of the other actor's {what}: write `{name}::{which}::Variant {{ .. }}`"),
+                );
                 return Node::error(at);
             }
         };
         if let Some(dots) = fields.and_then(|literal| literal.dot2_token.as_ref()) {
-            self.error(dots, "write every field: nothing is taken over from another value");
+            self.error(dots, "struct update syntax is not supported: write every field");
         }
         let fields: Vec<(Ident, Node)> =
             fields.iter().flat_map(|literal| &literal.fields).filter_map(|field| self.foreign_field(field)).collect();
@@ -175,7 +178,7 @@ impl Checker<'_, '_> {
 
     fn foreign_field(&mut self, field: &syn::FieldValue) -> Option<(Ident, Node)> {
         let Member::Named(name) = &field.member else {
-            self.error(&field.member, "fields have names: write `name: value`");
+            self.error(&field.member, "fields must be named: write `name: value`");
             return None;
         };
         let value = self.operand(&field.expr, Hint::None);
@@ -185,7 +188,8 @@ impl Checker<'_, '_> {
             _ => false,
         };
         if is_own {
-            let rule = "between actors go numbers, `bool`s, `ActorId`s, and types of a `#[ringhold::shared]` module: declare it there, or pass the fields one by one";
+            let rule = "cannot send this type to another actor type, which accepts only numbers, `bool`s, `ActorId`s and types of \
+                 a `#[ringhold::shared]` module: declare the type there, or pass the fields one by one";
             self.error(&field.expr, rule);
         }
         self.foreign_fields.push((At::of(&field.expr), value.ty.clone()));
@@ -198,7 +202,7 @@ impl Checker<'_, '_> {
         let Some(Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(text), .. })) = arguments.next() else {
             self.error(
                 &call.method,
-                "`log` takes a text, and up to three numbers for each `{}` in it: `ctx.log(\"sold {}\", n)`",
+                "`log` takes a string literal, and a number for each of up to three `{}` in it: `ctx.log(\"sold {}\", n)`",
             );
             self.check_anyway(&call.args);
             return Node::error(at);
@@ -207,13 +211,15 @@ impl Checker<'_, '_> {
         let given = call.args.len() - 1;
         if places != given || given > VALUES_MAX {
             let rule = match places == given {
-                true => format!("a line has up to {VALUES_MAX} values: write a second one"),
-                false => format!("the text has {places} `{{}}`, and {given} values are given"),
+                true => format!("a log line can have at most {VALUES_MAX} values: split it into two"),
+                false => format!(
+                    "wrong number of values to log: the string has {places} `{{}}`, and the call passes {given}"
+                ),
             };
             self.error(text, rule);
         }
         if text.value().replace("{}", "").contains(['{', '}']) {
-            self.error(text, "values are written as they are: write `{}` for each");
+            self.error(text, "format options are not supported: write `{}` for each value");
         }
         let mut values = Vec::new();
         for argument in arguments {
@@ -222,7 +228,7 @@ impl Checker<'_, '_> {
             if !matches!(self.vars.kind(&ty), Kind::Integer | Kind::Float) && !matches!(ty, Type::Bool | Type::Error) {
                 let found = self.world.quoted(&self.vars, &ty);
                 let advice = if ty == Type::ActorId { ": write its `key()`" } else { "" };
-                self.error(argument, format!("numbers and `bool`s are logged, found {found}{advice}"));
+                self.error(argument, format!("only numbers and `bool`s can be logged, found {found}{advice}"));
             }
             values.push(value);
         }
@@ -237,7 +243,7 @@ impl Checker<'_, '_> {
             if line == LINES_MAX {
                 f.world
                     .errors
-                    .at(&At::from(span), format!("an actor has up to {LINES_MAX} lines to log: leave some away"));
+                    .at(&At::from(span), format!("an actor can have at most {LINES_MAX} log statements: remove some"));
             }
             ExprKind::CtxLog { line, values: finish_all(values, f) }
         })

@@ -93,7 +93,7 @@ impl Checker<'_, '_> {
     fn then_only(&mut self, branch: &ExprIf, hint: Hint) -> (BlockNode, Type) {
         let wanted = hint.required().map(|ty| self.vars.shallow(ty));
         if wanted.is_some_and(|ty| !matches!(ty, Type::Unit | Type::Error | Type::Var(_))) {
-            self.error(&branch.if_token, "an `if` without `else` gives no value: add `else { .. }`");
+            self.error(&branch.if_token, "an `if` without `else` has no value: add `else { .. }`");
             return (self.block(&branch.then_branch, hint), Type::Error);
         }
         let then = self.block(&branch.then_branch, Hint::Is(&Type::Unit));
@@ -101,7 +101,7 @@ impl Checker<'_, '_> {
             && value.ty != Type::Never
             && !self.vars.unify(&value.ty, &Type::Unit)
         {
-            let advice = "an `if` without `else` gives no value: add `else { .. }`, or a `;` in its block";
+            let advice = "an `if` without `else` has no value: add `else { .. }`, or a `;` in its block";
             self.error(&branch.if_token, advice);
             return (then, Type::Error);
         }
@@ -185,9 +185,10 @@ impl Checker<'_, '_> {
             if !f.quiet
                 && let Some(missing) = exhaustive::missing(f.world, patterns, &subject.ty)
             {
-                f.world
-                    .errors
-                    .at(&at, format!("not every value has an arm: `{missing}` is missing; add it, or `_ => ..`"));
+                f.world.errors.at(
+                    &at,
+                    format!("non-exhaustive `match`: `{missing}` is not covered; add an arm for it, or `_ => ..`"),
+                );
             }
             ExprKind::Match { subject, arms }
         });
@@ -197,15 +198,15 @@ impl Checker<'_, '_> {
     /// Refuses a subject whose values patterns cannot tell apart.
     fn refuse_subject(&mut self, ty: &Type, e: &Expr) {
         if self.vars.kind(ty) == Kind::Float {
-            self.error(e, "floats are not matched: write `if` with `<`, `>` and `==`");
+            self.error(e, "cannot match on floats: write `if` with `<`, `>` and `==`");
         } else if matches!(self.vars.shallow(ty), Type::Var(_)) && self.vars.kind(ty) == Kind::Unknown {
-            self.error(e, "nothing says what type this has: write it where the value is made, `let x: u32 = ..`");
+            self.error(e, "cannot infer the type: annotate it where the value is created, as in `let x: u32 = ..`");
         }
     }
 
     pub fn block_expression(&mut self, e: &Expr, block: &syn::ExprBlock, hint: Hint) -> Node {
         if let Some(label) = &block.label {
-            self.error(label, "labels are for loops: write `'name: loop { .. break 'name; }`");
+            self.error(label, "labels are only supported on loops: write `'name: loop { .. break 'name; }`");
         }
         let node = self.block(&block.block, hint);
         let at = At::of(e);
@@ -301,7 +302,7 @@ impl Checker<'_, '_> {
             }
             Pat::Wild(underscore) => self.unused(ty, underscore.underscore_token.span),
             other => {
-                self.error(other, "a range counts integers: write a name, as in `for i in 0..10`");
+                self.error(other, "a loop over a range binds one integer: write a name, as in `for i in 0..10`");
                 self.bring_in_refused(other);
                 self.temporary(Type::Error, At::of(other).start)
             }
@@ -312,7 +313,7 @@ impl Checker<'_, '_> {
     pub fn range(&mut self, e: &Expr) -> Option<(Node, Node, bool)> {
         let Expr::Range(range) = advice::under_parentheses(e) else { return None };
         let (Some(from), Some(to)) = (&range.start, &range.end) else {
-            self.error(range, "a `for` loop needs both ends: `0..10`, or `loop` with a `break`");
+            self.error(range, "the range of a `for` loop needs both ends: write `0..10`, or use `loop` with a `break`");
             return None;
         };
         let low = self.operand(from, Hint::None);
@@ -333,8 +334,8 @@ impl Checker<'_, '_> {
         };
         if found.is_none() && !self.leaves_closure(token) {
             match label {
-                Some(label) => self.error(label, format!("no loop here is labelled `{label}`")),
-                None => self.error(token, "this stands outside of any loop: write `return`, or remove it"),
+                Some(label) => self.error(label, format!("no enclosing loop is labelled `{label}`")),
+                None => self.error(token, "this is not inside a loop: write `return`, or remove it"),
             }
         }
         found
@@ -348,7 +349,7 @@ impl Checker<'_, '_> {
         let value = match (&exit.expr, &result) {
             (Some(value), Some(result)) => Some(self.expect(value, result)),
             (Some(value), None) => {
-                self.error(value, "only `loop` gives a value: write `loop`, or set a variable before `break`");
+                self.error(value, "only `loop` can break with a value: write `loop`, or set a variable before `break`");
                 None
             }
             (None, Some(result)) => {
@@ -356,7 +357,7 @@ impl Checker<'_, '_> {
                     let expected = self.world.quoted(&self.vars, result);
                     self.error(
                         &exit.break_token,
-                        format!("this loop gives a value of type {expected}: write `break value`"),
+                        format!("this loop must produce a value of type {expected}: write `break value`"),
                     );
                 }
                 None
@@ -389,7 +390,8 @@ impl Checker<'_, '_> {
             Some(value) if result == Type::Unit => {
                 let node = self.expr(value, Hint::None);
                 if node.ty != Type::Never && !self.vars.unify(&node.ty, &Type::Unit) {
-                    let advice = "this function gives nothing back: write `return;`, or give it a result, `-> T`";
+                    let advice =
+                        "this function returns no value: write `return;`, or declare a return type with `-> T`";
                     self.error(value, advice);
                 }
                 return Node::new(Type::Never, At::of(e), |f| last_words(node.finish(f), ExprKind::Return(None)));
@@ -398,7 +400,7 @@ impl Checker<'_, '_> {
             None => {
                 if !self.vars.unify(&Type::Unit, &result) {
                     let expected = self.world.quoted(&self.vars, &result);
-                    self.error(&exit.return_token, format!("this function gives {expected}: write `return value;`"));
+                    self.error(&exit.return_token, format!("this function returns {expected}: write `return value;`"));
                 }
                 None
             }

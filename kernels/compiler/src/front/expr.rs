@@ -51,7 +51,7 @@ impl Checker<'_, '_> {
                 let block: syn::Block = call.mac.parse_body().expect("it was written here");
                 let node = self.block(&block, Hint::None);
                 if node.ty != Type::Never {
-                    let advice = "this block has to leave: end it with `return`, `break` or `continue`";
+                    let advice = "this block must diverge: end it with `return`, `break` or `continue`";
                     self.error(&At::from(block.brace_token.span.close()), advice);
                     return Node::error(At::of(e));
                 }
@@ -77,7 +77,7 @@ impl Checker<'_, '_> {
     pub fn expect(&mut self, e: &Expr, ty: &Type) -> Node {
         let mut node = self.expr(e, Hint::Is(ty));
         if node.ty == Type::Never && self.vars.shallow(ty) != Type::Unit {
-            self.error(e, "this never gives a value: write it as a statement of its own");
+            self.error(e, "this expression never produces a value: write it as a separate statement");
             node.ty = Type::Error;
         }
         self.coerce(&node.ty, e, ty);
@@ -102,7 +102,7 @@ impl Checker<'_, '_> {
     pub fn operand_or_reference(&mut self, e: &Expr, hint: Hint) -> Node {
         let mut node = self.expr(e, hint);
         if matches!(self.vars.shallow(&node.ty), Type::Unit | Type::Never) {
-            self.error(e, "this gives no value to go on with");
+            self.error(e, "expected a value, but this expression has none");
             node.ty = Type::Error;
         }
         node
@@ -125,7 +125,7 @@ impl Checker<'_, '_> {
             (Type::Ref(..), wanted) if wanted != Type::Error => return self.error(e, is_reference(e)),
             (to, Type::Ref(wanted, mutable)) if self.vars.unify(&to, &wanted) => {
                 let sign = if mutable { "&mut " } else { "&" };
-                return self.error(e, format!("a reference is needed here: write `{sign}{}`", sketch(e)));
+                return self.error(e, format!("expected a reference: write `{sign}{}`", sketch(e)));
             }
             _ => {}
         }
@@ -180,13 +180,13 @@ impl Checker<'_, '_> {
     pub fn require_integer(&mut self, node: &Node, e: &Expr) {
         if !matches!(self.vars.kind(&node.ty), Kind::Integer) && node.ty != Type::Error {
             let found = self.world.quoted(&self.vars, &node.ty);
-            self.error(e, format!("an integer is needed here, found {found}"));
+            self.error(e, format!("expected an integer, found {found}"));
         }
     }
 
     /// Reports a `let` inside a larger condition. It still declares its names, so that their uses cause no further errors.
     fn misplaced_let(&mut self, condition: &syn::ExprLet) -> Node {
-        let message = "`let` stands alone in an `if`: nest two, as in `if let .. = .. { if .. { } }`";
+        let message = "`let` chains are not supported: nest the conditions, as in `if let .. = .. { if .. { } }`";
         self.error(&condition.let_token, message);
         self.operand(&condition.expr, Hint::None);
         self.bring_in_refused(&condition.pat);
@@ -211,27 +211,28 @@ impl Checker<'_, '_> {
             Lit::Int(number) => self.float_literal((number.base10_digits(), number.suffix()), negative, at, hint),
             Lit::Float(number) => self.float_literal((number.base10_digits(), number.suffix()), negative, at, hint),
             Lit::Char(_) => {
-                self.refuse_literal(at, "no characters here: write a byte `b'a'`, or the number as a `u32`")
+                self.refuse_literal(at, "`char` is not supported: write a byte `b'a'`, or the number as a `u32`")
             }
             Lit::Str(text) => self.text(text, at, hint),
-            Lit::CStr(_) => self.refuse_literal(at, "write plain text, `\"..\"`"),
-            Lit::ByteStr(_) => self.refuse_literal(at, "no byte strings here: write the array: `[b'a', b'b']`"),
-            _ => self.refuse_literal(at, "write a number, `true` or `false`"),
+            Lit::CStr(_) => self.refuse_literal(at, "unsupported string literal: write a plain one, `\"..\"`"),
+            Lit::ByteStr(_) => {
+                self.refuse_literal(at, "byte strings are not supported: write an array such as `[b'a', b'b']`")
+            }
+            _ => self.refuse_literal(at, "unsupported literal: write a number, `true` or `false`"),
         }
     }
 
     /// Checks a text literal, whose capacity comes from the context.
     fn text(&mut self, text: &syn::LitStr, at: At, hint: Hint) -> Node {
         let Some(Type::Made(Made::Text(length), _)) = hint.required().map(|ty| self.vars.shallow(ty)) else {
-            let advice = "nothing says how long this text may be: write it where a `Text<32>` is expected, as in \
-                          `let name: Text<32> = \"..\"`";
+            let advice = "cannot infer the capacity of this text: use it where a `Text<32>` is expected, as in `let name: Text<32> = \"..\"`";
             return self.refuse_literal(at, advice);
         };
         let mut bytes = text.value().into_bytes();
         if bytes.len() > length as usize || bytes.contains(&0) {
             let message = match bytes.contains(&0) {
-                true => "text has no zero bytes: they are what is behind it".to_owned(),
-                false => format!("this text has {} bytes, and `Text<{length}>` holds {length}", bytes.len()),
+                true => "text cannot contain zero bytes, because they mark its end".to_owned(),
+                false => format!("this text has {} bytes, but `Text<{length}>` holds only {length}", bytes.len()),
             };
             return self.refuse_literal(at, &message);
         }
@@ -322,7 +323,7 @@ impl Checker<'_, '_> {
     fn literal_type(&mut self, suffix: &str, at: &At, hint: Hint, kind: Kind) -> Type {
         if !suffix.is_empty() {
             return primitive_named(suffix).unwrap_or_else(|| {
-                let advice = refuse::type_name(suffix).unwrap_or("no such type of number");
+                let advice = refuse::type_name(suffix).unwrap_or("unknown suffix on a number");
                 self.error(at, advice);
                 Type::Error
             });
@@ -376,12 +377,12 @@ impl Checker<'_, '_> {
             return Node::error(at);
         }
         let message = match ident.to_string().as_str() {
-            name @ ("Some" | "Ok" | "Err") => format!("write it with what it holds: `{name}(value)`"),
-            "self" => "`self` is there in methods only, those with `self`, `&self` or `&mut self`".to_owned(),
+            name @ ("Some" | "Ok" | "Err") => format!("`{name}` needs a value: write `{name}(value)`"),
+            "self" => "`self` is only available in methods that take `self`, `&self` or `&mut self`".to_owned(),
             "id" => "`id` is a function: write `id(key)`".to_owned(),
             name if self.world.free_function(ident).is_some() => {
                 format!(
-                    "functions are only called here: write `{name}(..)`; to choose among several, an enum and a `match`"
+                    "cannot use a function as a value: write `{name}(..)`; to choose among several, use an enum and a `match`"
                 )
             }
             name => match self.world.types.get(name) {
@@ -389,12 +390,16 @@ impl Checker<'_, '_> {
                     "`{name}` is a type, not a value: write a variant `{name}::..` or the fields `{name} {{ .. }}`"
                 ),
                 None if self.in_constant => {
-                    format!("no constant `{name}`: constants and array lengths are made of numbers and other constants")
+                    format!(
+                        "no constant `{name}`: constants and array lengths can use only numbers and other constants"
+                    )
                 }
                 None => {
                     match self.world.enums.iter().find(|of| of.variants.iter().any(|variant| variant.ident == name)) {
-                        Some(of) => format!("write `{0}::{name}`, or `use {0}::*;` before", of.ident),
-                        None => format!("nothing is named `{name}` here"),
+                        Some(of) => {
+                            format!("the variant is not in scope: write `{0}::{name}`, or add `use {0}::*;`", of.ident)
+                        }
+                        None => format!("cannot find `{name}` in this scope"),
                     }
                 }
             },
@@ -408,24 +413,25 @@ impl Checker<'_, '_> {
         let (first, last) = (&path.segments[0].ident, &path.segments[path.segments.len() - 1].ident);
         let message = if self.world.foreign_named(first).is_some() {
             format!(
-                "of `{first}` there are only its ids, `{first}::id(key)`, and its messages in `ctx.send(id, {first}::Message::..)`"
+                "cannot use this item of the actor `{first}`: use only its ids, `{first}::id(key)`, and its messages in \
+                 `ctx.send(id, {first}::Message::..)`"
             )
         } else if let Some(Named::Enum(id)) = self.owner_named(first) {
             let enumeration = &self.world.enums[id];
-            format!("no variant `{last}` in `{}`: there are {}", enumeration.ident, variant_names(enumeration))
+            format!("no variant `{last}` in `{}`: the variants are {}", enumeration.ident, variant_names(enumeration))
         } else if self.owner_named(first).is_some() {
-            format!("`{text}` is no value: functions of a type are called, `{text}(..)`")
+            format!("`{text}` is not a value: to call it, write `{text}(..)`")
         } else if self.world.is_refused(first) {
             return;
         } else if refuse::type_name(&first.to_string()).is_some() {
             refuse::type_name(&first.to_string()).unwrap_or_default().to_owned()
         } else if primitive_named(&first.to_string()).is_some() {
             format!(
-                "no constant `{text}` here: there are `MAX` and `MIN`, `BITS` of integers, and the usual ones of floats"
+                "the constant `{text}` is not supported: use `MAX`, `MIN`, `BITS` for integers, or the usual constants of floats"
             )
         } else {
             format!(
-                "nothing is named `{text}` here: an actor sees its own module, and the actor modules it names with `use`"
+                "cannot find `{text}`: an actor sees only its own module, and the modules that it imports with `use`"
             )
         };
         self.error(path, message);
@@ -477,7 +483,7 @@ impl Checker<'_, '_> {
 
     fn array(&mut self, e: &Expr, array: &syn::ExprArray, hint: Hint) -> Node {
         if array.elems.is_empty() {
-            self.error(e, "an array has at least one item");
+            self.error(e, "an array must have at least one item");
             return Node::error(At::of(e));
         }
         let item = self.item_type(hint);
@@ -518,7 +524,7 @@ impl Checker<'_, '_> {
     fn struct_literal(&mut self, e: &Expr, literal: &ExprStruct) -> Node {
         let at = At::of(e);
         if let Some(dots) = &literal.dot2_token {
-            self.error(dots, "write every field: nothing is taken over from another value");
+            self.error(dots, "struct update syntax is not supported: write every field");
         }
         if let Some(id) = self.struct_named(&literal.path) {
             let world = self.world;
@@ -555,7 +561,7 @@ impl Checker<'_, '_> {
             let Some(index) = self.field_index(&field.member, declared, &sketch(&literal.path)) else { continue };
             let value = self.expect(&field.expr, &self.world.type_of_field(&declared[index].ty));
             if values.iter().any(|(other, _)| *other == index) {
-                self.error(&field.member, "this field is given twice: keep one");
+                self.error(&field.member, "this field is given twice: remove one");
             } else {
                 values.push((index, value));
             }
@@ -565,7 +571,7 @@ impl Checker<'_, '_> {
             .map(|index| format!("`{}`", declared[index].ident))
             .collect();
         if !missing.is_empty() && literal.dot2_token.is_none() && values.len() == literal.fields.len() {
-            self.error(&literal.path, format!("write all fields: {} missing", missing.join(", ")));
+            self.error(&literal.path, format!("missing fields: add {}", missing.join(", ")));
         }
         values
     }
@@ -631,7 +637,7 @@ pub fn integer_literal(ty: Type, at: At, value: Option<i128>) -> Node {
                 let text = value.map_or("this number".to_owned(), |value| value.to_string());
                 f.world.errors.at(
                     &at,
-                    format!("{text} does not fit `{name}`, which goes from {low} to {high}: write a wider type"),
+                    format!("{text} does not fit `{name}`, whose range is {low} to {high}: write a wider type"),
                 );
             } else if !fits && !f.quiet {
                 f.world.errors.at(&at, negative_unsigned(int_name(int)));
@@ -659,7 +665,9 @@ fn finish_fields(fields: Vec<(usize, Node)>, f: &mut Finish) -> Vec<(usize, crat
 
 fn is_reference(e: &Expr) -> String {
     match advice::under_parentheses(e) {
-        Expr::Reference(reference) => format!("a value is needed here: write `{}`", sketch(&reference.expr)),
+        Expr::Reference(reference) => {
+            format!("expected a value, found a reference: write `{}`", sketch(&reference.expr))
+        }
         _ => format!("`{0}` is a reference here: write `*{0}` for the value", sketch(e)),
     }
 }

@@ -48,8 +48,7 @@ pub fn compile(
     for (number, module) in formers {
         if *number >= version {
             let rule = format!(
-                "this is what version {number} looked like, so the actor's is a later one: write \
-                 `#[ringhold::actor(version = {})]`",
+                "this module describes version {number}, so the actor's version must be higher: write `#[ringhold::actor(version = {})]`",
                 number + 1
             );
             errors.at(&module.ident, rule);
@@ -81,11 +80,11 @@ fn former(
     errors: &Errors,
 ) -> Option<Former> {
     let Some((_, items)) = &module.content else {
-        errors.at(&module.ident, "the macro has to see the module: write its items here");
+        errors.at(&module.ident, "the module must be inline: write its items here");
         return None;
     };
     if !matches!(module.vis, Visibility::Public(_)) {
-        errors.at(&module.ident, format!("write `pub mod {}`", module.ident));
+        errors.at(&module.ident, format!("a former version must be public: write `pub mod {}`", module.ident));
     }
     let (types, code): (Vec<&Item>, Vec<&Item>) = items.iter().partition(|item| is_type(item));
     // A type that the version declares itself hides the present type of that name.
@@ -112,13 +111,16 @@ fn former(
         });
         let Some(named) = named else {
             if let Some(function) = function {
-                errors.at(function, format!("it converts a `{name}`: write what that looked like in this version"));
+                errors.at(
+                    function,
+                    format!("this function converts a `{name}`: declare that type as it was in this version"),
+                );
             }
             return None;
         };
         let (ident, what) = (world.name_of(named).clone(), if is_struct { "struct" } else { "enum" });
         if matches!(named, Named::Struct(_)) != is_struct {
-            errors.at(&ident, format!("this has to be `pub {what} {name} {{ .. }}`"));
+            errors.at(&ident, format!("this must be `pub {what} {name} {{ .. }}`"));
         }
         Some(FormerType { ident, function: function.cloned() })
     };

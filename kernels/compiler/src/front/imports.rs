@@ -132,9 +132,9 @@ impl World<'_> {
         {
             Some((_, used, Some(Named::Enum(id)))) => self.import(id, used, shared, &mut imported),
             Some((name, ..)) => self.errors.at(name, format!("no enum `{name}` in this module")),
-            None => {
-                self.errors.at(tree, "in a function, a `use` is for the variants of an enum: move this into the module")
-            }
+            None => self
+                .errors
+                .at(tree, "inside a function, `use` can only import an enum's variants: move this to the module"),
         }
         if self.errors.count() > errors {
             self.refused.borrow_mut().extend(names(tree));
@@ -146,23 +146,25 @@ impl World<'_> {
         let (of, errors): (_, &Errors) = (&self.enums[id], self.errors);
         let mut add = |name: &Ident, variant: usize, is_named: bool| {
             if ["None", "Some", "Ok", "Err"].iter().any(|taken| name == taken) {
-                let advice = format!("name the others, and write `{}::{name}`", of.ident);
-                return errors.at(used, format!("this would hide the `{name}` of `Option` or `Result`: {advice}"));
+                let advice = format!("import the other variants by name, and write `{}::{name}`", of.ident);
+                return errors.at(used, format!("this would shadow the `{name}` of `Option` or `Result`: {advice}"));
             }
             out.push(Imported { name: name.to_string(), id, variant, is_named, shared });
         };
-        let mut add_named =
-            |variant: &Ident, name: &Ident| match of.variants.iter().position(|of| of.ident == *variant) {
-                Some(variant) => add(name, variant, true),
-                None => errors
-                    .at(variant, format!("no variant `{variant}` in `{}`: there are {}", of.ident, variant_names(of))),
-            };
+        let mut add_named = |variant: &Ident, name: &Ident| match of.variants.iter().position(|of| of.ident == *variant)
+        {
+            Some(variant) => add(name, variant, true),
+            None => errors.at(
+                variant,
+                format!("no variant `{variant}` in `{}`: the variants are {}", of.ident, variant_names(of)),
+            ),
+        };
         match used {
             UseTree::Name(name) => add_named(&name.ident, &name.ident),
             UseTree::Rename(rename) => add_named(&rename.ident, &rename.rename),
             UseTree::Glob(_) => of.variants.iter().enumerate().for_each(|(at, variant)| add(&variant.ident, at, false)),
             UseTree::Group(group) => group.items.iter().for_each(|used| self.import(id, used, shared, out)),
-            UseTree::Path(part) => errors.at(part, "a variant has nothing to use in it: end with its name"),
+            UseTree::Path(part) => errors.at(part, "cannot import from a variant: end the path with its name"),
         }
     }
 
@@ -184,7 +186,7 @@ impl Checker<'_, '_> {
             let found = all.clone().max_by_key(|variant| variant.is_named)?;
             if let Some(other) = all.clone().find(|other| other.id != found.id && other.is_named == found.is_named) {
                 let (a, b) = (&self.world.enums[other.id].ident, &self.world.enums[found.id].ident);
-                self.error(name, format!("two enums have a `{name}`: write `{a}::{name}` or `{b}::{name}`"));
+                self.error(name, format!("`{name}` is a variant of two enums: write `{a}::{name}` or `{b}::{name}`"));
             }
             Some((found.id, found.variant))
         })

@@ -159,7 +159,7 @@ impl Checker<'_, '_> {
         let node = self.operand_or_reference(e, Hint::Is(ty));
         let is_reference = matches!(self.vars.shallow(&node.ty), Type::Ref(..) | Type::Error);
         if !is_reference && !node.was_reference {
-            self.error(e, format!("a reference is needed here: write `&{}`", sketch(e)));
+            self.error(e, format!("expected a reference: write `&{}`", sketch(e)));
         }
         let node = self.read_through(node);
         self.coerce(&node.ty, e, ty);
@@ -240,7 +240,7 @@ impl Checker<'_, '_> {
             Type::Bool => "write `filter(|flag| **flag).count()` to count them",
             _ => "write `map(|item| ..)` before it",
         };
-        self.error(method, format!("`{method}` is for numbers, found {found}: {advice}"));
+        self.error(method, format!("`{method}` requires numbers, found {found}: {advice}"));
         Node::error(value.at)
     }
 
@@ -258,10 +258,12 @@ impl Checker<'_, '_> {
             (_, ty) => {
                 let (found, name) = (self.world.quoted(&self.vars, &ty), method.to_string());
                 let advice = match name.ends_with("_by_key") {
-                    true => "have the closure give one number".to_owned(),
-                    false => format!("write `{name}_by_key(|item| ..)`, with the number to go by"),
+                    true => "make the closure return one number".to_owned(),
+                    false => {
+                        format!("write `{name}_by_key(|item| ..)`, with a closure that returns the number to compare")
+                    }
                 };
-                self.error(method, format!("`{name}` orders numbers, found {found}: {advice}"));
+                self.error(method, format!("`{name}` requires numbers, found {found}: {advice}"));
                 return Node::error(value.at);
             }
         };
@@ -305,12 +307,12 @@ impl Checker<'_, '_> {
             Expr::Closure(closure) if closure.inputs.len() == given.len() => closure,
             other => {
                 let body = if let Expr::Path(_) = other { format!("{}({names})", sketch(other)) } else { "..".into() };
-                self.error(e, format!("`{method}` takes a closure, written in place: write `|{names}| {body}`"));
+                self.error(e, format!("`{method}` takes an inline closure: write `|{names}| {body}`"));
                 return Node::error(At::of(e));
             }
         };
         if let Some(word) = &closure.asyncness {
-            self.error(word, "a handler never waits: remove `async`");
+            self.error(word, "`async` is not supported: remove it");
         }
         let (loops, diverges) = (std::mem::take(&mut self.loops), self.diverges);
         let was_in_closure = std::mem::replace(&mut self.in_closure, true);
@@ -355,7 +357,7 @@ impl Checker<'_, '_> {
     /// Whether this way out of a function or a loop stands in a closure, which is reported.
     pub fn leaves_closure(&mut self, token: &impl quote::ToTokens) -> bool {
         if self.in_closure {
-            self.error(token, "a closure gives the value at its end: write `if` and `else`, or call a function in it");
+            self.error(token, "cannot return early from a closure: write `if` and `else`, or call a function in it");
             self.diverges = true;
         }
         self.in_closure

@@ -48,8 +48,8 @@ const TAKEN: &[&str] = &[
     "u128", "u16", "u32", "u64", "u8", "usize",
 ];
 
-const USES: &str = "there is no `use` but of other actor modules, to send to (`use super::account;`), of what is in a module under \
-    `#[ringhold::shared]`, and of an enum's variants; `Context`, `ActorId` and the numbers are there without";
+const USES: &str = "an actor can only import other actor modules (`use super::account;`), items of a `#[ringhold::shared]` module, \
+     and an enum's variants; `Context`, `ActorId` and the number types need no import";
 
 /// The items of the module, and before them those of the shared modules that it uses.
 pub fn collect<'a>(shared: &'a [ItemMod], items: &'a [Item], uses: &[Path], errors: &Errors) -> Declared<'a> {
@@ -109,7 +109,7 @@ pub fn kept(attrs: &[Attribute]) -> Vec<Attribute> {
 fn constant<'a>(item: &'a ItemConst, declared: &mut Declared<'a>, errors: &Errors) {
     no_generics(&item.generics, declared, errors);
     if item.ident == "_" {
-        errors.at(&item.ident, "a constant needs a name here");
+        errors.at(&item.ident, "a constant must have a name");
     } else {
         declared.consts.push(item);
     }
@@ -120,11 +120,14 @@ fn structure<'a>(item: &'a ItemStruct, declared: &mut Declared<'a>, errors: &Err
     match &item.fields {
         Fields::Named(fields) => unique_names(fields.named.iter().filter_map(|f| f.ident.as_ref()), "field", errors),
         Fields::Unnamed(fields) => {
-            let example = format!("name the fields: `struct {} {{ value: i64 }}`", item.ident);
+            let example = format!(
+                "tuple structs are not supported: name the fields, as in `struct {} {{ value: i64 }}`",
+                item.ident
+            );
             errors.at(fields, example);
         }
         Fields::Unit => {
-            errors.at(&item.ident, format!("write it with its fields, even without any: `struct {} {{}}`", item.ident))
+            errors.at(&item.ident, format!("unit structs are not supported: write `struct {} {{}}`", item.ident))
         }
     }
     declared.structs.push(item);
@@ -142,12 +145,18 @@ fn enumeration<'a>(item: &'a ItemEnum, declared: &mut Declared<'a>, errors: &Err
                 unique_names(fields.named.iter().filter_map(|f| f.ident.as_ref()), "field", errors)
             }
             Fields::Unnamed(fields) => {
-                errors.at(fields, format!("name the fields: `{} {{ value: i64 }}`", variant.ident));
+                errors.at(
+                    fields,
+                    format!(
+                        "tuple variants are not supported: name the fields, as in `{} {{ value: i64 }}`",
+                        variant.ident
+                    ),
+                );
             }
             Fields::Unit => {}
         }
         if let Some((_, value)) = &variant.discriminant {
-            errors.at(value, "a variant's number is its position, counted from 0: remove this");
+            errors.at(value, "explicit discriminants are not supported: remove this; variants are numbered from 0");
         }
     }
     declared.enums.push(item);
@@ -162,18 +171,21 @@ fn function<'a>(item: &'a ItemFn, declared: &mut Declared<'a>, errors: &Errors) 
 fn implementation<'a>(item: &'a ItemImpl, declared: &mut Declared<'a>, errors: &Errors) {
     no_generics(&item.generics, declared, errors);
     if let Some((_, path, _)) = &item.trait_ {
-        errors.at(path, "traits are not implemented here: write `impl Type { .. }` with the methods in it");
+        errors.at(path, "trait implementations are not supported: write `impl Type { .. }` with the methods in it");
         return;
     }
     if let Some(word) = &item.unsafety {
-        errors.at(word, "nothing is unsafe here: remove `unsafe`");
+        errors.at(word, "`unsafe` is not supported: remove it");
     }
     let owner = match &*item.self_ty {
         syn::Type::Path(path) if path.qself.is_none() => path.path.get_ident(),
         _ => None,
     };
     let Some(owner) = owner else {
-        errors.at(&item.self_ty, "methods go on the structs and enums of this module: write `impl State { .. }`");
+        errors.at(
+            &item.self_ty,
+            "methods can only be defined on this module's structs and enums: write `impl State { .. }`",
+        );
         return;
     };
     for part in &item.items {
@@ -183,10 +195,14 @@ fn implementation<'a>(item: &'a ItemImpl, declared: &mut Declared<'a>, errors: &
                 let (vis, attrs, sig, block) = (&method.vis, &method.attrs, &method.sig, &method.block);
                 declared.functions.push(FunctionItem { owner: Some(owner), vis, shared: false, attrs, sig, block });
             }
-            ImplItem::Const(part) => {
-                errors.at(&part.ident, format!("move it out of the `impl` block: `const {}: ..`", part.ident))
-            }
-            other => errors.at(other, "only functions go into an `impl` block"),
+            ImplItem::Const(part) => errors.at(
+                &part.ident,
+                format!(
+                    "associated constants are not supported: move it out of the `impl` block, as `const {}: ..`",
+                    part.ident
+                ),
+            ),
+            other => errors.at(other, "an `impl` block can contain only functions"),
         }
     }
 }
@@ -208,10 +224,10 @@ fn actor_module(item: &ItemUse, errors: &Errors) -> Option<Foreign> {
             return Some(Foreign { ident: name.ident.clone(), path });
         }
         UseTree::Name(name) if is_module(&name.ident) => {
-            "write the path from here: `use super::account;` or `use crate::account;`".to_owned()
+            "unsupported path: write `use super::account;` or `use crate::account;`".to_owned()
         }
         UseTree::Rename(rename) if is_module(&rename.ident) => {
-            format!("an actor module keeps its name: write `use ..::{};`", rename.ident)
+            format!("cannot rename an actor module: write `use ..::{};`", rename.ident)
         }
         UseTree::Glob(_) if !is_outside => {
             "name the actor module that this one sends to: `use super::account;`".to_owned()
@@ -230,20 +246,20 @@ fn no_generics(generics: &Generics, declared: &mut Declared, errors: &Errors) {
     for param in &generics.params {
         match param {
             GenericParam::Type(param) => {
-                let rule = "no generics here, but for functions over integers, `fn larger<T: Integer>(a: T, b: T) -> T`: write \
-                            the type itself";
+                let rule = "generics are only supported for functions over integers, as in `fn larger<T: Integer>(a: T, b: T) -> \
+                     T`: write the concrete type";
                 errors.at(param, rule);
                 declared.refused.push(param.ident.to_string());
             }
-            GenericParam::Lifetime(param) => errors.at(param, "no lifetimes here: remove it"),
+            GenericParam::Lifetime(param) => errors.at(param, "lifetimes are not supported: remove this one"),
             GenericParam::Const(param) => {
-                errors.at(param, "no generics here: write a `const` of the module");
+                errors.at(param, "const generics are not supported: declare a `const` in the module");
                 declared.refused.push(param.ident.to_string());
             }
         }
     }
     if let Some(clause) = &generics.where_clause {
-        errors.at(clause, "no generics here: remove the `where` clause");
+        errors.at(clause, "`where` clauses are not supported: remove this one");
     }
 }
 
@@ -261,19 +277,20 @@ fn plain_signature(sig: &Signature, declared: &mut Declared, errors: &Errors) {
         no_generics(&sig.generics, declared, errors);
     }
     if let Some(word) = &sig.constness {
-        errors.at(word, "write a plain `fn`, or a `const` with the value");
+        errors.at(word, "`const fn` is not supported: write a plain `fn`, or a `const` with the value");
     }
     if let Some(word) = &sig.asyncness {
-        errors.at(word, "a handler never waits: remove `async`; send a message and handle the answer as a message");
+        errors
+            .at(word, "`async` is not supported: remove it, send a message, and handle the answer as another message");
     }
     if let Some(word) = &sig.unsafety {
-        errors.at(word, "nothing is unsafe here: remove `unsafe`");
+        errors.at(word, "`unsafe` is not supported: remove it");
     }
     if let Some(word) = &sig.abi {
-        errors.at(word, "functions of an actor are called by the actor only: remove `extern`");
+        errors.at(word, "`extern` functions are not supported: remove `extern`");
     }
     if let Some(dots) = &sig.variadic {
-        errors.at(dots, "write the parameters out");
+        errors.at(dots, "variadic functions are not supported: list the parameters");
     }
 }
 
@@ -283,11 +300,11 @@ fn names_are_free_and_unique(declared: &Declared, errors: &Errors) {
     let constants = declared.consts.iter().map(|item| &item.ident);
     for name in types.clone().chain(constants.clone()) {
         if TAKEN.contains(&name.to_string().as_str()) {
-            errors.at(name, format!("`{name}` has a meaning of its own in an actor module: choose another name"));
+            errors.at(name, format!("`{name}` is reserved in an actor module: choose another name"));
         }
     }
     for name in free_functions.clone().filter(|name| *name == "id") {
-        errors.at(name, "`id(key)` names actors of this type: choose another name");
+        errors.at(name, "`id` is reserved for the function that returns this type's actor ids: choose another name");
     }
     unique_names(types.chain(declared.foreign.iter().map(|f| &f.ident)), "type or module", errors);
     unique_names(free_functions.chain(constants), "function or constant", errors);
@@ -310,7 +327,7 @@ fn unique_names<'a>(names: impl Iterator<Item = &'a Ident>, what: &str, errors: 
     let mut seen: Vec<&Ident> = Vec::new();
     for name in names {
         if seen.contains(&name) {
-            errors.at(name, format!("a second {what} named `{name}`: choose another name"));
+            errors.at(name, format!("duplicate {what} `{name}`: choose another name"));
         }
         seen.push(name);
     }

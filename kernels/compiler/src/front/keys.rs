@@ -15,8 +15,7 @@ impl Checker<'_, '_> {
     /// Checks a function of `Key`.
     pub fn key_function(&mut self, name: &Ident, call: &ExprCall, at: At) -> Node {
         if name != "near" || call.args.len() != 2 {
-            let rule =
-                "a key is a `u64` here: write the number, or `Key::near(group, member)` for keys that share a shard";
+            let rule = "keys are `u64`s in a handler: write the number, or `Key::near(group, member)` for keys that share a shard";
             self.error(&call.func, rule);
             return Node::error(at);
         }

@@ -25,7 +25,7 @@ impl Checker<'_, '_> {
             return self.consume(&chain, call, at);
         }
         if let Some(generics) = &call.turbofish {
-            self.error(generics, "no generics here: remove this");
+            self.error(generics, "generic arguments are not supported: remove them");
         }
         if self.context_named(&call.receiver).is_some() {
             return self.context_call(call, at);
@@ -157,37 +157,37 @@ impl Checker<'_, '_> {
         let message = match ty {
             Type::Made(Made::Option | Made::Result, _) if ["unwrap", "expect"].contains(&name.as_str()) => {
                 let variant = if matches!(ty, Type::Made(Made::Option, _)) { "Some" } else { "Ok" };
-                format!("handlers do not panic: write `let {variant}(value) = .. else {{ .. }}`, or `unwrap_or(..)`")
+                format!("handlers cannot panic: write `let {variant}(value) = .. else {{ .. }}`, or `unwrap_or(..)`")
             }
             Type::Made(Made::Option, _) => {
-                format!("`{name}`: an `Option` has {OF_OPTIONS}; for the rest write a `match` or `if let`")
+                format!("`{name}`: `Option` supports {OF_OPTIONS}; for anything else, write a `match` or `if let`")
             }
             Type::Made(Made::Result, _) => {
-                format!("`{name}`: a `Result` has {OF_RESULTS}; for the rest write a `match` or `if let`")
+                format!("`{name}`: `Result` supports {OF_RESULTS}; for anything else, write a `match` or `if let`")
             }
             _ if let Some((sequence, _)) = Sequence::of(ty) => match refuse::sequence_method(sequence, &name) {
                 Some(advice) => format!("`{name}`: {advice}"),
                 None if !advice.is_empty() => format!("`{name}`: {advice}"),
-                None => format!("{found} has no method `{name}`: there are {}", sequence.methods()),
+                None => format!("{found} has no method `{name}`: the supported methods are {}", sequence.methods()),
             },
             Type::Made(Made::Text(_), _) => {
                 "a `Text` has `len()` and `is_empty()`, and is compared with `==`".to_owned()
             }
             Type::Var(_) if advice.is_empty() => {
-                format!("nothing says what type this has: give it one, as in `5u32.{name}(..)` or `let x: u32 = ..`")
+                format!("cannot infer the type: annotate it, as in `5u32.{name}(..)` or `let x: u32 = ..`")
             }
             _ if !advice.is_empty() => format!("`{name}`: {advice}"),
             Type::Int(int) if is_signed(*int) && name == "is_power_of_two" => {
                 let receiver = advice::cast(&call.receiver, int_name(unsigned(*int)));
-                format!("`{name}` is for unsigned integers: write `{receiver}.{name}()`")
+                format!("`{name}` requires an unsigned integer: write `{receiver}.{name}()`")
             }
             Type::Int(_)
                 if matches!(name.as_str(), "abs" | "signum" | "is_negative" | "is_positive" | "unsigned_abs") =>
             {
-                format!("{found} has no negative values: leave `{name}` away")
+                format!("{found} has no negative values: remove `{name}`")
             }
             Type::Int(_) | Type::Float(_) => {
-                format!("{found} has no method `{name}` here: there are {}", builtins::method_names(kind))
+                format!("{found} has no method `{name}`: the supported methods are {}", builtins::method_names(kind))
             }
             Type::ActorId => {
                 "an `ActorId` has `key()`, `type_id()`, `group()` and `member()`, and is compared with `==`".to_owned()

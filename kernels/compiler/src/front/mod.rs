@@ -172,11 +172,11 @@ fn shared_module(module: &ItemMod, errors: &Errors) -> Option<Module> {
     let mut declared = items::collect(&[], items, &[], errors);
     for name in declared.structs.iter().map(|item| &item.ident).chain(declared.enums.iter().map(|item| &item.ident)) {
         if ["State", "Message", "Reply"].iter().any(|role| name == role) {
-            errors.at(name, format!("`{name}` is what each actor calls its own: choose another name"));
+            errors.at(name, format!("`{name}` is reserved for actor modules: choose another name"));
         }
     }
     for used in &declared.foreign {
-        errors.at(&used.path, "what is shared sends nothing: remove this");
+        errors.at(&used.path, "a shared module cannot import actor modules: remove this");
     }
     let consts = declared.consts.clone();
     let world = World::new(&mut declared, 1, true, errors);
@@ -188,10 +188,10 @@ fn shared_module(module: &ItemMod, errors: &Errors) -> Option<Module> {
 fn checked_items<'m>(module: &'m ItemMod, errors: &Errors) -> Option<&'m [Item]> {
     refuse::attributes(module, errors);
     if let Some(word) = &module.unsafety {
-        errors.at(word, "nothing is unsafe here: remove `unsafe`");
+        errors.at(word, "`unsafe` is not supported: remove it");
     }
     let Some((_, items)) = &module.content else {
-        errors.at(&module.ident, "the macro has to see the module: write its items here, `mod name { .. }`");
+        errors.at(&module.ident, "the module must be inline: write its items here, `mod name { .. }`");
         return None;
     };
     Some(items)
@@ -350,7 +350,10 @@ impl Roles {
             if !matches!(vis, Visibility::Public(_)) {
                 world.errors.at(
                     world.name_of(named),
-                    format!("others send to this actor: write `pub {what} {}`", world.name_of(named)),
+                    format!(
+                        "this type must be public, because other code uses it: write `pub {what} {}`",
+                        world.name_of(named)
+                    ),
                 );
             }
         };
@@ -366,7 +369,7 @@ impl Roles {
             None
         };
         let other_kind = |named: Named, what: &str| {
-            world.errors.at(world.name_of(named), format!("this has to be {what}"));
+            world.errors.at(world.name_of(named), format!("this must be {what}"));
             None
         };
         let state = match world.types.get("State") {

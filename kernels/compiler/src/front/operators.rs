@@ -31,7 +31,7 @@ impl Checker<'_, '_> {
                 let ty = self.vars.shallow(&operand.ty);
                 if !matches!(ty, Type::Bool | Type::Error) && self.vars.kind(&ty) != Kind::Integer {
                     let found = self.world.quoted(&self.vars, &ty);
-                    self.error(unary, format!("`!` is for `bool` and integers, found {found}"));
+                    self.error(unary, format!("`!` requires a `bool` or an integer, found {found}"));
                 }
                 Node::new(ty, at, |f| ExprKind::Unary(UnOp::Not, operand.boxed(f)))
             }
@@ -61,7 +61,7 @@ impl Checker<'_, '_> {
         let ty = self.vars.shallow(&operand.ty);
         if !matches!(self.vars.kind(&ty), Kind::Integer | Kind::Float) && ty != Type::Error {
             let found = self.world.quoted(&self.vars, &ty);
-            self.error(unary, format!("`-` is for numbers, found {found}"));
+            self.error(unary, format!("`-` requires a number, found {found}"));
         }
         self.refuse_negative_unsigned(&ty, unary);
         Node::new(ty, at, move |f| {
@@ -116,7 +116,7 @@ impl Checker<'_, '_> {
             Op::ShlAssign(_) => (BinOp::Shl, true),
             Op::ShrAssign(_) => (BinOp::Shr, true),
             _ => {
-                self.error(&binary.op, "not an operator of the subset");
+                self.error(&binary.op, "this operator is not supported");
                 return Node::error(At::of(e));
             }
         };
@@ -188,7 +188,7 @@ impl Checker<'_, '_> {
         let found = self.world.quoted(&self.vars, ty);
         let way_out = match (op, ty) {
             (_, Type::Var(_)) if self.vars.kind(ty) == Kind::Unknown => {
-                "write the type where the value is made: `let x: u32 = ..`"
+                "annotate the type where the value is created, as in `let x: u32 = ..`"
             }
             (BinOp::Eq | BinOp::Ne, Type::Enum(_)) => "its variants have fields: write a `match`",
             (BinOp::Eq | BinOp::Ne, Type::Made(Made::Option | Made::Result, _)) => {
@@ -203,7 +203,7 @@ impl Checker<'_, '_> {
             _ => "use its fields or items",
         };
         let sign = sketch(&binary.op);
-        self.error(binary, format!("`{sign}` is not there for {found}: {way_out}"));
+        self.error(binary, format!("cannot apply `{sign}` to {found}: {way_out}"));
     }
 
     pub fn cast(&mut self, e: &Expr, cast: &syn::ExprCast) -> Node {
@@ -214,10 +214,10 @@ impl Checker<'_, '_> {
             let advice = match to {
                 Type::Bool => "write `value != 0`",
                 Type::ActorId => "write `id(key)`",
-                Type::Enum(_) => "write a `match` that gives the variants",
-                _ => "only numbers are cast: build the value from its parts",
+                Type::Enum(_) => "write a `match` that returns the variants",
+                _ => "only casts to numbers are supported: build the value from its parts",
             };
-            self.error(&cast.ty, format!("`as` gives numbers: {advice}"));
+            self.error(&cast.ty, format!("`as` can only produce numbers: {advice}"));
             return Node::error(at);
         }
         let operand_at = At::of(&cast.expr);
@@ -243,7 +243,7 @@ pub fn operator_span(binary: &ExprBinary) -> Span {
 pub fn note_division(f: &mut Finish, op: BinOp, divisor: &crate::ir::Expr) {
     let divides = matches!((op, &divisor.ty), (BinOp::Div | BinOp::Rem, Ty::Int(_)));
     if divides && matches!(divisor.kind, ExprKind::Int(0)) {
-        f.world.errors.at(&At::from(divisor.span), "this divides by zero, which is a fault: write another number");
+        f.world.errors.at(&At::from(divisor.span), "division by zero: use another divisor");
     }
     f.can_fault |= divides && !faults::known_divisor(divisor);
 }
@@ -262,7 +262,7 @@ fn check_cast(f: &mut Finish, from: &Ty, to: &Type, at: At) {
         (Ty::ActorId, _) => "write `actor.key()` or `actor.type_id()`",
         (Ty::Struct(_), _) => "cast one of its fields",
         (Ty::Array(..), _) => "cast its items one by one",
-        (Ty::Ref(..), _) => "cast what it refers to: `*value as u32`",
+        (Ty::Ref(..), _) => "dereference it first: `*value as u32`",
         (Ty::ForeignMessage(_), _) => "it is a message of another actor",
     };
     let found = f.world.describe_final(from);

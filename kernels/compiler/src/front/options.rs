@@ -121,14 +121,11 @@ impl Checker<'_, '_> {
         let mut was_reference = self.locals[place.root.0].was_reference;
         let holds_reference = matches!(self.vars.shallow(&held), Type::Ref(..));
         if holds_reference && name.starts_with("as_") {
-            self.error(&call.method, format!("this holds a reference already: leave `{name}()` away"));
+            self.error(&call.method, format!("this already holds a reference: remove `{name}()`"));
             return Some(Node::error(at));
         }
         if receiver == Receiver::Exclusive && self.holds_exclusive(&held) {
-            self.error(
-                &call.method,
-                format!("a `&mut` is not taken out: leave `{name}` away, and match on the `Option`"),
-            );
+            self.error(&call.method, format!("cannot move a `&mut` out: remove `{name}`, and match on the `Option`"));
             return Some(Node::error(at));
         }
         if receiver == Receiver::Exclusive {
@@ -205,7 +202,7 @@ impl Checker<'_, '_> {
             Type::Error => return Node::error(at),
             ty => {
                 let found = self.world.quoted(&self.vars, &ty);
-                self.error(&tried.question_token, format!("`?` is for an `Option` or a `Result`, found {found}"));
+                self.error(&tried.question_token, format!("`?` requires an `Option` or a `Result`, found {found}"));
                 return Node::error(at);
             }
         };
@@ -217,10 +214,10 @@ impl Checker<'_, '_> {
                 Type::Unit => "nothing".to_owned(),
                 ty => self.world.quoted(&self.vars, &ty),
             };
-            let advice = "write `let .. else { .. }`, or do this in a function that gives the same";
+            let advice = "write `let .. else { .. }`, or do this in a function that returns the same type";
             self.error(
                 &tried.question_token,
-                format!("`?` returns {early}, and this function gives {gives}: {advice}"),
+                format!("`?` returns {early}, but this function returns {gives}: {advice}"),
             );
             return Node::error(at);
         }

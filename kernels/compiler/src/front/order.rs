@@ -45,8 +45,12 @@ impl Search<'_, '_> {
             .chain([&callee])
             .map(|function| format!("`{}`", self.world.function_name(*function)))
             .collect();
-        self.world
-            .errors
-            .at(at, format!("no recursion ({}): write a loop, or send a message to `ctx.id()`", cycle.join(" calls ")));
+        self.world.errors.at(
+            at,
+            format!(
+                "recursion is not supported ({}): write a loop, or send a message to `ctx.id()`",
+                cycle.join(" calls ")
+            ),
+        );
     }
 }

@@ -33,7 +33,8 @@ impl Bindings {
     }
 }
 
-pub const HOLDS_REFERENCE: &str = "this is a reference already: take apart what holds it, and not a reference to that";
+pub const HOLDS_REFERENCE: &str = "cannot borrow a field that is already a reference: match on the value that holds it, not on a \
+     reference to that value";
 
 /// One end of a range.
 enum End {
@@ -89,7 +90,7 @@ impl Checker<'_, '_> {
 
     fn name_pattern(&mut self, name: &PatIdent, ty: &Type, names: &mut Bindings) -> PatternNode {
         if let Some(word) = &name.by_ref {
-            self.error(word, "patterns copy: remove `ref`");
+            self.error(word, "`ref` is not supported, because patterns copy values: remove it");
         }
         let plain = name.subpat.is_none() && name.mutability.is_none() && name.by_ref.is_none();
         if plain && self.world.consts.contains(&name.ident) {
@@ -126,12 +127,13 @@ impl Checker<'_, '_> {
         };
         let owner = enumeration.filter(|owner| owner.variants.iter().any(|variant| variant.ident == *ident));
         let message = match owner {
-            Some(owner) => format!(
-                "write `{0}::{ident}`, or `use {0}::*;` before: `{ident}` alone would be a new name",
-                owner.ident
-            ),
+            Some(owner) => {
+                format!("`{ident}` would bind a new variable: write `{0}::{ident}`, or add `use {0}::*;`", owner.ident)
+            }
             None if is_upper => {
-                format!("no constant or variant `{ident}` here; a name for the value begins with a small letter")
+                format!(
+                    "no constant or variant `{ident}` here; to bind a variable, start its name with a lowercase letter"
+                )
             }
             None => return false,
         };
@@ -190,7 +192,7 @@ impl Checker<'_, '_> {
             None => ty.clone(),
         };
         if let (Some(word), Some(_)) = (&name.mutability, names.by) {
-            self.error(word, "this is a reference into what is matched: remove `mut`");
+            self.error(word, "this binding is a reference into the matched value: remove `mut`");
         }
         let text = name.ident.to_string();
         if names.bound.iter().any(|(other, _)| *other == text) {
@@ -254,11 +256,11 @@ impl Checker<'_, '_> {
                 })
             }
             Lit::Float(_) => {
-                self.error(pattern, "floats are not matched: write a guard, `x if x < 1.5 => ..`");
+                self.error(pattern, "cannot match on floats: write a guard, `x if x < 1.5 => ..`");
                 wild()
             }
             _ => {
-                self.error(pattern, "no text here: match on numbers or on an enum of your own");
+                self.error(pattern, "cannot match on text: match on numbers or on an enum");
                 wild()
             }
         }
@@ -271,7 +273,7 @@ impl Checker<'_, '_> {
             Lit::Int(number) => match number.base10_parse::<i128>() {
                 Ok(value) => (value, number.suffix()),
                 Err(_) => {
-                    self.error(&at, "this number fits no type: write a smaller one");
+                    self.error(&at, "this number is too large for any integer type: write a smaller one");
                     return None;
                 }
             },
@@ -280,7 +282,7 @@ impl Checker<'_, '_> {
         let own = match suffix {
             "" => self.vars.integer(),
             suffix => primitive_named(suffix).unwrap_or_else(|| {
-                self.error(&at, refuse::type_name(suffix).unwrap_or("no such type of number"));
+                self.error(&at, refuse::type_name(suffix).unwrap_or("unknown suffix on a number"));
                 Type::Error
             }),
         };
@@ -290,7 +292,7 @@ impl Checker<'_, '_> {
 
     fn range_pattern(&mut self, range: &ExprRange, ty: &Type) -> PatternNode {
         if self.vars.kind(ty) == Kind::Float {
-            self.error(range, "floats are not matched: write a guard, `x if x < 1.5 => ..`");
+            self.error(range, "cannot match on floats: write a guard, `x if x < 1.5 => ..`");
             return wild();
         }
         let (Some(low), Some(high)) = (self.end(&range.start, ty), self.end(&range.end, ty)) else {
@@ -314,17 +316,17 @@ impl Checker<'_, '_> {
                     value
                 }
                 Some(_) => {
-                    self.error(e, "a range in a pattern has integers for ends");
+                    self.error(e, "the ends of a range pattern must be integers");
                     return None;
                 }
                 None => return None,
             },
             Expr::Lit(literal) if matches!(literal.lit, Lit::Float(_)) => {
-                self.error(e, "floats are not matched: write a guard, `x if x < 1.5 => ..`");
+                self.error(e, "cannot match on floats: write a guard, `x if x < 1.5 => ..`");
                 return None;
             }
             _ => {
-                self.error(e, "a range in a pattern has integers or constants for ends");
+                self.error(e, "the ends of a range pattern must be integers or constants");
                 return None;
             }
         };
@@ -353,7 +355,7 @@ impl Checker<'_, '_> {
             if let Some(Named::Enum(id)) = owner {
                 let (name, there_are) = (&self.world.enums[id].ident, variant_names(&self.world.enums[id]));
                 let last = &path.segments[path.segments.len() - 1].ident;
-                self.error(path, format!("no variant `{last}` in `{name}`: there are {there_are}"));
+                self.error(path, format!("no variant `{last}` in `{name}`: the variants are {there_are}"));
                 return wild();
             }
             let constant = self.pattern_constant(path);
@@ -388,18 +390,18 @@ impl Checker<'_, '_> {
                 PatternNode::new(move |_| Pattern::Bool(value))
             }
             Value::Float(_) => {
-                self.error(tokens, "floats are not matched: write a guard, `x if x == LIMIT => ..`");
+                self.error(tokens, "cannot match on floats: write a guard, `x if x == LIMIT => ..`");
                 wild()
             }
             Value::Fields(_) | Value::Variant(..) => {
                 self.error(
                     tokens,
-                    "a constant in a pattern is a number or a `bool`: write the fields, or compare in a guard",
+                    "a constant in a pattern must be a number or a `bool`: write the fields, or compare in a guard",
                 );
                 wild()
             }
             Value::Array(_) => {
-                self.error(tokens, "arrays are not matched: compare their items");
+                self.error(tokens, "cannot match on arrays: compare their items");
                 wild()
             }
         }
@@ -455,7 +457,7 @@ impl Checker<'_, '_> {
         for field in &pattern.fields {
             let Some(index) = self.field_index(&field.member, declared, &sketch(&pattern.path)) else { continue };
             if fields.iter().any(|(other, _)| *other == index) {
-                self.error(&field.member, "this field is named twice: keep one");
+                self.error(&field.member, "this field is named twice: remove one");
             }
             fields.push((index, &field.pat));
         }
@@ -465,7 +467,10 @@ impl Checker<'_, '_> {
             .collect();
         let misnamed = pattern.fields.iter().any(|field| matches!(field.member, Member::Unnamed(_)));
         if pattern.rest.is_none() && !missing.is_empty() && !misnamed && fields.len() == pattern.fields.len() {
-            self.error(&pattern.path, format!("this leaves out {}: name them, or write `..`", missing.join(", ")));
+            self.error(
+                &pattern.path,
+                format!("the pattern does not mention {}: list every field, or write `..`", missing.join(", ")),
+            );
         }
         fields
     }
@@ -492,10 +497,10 @@ impl Checker<'_, '_> {
                         true => advice::given(fields, tuple.elems.iter().map(sketch)),
                         false => field_list(fields),
                     };
-                    format!("fields have names: write `{text} {{ {fields} }}`")
+                    format!("fields must be named: write `{text} {{ {fields} }}`")
                 }
                 Some(_) => format!("`{text}` has no fields: write `{text}`"),
-                None => format!("fields have names: write `{text} {{ value }}`"),
+                None => format!("fields must be named: write `{text} {{ value }}`"),
             },
         };
         self.error(tuple, advice);
@@ -541,7 +546,7 @@ fn check_fits(f: &mut Finish, value: i128, ty: &Type, at: At) {
         let (low, high) = limits(int);
         if !(low..=high).contains(&value) {
             let name = int_name(int);
-            f.world.errors.at(&at, format!("{value} does not fit `{name}`, which goes from {low} to {high}"));
+            f.world.errors.at(&at, format!("{value} does not fit `{name}`, whose range is {low} to {high}"));
         }
     }
 }
@@ -561,7 +566,7 @@ fn finish_range(f: &mut Finish, (low, high): (End, End), exclusive: bool, ty: &T
     check_fits(f, low, ty, at);
     check_fits(f, written_high, ty, at);
     if low > high {
-        f.world.errors.at(&at, "no value is in this range: write the smaller end first");
+        f.world.errors.at(&at, "this range is empty: write the smaller end first");
     }
     Pattern::Range { low, high }
 }

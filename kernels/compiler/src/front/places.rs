@@ -50,7 +50,10 @@ impl Checker<'_, '_> {
         place.deref |= matches!(origin, Origin::Param(Pass::Ref | Pass::RefMut));
         place.bare = place.deref;
         if origin == Origin::Context {
-            self.error(e, format!("`{ident}` is for its methods, and to be passed on to a function as it is"));
+            self.error(
+                e,
+                format!("cannot use `{ident}` as a value: call its methods, or pass it to a function unchanged"),
+            );
             place.ty = Type::Error;
         }
         place
@@ -96,11 +99,11 @@ impl Checker<'_, '_> {
             return Node::error(At::of(e));
         }
         if place.bare {
-            self.error(e, format!("`{inner}` is a reference already: write `{inner}`"));
+            self.error(e, format!("`{inner}` is already a reference: write `{inner}`"));
             return Node::error(At::of(e));
         }
         if place.temporary.is_some() && !place.deref {
-            self.error(e, "a reference to a value: put it into a `let` first, and write a reference to that");
+            self.error(e, "cannot borrow a temporary value: bind it with `let` first, and borrow the variable");
             return Node::error(At::of(e));
         }
         place.at = At::of(e);
@@ -126,7 +129,7 @@ impl Checker<'_, '_> {
     fn dereferenced(&mut self, e: &Expr, inner: &Expr) -> PlaceNode {
         let mut place = self.place_or_reference(inner);
         if !place.bare && place.ty != Type::Error && !self.locals[place.root.0].was_reference {
-            self.error(e, "this is a value and no reference: remove `*`");
+            self.error(e, "cannot dereference a value that is not a reference: remove `*`");
             place.ty = Type::Error;
         }
         place.bare = false;
@@ -191,9 +194,9 @@ impl Checker<'_, '_> {
         let advice = match ty {
             Type::ActorId if name == "key" || name == "type_id" => format!("write `{name}()`"),
             Type::Enum(_) | Type::Made(Made::Option | Made::Result, _) => {
-                "take it apart: `if let`, `let .. else` or a `match`".to_owned()
+                "destructure it with `if let`, `let .. else` or a `match`".to_owned()
             }
-            Type::Var(_) => "write the type where the value is made: `let x: Point = ..`".to_owned(),
+            Type::Var(_) => "annotate the type where the value is created, as in `let x: Point = ..`".to_owned(),
             Type::Array(..) => "write an index: `items[0]`".to_owned(),
             Type::Made(Made::Ring(_) | Made::Map(_), _) => "write one of its methods, such as `len()`".to_owned(),
             _ => "only structs have fields".to_owned(),
@@ -208,7 +211,7 @@ impl Checker<'_, '_> {
         if let Expr::Range(range) = &*index.index {
             self.error(
                 range,
-                "no slices here: go over `iter().take(to).skip(from)`, or pass the array and the two ends",
+                "slices are not supported: iterate over `iter().take(to).skip(from)`, or pass the array and the two ends",
             );
             place.ty = Type::Error;
             return place;
@@ -242,7 +245,7 @@ impl Checker<'_, '_> {
                     Type::Made(Made::Map(_), _) => ": write `get(&key)`",
                     _ => "",
                 };
-                self.error(&index.expr, format!("only arrays are indexed, found {found}{advice}"));
+                self.error(&index.expr, format!("only arrays can be indexed, found {found}{advice}"));
                 Type::Error
             }
         };
@@ -257,25 +260,27 @@ impl Checker<'_, '_> {
         let refusal = match data.origin {
             _ if place.deref && is_let && self.is_exclusive(place) => None,
             Origin::Temporary if place.deref => {
-                Some("this reference only reads: write `&mut` where it is made".to_owned())
+                Some("cannot modify through a shared reference: write `&mut` where it is created".to_owned())
             }
             _ if place.deref && data.was_reference => {
-                Some(format!("`{name}` only reads: write `iter_mut()` or `as_mut()`"))
+                Some(format!("cannot modify through `{name}`, a shared reference: write `iter_mut()` or `as_mut()`"))
             }
-            _ if place.deref && is_let => Some(format!("`{name}` only reads: write `&mut` where it is made")),
+            _ if place.deref && is_let => {
+                Some(format!("cannot modify through `{name}`, a shared reference: write `&mut` where it is created"))
+            }
             Origin::Param(Pass::RefMut) | Origin::Context => None,
             Origin::Param(Pass::Ref) if name == "self" => {
-                Some("`self` is read only here: write `&mut self`".to_owned())
+                Some("cannot modify `self` here: write `&mut self`".to_owned())
             }
-            Origin::Param(Pass::Ref) => Some(format!("`{name}` is read only: make its parameter `&mut`")),
-            Origin::Temporary => Some("this is a value and not a place: put it into a `let mut` first".to_owned()),
+            Origin::Param(Pass::Ref) => Some(format!("cannot modify through `{name}`: make its parameter `&mut`")),
+            Origin::Temporary => Some("cannot modify a temporary value: bind it with `let mut` first".to_owned()),
             Origin::Iteration => {
-                Some(format!("`{name}` is the number of this iteration: copy it, `let mut n = {name};`, to change it"))
+                Some(format!("cannot modify the loop counter `{name}`: copy it with `let mut n = {name};`"))
             }
             Origin::LetLater if place.projections.is_empty() => None,
             _ if data.mutable => None,
             _ if data.was_reference => {
-                Some(format!("`{name}` is a copy of the item: go over `iter_mut()` to change that"))
+                Some(format!("`{name}` is a copy of the item: iterate over `iter_mut()` to modify the original"))
             }
             Origin::Param(_) => Some(format!("`{name}` is not `mut`: write `mut {name}` among the parameters")),
             _ => Some(format!("`{name}` is not `mut`: write `let mut {name}`, or `mut {name}` in the pattern")),
@@ -301,15 +306,18 @@ impl Checker<'_, '_> {
             Expr::Field(_) | Expr::Index(_) => Some(self.checked_target(e)),
             Expr::Unary(unary) if matches!(unary.op, Sign::Deref(_)) => Some(self.checked_target(e)),
             Expr::Infer(_) => {
-                self.error(e, "write `let _ = ..;`, or the expression alone");
+                self.error(e, "cannot assign to `_`: write `let _ = ..;`, or the expression alone");
                 None
             }
             Expr::Tuple(_) | Expr::Struct(_) | Expr::Array(_) => {
-                self.error(e, "one place at a time: write an assignment for each");
+                self.error(e, "destructuring assignment is not supported: write one assignment for each part");
                 None
             }
             _ => {
-                self.error(e, "only places are assigned to: locals, fields, items of arrays");
+                self.error(
+                    e,
+                    "cannot assign to this expression: only variables, fields and array items are assignable",
+                );
                 None
             }
         }
@@ -320,7 +328,7 @@ impl Checker<'_, '_> {
         let constant = matches!(e, Expr::Path(path)
             if path.path.get_ident().is_some_and(|ident| self.world.consts.contains(ident)));
         let message = match constant {
-            true => format!("`{name}` is a constant: keep what changes in a field of `State`"),
+            true => format!("`{name}` is a constant: keep values that change in a field of `State`"),
             false => format!("no local named `{name}` here: write `let mut {name} = ..;` first"),
         };
         self.error(e, message);

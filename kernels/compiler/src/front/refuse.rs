@@ -35,7 +35,7 @@ impl<'s> Visit<'s> for Attributes<'_> {
 
     fn visit_attribute(&mut self, attr: &'s Attribute) {
         if self.in_body && is_lint_level(attr) {
-            return self.errors.at(attr, "lint levels stand above the function, not in it");
+            return self.errors.at(attr, "lint attributes are not supported inside a function: put them above it");
         }
         if is_kept(attr) {
             return;
@@ -45,14 +45,14 @@ impl<'s> Visit<'s> for Attributes<'_> {
         self.errors.at(
             attr,
             match name.as_str() {
-                "derive" => "remove it: Ringhold derives Clone, Copy, Debug and PartialEq by itself".to_owned(),
-                "repr" => "remove it: Ringhold lays every type out as C does".to_owned(),
+                "derive" => "`derive` is not supported: remove it; Ringhold derives Clone, Copy, Debug and PartialEq automatically".to_owned(),
+                "repr" => "`repr` is not supported: remove it; Ringhold gives every type the C layout".to_owned(),
                 "cfg" | "cfg_attr" => {
-                    "an actor is the same on every device: remove it, or put it above `#[ringhold::actor]`".to_owned()
+                    "conditional compilation is not supported inside an actor: remove this attribute, or put it above `#[ringhold::actor]`".to_owned()
                 }
-                "test" => "tests go outside of the actor's module".to_owned(),
-                "inline" | "cold" => format!("remove it: the compilers of both targets decide about `{name}`"),
-                _ => format!("`{name}` has no meaning in an actor: remove it"),
+                "test" => "tests are not supported inside an actor: move them out of its module".to_owned(),
+                "inline" | "cold" => format!("`{name}` is not supported: remove it; each target's compiler makes this decision"),
+                _ => format!("`{name}` is not supported in an actor: remove it"),
             },
         );
     }
@@ -64,20 +64,28 @@ pub fn item(item: &Item, errors: &Errors) {
     match item {
         Item::Mod(item) => say(
             &item.ident,
-            "no modules inside an actor's module, but for what a former version looked like (`pub mod v1`): put the items here, or outside",
+            "nested modules are only supported for former versions (`pub mod v1`): move the items into the actor's module, or out of it",
         ),
-        Item::Static(item) => say(&item.static_token, "actors share nothing: write a `const`, or a field of `State`"),
-        Item::Type(item) => say(&item.type_token, "write the type itself where you need it"),
-        Item::Trait(item) => say(&item.trait_token, "no traits here: write the methods in `impl Type { .. }`"),
-        Item::TraitAlias(item) => say(&item.trait_token, "no traits here"),
-        Item::Union(item) => say(&item.union_token, "write an enum whose variants have the fields"),
-        Item::ExternCrate(item) => say(&item.extern_token, "an actor uses nothing from outside its module: remove it"),
-        Item::ForeignMod(item) => say(&item.abi, "an actor calls nothing from outside its module: remove it"),
-        Item::Macro(item) if item.mac.path.is_ident("macro_rules") => {
-            say(&item.mac.path, "no macros here: write a function, or the code itself");
+        Item::Static(item) => {
+            say(&item.static_token, "statics are not supported: write a `const`, or a field of `State`")
         }
-        Item::Macro(item) => say(&item.mac.path, "no macros here: write the items themselves"),
-        other => say(other, "not an item of an actor: there are structs, enums, consts, functions and `impl` blocks"),
+        Item::Type(item) => say(&item.type_token, "type aliases are not supported: write the type itself"),
+        Item::Trait(item) => {
+            say(&item.trait_token, "traits are not supported: write the methods in `impl Type { .. }`")
+        }
+        Item::TraitAlias(item) => say(&item.trait_token, "traits are not supported"),
+        Item::Union(item) => {
+            say(&item.union_token, "unions are not supported: write an enum whose variants have the fields")
+        }
+        Item::ExternCrate(item) => say(&item.extern_token, "`extern crate` is not supported: remove it"),
+        Item::ForeignMod(item) => say(&item.abi, "`extern` blocks are not supported: remove this one"),
+        Item::Macro(item) if item.mac.path.is_ident("macro_rules") => {
+            say(&item.mac.path, "macros are not supported: write a function, or the code itself");
+        }
+        Item::Macro(item) => say(&item.mac.path, "macros are not supported: write the items themselves"),
+        other => {
+            say(other, "unsupported item: an actor can contain structs, enums, consts, functions and `impl` blocks")
+        }
     }
 }
 
@@ -86,22 +94,24 @@ pub fn type_name(name: &str) -> Option<&'static str> {
     Some(match name {
         "usize" => "`usize` differs between devices: write `u32` or `u64`; an index may have any integer type",
         "isize" => "`isize` differs between devices: write `i32` or `i64`; an index may have any integer type",
-        "u128" => "no 128-bit integers: write `u64`, or a struct of two",
-        "i128" => "no 128-bit integers: write `i64`, or a struct of two",
-        "char" => "no characters here: store the number of the character as a `u32`, or bytes as `u8`",
+        "u128" => "128-bit integers are not supported: write `u64`, or a struct of two",
+        "i128" => "128-bit integers are not supported: write `i64`, or a struct of two",
+        "char" => "`char` is not supported: store the number of the character as a `u32`, or bytes as `u8`",
         "str" | "String" | "OsString" | "CString" => {
-            "no memory is allocated here: write `Text<32>`, for text of up to 32 bytes"
+            "heap allocation is not supported: write `Text<32>`, for text of up to 32 bytes"
         }
         "Vec" | "VecDeque" | "BinaryHeap" | "LinkedList" => {
-            "no memory is allocated here: write `Ring<u32, 16>`, a queue of up to 16 items, or an array such as `[u32; 16]`"
+            "heap allocation is not supported: write `Ring<u32, 16>`, a queue of up to 16 items, or an array such as `[u32; 16]`"
         }
         "HashMap" | "BTreeMap" | "HashSet" | "BTreeSet" => {
-            "no memory is allocated here: write `Map<u64, u32, 16>`, for up to 16 entries, or make each entry an actor of its own"
+            "heap allocation is not supported: write `Map<u64, u32, 16>`, for up to 16 entries, or make each entry a separate actor"
         }
         "Box" | "Rc" | "Arc" | "Cow" | "Cell" | "RefCell" | "Mutex" | "RwLock" => {
-            "values are plain data here: write the type itself"
+            "smart pointers and cells are not supported: write the type itself"
         }
-        "Duration" | "Instant" | "SystemTime" => "write time as microseconds in a `u64`, which `ctx.now_us()` gives",
+        "Duration" | "Instant" | "SystemTime" => {
+            "time types are not supported: store microseconds in a `u64`, as `ctx.now_us()` returns them"
+        }
         "Key" => "write the key as a `u64`",
         "TypeId" => "write the type's id as a `u32`",
         "Range" => "write two fields, `from` and `to`",
@@ -113,16 +123,16 @@ pub fn type_name(name: &str) -> Option<&'static str> {
 pub fn outside(name: &str) -> Option<&'static str> {
     Some(match name {
         "Instant" | "SystemTime" | "Utc" => {
-            "a device has no clock of its own: write `ctx.now_us()`, the time in microseconds"
+            "the system clock is not available on a device: write `ctx.now_us()`, the time in microseconds"
         }
         "rand" | "fastrand" | "random" | "thread_rng" => {
             "write `ctx.random()`, a `u64` that is the same if the message runs again"
         }
         "cmp" => "write the method or the operator: `a.min(b)`, `a.max(b)`, `a < b`",
         "swap" | "replace" | "take" => {
-            "every value here is copied: keep the old one in a `let`, and assign the new one"
+            "all values are `Copy` here: keep the old one in a `let`, and assign the new one"
         }
-        "sleep" => "a handler never waits: write `ctx.send_after(microseconds, ctx.id(), message)`",
+        "sleep" => "a handler cannot wait: write `ctx.send_after(microseconds, ctx.id(), message)`",
         _ => return type_name(name),
     })
 }
@@ -133,8 +143,7 @@ pub fn reference_type(to: &syn::Type) -> &'static str {
         syn::Type::Path(path) if path.path.is_ident("str") => type_name("str").unwrap_or_default(),
         syn::Type::Slice(_) => type_form(to),
         _ => {
-            "references are for parameters, results and `let`, not for what holds others: hold the value itself, an index, or \
-             an `ActorId`"
+            "references are only supported in parameters, results and `let`: store the value itself, an index, or an `ActorId`"
         }
     }
 }
@@ -142,15 +151,15 @@ pub fn reference_type(to: &syn::Type) -> &'static str {
 /// Explains why types of this form are not allowed.
 pub fn type_form(ty: &syn::Type) -> &'static str {
     match ty {
-        syn::Type::Slice(_) => "no slices here: write a fixed array such as `[u32; 16]`",
-        syn::Type::Tuple(_) => "`()` is no value here: leave it out",
-        syn::Type::Ptr(_) => "no pointers here: hold the value itself, or an `ActorId`",
-        syn::Type::BareFn(_) => "no function types here: write an enum and a `match`",
-        syn::Type::ImplTrait(_) | syn::Type::TraitObject(_) => "no traits here: write the type itself",
-        syn::Type::Never(_) => "leave the result out: a function here always returns",
-        syn::Type::Infer(_) => "write the type out, or leave the whole annotation away",
-        syn::Type::Macro(_) => "no macros here: write the type itself",
-        _ => "not a type of the subset: numbers, `bool`, `ActorId`, arrays, and this module's structs and enums",
+        syn::Type::Slice(_) => "slices are not supported: write a fixed array such as `[u32; 16]`",
+        syn::Type::Tuple(_) => "`()` is not supported as a value here: remove it",
+        syn::Type::Ptr(_) => "raw pointers are not supported: store the value itself, or an `ActorId`",
+        syn::Type::BareFn(_) => "function types are not supported: write an enum and a `match`",
+        syn::Type::ImplTrait(_) | syn::Type::TraitObject(_) => "traits are not supported: write the type itself",
+        syn::Type::Never(_) => "the type `!` is not supported: remove the return type",
+        syn::Type::Infer(_) => "`_` is not supported in a type: write the full type, or remove the annotation",
+        syn::Type::Macro(_) => "macros are not supported: write the type itself",
+        _ => "unsupported type: use numbers, `bool`, `ActorId`, arrays, and this module's structs and enums",
     }
 }
 
@@ -159,19 +168,19 @@ pub fn macro_call(path: &Path, errors: &Errors) {
     let name = path.segments.last().map(|segment| segment.ident.to_string()).unwrap_or_default();
     let advice = match name.as_str() {
         "panic" | "todo" | "unimplemented" | "unreachable" => {
-            "handlers do not panic: reply with a variant that tells of the error, and `return`"
+            "handlers cannot panic: reply with a variant that reports the error, and `return`"
         }
         "assert" | "assert_eq" | "assert_ne" | "debug_assert" | "debug_assert_eq" | "debug_assert_ne" => {
-            "handlers do not panic: write `if .. { ctx.reply(..); return; }` with a reply that tells of the error"
+            "handlers cannot panic: write `if .. { ctx.reply(..); return; }` with a reply that reports the error"
         }
         "println" | "print" | "eprintln" | "eprint" | "dbg" | "write" | "writeln" => {
-            "nothing is printed from a device: reply, or count in a field of `State`"
+            "cannot print from a device: use `ctx.log(..)`, reply, or count in a field of `State`"
         }
         "format" | "concat" | "stringify" | "env" | "include_str" => {
-            "no text is made here: keep numbers, and format them outside"
+            "cannot build strings in a handler: keep numbers, and format them outside"
         }
-        "vec" => "no memory is allocated here: write an array such as `[0u32; 16]`",
-        _ => "no macros here: write a function, or the code itself",
+        "vec" => "heap allocation is not supported: write an array such as `[0u32; 16]`",
+        _ => "macros are not supported: write a function, or the code itself",
     };
     errors.at(path, format!("`{name}!`: {advice}"));
 }
@@ -181,24 +190,26 @@ pub fn expression(e: &Expr, errors: &Errors) {
     let say = |tokens: &dyn quote::ToTokens, message: &str| errors.at(&tokens.to_token_stream(), message);
     match e {
         Expr::Async(e) => {
-            say(&e.async_token, "a handler never waits: send a message and handle the answer as a message")
+            say(&e.async_token, "a handler cannot wait: send a message, and handle the answer as another message")
         }
         Expr::Await(e) => {
-            say(&e.await_token, "a handler never waits: send a message and handle the answer as a message")
+            say(&e.await_token, "a handler cannot wait: send a message, and handle the answer as another message")
         }
         Expr::Closure(e) => say(
             &closure_head(e),
-            "a closure is written in place, for a method such as `map` or `any`, and is not kept: write a function",
+            "closures are only supported as inline arguments of methods such as `map` or `any`: write a function",
         ),
-        Expr::TryBlock(e) => say(&e.try_token, "no `try` here: write a function and a `match`"),
-        Expr::Unsafe(e) => say(&e.unsafe_token, "nothing is unsafe here: remove `unsafe`"),
-        Expr::Range(e) => say(e, "a range is not kept: go over it, as in `for i in 0..10`, or keep its two ends"),
-        Expr::RawAddr(e) => say(e, "no pointers here: pass `&value` or `&mut value` as an argument"),
-        Expr::Const(e) => say(&e.const_token, "write a `const` of the module"),
-        Expr::Infer(e) => say(e, "`_` is no value: write one"),
-        Expr::Yield(e) => say(&e.yield_token, "a handler runs to its end: send a message to go on later"),
+        Expr::TryBlock(e) => say(&e.try_token, "`try` blocks are not supported: write a function and a `match`"),
+        Expr::Unsafe(e) => say(&e.unsafe_token, "`unsafe` is not supported: remove it"),
+        Expr::Range(e) => {
+            say(e, "cannot store a range: iterate over it, as in `for i in 0..10`, or store its two ends")
+        }
+        Expr::RawAddr(e) => say(e, "raw pointers are not supported: pass `&value` or `&mut value` as an argument"),
+        Expr::Const(e) => say(&e.const_token, "`const` blocks are not supported: declare a `const` in the module"),
+        Expr::Infer(e) => say(e, "`_` is not a value: write an expression"),
+        Expr::Yield(e) => say(&e.yield_token, "a handler cannot be suspended: send a message to continue later"),
         Expr::Macro(e) => macro_call(&e.mac.path, errors),
-        other => say(other, "not an expression of the subset: write it with plain calls, `if`, `match` and loops"),
+        other => say(other, "unsupported expression: write it with plain calls, `if`, `match` and loops"),
     }
 }
 
@@ -210,13 +221,13 @@ fn closure_head(e: &syn::ExprClosure) -> TokenStream {
 /// Reports a pattern that is not allowed anywhere.
 pub fn pattern(pattern: &Pat, errors: &Errors) {
     let message = match pattern {
-        Pat::Reference(_) => "this is a value and no reference: leave `&` away",
-        Pat::Slice(_) => "no slice patterns: compare the items, as in `if items[0] == 1`",
-        Pat::Macro(_) => "no macros here: write the pattern itself",
-        Pat::Type(_) => "write the type at the `let`, or in the function's parameters",
-        Pat::Const(_) => "write a `const` of the module, and its name here",
-        Pat::Rest(_) => "`..` stands among a variant's fields: `Variant { field, .. }`",
-        _ => "not a pattern of the subset: names, `_`, numbers, ranges, variants and structs with named fields",
+        Pat::Reference(_) => "the matched value is not a reference: remove `&`",
+        Pat::Slice(_) => "slice patterns are not supported: compare the items, as in `if items[0] == 1`",
+        Pat::Macro(_) => "macros are not supported: write the pattern itself",
+        Pat::Type(_) => "a type annotation is not supported here: put it on the `let`, or on the function's parameter",
+        Pat::Const(_) => "`const` blocks are not supported: declare a `const` in the module, and use its name here",
+        Pat::Rest(_) => "`..` is only supported among a variant's fields, as in `Variant { field, .. }`",
+        _ => "unsupported pattern: use names, `_`, numbers, ranges, variants and structs with named fields",
     };
     errors.at(pattern, message);
 }
@@ -247,7 +258,7 @@ pub fn sequence_method(sequence: Sequence, name: &str) -> Option<&'static str> {
             "an array's length is fixed: write a `Ring<T, N>` for a queue, or keep a count beside the array"
         }
         (Array(_), "sort_by" | "sort_unstable_by") => {
-            "write `sort()`, which orders floats too, or `sort_by_key(|item| ..)`; for the greatest first, `reverse()` behind it"
+            "write `sort()`, which orders floats too, or `sort_by_key(|item| ..)`; for descending order, call `reverse()` afterwards"
         }
         (Array(_), "windows") => "write `iter().zip(items.iter().skip(1))` for neighbours",
         (Array(_), "chunks" | "chunks_exact") => "write `for i in (0..items.len()).step_by(size)`",
@@ -268,18 +279,20 @@ pub fn sequence_method(sequence: Sequence, name: &str) -> Option<&'static str> {
 /// What to write instead of a method that numbers do not have here.
 pub fn method(name: &str) -> &'static str {
     match name {
-        "clone" | "to_owned" | "copied" | "cloned" => "every value here is copied: leave the call away",
+        "clone" | "to_owned" | "copied" | "cloned" => "all values are `Copy` here: remove the call",
         "into" | "from" => "write `as`, as in `x as i64`",
-        "try_into" | "try_from" => "`as` cuts off what does not fit: compare with `MAX` and `MIN` of the type before",
+        "try_into" | "try_from" => {
+            "`as` truncates values that do not fit, so first compare with the type's `MAX` and `MIN`"
+        }
         "to_string" | "as_str" | "chars" | "bytes" | "as_bytes" => {
-            "no text here: keep numbers, and format them outside"
+            "cannot build strings in a handler: keep numbers, and format them outside"
         }
         "powi" | "powf" | "exp" | "exp2" | "ln" | "log" | "log2" | "log10" | "sin" | "cos" | "tan" | "asin"
         | "acos" | "atan" | "atan2" | "sinh" | "cosh" | "tanh" | "cbrt" | "hypot" | "sin_cos" | "exp_m1" | "ln_1p" => {
-            "its last bit differs between devices: multiply out what you need, or compute it outside"
+            "its result differs between devices in the last bit: approximate it with arithmetic, or compute it outside the actor"
         }
         _ if name.starts_with("checked_") => {
-            "there are `checked_add`, `checked_sub` and `checked_mul`: compare before, or use a `saturating_` or `wrapping_` method"
+            "only `checked_add`, `checked_sub` and `checked_mul` are supported: compare first, or use a `saturating_` or `wrapping_` method"
         }
         _ if name.starts_with("overflowing_") => "use a `wrapping_` method and compare",
         "eq" | "ne" | "lt" | "le" | "gt" | "ge" | "cmp" | "partial_cmp" | "total_cmp" => {

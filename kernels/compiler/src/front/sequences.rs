@@ -96,12 +96,12 @@ fn signature(sequence: Sequence, name: &str) -> Option<(&'static [ArgumentKind],
         (_, "len" | "is_empty") | (Ring(_) | Map(_), "is_full") => (&[], "nothing", false),
         (Ring(_) | Map(_), "clear") | (Ring(_), "pop") => (&[], "nothing", true),
         (Array(_) | Ring(_), "first" | "last" | "first_mut" | "last_mut") => (&[], "nothing", name.ends_with("_mut")),
-        (Array(_) | Ring(_), "get" | "get_mut") => (&[Position], "the place of an item", name == "get_mut"),
+        (Array(_) | Ring(_), "get" | "get_mut") => (&[Position], "the index of an item", name == "get_mut"),
         (Array(_) | Ring(_), "contains") => (&[Borrowed(0)], "one value", false),
         (Array(_), "fill") | (Ring(_), "push") => (&[Value(0)], "one value", true),
-        (Array(_), "swap") => (&[Position, Position], "the places of two items", true),
+        (Array(_), "swap") => (&[Position, Position], "the indexes of two items", true),
         (Array(_), "reverse" | "sort" | "sort_unstable") => (&[], "nothing", true),
-        (Array(_), "rotate_left" | "rotate_right") => (&[Position], "a number of places", true),
+        (Array(_), "rotate_left" | "rotate_right") => (&[Position], "a number of positions", true),
         (Array(_), "sort_by_key" | "sort_unstable_by_key") | (Map(_), "retain") => (&[Closure], "a closure", true),
         (Map(_), "insert") => (&[Value(0), Value(1)], "a key and a value", true),
         (Map(_), "get" | "contains_key") => (&[Borrowed(0)], "a key", false),
@@ -348,7 +348,7 @@ impl Checker<'_, '_> {
         }
         let capacity = sequence.capacity();
         if name.starts_with("rotate") && known.is_some_and(|by| !(0..=i128::from(capacity)).contains(&by)) {
-            self.error(&call.args, format!("the array has {capacity} items: write 0 to {capacity}"));
+            self.error(&call.args, format!("out of bounds: the array has {capacity} items, so use 0 to {capacity}"));
         }
         let it = self.reference(place, changes);
         self.name(&mut expansion, "__it", it);
@@ -360,8 +360,8 @@ impl Checker<'_, '_> {
         let mut node = self.expand(expansion, Code { sequence, span, sign }.method(&name, known)).for_reference(copies);
         if name == "insert" {
             node.must_use = Some(
-                "`insert` gives `false`, and keeps nothing, where the map is full: write `if !map.insert(..) { .. }`, or \
-                 `let _ = ..` where it cannot be full",
+                "the result of `insert` must be used, because a full map stores nothing and returns `false`: write `if \
+                 !map.insert(..) { .. }`, or `let _ = ..` if it cannot be full",
             );
         }
         Some(node)
@@ -394,7 +394,7 @@ impl Checker<'_, '_> {
     pub fn empty(&mut self, ty: &syn::PathSegment, name: &Ident, call: &ExprCall, hint: Hint) -> Node {
         let (at, which) = (At::of(call), &ty.ident);
         if name != "new" && name != "default" || !call.args.is_empty() {
-            self.error(&call.func, format!("a `{which}` begins empty: write `{which}::new()`"));
+            self.error(&call.func, format!("a `{which}` can only be created empty: write `{which}::new()`"));
             return Node::error(at);
         }
         let wanted = match ty.arguments.is_empty() {
@@ -407,8 +407,8 @@ impl Checker<'_, '_> {
             Some(Type::Error) => {}
             _ => {
                 let example = if which == "Ring" { "Ring<u32, 16>" } else { "Map<u64, u32, 16>" };
-                let advice = format!("write it where one is expected, as in `let name: {example} = {which}::new()`");
-                self.error(call, format!("nothing says what this `{which}` holds: {advice}"));
+                let advice = format!("use it where the type is known, as in `let name: {example} = {which}::new()`");
+                self.error(call, format!("cannot infer the type of this `{which}`: {advice}"));
             }
         }
         Node::error(at)

@@ -41,12 +41,12 @@ impl Checker<'_, '_> {
         let at = At::of(e);
         let is_wide = self.world.threads_per_actor > 1;
         if !is_wide {
-            let advice = "one thread runs this actor: write a plain range, `for i in 0..LENGTH`, or let more run it, \
-                          `#[ringhold::actor(threads_per_actor = 32)]`";
+            let advice = "`threads` requires a wide actor: write a plain range, `for i in 0..LENGTH`, or set \
+                 `#[ringhold::actor(threads_per_actor = 32)]`";
             self.error(&call.method, advice);
         }
         if let syn::Pat::Ident(syn::PatIdent { mutability: Some(word), .. }) = &*counted.pat {
-            self.error(word, "the number of an iteration is what tells its thread from the others: remove `mut`");
+            self.error(word, "the counter of a parallel loop cannot be mutable: remove `mut`");
         }
         let [Expr::Range(range)] = &call.args.iter().collect::<Vec<_>>()[..] else {
             self.error(&call.method, "`threads` takes the loop's range: write `for i in ctx.threads(0..LENGTH)`");
@@ -78,8 +78,8 @@ impl Checker<'_, '_> {
             let found = Rules::check(f, &locals, label, local, &body);
             if layout_bytes(f, &locals, &found, &from.ty) > LOOP_BYTES_MAX {
                 let rule = format!(
-                    "each thread gets a copy of the locals that this loop reads, more than {LOOP_BYTES_MAX} bytes: keep \
-                     what is large in `State`"
+                    "this loop reads more than {LOOP_BYTES_MAX} bytes of local variables, which are copied to every thread: keep \
+                     large values in `State`"
                 );
                 f.world.errors.at(&At::from(at.start), rule);
             }
@@ -101,7 +101,10 @@ impl Checker<'_, '_> {
 
     /// Refuses a `ctx.threads(..)` that is not a loop's range.
     pub fn refuse_threads(&mut self, call: &ExprMethodCall, at: At) -> Node {
-        self.error(&call.method, "`threads` deals out a loop: write `for i in ctx.threads(0..LENGTH) { .. }`");
+        self.error(
+            &call.method,
+            "`threads` is only supported as the range of a `for` loop: write `for i in ctx.threads(0..LENGTH) { .. }`",
+        );
         for argument in &call.args {
             if !matches!(argument, Expr::Range(_)) {
                 self.expr(argument, Hint::None);
@@ -268,24 +271,23 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
                 self.block(body);
             }
             ExprKind::Threads(_) => {
-                self.error(at, "the threads run one loop at a time: make this one plain, `for j in 0..LENGTH`");
+                self.error(at, "parallel loops cannot be nested: write a plain loop, `for j in 0..LENGTH`");
             }
             ExprKind::Break { label, value } => {
                 self.all(value.as_deref());
                 if !self.labels.contains(label) {
-                    let advice = "all iterations run, in any order: write `continue` to end this one";
+                    let advice = "cannot `break` out of a parallel loop: write `continue` to end this iteration";
                     self.error(at, advice);
                 }
             }
             ExprKind::Continue { label } => {
                 if *label != self.label && !self.labels.contains(label) {
-                    self.error(at, "the threads cannot leave their loop: write `continue` to end this iteration");
+                    self.error(at, "cannot jump out of a parallel loop: write `continue` to end this iteration");
                 }
             }
             ExprKind::Return(value) => {
                 self.all(value.as_deref());
-                let advice = "the threads cannot leave the function: combine what they find, as in `found |= ..`, and \
-                              return behind the loop";
+                let advice = "cannot return from a parallel loop: reduce into a variable, as in `found |= ..`, and return after the loop";
                 self.error(at, advice);
             }
             ExprKind::CtxId => self.found.reads_id = true,
@@ -294,7 +296,7 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
             ExprKind::CtxRandom => {
                 self.error(
                     at,
-                    "the threads cannot draw numbers: call `ctx.random()` before the loop, and mix the index into it",
+                    "cannot draw random numbers in a parallel loop: call `ctx.random()` before the loop, and mix the index into it",
                 );
             }
             ExprKind::CtxReply(reply) => {
@@ -330,8 +332,7 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
     }
 
     fn acts(&self, at: At) {
-        let advice = "the threads only read `ctx`: keep what to send in the state or in a local, and do this behind \
-                      the loop";
+        let advice = "`ctx` is read-only in a parallel loop: store the result in the state or in a variable, and make this call after the loop";
         self.error(at, advice);
     }
 
@@ -356,7 +357,10 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
             Argument::Ref(place) => self.read(place),
             Argument::RefMut(place) => self.write(place),
             Argument::Context => {
-                self.error(call, "the threads only read `ctx`: call what takes it before or behind the loop");
+                self.error(
+                    call,
+                    "cannot pass `ctx` to a function in a parallel loop: call the function before or after the loop",
+                );
             }
         }
     }
@@ -390,7 +394,7 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
         if ty.is_ok_and(|ty| layout::has_references(self.f.world, &ty)) {
             let name = self.name(place.root);
             let advice = format!(
-                "`{name}` was made outside of the loop: write the place that it refers to, or `let {name} = ..` in here"
+                "cannot use the reference `{name}` from outside the parallel loop: name its target directly, or put `let {name} = ..` inside the loop"
             );
             return self.error(at(place), advice);
         }
@@ -422,10 +426,9 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
         }
         if !place.deref {
             let name = self.name(place.root);
-            let number = if place.projections.is_empty() { "it" } else { "a number beside it" };
+            let number = if place.projections.is_empty() { "it" } else { "a separate number" };
             let advice = format!(
-                "every thread has its own copy of `{name}`: declare it in the body, or combine into {number} with \
-                 {HOW_TO_COMBINE}"
+                "every thread has its own copy of `{name}`: declare it in the loop's body, or reduce into {number} with {HOW_TO_COMBINE}"
             );
             return self.error(at(place), advice);
         }
@@ -437,15 +440,14 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
         }
         let advice = if indexes().next().is_some() {
             format!(
-                "an iteration writes its own item only, that at `[{counter}]`: loop over the items to write, and work \
-                 out the indexes of those to read"
+                "an iteration can only write its own item, at `[{counter}]`: loop over the items to write, and compute the indexes \
+                 of the items to read"
             )
         } else if matches!(place.ty, Ty::Array(..)) {
-            format!("an iteration writes its own item only: write `{text}[{counter}] = ..`")
+            format!("an iteration can only write its own item: write `{text}[{counter}] = ..`")
         } else {
             format!(
-                "every thread would change `{text}` at once: combine into a local with {HOW_TO_COMBINE}, and put that \
-                 into `{text}` behind the loop"
+                "all threads would modify `{text}` at once: reduce into a variable with {HOW_TO_COMBINE}, and store it in `{text}` after the loop"
             )
         };
         self.error(at(place), advice);
@@ -488,10 +490,13 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
             BinOp::BitAnd => Combine::And,
             BinOp::BitXor => Combine::Xor,
             BinOp::Sub => {
-                return self.error(operator, "the threads add up: write `+=`, and subtract the sum behind the loop");
+                return self
+                    .error(operator, "cannot reduce with `-=`: write `+=`, and subtract the sum after the loop");
             }
             _ => {
-                let advice = format!("the threads combine in any order: there are {HOW_TO_COMBINE}");
+                let advice = format!(
+                    "unsupported reduction, because threads combine their results in any order: use {HOW_TO_COMBINE}"
+                );
                 return self.error(operator, advice);
             }
         };
@@ -502,14 +507,18 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
         let local = place.root;
         match self.found.reductions.iter().find(|reduction| reduction.local == local) {
             Some(other) if other.by != by => {
-                let advice = format!("`{}` is combined in another way above: use one local for each", self.name(local));
+                let advice = format!(
+                    "`{}` is already reduced with another operator: use one variable for each",
+                    self.name(local)
+                );
                 self.error(at, advice);
             }
             Some(_) => {}
             None => {
                 self.found.reductions.push(Reduction { local, by, ty: place.ty.clone() });
                 if self.found.reductions.len() == REDUCTIONS_MAX + 1 {
-                    let rule = format!("a loop combines into {REDUCTIONS_MAX} locals at most: write a second loop");
+                    let rule =
+                        format!("a loop can reduce into at most {REDUCTIONS_MAX} variables: write a second loop");
                     self.error(at, rule);
                 }
             }
@@ -520,7 +529,10 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
         for (local, at) in &self.reads {
             if self.found.reductions.iter().any(|reduction| reduction.local == *local) {
                 let name = self.name(*local);
-                self.error(*at, format!("`{name}` is whole only behind the loop that combines into it: read it there"));
+                self.error(
+                    *at,
+                    format!("cannot read `{name}` inside the loop that reduces into it: read it after the loop"),
+                );
             }
         }
     }
@@ -535,8 +547,8 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
             if clashing.any(|(_, with)| !self.apart(access.place, with.place)) {
                 let (text, counter) = (self.text(access.place), self.name(self.counter));
                 let advice = format!(
-                    "other iterations write here: of `{text}` this one uses its own item, `[{counter}]`; to use others, \
-                     write into another array in this loop and copy it back in a second one"
+                    "other iterations write to `{text}`, so this one can only use its own item, `[{counter}]`: to read other \
+                     items, write to a second array in this loop, and copy it back in another loop"
                 );
                 self.error(at(access.place), advice);
             }

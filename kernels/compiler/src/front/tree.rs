@@ -117,7 +117,7 @@ impl<'f, 'a> Finish<'f, 'a> {
         self.world.settle(self.vars, ty).unwrap_or_else(|unknown| {
             if unknown && !self.quiet {
                 self.quiet = true;
-                self.world.errors.at(&at, "nothing says what type this has: write it, as in `let x: u32 = ..`");
+                self.world.errors.at(&at, "cannot infer the type: annotate it, as in `let x: u32 = ..`");
             }
             Ty::Unit
         })
@@ -143,8 +143,9 @@ impl<'f, 'a> Finish<'f, 'a> {
                 Argument::Context => continue,
             };
             let name = &callee.ident;
-            let rule =
-                format!("the threads in `{name}` reach into this: pass a part of `state`, as `&mut state.items`");
+            let rule = format!(
+                "a parallel loop in `{name}` accesses this argument: pass a part of `state`, such as `&mut state.items`"
+            );
             self.world.errors.at(&at, rule);
         }
         index
@@ -298,9 +299,10 @@ impl ProjectionNode {
                 f.can_fault |= known.is_none() && !inside;
                 if known.is_none() && fits_its_type(&index) {
                     let last = length - 1;
-                    f.world
-                        .errors
-                        .at(&At::from(index.span), format!("the array has {length} items: write 0 to {last}"));
+                    f.world.errors.at(
+                        &At::from(index.span),
+                        format!("out of bounds: the array has {length} items, so use 0 to {last}"),
+                    );
                 }
                 Projection::Index { index, length, span, inside }
             }

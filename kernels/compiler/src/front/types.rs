@@ -35,7 +35,7 @@ impl World<'_> {
                 Type::Error
             }
             syn::Type::Tuple(tuple) if tuple.elems.len() > ITEMS_OF_TUPLE_MAX => {
-                self.errors.at(tuple, format!("a tuple has up to {ITEMS_OF_TUPLE_MAX} items: write a struct"));
+                self.errors.at(tuple, format!("a tuple can have at most {ITEMS_OF_TUPLE_MAX} items: write a struct"));
                 Type::Error
             }
             syn::Type::Tuple(tuple) if !tuple.elems.is_empty() => self.made(Made::Tuple, &tuple.elems, owner),
@@ -49,7 +49,7 @@ impl World<'_> {
     /// A reference's type, where there may be one.
     pub fn reference(&self, reference: &syn::TypeReference, owner: Option<Named>) -> Type {
         if let Some(lifetime) = &reference.lifetime {
-            self.errors.at(lifetime, "no lifetimes here: write `&T` or `&mut T`");
+            self.errors.at(lifetime, "lifetimes are not supported: write `&T` or `&mut T`");
         }
         if matches!(&*reference.elem, syn::Type::Slice(_)) {
             self.errors.at(&reference.elem, refuse::type_form(&reference.elem));
@@ -100,7 +100,7 @@ impl World<'_> {
     fn generic(&self, path: &TypePath, name: &str, owner: Option<Named>) -> Option<Type> {
         let (made, example) = match name {
             "Option" => (Made::Option, "`Option<u32>`"),
-            "Result" => (Made::Result, "`Result<u32, Refused>`, with an enum or a number for what went wrong"),
+            "Result" => (Made::Result, "`Result<u32, Refused>`, with an enum or a number for the error"),
             "Text" => (Made::Text(0), "`Text<32>`, for text of up to 32 bytes"),
             "Ring" => (Made::Ring(0), "`Ring<u32, 16>`, for a queue of up to 16 items"),
             "Map" => (Made::Map(0), "`Map<u64, u32, 16>`, for up to 16 keys and their values"),
@@ -151,7 +151,8 @@ impl World<'_> {
         let Some(length) = self.length(capacity).filter(|_| !of.contains(&Type::Error)) else { return Type::Error };
         let ty = Type::Made(if made == Made::Ring(0) { Made::Ring(length) } else { Made::Map(length) }, of.clone());
         if items(&ty) > ITEMS_MAX {
-            self.errors.at(capacity, format!("more than {ITEMS_MAX} items: spread them over several actors"));
+            self.errors
+                .at(capacity, format!("too many items, the limit is {ITEMS_MAX}: spread them over several actors"));
             return Type::Error;
         }
         let is_key = match &of[0] {
@@ -161,7 +162,7 @@ impl World<'_> {
             _ => false,
         };
         if made == Made::Map(0) && !is_key {
-            let rule = "a key is an integer, a `bool`, a `Text`, an `ActorId` or an enum without fields: write one number for it";
+            let rule = "a map's key must be an integer, a `bool`, a `Text`, an `ActorId` or an enum without fields: encode it as one number";
             self.errors.at(held[0], rule);
             return Type::Error;
         }
@@ -172,7 +173,7 @@ impl World<'_> {
         match self.length(length) {
             Some(length) if u64::from(length) <= ITEMS_MAX => Type::Made(Made::Text(length), Vec::new()),
             Some(_) => {
-                self.errors.at(length, "no text is so long: write a smaller number of bytes");
+                self.errors.at(length, "this capacity is too large for a `Text`: use fewer bytes");
                 Type::Error
             }
             None => Type::Error,
@@ -181,7 +182,7 @@ impl World<'_> {
 
     fn array(&self, item: Type, length: u32, array: &syn::TypeArray) -> Type {
         if items(&item).saturating_mul(u64::from(length)) > ITEMS_MAX {
-            self.errors.at(array, format!("more than {ITEMS_MAX} items: spread them over several actors"));
+            self.errors.at(array, format!("too many items, the limit is {ITEMS_MAX}: spread them over several actors"));
             return Type::Error;
         }
         if item == Type::Error { Type::Error } else { Type::Array(Box::new(item), length) }
@@ -208,16 +209,16 @@ impl World<'_> {
         } else if let Some(advice) = refuse::type_name(&name) {
             self.errors.at(path, advice);
         } else if name == "Context" {
-            self.errors.at(path, "`Context` is for a parameter only: `ctx: &mut Context`");
+            self.errors.at(path, "`Context` can only be the type of a parameter: `ctx: &mut Context`");
         } else if path.path.segments.len() > 1 && self.foreign_named(first).is_some() {
-            let rule = "types of another actor module stay there, but for its `Asker`: this module can send it messages and name ids";
+            let rule = "cannot use another actor module's types, except its `Asker`: this module can only create its ids and send it messages";
             self.errors.at(path, rule);
         } else if name == "Self" {
-            self.errors.at(path, "`Self` is for `impl` blocks: write the type's name");
+            self.errors.at(path, "`Self` is only available in `impl` blocks: write the type's name");
         } else if !plain {
-            self.errors.at(path, "no generics here: write a type of your own without parameters");
+            self.errors.at(path, "generic types are not supported: define a type without parameters");
         } else if path.path.segments.len() > 1 {
-            self.errors.at(path, "types of an actor are its module's own, by their plain name");
+            self.errors.at(path, "paths are not supported in types: use the plain name of a type in this module");
         } else {
             self.errors.at(path, format!("no type `{name}` in this module: write the struct or enum here"));
         }

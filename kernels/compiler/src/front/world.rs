@@ -365,7 +365,9 @@ impl<'a> World<'a> {
     fn sign(&mut self, item: &'a FunctionItem<'a>) {
         let owner = match item.owner.map(|name| (name, self.named(name))) {
             Some((name, None)) => {
-                let rule = format!("no struct or enum `{name}` in this module: methods go on the module's own types");
+                let rule = format!(
+                    "no struct or enum `{name}` in this module: methods can only be defined on the module's own types"
+                );
                 return self.errors.at(name, rule);
             }
             Some((_, owner)) => owner,
@@ -391,11 +393,11 @@ impl<'a> World<'a> {
     fn check_parameters(&self, item: &FunctionItem, params: &[Parameter]) {
         let contexts = params.iter().filter(|param| param.kind == ParamKind::Context).count();
         if contexts > 1 {
-            self.errors.at(&item.sig.inputs, "one `ctx: &mut Context` is enough: remove the others");
+            self.errors.at(&item.sig.inputs, "a function can have only one `ctx: &mut Context`: remove the others");
         }
         for (index, param) in params.iter().enumerate() {
             if params[..index].iter().any(|other| other.ident == param.ident) && param.ident != "_" {
-                self.errors.at(&param.ident, format!("a second parameter named `{}`: rename it", param.ident));
+                self.errors.at(&param.ident, format!("duplicate parameter `{}`: rename it", param.ident));
             }
         }
     }
@@ -407,7 +409,7 @@ impl<'a> World<'a> {
         let ReturnType::Type(_, result) = &item.sig.output else { return };
         let is_clear = matches!(&references[..], [_]) || references.first().is_some_and(|first| first.ident == "self");
         if matches!(&**result, syn::Type::Reference(_)) && !is_clear {
-            let rule = "a reference is given into `self`, or into the one parameter that is a reference: give an index, or a value";
+            let rule = "a returned reference must borrow from `self`, or from the only reference parameter: return an index or a value";
             self.errors.at(result, rule);
         }
     }
@@ -433,13 +435,13 @@ impl<'a> World<'a> {
 
     fn receiver(&self, receiver: &syn::Receiver, owner: Option<Named>) -> Parameter {
         if receiver.colon_token.is_some() {
-            self.errors.at(receiver, "write `self`, `&self` or `&mut self`");
+            self.errors.at(receiver, "unsupported receiver: write `self`, `&self` or `&mut self`");
         }
         if let Some((_, Some(lifetime))) = &receiver.reference {
-            self.errors.at(lifetime, "no lifetimes here: write `&self` or `&mut self`");
+            self.errors.at(lifetime, "lifetimes are not supported: write `&self` or `&mut self`");
         }
         if owner.is_none() {
-            self.errors.at(receiver, "`self` is for functions in an `impl` block: name the parameter and its type");
+            self.errors.at(receiver, "`self` is only available in an `impl` block: name the parameter and its type");
         }
         let by_reference = receiver.reference.is_some();
         let pass = match (by_reference, receiver.mutability.is_some()) {
@@ -469,7 +471,8 @@ impl<'a> World<'a> {
                 (Ident::new("_unused", Span::call_site()), false)
             }
             _ => {
-                self.errors.at(pattern, "a parameter is a name: take it apart in the body, with `let`");
+                self.errors
+                    .at(pattern, "patterns are not supported in parameters: use a name, and destructure it with `let`");
                 (Ident::new("_pattern", Span::call_site()), false)
             }
         }
@@ -483,17 +486,17 @@ impl<'a> World<'a> {
         match ty {
             syn::Type::Reference(reference) => {
                 if let Some(lifetime) = &reference.lifetime {
-                    self.errors.at(lifetime, "no lifetimes here: write `&T` or `&mut T`");
+                    self.errors.at(lifetime, "lifetimes are not supported: write `&T` or `&mut T`");
                 }
                 let pass = if reference.mutability.is_some() { Pass::RefMut } else { Pass::Ref };
                 if is_context(&reference.elem) && self.is_shared {
-                    let rule = "what is shared knows no actor: give it what it needs, and have the actor do the rest";
+                    let rule = "a shared function cannot take the context: pass the values that it needs, and use `ctx` in the actor";
                     self.errors.at(ty, rule);
                     return (Pass::RefMut, ParamKind::Context, Type::Unit);
                 }
                 if is_context(&reference.elem) {
                     if pass == Pass::Ref || !is_plain_path(&reference.elem) {
-                        self.errors.at(ty, "write `ctx: &mut Context`");
+                        self.errors.at(ty, "the context must be a mutable reference: write `ctx: &mut Context`");
                     }
                     return (Pass::RefMut, ParamKind::Context, Type::Unit);
                 }
@@ -504,7 +507,7 @@ impl<'a> World<'a> {
                 (pass, ParamKind::Plain, self.ty(&reference.elem, owner))
             }
             _ if is_context(ty) => {
-                self.errors.at(ty, "write `ctx: &mut Context`");
+                self.errors.at(ty, "the context must be a mutable reference: write `ctx: &mut Context`");
                 (Pass::RefMut, ParamKind::Context, Type::Unit)
             }
             _ => (Pass::Value, ParamKind::Plain, self.ty(ty, owner)),

@@ -368,7 +368,7 @@ impl Worker {
                 assert_eq!(state.len(), actor.state_bytes, "the node restores states of the registered layout");
                 // SAFETY: the slot is fresh and its type's; the state has the type's size.
                 let loaded = unsafe { (actor.load)(state.as_ptr(), state_of(slot)) };
-                assert!(loaded, "a state of {} {} is no value of its type", actor.schema.name, id.key);
+                assert!(loaded, "a state of {} {} is not a valid value of its type", actor.schema.name, id.key);
                 // SAFETY: as above.
                 let held = unsafe { &mut *slot.as_ptr() };
                 (held.handled, held.faults) = (handled, faults);

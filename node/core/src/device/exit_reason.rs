@@ -271,7 +271,7 @@ mod tests {
         assert_eq!(remedy(ExitReason::Sticky(214)), Remedy::GiveUp);
         assert_eq!(
             Over::from(ExitReason::Xid(79)).how,
-            "fatal error: the GPU reported Xid 79, it has fallen off the bus"
+            "fatal error: the GPU reported Xid 79, the GPU has fallen off the bus"
         );
         assert_eq!((remedy(ExitReason::Xid(79)), remedy(ExitReason::Panicked)), (Remedy::GiveUp, Remedy::Restart));
     }

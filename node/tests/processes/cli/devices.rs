@@ -92,7 +92,7 @@ fn without_a_driver_it_says_what_was_looked_for() {
         return skipped("this machine has a driver");
     }
     let machine = Machine::new();
-    machine.has_no_gpus_because("there is no NVIDIA driver here: looked for libcuda.so.1, libcuda.so;");
+    machine.has_no_gpus_because("cannot find an NVIDIA driver: looked for libcuda.so.1, libcuda.so;");
     assert_eq!(machine.json()["driver"], Value::Null);
 }
 
@@ -117,7 +117,7 @@ fn a_library_without_its_functions_is_broken() {
 #[test]
 fn a_driver_that_does_not_start_is_quoted() {
     Machine::new().driver(&["INIT=100"]).has_no_gpus_because("the NVIDIA driver sees no GPU");
-    let unknown = "the NVIDIA driver does not start: cuInit failed with 999 (CUDA_ERROR_UNKNOWN: unknown error)";
+    let unknown = "cannot initialize the NVIDIA driver: cuInit failed with 999 (CUDA_ERROR_UNKNOWN: unknown error)";
     Machine::new().driver(&["INIT=999"]).has_no_gpus_because(unknown);
     // An error code that no header defines, and for which the driver has no description either.
     Machine::new().driver(&["INIT=35"]).has_no_gpus_because("cuInit failed with 35;");
@@ -126,7 +126,7 @@ fn a_driver_that_does_not_start_is_quoted() {
 
 #[test]
 fn a_driver_that_is_too_old_or_sees_nothing_is_told_apart() {
-    let old = "the NVIDIA driver runs CUDA up to 11.4 and Ringhold needs 12.0";
+    let old = "the NVIDIA driver supports CUDA up to 11.4, but Ringhold needs 12.0";
     Machine::new().driver(&["VERSION=11040", "INIT=999"]).has_no_gpus_because(old);
     Machine::new().driver(&["COUNT=0"]).has_no_gpus_because("the NVIDIA driver sees no GPU");
     Machine::new().driver(&["COUNT=-1"]).has_no_gpus_because("the NVIDIA driver sees no GPU");
@@ -161,8 +161,7 @@ fn a_compiler_that_is_too_old_for_the_ring_kernel_is_named() {
     let machine = Machine::new().driver(&[]).compiler(&["MINOR=2"]);
     let first = machine.json()["gpus"][0].clone();
     assert_eq!((&first["usable"], &first["unmet"][0]["kind"]), (&json!(false), &json!("old_compiler")));
-    let said =
-        "cuda:0: the compiler (NVRTC) on this machine is of CUDA 12.2, and 12.3 is needed to make its code: install";
+    let said = "cuda:0: the compiler (NVRTC) on this machine is from CUDA 12.2, but at least 12.3 is required: install";
     let text = machine.run(&[]);
     assert!(text.contains(said), "{text}");
 }
@@ -191,7 +190,7 @@ fn errors_of_a_gpus_memory_are_told_with_what_to_do() {
         text.contains("cuda:0: 3 errors of its memory could not be corrected since the driver was loaded"),
         "{text}"
     );
-    assert!(text.contains("cuda:0: a faulty part of its memory waits for a reset"), "{text}");
+    assert!(text.contains("cuda:0: a faulty part of its memory is only remapped by a reset"), "{text}");
 
     let text = Machine::new().driver(&[]).compiler(&[]).nvml(&["FAILED=1"]).run(&[]);
     assert!(
@@ -229,12 +228,21 @@ fn an_nvml_of_no_use_costs_no_gpu() {
     };
     let machine = || Machine::new().driver(&[]).compiler(&[]);
     let broken = machine().with("libnvidia-ml.so.1", None, &[]);
-    usable(broken, "does not start: nvmlInit_v2 failed with 13 (the library has no such function)");
-    usable(machine().nvml(&["INIT=9"]), "does not start: nvmlInit_v2 failed with 9 (Driver Not Loaded)");
-    usable(machine().nvml(&["INIT=12345"]), "does not start: nvmlInit_v2 failed with 12345");
+    usable(
+        broken,
+        "cannot initialize NVML, NVIDIA's management library: nvmlInit_v2 failed with 13 (the library has no such function)",
+    );
+    usable(
+        machine().nvml(&["INIT=9"]),
+        "cannot initialize NVML, NVIDIA's management library: nvmlInit_v2 failed with 9 (Driver Not Loaded)",
+    );
+    usable(
+        machine().nvml(&["INIT=12345"]),
+        "cannot initialize NVML, NVIDIA's management library: nvmlInit_v2 failed with 12345",
+    );
     let text = machine();
     fs::write(text.0.path().join("libnvidia-ml.so.1"), "this is text").unwrap();
-    usable(text, "there is no NVML, NVIDIA's management library, here: libnvidia-ml.so.1 does not load (");
+    usable(text, "cannot find NVML, NVIDIA's management library: libnvidia-ml.so.1 does not load (");
 
     // An NVML library that does not know this GPU, and one that is too old for a query.
     let stranger = machine().nvml(&["nvmlDeviceGetHandleByPciBusId_v2=old"]).json();
@@ -260,11 +268,13 @@ fn without_a_fitting_compiler_no_gpu_is_usable() {
     let none = Machine::new().driver(&["COUNT=1"]);
     assert_eq!(none.json()["gpus"][0]["unmet"][0]["kind"], "no_compiler");
     let text = none.run(&[]);
-    assert!(text.contains("and no NVRTC loads from there: looked for") && text.contains("pip install"), "{text}");
+    assert!(text.contains("which RINGHOLD_NVRTC names: looked for") && text.contains("pip install"), "{text}");
 
     let newer = Machine::new().driver(&["COUNT=1", "VERSION=12020"]).compiler(&["MAJOR=13"]);
     assert_eq!(newer.json()["gpus"][0]["unmet"][0]["kind"], "driver");
-    assert!(newer.run(&[]).contains("its driver runs CUDA up to 12.2 and the compiler here makes code for CUDA 13.9"));
+    assert!(
+        newer.run(&[]).contains("its driver supports CUDA up to 12.2, but the compiler generates code for CUDA 13.9")
+    );
 
     let broken = Machine::new().driver(&["COUNT=1"]).with("libnvrtc.so.12", None, &[]);
     assert!(broken.json()["no_compiler"].as_str().unwrap().contains("libnvrtc.so.12 lacks nvrtcVersion, "));

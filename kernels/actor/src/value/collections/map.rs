@@ -33,7 +33,7 @@ impl<K: Plain, V: Plain, const N: usize> Map<K, V, N> {
 
 impl<K: Plain + PartialEq, V: Plain, const N: usize> Map<K, V, N> {
     /// Sets the value of a key. Returns `false`, and changes nothing, if the key is new and the map is full.
-    #[must_use = "a full map keeps nothing"]
+    #[must_use = "a full map does not store the entry"]
     pub fn insert(&mut self, key: K, value: V) -> bool {
         let at = self.position(&key).unwrap_or(self.len());
         if at < N {
