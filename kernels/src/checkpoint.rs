@@ -22,11 +22,11 @@
 //! | 6 | `Cut` | epoch u64, ring pair u32, zero u32, ingress u64, egress u64, hlc u64: the last record of a ring pair's part |
 //! | 7 to 17 | | defined by the node |
 //!
-//! A message is its header, with `lap` zero, and `header.len` bytes of payload. `Actor` and `Removed` may be incremental: they
-//! then hold only what changed since an earlier checkpoint, the *base*. So may the node's records of its clients. Everything else
-//! is complete in every checkpoint.
+//! A message is its header, with `lap` zero, and `header.len` bytes of payload. `Actor` and `Removed` may be incremental: they then
+//! hold only the changes since an earlier checkpoint, the *base*. So may the node's records of its clients. Everything else is
+//! complete in every checkpoint.
 //!
-//! Every byte has exactly one meaning, and a meaningless byte is an error. So what is read back is what was written.
+//! The encoding is canonical: every byte has exactly one meaning, and a reader rejects any other value.
 
 use std::ops::RangeInclusive;
 
@@ -34,15 +34,21 @@ use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_actor::message::{HEADER_BYTES, Header, Kind as MessageKind, Reason};
 
-/// The kind of a record. The node has further kinds of its own: [`NODE_KINDS`].
+/// The kind of a record. The node defines further kinds: [`NODE_KINDS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
+    /// See [`Record::Actor`].
     Actor = 1,
+    /// See [`Record::Removed`].
     Removed = 2,
+    /// See [`Record::Queued`].
     Queued = 3,
+    /// See [`Record::Timer`].
     Timer = 4,
+    /// See [`Record::Out`].
     Out = 5,
+    /// See [`Record::Cut`].
     Cut = 6,
 }
 
@@ -53,9 +59,11 @@ pub const NODE_KINDS: RangeInclusive<u8> = 7..=17;
 pub const HEAD_BYTES: usize = 8;
 /// Bytes of an actor's record before its state.
 pub const ACTOR_BYTES: usize = HEAD_BYTES + 24;
+/// The size of a removal's record.
 pub const REMOVED_BYTES: usize = HEAD_BYTES + 16;
 /// Bytes of a timer's record before its message.
 pub const TIMER_BYTES: usize = HEAD_BYTES + 8;
+/// The size of a cut's record.
 pub const CUT_BYTES: usize = HEAD_BYTES + 40;
 /// The largest body.
 pub const BODY_BYTES_MAX: usize = 1 << 30;
@@ -64,6 +72,7 @@ const _: () = assert!(ACTOR_BYTES.is_multiple_of(8) && TIMER_BYTES.is_multiple_o
 
 /// A decoded record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the variants' documentation describes their fields")]
 pub enum Record<'a> {
     /// An actor: how many messages it has handled, faults included, and its state.
     Actor { id: ActorId, handled: u64, faults: u32, state: &'a [u8] },
@@ -82,9 +91,9 @@ pub enum Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Returns what leaves a device in place of a message whose payload exceeds `payload_bytes_max` and so does not fit its
-    /// slots. That is an error for the asker if there is one, and otherwise a dead letter with as much of the payload as fits.
-    /// Returns `None` for every other record.
+    /// Returns the replacement for a message whose payload exceeds `payload_bytes_max` and so does not fit its slots. That is an
+    /// error for the asker if there is one, and otherwise a dead letter with as much of the payload as fits. Returns `None` for
+    /// every other record.
     pub fn too_large(&self, payload_bytes_max: usize) -> Option<(Header, &'a [u8])> {
         let (Record::Queued { header, payload, .. }
         | Record::Timer { header, payload, .. }
@@ -114,7 +123,9 @@ impl<'a> Record<'a> {
 /// A ring pair's position at the cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cut {
+    /// The number of the cut.
     pub epoch: u64,
+    /// The ring pair's index.
     pub ring_pair: u32,
     /// Messages taken from the ring pair's ingress ring since the ring's beginning.
     pub ingress: u64,
@@ -128,12 +139,15 @@ pub struct Cut {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the record at byte {at} {problem}")]
 pub struct Error {
+    /// The record's offset.
     pub at: u64,
+    /// The rule that the record breaks.
     pub problem: Problem,
 }
 
-/// What is wrong with a record.
+/// Why a record is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Problem {
     #[error("has the unknown kind {0}")]
     Kind(u8),
@@ -422,7 +436,7 @@ mod tests {
         (Header::new(kind, to, ActorId::default(), payload.len(), Hlc(random.next_u64())), payload)
     }
 
-    /// Appends a random record, and returns the `Debug` text of what it should decode to.
+    /// Appends a random record, and returns the `Debug` text of the record that it should decode to.
     fn push_random(random: &mut ChaCha8Rng, out: &mut Vec<u8>) -> String {
         let id = ActorId::new(TypeId(random.next_u32() | 1), Key(random.next_u64()));
         let (header, payload) = random_message(random);

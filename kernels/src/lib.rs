@@ -13,6 +13,8 @@
 //!
 //! Read [`cpu::worker::Worker`] first, then [`segment::Segment`].
 
+#![deny(missing_docs)]
+
 // The code that `#[actor]` generates refers to this crate as `ringhold`.
 #[cfg(test)]
 extern crate self as ringhold;

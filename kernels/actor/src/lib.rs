@@ -5,6 +5,8 @@
 //!
 //! Read [`actor::Actor`] first (the trait that `#[ringhold::actor]` implements), then [`id::Key`] and [`schema::Type`].
 
+#![deny(missing_docs)]
+
 // The code that `#[actor]` generates refers to this crate as `ringhold`.
 #[cfg(test)]
 extern crate self as ringhold;

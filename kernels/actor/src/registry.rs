@@ -9,31 +9,42 @@ use crate::former::Version;
 use crate::handler::random::Dice;
 use crate::id::{ActorId, TypeId, fnv1a};
 use crate::message::{Header, Kind, Reason, payload_bytes_max, slot_bytes_for};
-use crate::outbox::{Done, Outbox};
+use crate::outbox::{Outbox, RunFlags};
 use crate::plain::{Plain, write_zeros};
 use crate::schema::Schema;
 use crate::tenant::Tenant;
 
-/// How a device runs an actor type it knows only by its number.
+/// A registered actor type: its layout and its code, without the Rust type.
 pub struct ActorType {
+    /// The names, types and offsets of the state, messages and replies.
     pub schema: Schema,
+    /// The type's id, without a tenant's mark.
     pub type_id: TypeId,
+    /// See [`Schema::layout_hash`].
     pub layout_hash: u64,
+    /// See [`Actor::VERSION`].
     pub version: u32,
-    /// The newest first.
+    /// The former versions, the newest first.
     pub formers: Vec<Version>,
     /// The module's name, by which device code refers to it.
     pub module: &'static str,
+    /// The size of a state.
     pub state_bytes: usize,
+    /// The size of every message.
     pub message_bytes: usize,
+    /// The size of every reply.
     pub reply_bytes: usize,
+    /// See [`Actor::CAN_FAULT`].
     pub can_fault: bool,
     /// See [`Actor::STACK_BYTES`].
     pub stack_bytes: usize,
     /// See [`Actor::CUDA_SPARE_BYTES`].
     pub cuda_spare_bytes: usize,
+    /// See [`Actor::CUDA_TYPES`].
     pub cuda_types: &'static str,
+    /// See [`Actor::CUDA_FUNCTIONS`].
     pub cuda_functions: &'static str,
+    /// See [`Actor::LOG_LINES`].
     pub log_lines: &'static [&'static str],
     #[doc(hidden)]
     pub run: Run,
@@ -46,14 +57,13 @@ pub struct ActorType {
     pub begin: Option<Begin>,
 }
 
-/// Runs one message over the state at the pointer; on a fault the state is as before. `number` says which of the actor's
-/// messages it is.
+/// Runs one message over the state at the pointer; on a fault the state is as before. `number` counts the actor's messages from 1.
 ///
 /// # Safety
 /// `state` is an aligned, valid state of the type that nothing else refers to. A payload of the type's message size follows
 /// `message`, and neither header nor payload changes during the call.
 #[doc(hidden)]
-pub type Run = unsafe fn(state: *mut u8, message: NonNull<Header>, number: u64, outbox: &mut Outbox) -> Ran;
+pub type Run = unsafe fn(state: *mut u8, message: NonNull<Header>, number: u64, outbox: &mut Outbox) -> RunResult;
 
 /// Encodes `state` into `to`. Padding is left unchanged.
 ///
@@ -79,15 +89,16 @@ pub type Begin = unsafe fn(state: *mut u8);
 /// The result of running a message. It is one word, so that it is returned in a register.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[doc(hidden)]
-pub struct Ran(u64);
+pub struct RunResult(u64);
 
-impl Ran {
-    pub const DONE: Ran = Ran(0);
+impl RunResult {
+    /// The handler ran to completion.
+    pub const DONE: RunResult = RunResult(0);
     /// The payload is not a message of the type; the handler did not run.
-    pub const MALFORMED: Ran = Ran(1 << 63);
+    pub const MALFORMED: RunResult = RunResult(1 << 63);
 
-    fn fault(fault: Fault) -> Ran {
-        Ran((fault.line as u64) << 8 | fault.kind as u64)
+    fn fault(fault: Fault) -> RunResult {
+        RunResult((fault.line as u64) << 8 | fault.kind as u64)
     }
 
     /// Returns the fault, if the run ended in one.
@@ -99,6 +110,7 @@ impl Ran {
 }
 
 impl ActorType {
+    /// Describes the actor type `A`.
     pub fn of<A: Actor>() -> ActorType {
         let schema = A::schema();
         ActorType {
@@ -140,28 +152,28 @@ impl ActorType {
 
 /// # Safety
 /// As [`Run`] says.
-unsafe fn run<A: Actor>(state: *mut u8, message: NonNull<Header>, number: u64, outbox: &mut Outbox) -> Ran {
+unsafe fn run<A: Actor>(state: *mut u8, message: NonNull<Header>, number: u64, outbox: &mut Outbox) -> RunResult {
     // SAFETY: the caller's.
     let (state, header, payload) = unsafe {
         let payload = std::slice::from_raw_parts(message.add(1).as_ptr().cast(), A::Message::SIZE);
         (&mut *state.cast::<A::State>(), message.as_ref(), payload)
     };
     // SAFETY: the payload has the size of a message.
-    let Some(message) = (unsafe { A::Message::read(payload.as_ptr()) }) else { return Ran::MALFORMED };
+    let Some(message) = (unsafe { A::Message::read(payload.as_ptr()) }) else { return RunResult::MALFORMED };
     let dice = Dice::new(number, payload);
     let has_askers = A::State::HAS_ASKERS || A::Message::HAS_ASKERS;
     // A right to answer is only valid if it comes from an actor.
     if A::Message::HAS_ASKERS && header.from().is_client() && !askers(&message).is_empty() {
-        return Ran::MALFORMED;
+        return RunResult::MALFORMED;
     }
     let had = if A::State::HAS_ASKERS { Some(askers(state)) } else { None };
     if let Err(fault) = A::handle(state, message, &mut Context::new(header, outbox, dice)) {
-        return Ran::fault(fault);
+        return RunResult::fault(fault);
     }
-    if has_askers || outbox.done.any(Done::TAKEN) {
+    if has_askers || outbox.done.any(RunFlags::TAKEN) {
         settle_askers(header, had.into_iter().flatten().chain(askers(&message)).collect(), state, outbox);
     }
-    Ran::DONE
+    RunResult::DONE
 }
 
 /// Returns the waiting askers in a value.
@@ -176,10 +188,10 @@ fn askers<T: Plain>(value: &T) -> Vec<ActorId> {
 /// pass it on.
 #[cold]
 fn settle_askers<S: Plain>(header: &Header, mut had: Vec<ActorId>, state: &S, outbox: &mut Outbox) {
-    if outbox.done.any(Done::TAKEN) {
+    if outbox.done.any(RunFlags::TAKEN) {
         had.push(outbox.asker);
     }
-    let kept = if outbox.done.any(Done::STOPPED) { Vec::new() } else { askers(state) };
+    let kept = if outbox.done.any(RunFlags::STOPPED) { Vec::new() } else { askers(state) };
     for asker in had {
         if !kept.contains(&asker) && !outbox.served.contains(&asker) {
             outbox.answer(header.to(), asker, (Kind::Error, Some(Reason::NoReply)), &[]);
@@ -219,27 +231,35 @@ pub struct Registry {
 
 /// Why a type was not registered.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the variants' documentation describes their fields")]
 pub enum Error {
+    /// The type with this name is already registered.
     #[error("actor type `{0}` is registered twice: register each module once")]
     Twice(String),
+    /// The names of these two types hash to the same id.
     #[error("actor types `{0}` and `{1}` have the same type id: rename one with `#[ringhold::actor(name = \"…\")]`")]
     SameId(String, String),
+    /// Two types are modules with the same name. The fields are the two types and the module.
     #[error(
         "actor types `{0}` and `{1}` are both modules named `{2}`, which device code cannot tell apart: rename one module"
     )]
     SameModule(String, String, String),
+    /// A former version has the same layout as a later one.
     #[error(
         "version {version} of actor type `{name}` has the same layout as a later version, so their states cannot be told apart: \
          remove `mod v{version}`, or rename the field whose meaning has changed and convert it there with `pub fn state(old: \
          State) -> super::State`"
     )]
     SameLayout { name: String, version: u32 },
+    /// Converting a former version by field names would lose data, so it needs a conversion function.
     #[error(
         "cannot convert version {version} of actor type `{name}` to the next version by field names: {what}. Write {function}"
     )]
     Loses { name: String, version: u32, what: String, function: String },
+    /// The registry already contains [`TYPES_MAX`] types.
     #[error("cannot register actor type `{0}`: a binary can have at most {TYPES_MAX} types")]
     TooMany(String),
+    /// The state is larger than [`STATE_BYTES_MAX`].
     #[error(
         "the state of actor type `{name}` takes {bytes} bytes, and the limit is {STATE_BYTES_MAX} (16 MiB), because an actor is \
          checkpointed and moved as a whole: make its arrays shorter, or divide it among several actors"
@@ -251,9 +271,13 @@ pub enum Error {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the messages of actor type `{name}` take {bytes} bytes, and a slot of {slot_bytes} bytes holds {room}: {remedy}", remedy = remedy(*bytes))]
 pub struct TooLarge {
+    /// The type's name.
     pub name: String,
+    /// The size of its messages.
     pub bytes: usize,
+    /// The size of a slot.
     pub slot_bytes: u32,
+    /// The largest payload that a slot holds.
     pub room: usize,
 }
 
@@ -274,11 +298,15 @@ pub const ACTOR_OVERHEAD_BYTES: usize = 32;
 pub const TYPES_MAX: usize = 1024;
 
 impl Registry {
+    /// Creates an empty registry.
     pub fn new() -> Registry {
         Registry::default()
     }
 
     /// Adds an actor type.
+    ///
+    /// # Errors
+    /// If the type conflicts with a registered one or exceeds a limit, or a former version cannot be converted. See [`Error`].
     pub fn register<A: Actor>(&mut self) -> Result<&mut Registry, Error> {
         let new = ActorType::of::<A>();
         let name = new.schema.name.clone();
@@ -317,16 +345,18 @@ impl Registry {
         self.index_of(type_id).map(|index| &self.types[index])
     }
 
-    /// Returns a type for modification before any device exists. A device then compiles something other than what the macro
-    /// wrote. Tests use this to try what no handler can do.
+    /// Returns a type for modification before any device exists. Tests use this to replace the generated code with code that no
+    /// handler could contain.
     pub fn get_mut(&mut self, type_id: TypeId) -> Option<&mut ActorType> {
         self.index_of(type_id).map(|index| &mut self.types[index])
     }
 
+    /// Returns the type with this registered name.
     pub fn by_name(&self, name: &str) -> Option<&ActorType> {
         self.types.iter().find(|t| t.schema.name == name)
     }
 
+    /// Returns all types, in the order of registration.
     pub fn types(&self) -> &[ActorType] {
         &self.types
     }

@@ -1,7 +1,7 @@
-//! Which operations are known not to fault, by the literals in them.
+//! Decides from literal operands which operations cannot fault.
 //!
-//! The front end asks when it works out `can_fault`, the back ends when they write the operation: they have
-//! to agree, since a function that cannot fault has no way to report one.
+//! The front end uses this to compute `can_fault`, and the back ends use it when they emit the operation. They must agree, because
+//! a function that cannot fault has no way to report a fault.
 
 use crate::ir::{BinOp, Builtin, Expr, ExprKind, Ty};
 

@@ -1,10 +1,10 @@
-//! The typed form of an actor module: what the front end promises and both back ends rely on.
+//! The intermediate representation: an actor module as a typed tree.
 //!
 //! The front end (`front`) turns the user's tokens into a [`Module`] or into errors at tokens; it has
 //! resolved every name, inferred every type and refused everything outside the subset. The back ends
 //! (`native`, `cuda`) therefore never fail, never guess, and never look at the user's tokens again.
 //!
-//! Promises of the front end, beyond the types below:
+//! The front end also guarantees that:
 //! - every [`Expr`] has its final type; an integer literal fits its type;
 //! - names of locals are unique in a function ([`Local`] indexes), so shadowing is already resolved;
 //! - the call graph has no cycle, and `functions` is in callee-before-caller order;
@@ -20,7 +20,7 @@ pub struct Module {
     pub ident: Ident,
     /// The registered name of the actor type, e.g. `account`.
     pub name: String,
-    /// Doc comments and visibility are kept as they stood.
+    /// The visibility and doc comments are kept as written.
     pub vis: syn::Visibility,
     pub docs: Vec<syn::Attribute>,
     pub threads_per_actor: u32,
@@ -47,7 +47,7 @@ pub struct Module {
     pub shared: Vec<syn::Path>,
 }
 
-/// What the actor looked like in a former version.
+/// A former version of the actor.
 pub struct Former {
     pub version: u32,
     /// Its types and constants alone.
@@ -84,8 +84,8 @@ pub struct Const {
 
 #[derive(Clone)]
 pub struct Struct {
-    /// What it is, if it is not the module's own.
-    pub made: Option<Made>,
+    /// The built-in type that this is an instance of, or `None` if it is user-defined.
+    pub made: Option<BuiltinType>,
     /// Whether it is declared in a shared module.
     pub shared: bool,
     pub ident: Ident,
@@ -104,8 +104,8 @@ pub struct Field {
 
 #[derive(Clone)]
 pub struct Enum {
-    /// What it is, if it is not the module's own.
-    pub made: Option<Made>,
+    /// The built-in type that this is an instance of, or `None` if it is user-defined.
+    pub made: Option<BuiltinType>,
     /// Whether it is declared in a shared module.
     pub shared: bool,
     pub ident: Ident,
@@ -125,7 +125,7 @@ pub struct Variant {
 
 /// Built-in types that a module uses. The front end declares their instances among the module's `structs` and `enums`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Made {
+pub enum BuiltinType {
     /// `None` and `Some`.
     Option,
     /// `Ok` and `Err`. A variant that holds `()` has no field.
@@ -207,7 +207,7 @@ pub struct Function {
     pub locals: Vec<LocalInfo>,
     /// Whether running it can end in a fault (division, index, clamp, or a call of such a function).
     pub can_fault: bool,
-    /// The reference parameters that the threads of a loop reach: callers pass what lies in the actor's state.
+    /// The reference parameters that a data-parallel loop accesses. Callers must pass parts of the actor's state.
     pub in_state: Vec<Local>,
 }
 
@@ -314,7 +314,7 @@ pub enum ExprKind {
     /// `&place`, or `&mut place` if the flag is true.
     Borrow(Place, bool),
     /// `&value` and `&mut value`, as an argument: the value lives as long as the call.
-    Lend(Box<Expr>, bool),
+    BorrowTemporary(Box<Expr>, bool),
     /// `-x` wraps; `!x` for bool and integers.
     Unary(UnOp, Box<Expr>),
     Binary(BinOp, Box<Expr>, Box<Expr>),
@@ -364,7 +364,7 @@ pub enum ExprKind {
         reversed: bool,
         body: Block,
     },
-    /// `for local in ctx.threads(from..to)`: the iterations are dealt out to the actor's threads.
+    /// `for local in ctx.threads(from..to)`: the iterations are distributed over the actor's threads.
     Threads(Box<Threads>),
     /// `break` with the value of a `loop`.
     Break {
@@ -426,8 +426,8 @@ pub enum ExprKind {
     IdType(Box<Expr>),
 }
 
-/// A data-parallel loop. No iteration sees what another does. The body is left only at its end or by `continue`, and uses the
-/// context only to read `id`, `sender` and `now`.
+/// A data-parallel loop. No iteration observes the effects of another. The body is left only at its end or by `continue`, and uses
+/// the context only to read `id`, `sender` and `now`.
 pub struct Threads {
     pub label: u32,
     pub local: Local,
@@ -477,10 +477,10 @@ pub enum Argument {
     Context,
 }
 
-/// A path to storage: a local (or what a reference points to) and projections into it.
+/// A path to storage: a local (or the target of a reference) and projections into it.
 pub struct Place {
     pub root: Local,
-    /// True when `root` is a reference, and this is what it points to.
+    /// Whether `root` is a reference, and this place starts at its target.
     pub deref: bool,
     pub projections: Vec<Projection>,
     /// The type of the whole place.
@@ -503,7 +503,7 @@ pub enum UnOp {
     Not,
 }
 
-/// Both operands have one type, but for the shifts, whose right operand may have any integer type.
+/// Both operands have the same type, except for shifts, whose right operand may have any integer type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BinOp {
     /// Wrapping for integers, as all integer arithmetic.
@@ -618,7 +618,7 @@ pub enum Pattern {
         low: i128,
         high: i128,
     },
-    /// Fields left out are not looked at.
+    /// Omitted fields are not examined.
     Variant {
         id: usize,
         variant: usize,

@@ -1,4 +1,4 @@
-//! Large values: assigning them without a copy on the stack, and how much stack the others take.
+//! Large values: assigns them without a copy on the stack, and bounds the stack that the rest need.
 
 use crate::ir::{Expr, ExprKind, Module, Pass, Place, Ty};
 use crate::layout;
@@ -6,7 +6,7 @@ use crate::walk::Part;
 
 /// Values up to this size are built on the stack, however the compiler chooses.
 const SMALL_BYTES_MAX: u64 = 1024;
-/// No stack is larger.
+/// The upper limit for a handler's stack.
 const STACK_BYTES_MAX: u64 = 1 << 30;
 
 fn large_bytes(module: &Module, ty: &Ty) -> Option<u64> {
@@ -14,7 +14,7 @@ fn large_bytes(module: &Module, ty: &Ty) -> Option<u64> {
     is_plain.then(|| layout::of(module, ty).size).filter(|bytes| *bytes > SMALL_BYTES_MAX)
 }
 
-/// How a value is written where it belongs.
+/// How a value is written in place.
 pub enum Piece {
     /// As a whole: the value of [`InPlace::values`] with this number.
     Value(usize),
@@ -30,7 +30,7 @@ pub enum Piece {
 
 /// A large literal that is assigned piece by piece.
 pub struct InPlace<'a> {
-    /// What is evaluated first, in this order.
+    /// The values to evaluate first, in this order.
     pub values: Vec<&'a Expr>,
     pub piece: Piece,
 }

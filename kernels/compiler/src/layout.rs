@@ -1,12 +1,11 @@
 //! The C layout of the types of a module.
 //!
-//! A struct is `#[repr(C)]`. An enum is a u32 tag at 0 and, where a variant has fields, the union of the
-//! variants' structs behind it (`#[repr(C, u32)]`). Both back ends assert these numbers about what their
-//! compilers made of the types.
+//! A struct is `#[repr(C)]`. An enum is a u32 tag at 0 and, where a variant has fields, the union of the variants' structs after it
+//! (`#[repr(C, u32)]`). Both back ends emit assertions that their compilers agree with these numbers.
 
-use crate::ir::{Enum, Field, Float, Int, Made, Module, Struct, Ty};
+use crate::ir::{BuiltinType, Enum, Field, Float, Int, Module, Struct, Ty};
 
-/// Whatever knows the types of a module.
+/// Provides the definitions of a module's types.
 pub trait Types {
     fn structure(&self, id: usize) -> &Struct;
     fn enumeration(&self, id: usize) -> &Enum;
@@ -64,7 +63,7 @@ pub fn is_c(module: &impl Types, ty: &Ty) -> bool {
     let all = |fields: &[Field]| fields.iter().all(|field| is_c(module, &field.ty));
     match ty {
         Ty::Array(item, _) => is_c(module, item),
-        Ty::Struct(id) => module.structure(*id).made != Some(Made::Tuple) && all(&module.structure(*id).fields),
+        Ty::Struct(id) => module.structure(*id).made != Some(BuiltinType::Tuple) && all(&module.structure(*id).fields),
         Ty::Enum(id) => {
             let definition = module.enumeration(*id);
             definition.made.is_none() && definition.variants.iter().all(|variant| all(&variant.fields))

@@ -1,12 +1,41 @@
-//! The compiler for actors.
+//! Compiles Ringhold actors, which are written in a subset of Rust, for CPUs and GPUs.
+//!
+//! [`front`] checks a module and produces the typed [`ir`]. The back ends never fail: [`native`] emits Rust, and [`cuda`] emits
+//! CUDA C++. [`expand`] combines these stages for the macro `#[ringhold::actor]`. Other programs can call them directly:
+//!
+//! ```
+//! use ringhold_compiler::{cuda, front};
+//!
+//! let source = "
+//!     pub mod counter {
+//!         pub struct State { pub count: u64 }
+//!         pub enum Message { Add { amount: u64 } }
+//!         pub fn handle(state: &mut State, message: Message, _ctx: &mut Context) {
+//!             let Message::Add { amount } = message;
+//!             state.count += amount;
+//!         }
+//!     }";
+//! let compile = |source: &str| front::compile(Default::default(), source.parse().unwrap(), Vec::new());
+//!
+//! let module = compile(source).map_err(|(errors, _)| errors)?;
+//! assert_eq!(module.name, "counter");
+//! assert!(cuda::emit(&module).functions.contains("namespace rh_counter"));
+//!
+//! let Err((errors, _)) = compile(&source.replace("+= amount", "+= true")) else { panic!("accepted") };
+//! assert_eq!(errors.span().start().line, 7);
+//! # Ok::<(), syn::Error>(())
+//! ```
 
-mod cuda;
+#![deny(missing_docs)]
+
+pub mod cuda;
 pub mod expand;
 mod faults;
-mod front;
-mod ir;
+pub mod front;
+#[allow(missing_docs, reason = "most nodes are named after the Rust syntax that they stand for")]
+pub mod ir;
 mod large;
 mod layout;
-mod native;
+pub mod native;
 mod undo;
 mod walk;

@@ -1,4 +1,4 @@
-//! What an expression is made of, for analyses that treat most kinds alike.
+//! The direct parts of an expression, for analyses that treat most kinds of expression alike.
 
 use crate::ir::{Argument, Block, Expr, ExprKind, Place, Projection, Statement};
 
@@ -27,7 +27,9 @@ pub fn parts(expr: &Expr) -> Vec<Part<'_>> {
         Array(items) | Builtin(_, items) | CtxLog { values: items, .. } => all(items),
         Struct { fields, .. } | Variant { fields, .. } => all(fields.iter().map(|(_, value)| value)),
         ForeignVariant { fields, .. } => all(fields.iter().map(|(_, value)| value)),
-        Repeat(only, _) | MakeId { key: only, .. } | Lend(only, _) | Unary(_, only) | Cast(only) => all([&**only]),
+        Repeat(only, _) | MakeId { key: only, .. } | BorrowTemporary(only, _) | Unary(_, only) | Cast(only) => {
+            all([&**only])
+        }
         CtxReply(only) | IsSet(only) | IsWaiting(only) | IdKey(only) | IdType(only) => all([&**only]),
         Binary(_, a, b) | And(a, b) | Or(a, b) | CtxAnswer { asker: a, reply: b } => all([&**a, b]),
         CtxSend { to, message } | CtxForward { to, message } => all([&**to, message]),
@@ -78,7 +80,7 @@ impl<'a> Part<'a> {
         }
     }
 
-    /// Calls `see` with it and with everything in it.
+    /// Calls `see` with this part and with all parts inside it.
     pub fn each(self, see: &mut impl FnMut(Part<'a>)) {
         see(self);
         self.parts().into_iter().for_each(|part| part.each(see));

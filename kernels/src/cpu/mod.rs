@@ -17,8 +17,8 @@ use crate::cpu::worker::{Bells, Worker, workers};
 use crate::segment::Segment;
 use crate::segment::bell::{Bell, EventBell};
 
-/// Idle steps before a worker parks. It polls for about a microsecond, so that it is awake for a reply to what it just sent, but
-/// never burns a core to wait.
+/// Idle steps before a worker parks. It polls for about a microsecond, so that it is awake for a reply to a message that it has
+/// just sent, but never burns a core to wait.
 const IDLE_STEPS_MAX: u32 = 16;
 /// How long a worker stays awake after a message if it [expects a cut](CutForecast).
 const LINGER_US: u64 = 200;

@@ -1,4 +1,4 @@
-//! A worker's actors. It finds the state for an id with one probe and one load.
+//! The hash table of a worker's actors. It finds the state for an id with one probe and one load.
 //!
 //! An open-addressed index of 8-byte entries (a pointer and 16 bits of the hash) leads to slots in slabs, with one slab list per
 //! type. A slot is a 32-byte header followed by the state. Growing the index never moves a slot, so a handler may run on the
@@ -14,21 +14,26 @@ use ringhold_actor::registry::{Begin, Registry};
 /// The header before an actor's state. 32 bytes.
 #[repr(C)]
 pub struct Slot {
+    /// The actor's key.
     pub key: Key,
+    /// The actor's type, with its tenant's mark. Zero in a free slot.
     pub type_id: TypeId,
     /// The type's index in the registry.
     pub type_index: u32,
     /// Messages handled, faults included.
     pub handled: u64,
+    /// How many of those messages ended in a fault.
     pub faults: u32,
     /// The cut after which the actor last received a message, counted from the worker's start. Changes are detected by this.
     pub touched: u32,
 }
 
+/// The size of a [`Slot`].
 pub const SLOT_BYTES: usize = size_of::<Slot>();
 const _: () = assert!(SLOT_BYTES == ringhold_actor::registry::ACTOR_OVERHEAD_BYTES && align_of::<Slot>() == 8);
 
 impl Slot {
+    /// Returns the actor's id.
     pub fn id(&self) -> ActorId {
         ActorId::new(self.type_id, self.key)
     }
@@ -52,7 +57,7 @@ const POINTER: u64 = (1 << 48) - 1;
 #[derive(Clone, Copy)]
 pub struct Guess(*const Slot);
 
-/// See the module's documentation.
+/// Maps the ids of a worker's actors to their slots.
 pub struct Table {
     index: Vec<Entry>,
     /// 64 minus the number of bits in a position in `index`.
@@ -83,7 +88,7 @@ struct Slab {
 /// A chunk's header, which its slots follow. Chunks are aligned to their size, so a slot's address gives its chunk.
 #[repr(C, align(64))]
 struct Chunk {
-    /// Slots that were ever handed out, and those of them that have an actor.
+    /// The number of slots that were ever allocated, and the number that hold an actor.
     used: usize,
     live: usize,
     /// The first free slot. Each free slot stores the address of the next in `handled`.
@@ -104,15 +109,18 @@ const CHUNK_BYTES: usize = 256 * 1024;
 const MOVED_MAX: usize = 4_096;
 
 impl Table {
+    /// Creates an empty table for the registered types.
     pub fn new(registry: &Registry) -> Table {
         let slabs = registry.types().iter().map(|t| Slab::new(t.state_bytes, t.begin)).collect();
         Table { index: vec![0; 64], shift: 58, len: 0, slabs, removed: 0 }
     }
 
+    /// Returns the number of actors.
     pub fn len(&self) -> usize {
         self.len
     }
 
+    /// Returns whether there are no actors.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -254,7 +262,7 @@ impl Table {
         for number in 0..self.slabs.len() {
             let is_sparse = self.slabs[number].is_sparse();
             if is_sparse {
-                self.move_together(number);
+                self.compact(number);
             }
             if is_sparse || self.slabs[number].empty > 0 {
                 self.slabs[number].give_back_empty();
@@ -267,12 +275,12 @@ impl Table {
 
     /// Returns whether enough actors were removed to make [`Table::tidy`] worthwhile.
     #[inline]
-    pub fn is_untidy(&self) -> bool {
+    pub fn needs_tidying(&self) -> bool {
         self.removed >= MOVED_MAX
     }
 
     /// Moves actors of a type out of the chunks that have the fewest.
-    fn move_together(&mut self, number: usize) {
+    fn compact(&mut self, number: usize) {
         let slab = &mut self.slabs[number];
         let newest = slab.newest;
         // SAFETY: a slab's chunks are its own.
@@ -345,7 +353,7 @@ impl Table {
     }
 }
 
-/// Prefetches the first few cache lines of a slot and of the state that a cut copies. The processor fetches the rest by itself.
+/// Prefetches the first few cache lines of a slot and of the state that a cut copies. The processor fetches the rest automatically.
 #[inline(always)]
 pub fn prefetch_slot(slot: NonNull<Slot>) {
     for line in 0..5 {
@@ -415,7 +423,7 @@ impl Slab {
                 (self.open, chunk.is_open) = (chunk.next, false);
                 continue;
             };
-            // SAFETY: as above. A free slot's `handled` holds what `give_back` wrote.
+            // SAFETY: as above. In a free slot, `handled` holds the link that `give_back` wrote.
             let held = unsafe { slot.as_mut() };
             chunk.free = NonNull::new(std::mem::take(&mut held.handled) as *mut Slot);
             self.empty -= usize::from(chunk.live == 0);
@@ -608,11 +616,11 @@ mod tests {
             for key in (0..ACTORS).filter(|key| key % 10 != 3) {
                 let slot = table.find(ActorId::new(type_id, Key(key))).unwrap();
                 table.remove(slot);
-                if table.is_untidy() {
+                if table.needs_tidying() {
                     table.tidy();
                 }
             }
-            while table.is_untidy() {
+            while table.needs_tidying() {
                 table.tidy();
             }
             for key in (0..ACTORS).filter(|key| key % 10 == 3) {

@@ -1,4 +1,4 @@
-//! Classifies a GPU's error codes by their cause, which determines what can be done about them.
+//! Classifies a GPU's error codes by their cause, which determines the response.
 
 use std::fmt;
 

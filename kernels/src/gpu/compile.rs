@@ -16,8 +16,8 @@ use super::needs::{COMPILER_MIN, Toolchain};
 use super::program::{Place, Program};
 use crate::ring_kernel::cuda::NVRTC_OPTIONS;
 
-/// The environment variable that names the folder to load the compiler from.
-pub const FOLDER_VARIABLE: &str = "RINGHOLD_NVRTC";
+/// The environment variable that names the directory to load the compiler from.
+pub const DIRECTORY_VARIABLE: &str = "RINGHOLD_NVRTC";
 
 /// How to get the compiler.
 pub const HOW_TO_GET_IT: &str = "install the CUDA toolkit, or the compiler alone (`pip install --target DIR \
@@ -57,6 +57,7 @@ pub struct Compiler {
 /// Machine code for one architecture.
 #[derive(Clone, Debug)]
 pub struct Compiled {
+    /// The machine code.
     pub cubin: Vec<u8>,
     /// The compiler's warnings.
     pub log: String,
@@ -64,6 +65,7 @@ pub struct Compiled {
 
 /// Why there is no compiler.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Absent {
     #[error("cannot find NVRTC, NVIDIA's run-time compiler: {0}; {HOW_TO_GET_IT}")]
     NoLibrary(NotFound),
@@ -80,6 +82,7 @@ pub enum Absent {
 /// A compiler call that failed for a reason other than the program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failed {
+    /// The name of the function.
     pub call: &'static str,
     /// `nvrtcResult`
     pub code: i32,
@@ -89,6 +92,7 @@ pub struct Failed {
 
 /// Why compilation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Error {
     #[error(transparent)]
     Refused(Refused),
@@ -109,6 +113,7 @@ impl Error {
 /// The compiler rejects the program. The macro has accepted the actors, so this is a bug in Ringhold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
+    /// The architecture, as in 90 for `sm_90`.
     pub architecture: u32,
     /// In the compiler's order.
     pub complaints: Vec<Complaint>,
@@ -123,16 +128,17 @@ pub struct Complaint {
     pub place: Option<Place>,
     /// The line of the program's text, from 1.
     pub line: usize,
+    /// The compiler's message.
     pub text: String,
 }
 
 impl Compiler {
-    /// Loads the compiler from the folder that `RINGHOLD_NVRTC` names. If that is not set, it uses the compiler that the loader
+    /// Loads the compiler from the directory that `RINGHOLD_NVRTC` names. If that is not set, it uses the compiler that the loader
     /// finds (in `LD_LIBRARY_PATH` or the system's libraries), or that of a CUDA toolkit in its usual place. It picks a compiler
     /// that is too old for the ring kernel only if there is no other.
     pub fn find() -> Result<Compiler, Absent> {
         let names = LIBRARIES.map(PathBuf::from);
-        let Some(folder) = std::env::var_os(FOLDER_VARIABLE).map(PathBuf::from) else {
+        let Some(folder) = std::env::var_os(DIRECTORY_VARIABLE).map(PathBuf::from) else {
             let toolkit = ["CUDA_HOME", "CUDA_PATH"].into_iter().filter_map(std::env::var_os).map(PathBuf::from);
             let toolkit = toolkit.chain([PathBuf::from("/usr/local/cuda")]).map(|folder| folder.join("lib64"));
             let files =
@@ -172,6 +178,7 @@ impl Compiler {
         }
     }
 
+    /// Returns the compiler's version and architectures.
     pub fn toolchain(&self) -> &Toolchain {
         &self.toolchain
     }

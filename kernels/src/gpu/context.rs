@@ -1,7 +1,7 @@
 //! A GPU in use: its memory, code and streams. Each is released when it is dropped.
 //!
-//! One thread owns all of it. While a kernel that does not end by itself is running, only [`Stream::is_done`] may be called,
-//! because freeing memory waits for the kernel.
+//! One thread owns all of it. While a kernel that does not exit is running, only [`Stream::is_done`] may be called, because freeing
+//! memory waits for the kernel.
 
 use std::ffi::{CString, c_int, c_void};
 use std::ptr::NonNull;
@@ -84,7 +84,9 @@ pub struct Stream {
 /// The size of a launch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grid {
+    /// The number of blocks.
     pub blocks: u32,
+    /// The number of threads in each block.
     pub threads: u32,
 }
 
@@ -142,6 +144,7 @@ impl Context {
         Ok(Module { context: self.clone(), handle })
     }
 
+    /// Creates a stream.
     pub fn stream(self: &Rc<Context>) -> Result<Stream, Error> {
         let mut handle = std::ptr::null_mut();
         // This stream and the legacy stream never wait for each other.
@@ -162,6 +165,7 @@ impl Memory {
 }
 
 impl Module {
+    /// Finds a kernel by its name.
     pub fn kernel(&self, name: &str) -> Result<Kernel<'_>, Error> {
         let Context { driver, calls, .. } = &*self.context;
         let mut handle = std::ptr::null_mut();
@@ -213,7 +217,7 @@ impl Stream {
     /// Launches a kernel whose blocks wait for each other. Either all blocks run at once, or the launch is refused.
     ///
     /// # Safety
-    /// The kernel takes these arguments, and what they point at lives until the stream is done.
+    /// The kernel takes these arguments, and the memory that they point to lives until the stream is done.
     pub unsafe fn launch_cooperative(&self, kernel: &Kernel, grid: Grid, arguments: &[u64]) -> Result<(), Error> {
         let Context { driver, calls, .. } = &*self.context;
         let mut values = arguments.to_vec();

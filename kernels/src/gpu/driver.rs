@@ -56,14 +56,18 @@ pub struct Driver {
 /// A CUDA version: one that a driver supports, or that a compiler belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Version {
+    /// The major version.
     pub major: u32,
+    /// The minor version.
     pub minor: u32,
 }
 
 /// A GPU's compute capability; `sm_90` is 9.0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Capability {
+    /// The major version.
     pub major: u32,
+    /// The minor version.
     pub minor: u32,
 }
 
@@ -72,8 +76,11 @@ pub struct Capability {
 pub struct Gpu {
     /// Its number among the GPUs that this process may see, from 0: the N of `cuda:N`.
     pub number: u32,
+    /// The product name.
     pub name: String,
+    /// The compute capability.
     pub capability: Capability,
+    /// The total size of its memory.
     pub memory_bytes: u64,
     /// Streaming multiprocessors.
     pub multiprocessors: u32,
@@ -94,6 +101,7 @@ pub struct Gpu {
 
 /// Why no GPU is available.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Absent {
     #[error(
         "cannot find an NVIDIA driver: {0}; install one, and add its directory to LD_LIBRARY_PATH if it is in an unusual location"
@@ -119,6 +127,7 @@ pub enum Absent {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{call} failed with {code}{}", if .said.is_empty() { String::new() } else { format!(" ({said})") })]
 pub struct Error {
+    /// The name of the function.
     pub call: &'static str,
     /// `CUresult`
     pub code: i32,

@@ -19,6 +19,7 @@ use crate::segment::{Segment, Shape};
 
 /// Why a device did not start, or has failed.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Error {
     #[error(transparent)]
     Absent(#[from] Absent),
@@ -129,40 +130,40 @@ impl Device {
     ) -> Result<Device, Error> {
         let context = Context::new(driver, gpu.number)?;
         // SAFETY: guaranteed by the caller.
-        let module = unsafe { context.module(code) }.map_err(of_a_call)?;
-        let kernel = module.kernel(KERNEL).map_err(of_a_call)?;
+        let module = unsafe { context.module(code) }.map_err(classify_call)?;
+        let kernel = module.kernel(KERNEL).map_err(classify_call)?;
         let name = || format!("cuda:{} ({})", gpu.number, gpu.name);
 
         let grid = Grid { blocks: blocks(segment.shape()), threads: plan.threads };
-        let each = kernel.blocks_per_multiprocessor(grid.threads).map_err(of_a_call)?;
+        let each = kernel.blocks_per_multiprocessor(grid.threads).map_err(classify_call)?;
         let resident = each * gpu.multiprocessors;
         if grid.blocks > resident {
             return Err(Error::Refused { gpu: name(), grid, resident, multiprocessors: gpu.multiprocessors });
         }
 
-        let needs_bytes = module.constant(ARENA_BYTES).map_err(of_a_call)?;
-        let (free_bytes, _) = context.memory_bytes().map_err(of_a_call)?;
+        let needs_bytes = module.constant(ARENA_BYTES).map_err(classify_call)?;
+        let (free_bytes, _) = context.memory_bytes().map_err(classify_call)?;
         let arena = context.allocate(needs_bytes).map_err(|error| match error.code {
             OUT_OF_MEMORY => Error::Memory { gpu: name(), needs_bytes, free_bytes, error },
-            _ => of_a_call(error),
+            _ => classify_call(error),
         })?;
         let bytes = segment.shape().bytes();
         // SAFETY: the mapping is page-aligned and lives as long as the segment, which outlives the device. Everything that both
         // sides write is atomic, or a slot that the ring protocol gives to one of them.
         let pinned = unsafe { context.pin(segment.base(), bytes) }.map_err(|error| match error.code {
             OUT_OF_MEMORY => Error::Pin { bytes, error },
-            _ => of_a_call(error),
+            _ => classify_call(error),
         })?;
-        let stream = context.stream().map_err(of_a_call)?;
+        let stream = context.stream().map_err(classify_call)?;
         // SAFETY: the arena is `needs_bytes` long, and the stream is done before anything else happens.
-        unsafe { stream.zero(&arena, needs_bytes) }.and_then(|()| stream.wait()).map_err(of_a_call)?;
-        let epoch_offset_ns = epoch_offset_ns(&module, &stream, &arena).map_err(of_a_call)?;
-        let device_tick_ns = device_tick_ns(&module, &stream, &arena).map_err(of_a_call)?;
+        unsafe { stream.zero(&arena, needs_bytes) }.and_then(|()| stream.wait()).map_err(classify_call)?;
+        let epoch_offset_ns = epoch_offset_ns(&module, &stream, &arena).map_err(classify_call)?;
+        let device_tick_ns = device_tick_ns(&module, &stream, &arena).map_err(classify_call)?;
         // SAFETY: the clock kernels wrote the arena's first word, which this sets to zero again.
-        unsafe { stream.zero(&arena, 8) }.and_then(|()| stream.wait()).map_err(of_a_call)?;
+        unsafe { stream.zero(&arena, 8) }.and_then(|()| stream.wait()).map_err(classify_call)?;
         let arguments = [arena.address, pinned.address, epoch_offset_ns];
         // SAFETY: these are the arguments of `kernel.cuh`; arena and segment live as long as the device.
-        unsafe { stream.launch_cooperative(&kernel, grid, &arguments) }.map_err(of_a_call)?;
+        unsafe { stream.launch_cooperative(&kernel, grid, &arguments) }.map_err(classify_call)?;
         let pump = Pump::new(segment.clone(), node, Options { device_tick_ns, ..Options::default() });
         Ok(Device {
             stream,
@@ -207,7 +208,7 @@ pub fn blocks(shape: &Shape) -> u32 {
 
 /// Classifies a call that failed before the kernel runs. Its error is either harmless, or sticky: every later call returns it
 /// too.
-fn of_a_call(error: driver::Error) -> Error {
+fn classify_call(error: driver::Error) -> Error {
     if error.is_sticky() { Error::Sticky(error) } else { Error::Driver(error) }
 }
 

@@ -23,7 +23,7 @@ impl std::fmt::Display for NotFound {
     }
 }
 
-/// Opens the first of the files that loads, and returns it with its name. The loader resolves a name without a folder by its own
+/// Opens the first of the files that loads, and returns it with its name. The loader resolves a name without a directory by its own
 /// rules: `LD_LIBRARY_PATH`, then the system's libraries.
 ///
 /// The library is never unloaded, because NVIDIA's libraries start threads that keep running their code.
@@ -83,7 +83,7 @@ macro_rules! number_of {
     (@any $argument:expr) => { _ };
     ($sys:ident, $table:expr, $name:ident($($argument:expr),* $(,)?)) => {{
         let declared: unsafe fn($($crate::gpu::library::number_of!(@any $argument)),*) -> _ = $sys::$name;
-        // SAFETY: the arguments are what NVIDIA's header asks for, and what they point at outlives the call.
+        // SAFETY: the arguments meet the requirements of NVIDIA's header, and their targets outlive the call.
         unsafe { $crate::gpu::library::Declared::in_c(declared, $table.$name)($($argument),*) }
     }};
 }

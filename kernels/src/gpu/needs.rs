@@ -16,17 +16,19 @@ pub const COMPILER_MIN: Version = Version { major: 12, minor: 3 };
 /// The memory that every device needs for its tables, its queues and the first actors.
 pub const MEMORY_BYTES_MIN: u64 = 1 << 30;
 
-/// What a GPU is checked against on this machine.
+/// The requirements for a GPU on this machine.
 #[derive(Clone, Debug)]
 pub struct Needs {
+    /// The memory that the device needs.
     pub memory_bytes: u64,
     /// The compiler that makes the device's code; `None` if there is none.
     pub compiler: Option<Toolchain>,
 }
 
-/// What a compiler can do.
+/// The capabilities of a compiler.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Toolchain {
+    /// The CUDA version that the compiler belongs to.
     pub version: Version,
     /// The architectures it makes code for, as in 90 for `sm_90`.
     pub architectures: Vec<u32>,
@@ -34,6 +36,7 @@ pub struct Toolchain {
 
 /// A requirement that a GPU does not meet.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Unmet {
     Capability { has: Capability },
     CooperativeLaunch,

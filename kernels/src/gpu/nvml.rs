@@ -28,6 +28,7 @@ pub struct Nvml {
 
 /// Why NVML is not available.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Absent {
     #[error("cannot find NVML, NVIDIA's management library: {0}; it is installed with the driver")]
     NoLibrary(NotFound),
@@ -39,6 +40,7 @@ pub enum Absent {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{call} failed with {code}{}", if .said.is_empty() { String::new() } else { format!(" ({said})") })]
 pub struct Error {
+    /// The name of the function.
     pub call: &'static str,
     /// `nvmlReturn_t`
     pub code: u32,
@@ -60,11 +62,17 @@ pub struct Health {
 /// A GPU's current load, and the errors that it has had. A field is `None` if the GPU cannot report it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
+    /// The GPU's UUID.
     pub uuid: u128,
+    /// The share of the time in which a kernel was running.
     pub utilization_percent: Option<u64>,
+    /// The memory that all processes use.
     pub memory_used_bytes: Option<u64>,
+    /// The total memory.
     pub memory_bytes: Option<u64>,
+    /// The temperature of the chip.
     pub temperature_celsius: Option<u64>,
+    /// The power draw.
     pub power_milliwatts: Option<u64>,
     /// As [`Health::ecc_uncorrected`].
     pub ecc_uncorrected: Option<u64>,
@@ -73,6 +81,7 @@ pub struct Usage {
 /// The action that the driver requests to recover a GPU (`nvmlDeviceGpuRecoveryAction_t`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recovery {
+    /// No action is needed.
     Nothing,
     /// A reset of the GPU, or a restart of the machine.
     Reset,
@@ -94,7 +103,7 @@ unsafe impl Send for Events {}
 macro_rules! call {
     ($nvml:expr, $name:ident($($argument:expr),* $(,)?)) => {
         match &$nvml.library.$name {
-            // SAFETY: the arguments are what `nvml.h` asks for, and what they point at outlives the call.
+            // SAFETY: the arguments meet the requirements of `nvml.h`, and their targets outlive the call.
             Ok(function) => $nvml.result(stringify!($name), unsafe { function($($argument),*) }),
             Err(_) => Err(Error {
                 call: stringify!($name),

@@ -25,7 +25,7 @@ mod tests {
             assert_eq!(address(said).as_deref(), Some("0000:3b:00.0"), "{said}");
         }
         assert_eq!(address("00010000:01:1f.7").as_deref(), Some("10000:01:1f.7"), "of a domain of the system's own");
-        // The last one is what a library returns for an unknown address.
+        // A library returns the last one for an unknown address.
         let none =
             ["", "0000:3b:00", "3b:00.0", "0000:../0000:3b:00.0", "+000:3b:00.0", "0000:3b:20.0", "FFFFFFFF:FF:FF.0"];
         assert!(none.iter().all(|said| address(said).is_none()));

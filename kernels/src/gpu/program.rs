@@ -55,6 +55,7 @@ impl Program {
         Program { text, parts }
     }
 
+    /// Returns the source text.
     pub fn text(&self) -> &str {
         &self.text
     }

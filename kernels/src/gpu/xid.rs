@@ -1,4 +1,4 @@
-//! Xids: the numbers with which NVIDIA's kernel driver reports what happened to a GPU, whichever process it concerns.
+//! Xids: the numbers with which NVIDIA's kernel driver reports a GPU's errors, in any process.
 //!
 //! The names and the recommended actions come from NVIDIA's "Xid Errors" and its Xid catalog.
 
@@ -40,8 +40,9 @@ pub const KNOWN: [(u64, Class, &str); 25] = [
 ];
 
 impl Xid {
+    /// The GPU has fallen off the bus.
     pub const OFF_THE_BUS: Xid = Xid(79);
-    /// This Xid follows others and does not say what happened. NVML reports which recovery the driver now requests: see
+    /// This Xid follows others and does not describe an error. NVML reports which recovery the driver now requests: see
     /// [`Events::recovery`](super::nvml::Events::recovery).
     pub const RECOVERY_CHANGED: Xid = Xid(154);
 
@@ -49,7 +50,7 @@ impl Xid {
         KNOWN.iter().find(|(number, ..)| *number == self.0).map(|(_, class, meaning)| (*class, *meaning))
     }
 
-    /// Returns the class. An unknown Xid is transient, so it ends nothing by itself.
+    /// Returns the class. An unknown Xid is transient, so it does not stop the device.
     pub fn class(self) -> Class {
         self.known().map_or(Class::Transient, |(class, _)| class)
     }

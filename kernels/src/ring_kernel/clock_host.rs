@@ -1,4 +1,5 @@
-//! The host's end of a device's clock. It samples the device's time and publishes the mapping that [`crate::ring_kernel::clock_map`] derives.
+//! The host's end of a device's clock. It samples the device's time and publishes the mapping that [`clock_map`](super::clock_map)
+//! derives.
 //!
 //! Samples and mappings both go through the segment's [`ClockLine`]. Its words from `reference_ns` on form one value, guarded by
 //! a sequence lock with one writer: the host makes `version` odd, stores the words, and makes it even again. A reader retries if
@@ -17,16 +18,19 @@ use crate::segment::{ClockLine, Segment};
 /// The next step picks up a later reply, whose sample is less precise.
 const REPLY_SPIN_NS: u64 = 20_000;
 /// The polling interval for such a late reply.
-const LATE_LOOK_NS: u64 = 50_000;
+const LATE_POLL_INTERVAL_NS: u64 = 50_000;
 /// How long the host waits for a reply before it gives up. A paused device depends on these replies too, so the deadline allows
 /// even for a device that is slow to answer.
 const REPLY_DEADLINE_NS: u64 = 1_000_000_000;
 
-/// What is known of a device's clock.
+/// The published state of a device's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockReading {
+    /// The mapping in use.
     pub mapping: Mapping,
+    /// How many samples were taken into account.
     pub samples: u64,
+    /// How often the device was paused.
     pub pauses: u64,
     /// The total time that the device has been paused since its clock was first mapped.
     pub paused_ns: u64,
@@ -34,7 +38,8 @@ pub struct ClockReading {
     pub paused: bool,
 }
 
-/// See the module's documentation. One thread of the device host owns it, and calls [`ClockHost::step`] periodically.
+/// Samples a device's clock and publishes its mapping. One thread of the device host owns it, and calls [`ClockHost::step`]
+/// periodically.
 pub struct ClockHost {
     segment: Arc<Segment>,
     clock: Box<dyn SteadyClock>,
@@ -91,11 +96,12 @@ impl ClockHost {
     /// Returns how long the caller can wait before it calls [`ClockHost::step`] again.
     pub fn idle_ns(&self) -> u64 {
         match self.waits {
-            Some(_) => LATE_LOOK_NS,
+            Some(_) => LATE_POLL_INTERVAL_NS,
             None => self.due_ns.saturating_sub(self.clock.now_ns()),
         }
     }
 
+    /// Returns the counters of samples and pauses.
     pub fn figures(&self) -> Figures {
         self.map.figures()
     }
@@ -128,8 +134,8 @@ impl ClockHost {
 const READ_TRIES: usize = 64;
 
 impl ClockLine {
-    /// Returns what the host has published. Returns `None` while there is no mapping, which is always the case for a device
-    /// without a clock of its own. Also returns `None` if the host died while publishing.
+    /// Returns the state that the host has published. Returns `None` while there is no mapping, which is always the case for a
+    /// device that uses the host's clock. Also returns `None` if the host died while publishing.
     pub fn read(&self) -> Option<ClockReading> {
         (0..READ_TRIES)
             .find_map(|_| {

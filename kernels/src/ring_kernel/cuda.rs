@@ -40,11 +40,14 @@ pub const HOST_OPTIONS: [&str; 5] =
 pub struct Source {
     /// The module's name. Its C++ namespace is this name with the prefix `rh_`.
     pub module: &'static str,
+    /// The module's types.
     pub types: &'static str,
+    /// The module's functions.
     pub functions: &'static str,
 }
 
 impl Source {
+    /// Returns the C++ of the actor type `A`.
     pub const fn of<A: Actor>() -> Source {
         Source { module: A::MODULE, types: A::CUDA_TYPES, functions: A::CUDA_FUNCTIONS }
     }

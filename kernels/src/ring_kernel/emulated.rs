@@ -1,6 +1,6 @@
 //! The emulated device: the ring kernel of a GPU, compiled by the host's C++ compiler and run by threads of this process.
 //!
-//! It runs what a GPU would run, warps and barriers included, and is slow. Use it to try out and test the device runtime without
+//! It runs the same code as a GPU, warps and barriers included, and is slow. Use it to try out and test the device runtime without
 //! a GPU. For real work, use the CPU device.
 
 use std::ffi::OsString;
@@ -24,6 +24,7 @@ use crate::segment::bell::Bell;
 
 /// Why an emulated device could not be created.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Error {
     #[error("no C++ compiler `{compiler}` ({error}): install one, or name one in the environment variable CXX")]
     NoCompiler { compiler: String, error: io::Error },
@@ -37,6 +38,7 @@ pub enum Error {
 
 /// Why a device did not end cleanly.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Failure {
     #[error(
         "the ring kernel has no memory left for its actors, messages or timers: give the device more (`memory_bytes`)"
@@ -72,11 +74,11 @@ unsafe impl Send for Program {}
 unsafe impl Sync for Program {}
 
 impl Program {
-    /// Compiles the text of [`ring_kernel::source`] in a folder, or reuses a library that was compiled there from the same text.
+    /// Compiles the text of [`ring_kernel::source`] in a directory, or reuses a library that was compiled there from the same text.
     /// The compiler gets `options` in addition to the options that make results bit-exact.
     ///
     /// # Errors
-    /// If there is no compiler, the compiler rejects the text, or the folder is not writable.
+    /// If there is no compiler, the compiler rejects the text, or the directory is not writable.
     pub fn compile(source: &str, options: &[&str], folder: &Path) -> Result<Program, Error> {
         let hash = fnv1a(format!("{options:?}{source}").as_bytes());
         let library = folder.join(format!("ring-kernel-{hash:016x}.so"));
@@ -153,7 +155,7 @@ pub fn find_compiler() -> Result<(), Error> {
 }
 
 fn compile(source: &str, options: &[&str], folder: &Path, library: &Path, hash: u64) -> Result<(), Error> {
-    // Several callers may compile the same text at once. Each uses a file name of its own, and the last rename wins.
+    // Several callers may compile the same text at once. Each uses a separate file name, and the last rename wins.
     static MADE: AtomicU64 = AtomicU64::new(0);
     let own = format!("ring-kernel-{hash:016x}-{}-{}", std::process::id(), MADE.fetch_add(1, Relaxed));
     let (file, made) = (folder.join(format!("{own}.cpp")), folder.join(format!("{own}.so")));
@@ -198,6 +200,7 @@ pub struct Host {
 }
 
 impl Host {
+    /// Returns whether the kernel has ended, cleanly or not.
     pub fn is_over(&self) -> bool {
         self.pumped.is_finished()
     }

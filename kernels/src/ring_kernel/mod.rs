@@ -1,8 +1,8 @@
 //! The ring kernel as one translation unit: the headers, the registered actors, the sizes of one device, the runtime.
 //!
-//! Every parameter of a device is a constant in the source, so the compiler sees it. A kernel allocates nothing: the device
-//! memory that it needs is known before it starts. This module does not know what compiles the source (NVRTC for a GPU, a host
-//! compiler for the emulated device).
+//! Every parameter of a device is a constant in the source, so the compiler sees it. A kernel allocates nothing: the device memory
+//! that it needs is known before it starts. The same source is compiled by NVRTC for a GPU, and by a host compiler for the emulated
+//! device.
 
 pub mod clock_host;
 pub mod clock_map;
@@ -69,8 +69,9 @@ pub const RUNTIME: [(&str, &str); 38] = [
 ];
 const ENTRY: (&str, &str) = ("kernel.cuh", include_str!("../../cuda/kernel.cuh"));
 
-/// The names of the kernel and of the 8-byte constant in a cubin that says how many bytes of device memory it needs.
+/// The name of the kernel.
 pub const KERNEL: &str = "rh_ring_kernel";
+/// The name of the 8-byte constant in a cubin that holds the amount of device memory that the kernel needs.
 pub const ARENA_BYTES: &str = "rh_arena_bytes";
 
 /// Threads in a GPU's block, unless an actor asks for more.
@@ -83,7 +84,7 @@ pub fn threads(registry: &Registry, least: u32) -> u32 {
     registry.types().iter().map(|actor| actor.schema.threads_per_actor).fold(least, u32::max)
 }
 
-/// What a device's memory and threads are divided into. Workers, ring pairs and slots are those of its segment.
+/// How a device's memory and threads are divided. The numbers of workers, ring pairs and slots come from its segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// Threads of each block: a power of two, at most [`THREADS_MAX`]. See [`threads`].
@@ -147,6 +148,7 @@ fn page_bytes(registry: &Registry) -> u64 {
 
 /// Why a device cannot be made of these actors.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Error {
     #[error(transparent)]
     TooLarge(#[from] registry::TooLarge),
@@ -239,7 +241,7 @@ fn sizes(text: &mut String, registry: &Registry, shape: &Shape, plan: &Plan) {
     segment_words(text);
 }
 
-/// Writes the offsets of what a ring kernel reads or writes in the blocks of a segment, a namespace for each block.
+/// Writes the offsets of the fields that a ring kernel accesses in a block of the segment. Each block gets a namespace.
 macro_rules! offsets {
     ($text:expr, $namespace:literal, $Block:ty: $($field:ident),+) => {
         let _ = writeln!($text, concat!("namespace ", $namespace, " {{\nstatic constexpr u64 bytes = {}ull;"), size_of::<$Block>());

@@ -1,4 +1,4 @@
-//! Does what a ring kernel cannot do itself. The kernel cannot ring a bell or read the wall time, so its host's process does.
+//! Rings bells and reads the wall time on behalf of a ring kernel, which can do neither.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};

@@ -1,4 +1,4 @@
-//! Wakes the other side: a word says that it is parked, and a bell wakes it.
+//! Wake-ups between threads and processes. A waiter announces in a word that it is parked, and the other side rings its bell.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
@@ -9,10 +9,11 @@ use crate::atomic::{AtomicU32, Ordering, fence};
 
 /// Wakes a waiting thread. It can be rung from any thread, also for another process.
 pub trait Bell: Send + Sync {
+    /// Wakes the bell's owner.
     fn ring(&self);
 }
 
-/// Rings `bell` if `parked` says that its owner is waiting. Call it after publishing what the owner waits for.
+/// Rings `bell` if `parked` shows that its owner is waiting. Call it after publishing the data that the owner waits for.
 #[inline(always)]
 pub fn wake(parked: &AtomicU32, bell: &dyn Bell) {
     wake_for(parked, bell, || u32::MAX);
@@ -21,7 +22,7 @@ pub fn wake(parked: &AtomicU32, bell: &dyn Bell) {
 /// Works like [`wake`], for an owner that may wait for several messages. `waiting` returns how many are ready.
 #[inline(always)]
 pub fn wake_for(parked: &AtomicU32, bell: &dyn Bell, waiting: impl FnOnce() -> u32) {
-    // Pairs with the fence in `park`: either we see the word, or the owner's last check sees what we published.
+    // Pairs with the fence in `park`: either we see the word, or the owner's last check sees our data.
     fence(Ordering::SeqCst);
     let wanted = parked.load(Ordering::Relaxed);
     if wanted != 0 && (wanted == 1 || waiting() >= wanted) && parked.swap(0, Ordering::Relaxed) != 0 {
@@ -40,6 +41,7 @@ pub fn park(parked: &AtomicU32, messages: u32) {
 pub struct EventBell(OwnedFd);
 
 impl EventBell {
+    /// Creates a bell.
     pub fn new() -> std::io::Result<EventBell> {
         Ok(EventBell(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?))
     }
@@ -49,6 +51,7 @@ impl EventBell {
         EventBell(fd)
     }
 
+    /// Returns the descriptor, to pass it to another process.
     pub fn fd(&self) -> &OwnedFd {
         &self.0
     }

@@ -1,4 +1,4 @@
-//! The node's end of a device. It pushes messages in, collects what the device sends, and reads the device's words.
+//! The node's end of a device. It pushes messages in, collects the device's output, and reads the device's words.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
@@ -17,7 +17,7 @@ use crate::segment::staging::{self, Reader, Writer};
 use crate::segment::telemetry::{Pulse, Telemetry};
 use crate::segment::{Framing, STOP_AT_ONCE, Segment, SegmentRing};
 
-/// See the module's documentation. One thread uses it at a time.
+/// The node's access to one device's segment. One thread uses it at a time.
 pub struct Link {
     segment: Arc<Segment>,
     owners: Owners,
@@ -81,11 +81,13 @@ pub enum Refused {
 /// A snapshot of a ring pair's queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RingPairQueue {
-    /// Messages that were pushed but not begun, including those in a ring kernel's inboxes; and the capacity for them.
+    /// Messages that were pushed but not begun, including those in a ring kernel's inboxes.
     pub waiting: u64,
+    /// The capacity for waiting messages.
     pub room: u64,
-    /// Messages pushed into the ring, and messages that the device has taken from it, since the ring's beginning.
+    /// Messages pushed into the ring since its beginning.
     pub pushed: u64,
+    /// Messages that the device has taken from the ring since its beginning.
     pub taken: u64,
     /// How many messages the ring pair's workers may run at the same time.
     pub at_once: u64,
@@ -96,13 +98,18 @@ pub struct RingPairQueue {
 /// The counters of an actor type; see [`TypeCounts`](crate::segment::telemetry::TypeCounts).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TypeFigures {
+    /// Actors that exist now.
     pub actors: u64,
+    /// Messages handled.
     pub handled: u64,
+    /// Messages that ended in a fault.
     pub faults: u64,
+    /// The estimated time spent in handlers.
     pub busy_ns: u64,
 }
 
 impl TypeFigures {
+    /// Adds another worker's counters.
     pub fn add(&mut self, other: &TypeFigures) {
         self.actors += other.actors;
         self.handled += other.handled;
@@ -111,14 +118,17 @@ impl TypeFigures {
     }
 }
 
-/// What [`Timings`](crate::segment::telemetry::Timings) have counted.
+/// A snapshot of [`Timings`](crate::segment::telemetry::Timings).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TimingCounts {
+    /// How long messages waited.
     pub waits: Counts,
+    /// How long handlers ran.
     pub handlers: Counts,
 }
 
 impl TimingCounts {
+    /// Adds another snapshot's counts.
     pub fn add(&mut self, other: &TimingCounts) {
         self.waits.add(&other.waits);
         self.handlers.add(&other.handlers);
@@ -127,6 +137,7 @@ impl TimingCounts {
 
 /// An approximately consistent snapshot of one worker; see [`Telemetry`] for the meanings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "`Telemetry` documents the fields")]
 pub struct Reading {
     pub pulse: Pulse,
     pub hand_type: u32,
@@ -182,6 +193,7 @@ impl Link {
         }
     }
 
+    /// Returns the device's segment.
     pub fn segment(&self) -> &Arc<Segment> {
         &self.segment
     }
@@ -199,7 +211,7 @@ impl Link {
         self.push_to(ring_pair, header, payload)
     }
 
-    /// Works like [`Link::push`], for a caller that knows the [ring_pair](Link::ring_pair_of).
+    /// Works like [`Link::push`], for a caller that knows the [ring pair](Link::ring_pair_of).
     #[inline]
     pub fn push_to(&mut self, ring_pair: usize, header: &Header, payload: &[u8]) -> Result<(), Refused> {
         if !self.holds(payload) {
@@ -220,6 +232,7 @@ impl Link {
         ring_pair_of(&self.owners, self.ingress.len(), key)
     }
 
+    /// Returns the number of ring pairs.
     pub fn ring_pairs(&self) -> usize {
         self.ingress.len()
     }
@@ -338,12 +351,12 @@ impl Link {
         sum
     }
 
-    /// Collects what the device has sent, at most `most` messages per worker, and returns how many there were.
+    /// Collects the device's output, at most `most` messages per worker, and returns how many there were.
     pub fn drain(&mut self, most: usize, mut f: impl FnMut(&Header, &[u8])) -> usize {
         self.drain_ring_pairs(most, |_, _, header, payload| f(header, payload))
     }
 
-    /// Works like [`Link::drain`], and also passes each message's ring_pair and its number there, counted from the ring's
+    /// Works like [`Link::drain`], and also passes each message's ring pair and its number there, counted from the ring's
     /// beginning.
     pub fn drain_ring_pairs(&mut self, most: usize, mut f: impl FnMut(usize, u64, &Header, &[u8])) -> usize {
         let mut drained = 0;
@@ -418,6 +431,7 @@ impl Link {
         self.read().iter().all(|worker| worker.pulse != Pulse::Starting)
     }
 
+    /// Returns the process id of the device host.
     pub fn pid(&self) -> u32 {
         self.segment.device().pid.load(Relaxed)
     }
@@ -490,7 +504,7 @@ impl Link {
         self.ask_cut(epoch, whole);
     }
 
-    /// Appends to `into` what has come up of a ring pair's part of a cut, at most `most` bytes. Returns true once the part is
+    /// Appends at most `most` newly received bytes of a ring pair's part of a cut to `into`. Returns true once the part is
     /// complete.
     pub fn collect_cut(&mut self, ring_pair: usize, epoch: u64, into: &mut Vec<u8>, most: usize) -> bool {
         let words = &self.segment.staging(ring_pair).host.0;
@@ -517,7 +531,7 @@ impl Link {
         self.staging[ring_pair].0.write(bytes)
     }
 
-    /// Asks the workers to finish what is queued and end.
+    /// Asks the workers to finish their queued messages and exit.
     pub fn stop(&mut self) {
         self.segment.node().stop.store(1, Release);
         self.workers.iter().for_each(|bell| bell.ring());
@@ -530,6 +544,7 @@ impl Link {
         self.workers.iter().for_each(|bell| bell.ring());
     }
 
+    /// Returns a snapshot of each worker's counters.
     pub fn read(&self) -> Vec<Reading> {
         (0..self.workers.len()).map(|worker| self.read_worker(worker)).collect()
     }

@@ -1,9 +1,9 @@
 //! The shared memory through which a node and a device host communicate. They share nothing else.
 //!
-//! It is a memfd, so it has no name, outlives the device host, and disappears with the node. Everything in it has one writer.
-//! Every word that both sides access while running is atomic and on a cache line of its own.
+//! It is a memfd, so it has no name, outlives the device host, and disappears with the node. Everything in it has one writer. Every
+//! word that both sides access while running is atomic and on a dedicated cache line.
 //!
-//! | offset | what |
+//! | offset | content |
 //! |---|---|
 //! | 0 | the head: written once, by the node, before the host starts |
 //! | 256 | [`NodeLine`]: the node's words |
@@ -18,7 +18,7 @@
 //! | then | for each worker, a [`TypeCounts`] for each actor type |
 //! | then, 4096-aligned | [`Traces`]: the events of traced messages |
 //! | then, 4096-aligned | ingress rings, one per ring pair, then egress rings, one per ring pair |
-//! | then, 4096-aligned | for each ring pair [`StagingWords`], then for each ring_pair a staging ring up and one down |
+//! | then, 4096-aligned | for each ring pair [`StagingWords`], then for each ring pair a staging ring up and one down |
 //!
 //! A *ring pair* is an ingress ring and an egress ring. On a CPU, each worker has its own ring pair. A GPU's many workers share a
 //! few: a worker's ring pair is its number modulo the number of ring pairs.
@@ -74,17 +74,18 @@ const SHARD_TABLE: usize = 12288;
 const WORKER_BLOCKS: usize = SHARD_TABLE + SHARDS * size_of::<Owner>();
 const PAGE: usize = 4096;
 
-/// The most workers that one device may have.
+/// The maximum number of workers in a device.
 pub const WORKERS_MAX: usize = 1024;
-/// The most slots that one ring may have.
+/// The maximum number of slots in a ring.
 pub const RING_SLOTS_MAX: usize = 1 << 20;
 
 /// The dimensions of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct Shape {
+    /// The number of workers.
     pub workers: u32,
-    /// Pairs of rings, at most as many as there are workers. 0 means one for each worker.
+    /// The number of ring pairs, at most as many as there are workers. 0 means one for each worker.
     pub ring_pairs: u32,
     /// [`Framing`] as a number.
     pub framing: u32,
@@ -94,6 +95,7 @@ pub struct Shape {
     pub slot_bytes: u32,
     /// A power of two, at most [`RING_SLOTS_MAX`]; the same for `egress_slots` and `inbox_slots`.
     pub ingress_slots: u32,
+    /// The slots of each egress ring.
     pub egress_slots: u32,
     /// Slots of a worker's inbox for the device's other workers. The water marks of its run queue are relative to this too.
     pub inbox_slots: u32,
@@ -143,6 +145,7 @@ pub enum Framing {
 
 /// Why a segment cannot be made or used.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Error {
     #[error("the {0} of a device must be {1}, not {2}")]
     Shape(&'static str, &'static str, u32),
@@ -162,6 +165,7 @@ impl Shape {
         payload_bytes_max(self.slot_bytes as usize)
     }
 
+    /// Checks that all dimensions are within their limits.
     pub fn check(&self) -> Result<(), Error> {
         let ring = |name, slots: u32| {
             if slots.is_power_of_two() && (2..=RING_SLOTS_MAX as u32).contains(&slots) {
@@ -292,7 +296,7 @@ pub(crate) struct Offsets {
     pub staging_rings: usize,
 }
 
-/// What the node writes before the host starts.
+/// The data that the node writes before the host starts.
 #[repr(C)]
 struct Head {
     magic: u64,
@@ -312,7 +316,7 @@ pub struct Segment {
     fd: OwnedFd,
 }
 
-// SAFETY: what is written while both sides run is atomic, or a slot that the ring protocol gives to one side.
+// SAFETY: all memory that is written while both sides run is atomic, or a slot that the ring protocol gives to one side.
 unsafe impl Send for Segment {}
 // SAFETY: as above.
 unsafe impl Sync for Segment {}
@@ -366,10 +370,12 @@ impl Segment {
         Ok(Arc::new(segment))
     }
 
+    /// Returns the segment's dimensions.
     pub fn shape(&self) -> &Shape {
         &self.shape
     }
 
+    /// Returns the descriptor, to pass it to a device host.
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }
@@ -379,21 +385,26 @@ impl Segment {
         MonotonicClock { offset_ns: self.node().clock_offset_ns.load(Ordering::Relaxed) }
     }
 
+    /// Returns the words that the node writes.
     pub fn node(&self) -> &NodeLine {
         // SAFETY: mapped, aligned, and made of atomics alone.
         unsafe { self.base.add(NODE_LINE).cast().as_ref() }
     }
 
+    /// Returns the words that the device host writes.
     pub fn device(&self) -> &DeviceLine {
         // SAFETY: as for `node`.
         unsafe { self.base.add(DEVICE_LINE).cast().as_ref() }
     }
 
+    /// Returns the words that map the device's clock.
     pub fn clock(&self) -> &ClockLine {
         // SAFETY: as for `node`.
         unsafe { self.base.add(CLOCK_LINE).cast().as_ref() }
     }
 
+    /// Returns a worker's words.
+    ///
     /// # Panics
     /// If there is no such worker.
     pub fn worker(&self, worker: usize) -> &WorkerBlock {
@@ -447,11 +458,13 @@ impl Segment {
         unsafe { self.base.add(GPU_LINE).cast().as_ref() }
     }
 
+    /// Returns the messages that may have crashed a host.
     pub fn suspects(&self) -> &Suspects {
         // SAFETY: as for `node`.
         unsafe { self.base.add(SUSPECTS).cast().as_ref() }
     }
 
+    /// Returns the tenants' limits and usage.
     pub fn tenants(&self) -> &Tenants {
         // SAFETY: as for `node`.
         unsafe { self.base.add(TENANTS).cast().as_ref() }

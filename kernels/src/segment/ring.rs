@@ -24,11 +24,12 @@ use crate::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 pub trait Memory {
     /// Returns the number of slots, a power of two.
     fn capacity(&self) -> u64;
+    /// Returns a slot's lap word.
     fn lap(&self, slot: u64) -> &AtomicU32;
     /// Returns the count of messages that the reader is done with, since the ring's beginning.
     fn consumed(&self) -> &AtomicU64;
-    /// Runs `f` on the message in a slot to which the caller has exclusive access. If the memory has a framing of its own, the
-    /// pointer is valid only while `f` runs.
+    /// Runs `f` on the message in a slot to which the caller has exclusive access. If the memory reframes messages, the pointer is
+    /// valid only while `f` runs.
     fn with<R>(&self, slot: u64, f: impl FnOnce(NonNull<Header>) -> R) -> R;
 
     /// Writes a message into the slot of `index` and publishes it.
@@ -151,6 +152,7 @@ impl<M: Memory> Producer<M> {
         self.tail
     }
 
+    /// Returns the number of slots.
     pub fn capacity(&self) -> u64 {
         self.memory.capacity()
     }
@@ -198,6 +200,7 @@ impl<M: Memory> Consumer<M> {
         self.memory.present(index).then(|| self.memory.with(index & (self.memory.capacity() - 1), f))
     }
 
+    /// Returns whether the next message has yet to arrive.
     #[inline(always)]
     pub fn is_empty(&self) -> bool {
         !self.has(0)
@@ -222,7 +225,7 @@ impl<M: Memory> Consumer<M> {
     }
 }
 
-/// Keeps a word on a cache line (and a GPU's 128-byte sector pair) of its own.
+/// Keeps a word on a dedicated cache line, which is also a GPU's 128-byte sector pair.
 #[repr(align(128))]
 #[derive(Default)]
 pub struct Line<T>(pub T);
@@ -287,6 +290,7 @@ pub struct InboxEnd<M, P: std::ops::Deref<Target = Inbox<M>>> {
 }
 
 impl<M: Memory, P: std::ops::Deref<Target = Inbox<M>>> InboxEnd<M, P> {
+    /// Attaches to the reading end of an empty inbox.
     pub fn new(inbox: P) -> InboxEnd<M, P> {
         InboxEnd { inbox, head: 0, owed: 0 }
     }
@@ -304,6 +308,7 @@ impl<M: Memory, P: std::ops::Deref<Target = Inbox<M>>> InboxEnd<M, P> {
         Some(memory.with(slot, f))
     }
 
+    /// Returns whether the next message has yet to arrive.
     #[inline(always)]
     pub fn is_empty(&self) -> bool {
         !self.inbox.memory.present(self.head)

@@ -105,6 +105,7 @@ unsafe impl Send for LocalRing {}
 unsafe impl Sync for LocalRing {}
 
 impl LocalRing {
+    /// Allocates a ring with zeroed slots.
     pub fn new(slots: u32, slot_bytes: u32) -> LocalRing {
         let bytes = slots as usize * slot_bytes as usize;
         let mut memory: Vec<Line<[u64; 16]>> = Vec::new();

@@ -1,9 +1,9 @@
 //! Carries checkpoints between a device and its node. Each ring pair has two rings of bytes, one for each direction.
 //!
-//! The ring *up* carries a ring pair's part of a cut, as [records](crate::checkpoint). The ring *down* carries a new host's
-//! initial state. Each ring has one writer and one reader, and each of them has a counter that only it writes. A byte's position
-//! is its count modulo the ring's length. There is no framing, because records frame themselves. What a dead host leaves behind
-//! is never read, because the node clears all counters before it starts another.
+//! The ring *up* carries a ring pair's part of a cut, as [records](crate::checkpoint). The ring *down* carries a new host's initial
+//! state. Each ring has one writer and one reader, and each of them has a counter that only it writes. A byte's position is its
+//! count modulo the ring's length. There is no framing, because records frame themselves. A dead host's leftover bytes are never
+//! read, because the node clears all counters before it starts another.
 
 use std::ptr::NonNull;
 use std::sync::Arc;
@@ -16,7 +16,9 @@ use crate::segment::ring::Line;
 /// A ring pair's counters, all zero at the beginning of a term.
 #[repr(C)]
 pub struct StagingWords {
+    /// The host's counters.
     pub host: Line<HostWords>,
+    /// The node's counters.
     pub node: Line<NodeWords>,
 }
 
@@ -28,9 +30,9 @@ pub struct HostWords {
     pub written: AtomicU64,
     /// Bytes read from the downward ring.
     pub taken: AtomicU64,
-    /// The newest epoch for which this ring pair's part is completely written, and the value of `written` at the end of that
-    /// part.
+    /// The newest epoch for which this ring pair's part is completely written.
     pub epoch: AtomicU64,
+    /// The value of `written` at the end of that part.
     pub end: AtomicU64,
     /// The longest time that a worker of the ring pair paused for that cut, in nanoseconds.
     pub pause_ns: AtomicU64,

@@ -1,4 +1,4 @@
-//! Messages that may have ended their host, and how they are recognised again.
+//! Messages that may have crashed or stalled their host, and how they are recognised again.
 //!
 //! When a host stalls or crashes, its workers' words show which message each was handling. The next host is told which actors
 //! those messages were for, and records the identity of each message to them before it runs it. A message that ends a host twice
@@ -14,6 +14,7 @@ use crate::segment::{CAREFUL, SUSPECTS_MAX, Segment};
 /// A message that was being handled when its host ended. Zero means unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suspect {
+    /// The message's receiver.
     pub actor: ActorId,
     /// Its stamp. The stamp stays the same if the node resends the message, and changes if an actor produces it again.
     pub hlc: u64,

@@ -1,4 +1,4 @@
-//! What a device reports about itself while it runs, as laid out in the segment that it shares with the node.
+//! A device's telemetry, as it is laid out in the segment.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU32, AtomicU64};
@@ -7,13 +7,14 @@ use ringhold_actor::histogram::Histogram;
 
 use crate::gpu::nvml::Usage;
 
-/// What a worker reports about itself from inside its loop, including its heartbeat.
+/// The counters and the heartbeat that a worker publishes from its loop.
 #[repr(C, align(128))]
 pub struct Telemetry {
     /// [`Pulse`] as a number.
     pub pulse: AtomicU32,
     /// The type for the message being handled; the key is in `hand_key`.
     pub hand_type: AtomicU32,
+    /// The key of the actor whose message is being handled.
     pub hand_key: AtomicU64,
     /// Messages finished, each counted before the next is begun. This counter advances while a worker is healthy.
     pub finished: AtomicU64,
@@ -33,7 +34,9 @@ pub struct Telemetry {
     pub replies_unasked: AtomicU64,
     /// Actors that exist now.
     pub actors: AtomicU64,
+    /// Actors created.
     pub created: AtomicU64,
+    /// Actors freed.
     pub stopped: AtomicU64,
     /// Messages in the run queue and in spill lists now.
     pub queued: AtomicU64,
@@ -43,8 +46,9 @@ pub struct Telemetry {
     pub spilled_now: AtomicU64,
     /// Delayed messages that are waiting now.
     pub timers: AtomicU64,
-    /// Bytes of memory that the actor table holds, and how many of them actors once used and have freed.
+    /// The memory that the actor table holds.
     pub table_bytes: AtomicU64,
+    /// The part of `table_bytes` that actors once used and have freed.
     pub free_bytes: AtomicU64,
     /// Non-zero while the worker takes nothing from its ingress ring because its queue is past the high-water mark.
     pub throttled: AtomicU64,
@@ -71,12 +75,14 @@ pub struct Telemetry {
     pub from_future: AtomicU64,
 }
 
-/// What a worker did for one actor type.
+/// A worker's counters for one actor type.
 #[repr(C)]
 pub struct TypeCounts {
     /// Actors that exist now.
     pub actors: AtomicU64,
+    /// Messages handled.
     pub handled: AtomicU64,
+    /// Messages that ended in a fault.
     pub faults: AtomicU64,
     /// How long its handlers have run, as estimated from those that were timed.
     pub busy_ns: AtomicU64,
@@ -93,20 +99,24 @@ pub struct Timings {
     pub handlers: Histogram,
 }
 
-/// What a worker is doing. A parked worker is healthy. A busy one is healthy as long as `finished` advances.
+/// A worker's activity. A parked worker is healthy. A busy one is healthy as long as `finished` advances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Pulse {
+    /// The worker has not started yet.
     Starting = 0,
     /// Nothing queued; parked or about to be.
     Idle = 1,
+    /// The worker is running messages.
     Busy = 2,
+    /// The worker has exited.
     Stopped = 3,
     /// Paused for a cut until all workers have paused. The worker is healthy, but not idle.
     Waiting = 4,
 }
 
 impl Pulse {
+    /// Returns the pulse with this number.
     pub fn from_u32(value: u32) -> Pulse {
         match value {
             1 => Pulse::Idle,
@@ -132,6 +142,7 @@ pub struct GpuLine {
 }
 
 impl GpuLine {
+    /// Publishes the GPU's current usage.
     pub fn write(&self, usage: &Usage) {
         self.uuid[0].store((usage.uuid >> 64) as u64, Relaxed);
         self.uuid[1].store(usage.uuid as u64, Relaxed);
@@ -155,6 +166,7 @@ impl GpuLine {
         self.values.iter().for_each(|word| word.store(0, Relaxed));
     }
 
+    /// Counts an error that the GPU has reported.
     pub fn count_xid(&self) {
         self.xids.fetch_add(1, Relaxed);
     }

@@ -36,8 +36,9 @@ struct Words {
 }
 const _: () = assert!(size_of::<Words>() == 64 && std::mem::offset_of!(Traces, records) == 128);
 
-/// What a device reports about a traced message. Messages are identified by their [span](ringhold_actor::message::Header::span).
+/// An event of a traced message. Messages are identified by their [span](ringhold_actor::message::Header::span).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the variants' documentation describes their fields")]
 pub enum Event {
     /// A handler has run.
     Handled(Handled),
@@ -49,17 +50,24 @@ pub enum Event {
     Logged { actor: ActorId, stamp: Hlc, line: LogLine },
 }
 
+/// A run of a handler for a traced message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Handled {
+    /// The message's span.
     pub span: u64,
+    /// The message's receiver.
     pub to: ActorId,
+    /// Whether the message was an ask.
     pub asked: bool,
+    /// Whether the handler faulted.
     pub fault: bool,
+    /// The worker that ran the handler.
     pub worker: u32,
     /// The message's stamp, which holds the time at which it was sent or reached the node.
     pub sent: Hlc,
-    /// Nanoseconds since the Unix epoch.
+    /// When the handler began, in nanoseconds since the Unix epoch.
     pub begun_ns: u64,
+    /// When the handler returned.
     pub ended_ns: u64,
 }
 

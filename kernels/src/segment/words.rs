@@ -15,7 +15,7 @@ pub const STOP_AT_ONCE: u32 = 2;
 /// The words the node writes.
 #[repr(C, align(128))]
 pub struct NodeLine {
-    /// Non-zero tells the host to finish what is queued and end. [`STOP_AT_ONCE`] tells it to abandon what is queued.
+    /// Non-zero tells the host to finish its queued messages and exit. [`STOP_AT_ONCE`] tells it to abandon them.
     pub stop: AtomicU32,
     /// Non-zero while the node waits for its bell: the number of messages from one worker that it waits for.
     pub parked: AtomicU32,
@@ -38,13 +38,14 @@ pub struct NodeLine {
     /// cut is requested.
     pub switch: AtomicU64,
     /// Non-zero while the node itself has asks pending. A worker then accepts messages even if its queue is past the high-water
-    /// mark, because the queue may never shrink by itself.
+    /// mark, because the queue may never shrink otherwise.
     pub asks: AtomicU32,
 }
 
 /// The words the device host writes.
 #[repr(C, align(128))]
 pub struct DeviceLine {
+    /// The process id of the device host.
     pub pid: AtomicU32,
     /// The term of the host whose workers are all up. It is smaller than the node's term while a host starts.
     pub running_term: AtomicU32,
@@ -115,20 +116,27 @@ const _: () = assert!(size_of::<ClockLine>() == 128 && CLOCK_LINE + size_of::<Cl
 pub struct Suspects {
     /// The number of entries, combined with the [`CAREFUL`] flag.
     pub count: AtomicU64,
+    /// The suspects. Only the first `count` are valid.
     pub entries: [SuspectWords; SUSPECTS_MAX],
 }
 const _: () = assert!(std::mem::offset_of!(Suspects, entries) == 8, "as `kernel.cuh` reads them");
 
-/// [`Suspect`](crate::segment::suspects::Suspect).
+/// The encoding of a [`Suspect`](crate::segment::suspects::Suspect).
 #[repr(C)]
 pub struct SuspectWords {
+    /// The receiver's key.
     pub key: AtomicU64,
+    /// The receiver's type.
     pub type_id: AtomicU32,
+    /// Non-zero if the message must not be run.
     pub condemned: AtomicU32,
+    /// The message's stamp.
     pub hlc: AtomicU64,
+    /// The message's hash.
     pub hash: AtomicU64,
 }
 
+/// The maximum number of suspects.
 pub const SUSPECTS_MAX: usize = 16;
 
 /// A flag in [`Suspects::count`]: the previous host ended through its own fault. A ring kernel then starts by running one message
@@ -151,11 +159,13 @@ const _: () = assert!(SUSPECTS + size_of::<Suspects>() <= TENANTS && TENANTS + s
 /// A tenant's usage of a device, counted from the start of its host, and the tenant's limits.
 #[repr(C)]
 pub struct OfTenant {
+    /// The number of the tenant's actors.
     pub actors: AtomicU64,
     /// The memory that these actors use.
     pub bytes: AtomicU64,
-    /// The node writes this limit and the next.
+    /// The limit on `actors`. Written by the node.
     pub actors_max: AtomicU64,
+    /// The limit on `bytes`. Written by the node.
     pub bytes_max: AtomicU64,
 }
 
@@ -186,7 +196,9 @@ pub struct WorkerBlock {
     pub egress_consumed: Line<AtomicU64>,
     /// Non-zero while the worker waits for its bell. Set by the worker, cleared by the side that rings.
     pub parked: Line<AtomicU32>,
+    /// The worker's counters.
     pub telemetry: Telemetry,
+    /// The worker's histograms.
     pub timings: Timings,
 }
 

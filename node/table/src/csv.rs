@@ -16,7 +16,7 @@ pub(crate) fn write_line<T>(items: &[T], out: &mut Vec<u8>, mut write_cell: impl
     out.push(b'\n');
 }
 
-/// Appends text so that a spreadsheet takes it for text. Empty text is quoted, which tells it from null.
+/// Appends text so that a spreadsheet treats it as text. Empty text is quoted, to distinguish it from null.
 pub(crate) fn write_text(text: &str, out: &mut Vec<u8>) {
     let is_formula = is_formula(text);
     // Some spreadsheets also split at semicolons and tabs, and would find a formula behind one.

@@ -1,4 +1,4 @@
-//! What is wrong with a filter, an order or a list of columns, and where.
+//! Errors in a filter, an order or a list of columns, with their positions.
 
 use std::fmt;
 
@@ -6,17 +6,17 @@ use std::fmt;
 const CONTEXT_CHARS: usize = 40;
 const WHAT_CHARS_MAX: usize = 400;
 
-/// Why a text is not a filter, an order or a list of columns.
+/// Why a text is not a valid filter, order or list of columns.
 ///
-/// It is displayed in three lines: what is wrong, the text around the place, and a caret under the place. They are short
-/// whatever the text, and have no characters that control a terminal.
+/// It is displayed in three lines: the problem, the surrounding text, and a caret under the position. The lines are always short,
+/// and contain no terminal control characters.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Error {
     /// The whole text.
     pub text: String,
-    /// The place, in bytes from the start of the text.
+    /// The position of the error, in bytes from the start of the text.
     pub at: usize,
-    /// What is wrong there, and what to write instead.
+    /// The problem, and how to correct it.
     pub what: String,
 }
 
@@ -51,7 +51,7 @@ fn shortened(text: &str, chars_max: usize) -> String {
     text.chars().take(chars_max).map(printable).chain(ellipsis).collect()
 }
 
-/// Replaces what would move a terminal's cursor, or is invisible, or changes the direction of writing.
+/// Replaces a character that moves a terminal's cursor, is invisible, or changes the direction of writing.
 fn printable(c: char) -> char {
     match c {
         _ if c.is_whitespace() => ' ',

@@ -1,12 +1,14 @@
 //! Actors as the rows of a table: filters, sorting, columns, CSV, JSON and Arrow.
 //!
-//! This crate knows a state's layout and nothing of where rows come from, so that node and client use the same code. Each parses
-//! the same texts against the same state type, and [`state_hash`] tells whether they have the same one.
+//! This crate depends only on a state's layout, not on the source of the rows, so nodes and clients share it. Both parse the same
+//! texts, and [`state_hash`] verifies that they use the same state type.
 //!
-//! Read [`Filter`] and [`Selection`] first. A node tests each [`Row`] with the one and packs it with the other. A client puts the
-//! packed bytes into [`Rows`], and reads them as JSON, CSV or [`Columns`]. `docs/filters.md` is the reference of the texts.
+//! Read [`Filter`] and [`Selection`] first. A node tests each [`Row`] with the filter and packs it with the selection. A client
+//! puts the packed bytes into [`Rows`], and reads them as JSON, CSV or [`Columns`]. `docs/filters.md` describes the syntax.
 
-// The code that `#[actor]` generates names its runtime so.
+#![deny(missing_docs)]
+
+// The code that `#[actor]` generates refers to its runtime as `ringhold`.
 #[cfg(test)]
 extern crate ringhold_actor as ringhold;
 
@@ -35,11 +37,12 @@ pub use order::Order;
 pub use rows::Rows;
 pub use selection::Selection;
 
-/// One actor, as a checkpoint has it.
+/// One actor, as it is stored in a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row<'a> {
+    /// The actor's key.
     pub key: Key,
-    /// How many messages it has handled, those that faulted included.
+    /// How many messages the actor has handled, including faults.
     pub handled: u64,
     /// How many times its handler has faulted.
     pub faults: u32,
@@ -52,7 +55,7 @@ pub fn state_hash(state: &Type) -> u64 {
     state.layout_hash()
 }
 
-/// Returns the `N` bytes at an offset that a layout has given.
+/// Returns the `N` bytes at an offset.
 #[inline]
 fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     *bytes[at..].first_chunk().expect("a value has as many bytes as its type")
@@ -76,7 +79,7 @@ fn text_at(bytes: &[u8], at: usize, capacity: usize) -> &[u8] {
     &text[..text.iter().position(|byte| *byte == 0).unwrap_or(capacity)]
 }
 
-/// Returns whether the `ActorId` at this offset is that of no actor. Its last four bytes are padding.
+/// Returns whether the `ActorId` at this offset is empty. Its last four bytes are padding.
 #[inline]
 fn is_no_actor(bytes: &[u8], at: usize) -> bool {
     bytes_at::<12>(bytes, at) == [0; 12]

@@ -12,7 +12,7 @@ pub(crate) struct Number {
 }
 
 impl Number {
-    /// Reads `12`, `1_000`, `0.5`, `1e6` or `0xff`. The error says what is wrong.
+    /// Reads `12`, `1_000`, `0.5`, `1e6` or `0xff`. The error describes the problem.
     pub fn parse(text: &str, is_negative: bool) -> Result<Number, String> {
         let wrong = || format!("`{}` is not a number: write it like 1_000, 0.5, 1e6 or 0xff", excerpt(text));
         let plain = text.replace('_', "").to_ascii_lowercase();
@@ -30,7 +30,7 @@ impl Number {
         Ok(Number { is_negative, digits, exponent: i32::from(exponent) - fraction.len() as i32 })
     }
 
-    /// Returns the greatest integer that is not above it, and whether a fraction remains. It saturates far beyond 64 bits.
+    /// Returns the greatest integer that is not above the number, and whether a fraction remains. It saturates far beyond 64 bits.
     pub fn floor(&self) -> (i128, bool) {
         let places = self.exponent.min(0).unsigned_abs() as usize;
         let (whole, fraction) = self.digits.split_at(self.digits.len().saturating_sub(places));
@@ -42,7 +42,7 @@ impl Number {
         (if self.is_negative { -magnitude - i128::from(has_fraction) } else { magnitude }, has_fraction)
     }
 
-    /// Returns it as an integer, if it is one.
+    /// Returns the number as an integer, if it has no fraction.
     pub fn whole(&self) -> Option<i128> {
         let (floor, has_fraction) = self.floor();
         (!has_fraction).then_some(floor)

@@ -39,7 +39,7 @@ impl Order {
     /// Compiles an order for rows with this state.
     ///
     /// # Errors
-    /// If the text is blank, names what the state does not have or what has no order, or needs a sort key of more than 1 KiB.
+    /// If the text is blank, names a field that is unknown or cannot be sorted, or needs a sort key of more than 1 KiB.
     pub fn parse(text: &str, state: &Type) -> Result<Order, Error> {
         let mut tokens = Tokens::new(text, "the sort order", "_handled desc")?;
         let mut order = Order { terms: Vec::new(), key_bytes: size_of::<u64>() };

@@ -36,8 +36,8 @@ enum Format {
 }
 
 impl Reader {
-    /// Enters every `Option` at the end of the path, and returns the reader of what is in it. The error says which part of the
-    /// value could be `used` (compared, sorted) instead.
+    /// Enters every `Option` at the end of the path, and returns a reader for the innermost value. The error names a part of the
+    /// value that can be `used` (compared, sorted) instead.
     pub fn new(path: &mut Path, used: &str) -> Result<Reader, String> {
         while path.enter_option() {}
         let format = match (path.source, &path.kind) {

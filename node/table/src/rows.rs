@@ -28,18 +28,22 @@ impl Rows {
         bytes.len().is_multiple_of(selection.row_bytes()).then_some(Rows { selection, bytes })
     }
 
+    /// Returns the number of rows.
     pub fn len(&self) -> usize {
         self.bytes.len() / self.selection.row_bytes()
     }
 
+    /// Returns whether there are no rows.
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
+    /// Returns the selection that the rows were packed for.
     pub fn selection(&self) -> &Arc<Selection> {
         &self.selection
     }
 
+    /// Returns the packed rows.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -69,7 +73,7 @@ impl Rows {
         for packed in self.bytes.chunks_exact(self.selection.row_bytes()) {
             csv::write_line(&self.selection.columns, out, |column, out| {
                 match (Cell::read(column, packed, names, &mut name), &column.kind) {
-                    // A file without `_key` must still say which actor a line is about.
+                    // A file without `_key` must still identify each line's actor.
                     (Cell::Json(Value::Null), Kind::Name) => csv::write_text(&key_at(packed, 0).to_string(), out),
                     (cell, _) => cell.write_csv(out),
                 }

@@ -39,13 +39,13 @@ pub struct Selection {
     row_bytes: usize,
 }
 
-/// Where a packed row has a column.
+/// The location of a column in a packed row.
 #[derive(Clone, Debug)]
 pub(crate) struct PackedColumn {
     pub name: String,
     pub kind: Kind,
     offset: usize,
-    /// Whether the byte before the value tells if there is one.
+    /// Whether a byte before the value indicates its presence.
     is_optional: bool,
 }
 
@@ -55,7 +55,7 @@ impl Selection {
     /// `None` selects whole rows: `_key`, `_name`, `_handled`, `_faults` and all fields.
     ///
     /// # Errors
-    /// If the text is blank, names what the state does not have, or names a column twice.
+    /// If the text is blank, names an unknown field, or names a column twice.
     pub fn parse(columns: Option<&str>, state: &Type) -> Result<Selection, Error> {
         let Some(text) = columns else {
             let own = Path::own_columns().filter(|own| !matches!(own.kind, Kind::Shard));
@@ -78,7 +78,7 @@ impl Selection {
         self.row_bytes
     }
 
-    /// Appends the key and what the columns need of a row. A whole row is its key, handled, faults and state.
+    /// Appends the key and the selected parts of a row. A whole row is its key, handled, faults and state.
     ///
     /// # Panics
     /// If the row's state is shorter than the type that the selection was compiled for.

@@ -9,7 +9,7 @@ const TEXT_BYTES_MAX: usize = 4096;
 /// Longer symbols precede their prefixes.
 const SYMBOLS: [&str; 17] = ["==", "!=", "<>", "<=", ">=", "=", "<", ">", "(", ")", "[", "]", ",", ".", "-", "+", "*"];
 
-/// What other languages have, and what to write here.
+/// Operators of other languages, each with its equivalent here.
 const FOREIGN: [(&str, &str); 9] = [
     ("&&", "and"),
     ("&", "and"),
@@ -29,7 +29,7 @@ pub(crate) enum Token<'a> {
     Backticked(&'a str),
     /// Text in single or double quotes, without them.
     Text(String),
-    /// What begins like a number, without a sign. It is checked where it is used.
+    /// A token that starts like a number, without a sign. It is validated where it is used.
     Number(&'a str),
     Symbol(&'static str),
     End,
@@ -100,7 +100,7 @@ impl<'a> Tokens<'a> {
         Error::new(self.text, at, what.as_ref())
     }
 
-    /// Returns the error for a next token that is not what the grammar wants.
+    /// Returns the error for an unexpected next token.
     pub fn expected(&self, wanted: &str) -> Error {
         let found = match self.peek() {
             Token::End => return self.error(self.at(), format!("the text ends too early: expected {wanted}")),

@@ -1,4 +1,4 @@
-//! What an actor is: the trait that `#[ringhold::actor]` implements, and what a handler can do.
+//! The trait that `#[ringhold::actor]` implements, and the context through which a handler acts.
 
 use crate::asker::Asker;
 use crate::former::Former;
@@ -11,25 +11,30 @@ use crate::plain::Plain;
 use crate::queue::Streak;
 use crate::schema::Schema;
 
-/// An actor type. `#[ringhold::actor]` on a module makes a unit struct `Actor` in it that implements this.
+/// An actor type. `#[ringhold::actor]` adds a unit struct `Actor` to its module, which implements this trait.
 pub trait Actor: Send + Sync + 'static {
+    /// The state of one actor. A new actor's state is all zeros.
     type State: Plain;
+    /// The enum of the messages that the actor handles.
     type Message: Plain + MessageOf<Actor = Self>;
+    /// The enum of the actor's replies.
     type Reply: Plain;
 
     /// The registered name.
     const NAME: &'static str;
+    /// The id that is derived from the name.
     const TYPE: TypeId = TypeId::of(Self::NAME);
     /// The name of the module, by which other modules' device code refers to this one.
     const MODULE: &'static str;
     /// Whether a handler can fault. If it cannot, nothing is recorded to undo its sends.
     const CAN_FAULT: bool;
+    /// How many GPU threads run one handler.
     const THREADS_PER_ACTOR: u32;
-    /// Stack that its handler may need for large values, beyond what any thread has.
+    /// The additional stack that the handler may need for large values.
     const STACK_BYTES: usize = 0;
-    /// Bytes that each actor has after its state in a ring kernel, for undoing faults.
+    /// The extra bytes that a ring kernel stores after each actor's state, to undo faults.
     const CUDA_SPARE_BYTES: usize = 0;
-    /// Grows when state, messages or replies change.
+    /// The version of the layout. Increase it when the state, messages or replies change.
     const VERSION: u32 = 1;
     /// The texts of the lines that its handler logs.
     const LOG_LINES: &'static [&'static str] = &[];
@@ -46,22 +51,24 @@ pub trait Actor: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Runs one message. After a fault the state is as before, and the caller undoes what was done through `ctx`.
+    /// Handles one message. After a fault the state is unchanged, and the caller undoes the effects that were made through `ctx`.
     fn handle(state: &mut Self::State, message: Self::Message, ctx: &mut Context<'_>) -> Handled;
 }
 
-/// A message enum knows its actor, so that a send needs no more than an id and a message.
+/// Links a message enum to its actor type, so that a send needs only an id and a message.
 pub trait MessageOf: Plain {
+    /// The actor type that handles these messages.
     type Actor: Actor<Message = Self>;
 }
 
 /// The result of running a handler.
 pub type Handled = Result<(), Fault>;
 
-/// Why a handler could not go on. The message then has had no effect: state, sends and reply are undone.
+/// An error that aborted a handler. The message has no effect: state changes, sends and the reply are undone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind} at line {line}")]
 pub struct Fault {
+    /// The kind of error.
     pub kind: FaultKind,
     /// The line of the actor's source file.
     pub line: u32,
@@ -71,15 +78,18 @@ pub struct Fault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[repr(u8)]
 pub enum FaultKind {
+    /// An integer was divided by zero.
     #[error("division by zero")]
     DivisionByZero = 1,
+    /// An array index was negative or too large.
     #[error("index out of bounds")]
     IndexOutOfBounds = 2,
+    /// `clamp` was called with a lower bound above the upper bound, or with NaN as a bound.
     #[error("clamp with a lower bound above the upper bound")]
     ClampBounds = 3,
 }
 
-/// What a handler can do besides changing its state. Nothing here blocks or fails.
+/// A handler's interface for replying, sending and logging. No method blocks or fails.
 pub struct Context<'a> {
     /// The header of the running message. Its receiver is this actor.
     header: &'a Header,
@@ -87,7 +97,7 @@ pub struct Context<'a> {
     /// How many timers the handler has made.
     pub(crate) timers: u64,
     dice: Dice<'a>,
-    /// It is here and not in the outbox, so that the compiler removes it from a handler that sends once.
+    /// Kept here and not in the outbox, so that the optimizer can remove it from a handler that sends only once.
     streak: Streak,
 }
 
@@ -123,9 +133,9 @@ impl<'a> Context<'a> {
         self.outbox.now.0
     }
 
-    /// Draws a random number. The numbers depend on the actor's id, on how many messages it has had since it began, and on this
-    /// message, and on nothing else: they are the same on every device, and when the message is run again after a crash. They are
-    /// predictable, so they are no secrets.
+    /// Draws a random number. The numbers depend only on the actor's id, the number of messages that it has handled, and this
+    /// message. So they are the same on every device, and when the message is replayed after a crash. They are predictable: do not
+    /// use them as secrets.
     #[inline]
     pub fn random(&mut self) -> u64 {
         self.dice.draw(self.header.to())
@@ -142,9 +152,9 @@ impl<'a> Context<'a> {
         self.outbox.hand_on(self.header, to, &message);
     }
 
-    /// Takes the right to answer the asker, to use it later or pass it to another actor. The result is empty if the message is
-    /// not an ask, or already has a reply. If the handler returns without answering the asker, keeping it in the state or sending
-    /// it on, the asker is told so.
+    /// Takes the right to answer the asker, to use it later or pass it to another actor. The result is empty if the message is not
+    /// an ask, or already has a reply. If the handler returns without answering the asker, keeping it in the state or sending it
+    /// on, the ask fails with `NoReply`.
     pub fn asker<A: Actor>(&mut self) -> Asker<A> {
         Asker::new(self.outbox.take_asker(self.header))
     }
@@ -154,7 +164,7 @@ impl<'a> Context<'a> {
         self.outbox.answer(self.header.to(), asker.id(), (Kind::Reply, None), &reply.to_bytes());
     }
 
-    /// Sends a message. It never fails here: what cannot be delivered goes to the dead-letter queue.
+    /// Sends a message. This call never fails: an undeliverable message goes to the dead-letter queue.
     #[inline(always)]
     pub fn send<M: MessageOf>(&mut self, to: ActorId, message: M) {
         self.outbox.send(&mut self.streak, self.header.to(), to, &message);
@@ -171,7 +181,7 @@ impl<'a> Context<'a> {
         self.outbox.log(line);
     }
 
-    /// Frees this actor when the handler returns: the next message finds a new one, its state zero.
+    /// Frees this actor when the handler returns. The next message creates a new actor with a zeroed state.
     #[inline(always)]
     pub fn stop(&mut self) {
         self.outbox.stop();

@@ -1,7 +1,7 @@
-//! The right to answer an ask. The actor that was asked can hand it on, or keep it for later.
+//! The right to answer an ask, which an actor can forward or keep for later.
 //!
-//! An ask that was handed on is a tell with the asker appended to its message. The answer goes to the gateway of the device that
-//! has the actor that was asked first, because the client waits there. It is a tell to the type [`ANSWERS`], which has no actors,
+//! A forwarded ask is a tell with the asker appended to its message. The answer goes to the gateway of the device that owns the
+//! actor that was asked first, because the client waits there. The answer is a tell to the type [`ANSWERS`], which has no actors,
 //! in that actor's shard. A trailer after the reply holds the kind of answer and its recipient. So both travel like any other
 //! message between actors, with the same ordering and the same behaviour on failures.
 
@@ -28,7 +28,7 @@ impl<A> Asker<A> {
         self.0
     }
 
-    /// Returns whether it stands for an asker.
+    /// Returns whether this value holds an asker, and is not empty.
     #[inline(always)]
     pub fn is_waiting(self) -> bool {
         is_waiting(self.0)
@@ -83,8 +83,8 @@ unsafe impl<A: Actor> Plain for Asker<A> {
 /// A type that no actor has. Messages to it are for a gateway.
 pub const ANSWERS: TypeId = TypeId(u32::MAX);
 
-/// The size of the trailer that follows the message of an ask that was handed on, and the reply in an answer.
-pub const BEHIND_BYTES: usize = 12;
+/// The size of the trailer that follows the message of a forwarded ask, and the reply in an answer.
+pub const TRAILER_BYTES: usize = 12;
 
 /// Returns the asker that waits for the answer to this client's ask.
 pub(crate) fn of_client(asked: &Header) -> ActorId {
@@ -95,16 +95,16 @@ pub(crate) fn is_waiting(asker: ActorId) -> bool {
     (1..=SHARDS as u32).contains(&asker.type_id.0)
 }
 
-/// Returns the trailer to append to a message in order to hand an ask on.
-pub(crate) fn behind_message(asker: ActorId) -> [u8; BEHIND_BYTES] {
-    let mut behind = [0; BEHIND_BYTES];
+/// Returns the trailer to append to the message of a forwarded ask.
+pub(crate) fn encode_trailer(asker: ActorId) -> [u8; TRAILER_BYTES] {
+    let mut behind = [0; TRAILER_BYTES];
     behind[..8].copy_from_slice(&asker.key.0.to_le_bytes());
     behind[8..].copy_from_slice(&asker.type_id.0.to_le_bytes());
     behind
 }
 
 /// Decodes the asker from a message's trailer.
-pub fn read_behind(behind: &[u8; BEHIND_BYTES]) -> ActorId {
+pub fn decode_trailer(behind: &[u8; TRAILER_BYTES]) -> ActorId {
     let [k0, k1, k2, k3, k4, k5, k6, k7, t0, t1, t2, t3] = *behind;
     ActorId::new(
         TypeId(u32::from_le_bytes([t0, t1, t2, t3])),
@@ -140,7 +140,7 @@ pub fn mark_answer(payload: &mut [u8], version: Option<u32>) -> bool {
 
 /// Replaces the reply in an answer message with an error.
 pub fn fail_answer(payload: &[u8], why: Reason) -> Vec<u8> {
-    let mut behind = payload[payload.len().saturating_sub(BEHIND_BYTES)..].to_vec();
+    let mut behind = payload[payload.len().saturating_sub(TRAILER_BYTES)..].to_vec();
     if let Some([kind, reason, _, _]) = behind.last_chunk_mut() {
         (*kind, *reason) = (Kind::Error as u8, why as u8);
     }
@@ -150,10 +150,10 @@ pub fn fail_answer(payload: &[u8], why: Reason) -> Vec<u8> {
 /// Decodes an answer message into the client's answer. Except for its type, the sender appears to be the actor that was asked
 /// first.
 pub fn read_answer<'a>(header: &Header, payload: &'a [u8]) -> Option<(Header, &'a [u8])> {
-    let (reply, behind) = payload.split_last_chunk::<BEHIND_BYTES>()?;
+    let (reply, behind) = payload.split_last_chunk::<TRAILER_BYTES>()?;
     let [.., kind, reason, _, _] = *behind;
     let kind = Kind::from_u8(kind).filter(|kind| matches!(kind, Kind::Reply | Kind::Error))?;
-    let to = ActorId::new(TypeId::CLIENT, read_behind(behind).key);
+    let to = ActorId::new(TypeId::CLIENT, decode_trailer(behind).key);
     let from = ActorId::new(header.from().type_id, header.to().key);
     let answer = Header::new(kind, to, from, reply.len(), Hlc(header.hlc));
     let answer = match Reason::from_u8(reason) {
@@ -164,7 +164,7 @@ pub fn read_answer<'a>(header: &Header, payload: &'a [u8]) -> Option<(Header, &'
 }
 
 impl Header {
-    /// Returns whether this is for the gateway of the device that has the shard, rather than for an actor: see [`read_answer`].
+    /// Returns whether this is for the gateway of the device that owns the shard, rather than for an actor: see [`read_answer`].
     pub fn is_for_gateway(&self) -> bool {
         self.to().type_id == ANSWERS
     }
@@ -174,6 +174,7 @@ impl Header {
         Header::new(Kind::Reply, asked.from(), asked.to(), 0, stamp).with_reason(Reason::NoReply)
     }
 
+    /// Returns whether this is the notice that the answer to an ask may come later, and from any actor.
     pub fn is_handed_on(&self) -> bool {
         self.is(Kind::Reply) && self.reason() == Some(Reason::NoReply)
     }
@@ -189,7 +190,7 @@ mod tests {
             let (actor, client) = (ActorId::new(TypeId(7), Key(key)), ActorId::new(TypeId::CLIENT, Key(key << 32 | 5)));
             let asker = of_client(&Header::new(Kind::Ask, actor, client, 0, Hlc(1)));
             assert!(is_waiting(asker) && !is_waiting(client));
-            assert_eq!(read_behind(&behind_message(asker)), asker);
+            assert_eq!(decode_trailer(&encode_trailer(asker)), asker);
             let other = ActorId::new(TypeId(9), Key(1));
             let (header, payload) = answer(other, asker, (Kind::Error, Some(Reason::NoReply)), b"text", Hlc(2));
             assert_eq!(shard_of(header.to().key), shard_of(actor.key));

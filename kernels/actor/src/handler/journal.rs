@@ -1,9 +1,10 @@
-//! The old values of what a handler writes, from which a fault is undone.
+//! The undo journal: the old values that a handler overwrites, which are restored after a fault.
 //!
-//! The macro says which writes are saved (`kernels/compiler/src/undo/`). `kernels/cuda/journal.cuh` is the same for ring kernels.
+//! The compiler decides which writes are saved (`kernels/compiler/src/undo/`). `kernels/cuda/journal.cuh` is the counterpart for
+//! ring kernels.
 //!
-//! Entries are appended until they take as much as the state. From then on each byte of the state is saved at most once, in a
-//! shadow of it. So a journal never takes much more than three times the largest state, however long a handler loops.
+//! Entries are appended until they are as large as the state. After that, each byte of the state is saved at most once, in a shadow
+//! copy. So a journal never takes much more than three times the largest state, however long a handler loops.
 
 use std::mem::MaybeUninit;
 use std::ops::Range;
@@ -14,18 +15,19 @@ use crate::plain::Plain;
 /// Padding is saved with the rest.
 type Byte = MaybeUninit<u8>;
 
-/// Behind the bytes of an entry: their offset in the state and their count, a `u32` each.
+/// The size of an entry's trailer: the offset of its bytes in the state and their count, each a `u32`.
 const TRAILER_BYTES: usize = 8;
-/// Entries may take this much where the state is smaller.
+/// The entries may exceed the size of the state by this many bytes.
 const ENTRIES_BYTES_MIN: usize = 16 << 10;
-/// Places of more than a KiB are looked up before they are saved, among so many others: loops save the same arrays again.
+/// Loops save the same arrays repeatedly. So the first `LARGE_MAX` places of at least this size are remembered, and saved only
+/// once.
 const LARGE_BYTES_MIN: usize = 1025;
 const LARGE_MAX: usize = 8;
 
-/// See the module's documentation. A worker has one, for all its handlers.
+/// An undo journal. Each worker has one, which all its handlers use.
 #[derive(Default)]
 pub struct Journal {
-    /// Where the state lies.
+    /// The address of the state.
     address: usize,
     state_bytes: usize,
     /// The entries are the first `used` bytes.
@@ -33,7 +35,8 @@ pub struct Journal {
     used: usize,
     large: [Range<usize>; LARGE_MAX],
     large_count: usize,
-    /// The entries were full. Then the next two say of each byte of the state whether it is saved, and as what.
+    /// Whether the entries have overflowed. `is_shadowed` then marks the saved bytes of the state, and `shadow` holds their old
+    /// values.
     has_shadow: bool,
     is_shadowed: Vec<bool>,
     shadow: Vec<Byte>,
@@ -75,7 +78,7 @@ impl Journal {
         true
     }
 
-    /// Whether all of a large place has been saved before. If not, it counts as saved from now on.
+    /// Returns whether all of a large place is already saved. If not, records it as saved.
     fn has_large(&mut self, place: Range<usize>) -> bool {
         let has =
             self.large[..self.large_count].iter().any(|saved| saved.start <= place.start && place.end <= saved.end);
@@ -134,7 +137,7 @@ impl Journal {
         (self.large_count, self.has_shadow) = (0, false);
     }
 
-    /// Gives every byte that was saved the value that it had when it was first saved.
+    /// Restores every saved byte to its oldest saved value.
     #[cold]
     fn undo(&self, state: &mut [Byte]) {
         if !self.has_shadow {
@@ -162,10 +165,11 @@ fn newest_first(mut entries: &[Byte]) -> impl Iterator<Item = (usize, &[Byte])> 
 }
 
 impl Context<'_> {
-    /// Runs a handler with a journal. After a fault, puts back what it has saved there.
+    /// Runs a handler with a journal. After a fault, restores the values that the handler saved.
     ///
     /// # Safety
-    /// With what was saved put back, and what the caller puts back itself, the state is a value of its type.
+    /// Once the saved values are restored, together with those that the caller restores, the state must be a valid value of its
+    /// type.
     #[doc(hidden)]
     #[inline(always)]
     pub unsafe fn journaled<S: Plain>(
@@ -177,7 +181,7 @@ impl Context<'_> {
         journal.begin(std::ptr::from_mut(state).addr(), size_of::<S>());
         let handled = handler(state, self, &mut journal);
         if handled.is_err() {
-            // SAFETY: these are the bytes of `state`; what they become is the caller's.
+            // SAFETY: these are the bytes of `state`, and the caller guarantees that the restored value is valid.
             journal.undo(unsafe { std::slice::from_raw_parts_mut(std::ptr::from_mut(state).cast(), size_of::<S>()) });
         }
         self.outbox.journal = Some(journal);

@@ -5,17 +5,20 @@
 
 use crate::plain::Plain;
 
-/// The most values in a line.
+/// The maximum number of values in a line.
 pub const VALUES_MAX: usize = 3;
-/// The most lines that one run of a handler can log, and that a worker can log in a millisecond. Further lines are dropped.
+/// The maximum number of lines that one run of a handler can log. Further lines are dropped.
 pub const LINES_PER_RUN: usize = 4;
+/// The maximum number of lines that a worker can log in a millisecond. Further lines are dropped.
 pub const LINES_PER_MS: u32 = 16;
 
 /// A line without its text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogLine {
-    /// The line's index among those of the actor's type. Above that, three bits for each value give the value's kind.
+    /// The low bits hold the line's index among the actor type's lines. Above them, three bits for each value hold the value's
+    /// kind.
     pub which: u32,
+    /// The values, encoded by [`Logged::word`].
     pub values: [u64; VALUES_MAX],
 }
 
@@ -24,7 +27,9 @@ const PLACE_BITS: u32 = 12;
 
 /// A value that can be logged. It is encoded as in `word_of` of `kernels/cuda/log_line.cuh`.
 pub trait Logged {
+    /// The three-bit code of the value's kind.
     const KIND: u32;
+    /// Encodes the value as 64 bits.
     fn word(self) -> u64;
 }
 
@@ -57,6 +62,7 @@ impl Logged for f64 {
 }
 
 impl LogLine {
+    /// Creates the line with this index, without values.
     pub fn new(place: u32) -> LogLine {
         LogLine { which: place, ..LogLine::default() }
     }

@@ -1,4 +1,4 @@
-//! Where a handler's effects go before they leave the worker.
+//! Buffers a handler's effects before they leave the worker.
 //!
 //! Every effect of a handler, except changes to its state, goes here so that a fault can undo it. The outbox marks the ends of
 //! its queues when the handler begins, and truncates them to these marks after a fault.
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::journal::Journal;
 use crate::actor::{Actor, MessageOf};
-use crate::asker::{self, BEHIND_BYTES};
+use crate::asker::{self, TRAILER_BYTES};
 use crate::hlc::Hlc;
 use crate::id::{ActorId, Key, TypeId};
 use crate::log_line::{LINES_PER_RUN, LogLine};
@@ -17,8 +17,8 @@ use crate::queue::{Mark, Queue, Streak};
 
 pub use crate::id::{SHARDS, shard_of};
 
-/// How many messages a worker traces in a millisecond, and how many of those that one handler sends. Further messages stay
-/// untraced, so that a message with a large fan-out cannot slow the device down.
+/// The maximum number of traced messages per worker and millisecond, and per run of a handler. Further messages stay untraced, so
+/// that a message with a large fan-out cannot slow the device down.
 pub const TRACED_PER_MS: u32 = 64;
 /// Only one in this many of the delayed messages that traced handlers send is traced, because such chains often never end.
 pub const LATER_ONE_IN: u64 = 128;
@@ -29,8 +29,8 @@ pub type Owner = u16;
 /// The shard is on another device.
 pub const AWAY: Owner = u16::MAX;
 
-/// The shard is moving from one device to another. Messages to its actors wait in the sender's worker until a later switch says
-/// where they go.
+/// The shard is moving from one device to another. Messages to its actors wait in the sender's worker until a later switch assigns
+/// the new owner.
 pub const PARKED: Owner = u16::MAX - 1;
 
 /// An owner that no shard has.
@@ -71,66 +71,67 @@ impl Owners {
     }
 }
 
-/// A message that waits for its time.
+/// A delayed message.
 pub struct Timer {
     pub delay_us: u64,
     pub header: Header,
     pub payload: Box<[u8]>,
 }
 
-/// What the running handler was asked and has done: flags in one byte, which the worker sets and tests at once.
+/// Flags that describe the running handler's message and effects. They share one byte, so that the worker can set and test them
+/// together.
 #[derive(Clone, Copy, Default)]
-pub struct Done(u8);
+pub struct RunFlags(u8);
 
-impl Done {
+impl RunFlags {
     /// An asker is waiting for a reply.
-    pub const ASKED: Done = Done(1);
-    pub const REPLIED: Done = Done(2);
-    pub const STOPPED: Done = Done(4);
-    /// The handler can fault, so what it does is recorded.
-    pub const UNDOABLE: Done = Done(8);
+    pub const ASKED: RunFlags = RunFlags(1);
+    pub const REPLIED: RunFlags = RunFlags(2);
+    pub const STOPPED: RunFlags = RunFlags(4);
+    /// The handler can fault, so its effects are recorded for undoing.
+    pub const UNDOABLE: RunFlags = RunFlags(8);
     /// Another actor has forwarded the ask, and [`Outbox::asker`] is waiting.
-    pub const HANDED_ON: Done = Done(16);
+    pub const HANDED_ON: RunFlags = RunFlags(16);
     /// The handler has taken the right to answer.
-    pub(crate) const TAKEN: Done = Done(32);
-    /// It has logged something.
-    pub const LOGGED: Done = Done(64);
+    pub(crate) const TAKEN: RunFlags = RunFlags(32);
+    /// The handler has logged a line.
+    pub const LOGGED: RunFlags = RunFlags(64);
 
     #[inline(always)]
-    pub fn any(self, of: Done) -> bool {
+    pub fn any(self, of: RunFlags) -> bool {
         self.0 & of.0 != 0
     }
 }
 
-impl std::ops::BitOr for Done {
-    type Output = Done;
+impl std::ops::BitOr for RunFlags {
+    type Output = RunFlags;
     #[inline(always)]
-    fn bitor(self, other: Done) -> Done {
-        Done(self.0 | other.0)
+    fn bitor(self, other: RunFlags) -> RunFlags {
+        RunFlags(self.0 | other.0)
     }
 }
 
-/// What a worker's handlers sent, by where it goes next.
+/// The messages that a worker's handlers have sent, by destination.
 pub struct Outbox {
     worker: Owner,
-    /// This worker, while handlers may use the fast path to send to its actors.
+    /// This worker's number while handlers may use the fast path to send to its actors, and otherwise `NO_WORKER`.
     near: Owner,
     /// The largest payload that fits into a slot, in bytes.
     payload_bytes_max: usize,
     owners: Owners,
-    /// Every shard is this worker's.
+    /// Whether this worker owns every shard.
     owns_all: bool,
-    /// The same, while handlers may use the fast path. No owner needs to be looked up then.
+    /// Whether `owns_all` holds and handlers may use the fast path. No owner needs to be looked up then.
     alone: bool,
     /// The worker's clock. Every send takes the next stamp.
     pub hlc: Hlc,
-    /// To actors of this worker: its run queue.
+    /// The run queue: messages to this worker's actors.
     pub here: Queue,
-    /// Messages to this device's other workers, by worker. Those without a credit wait here.
+    /// Messages to this device's other workers, by worker. Messages without a credit wait here.
     pub others: Vec<Queue>,
     /// Answers, for the node.
     pub replies: Queue,
-    /// To actors of other devices, and dead letters: for the node.
+    /// Messages to actors on other devices, and dead letters. The node takes them.
     pub away: Queue,
     /// Messages to actors of shards that are moving.
     pub parked: Queue,
@@ -142,24 +143,24 @@ pub struct Outbox {
     // These fields describe the running handler:
     /// The tenant's mark in its actor's type id: see [`crate::tenant`].
     pub mark: u32,
-    /// The stamp it began with.
+    /// The handler's timestamp.
     pub now: Hlc,
-    pub done: Done,
+    pub done: RunFlags,
     here_mark: Mark,
     reply_mark: Mark,
     away_mark: Mark,
     timers_mark: usize,
     /// Each `others[i]` that this run has sent to, with its mark from before the send. [`PARKED`] stands for `parked`.
     touched: Vec<(Owner, Mark)>,
-    /// The asker that waits for its answer, if [`Done::HANDED_ON`] is set.
+    /// The asker that waits for its answer, if [`RunFlags::HANDED_ON`] is set.
     pub asker: ActorId,
-    /// Askers that it has answered or sent on.
+    /// The askers that the handler has answered or forwarded.
     pub served: Vec<ActorId>,
-    /// If the handler's message is traced, how many messages led to those that it sends.
+    /// If the handler's message is traced, the hop count of the messages that the handler sends.
     traced: Option<u8>,
-    /// The spans of the messages that it has sent, and whether each has a delay.
+    /// The spans of the messages that the handler has sent, and whether each is delayed.
     pub led_to: Vec<(u64, bool)>,
-    /// The lines that it has logged. They are kept even if it faults.
+    /// The lines that the handler has logged. They are kept even after a fault.
     pub logged: Vec<LogLine>,
     /// The journal, for handlers that use one. It is taken out while they run.
     pub(crate) journal: Option<Box<Journal>>,
@@ -189,7 +190,7 @@ impl Outbox {
             shared_types: Arc::new([]),
             mark: 0,
             now: Hlc(0),
-            done: Done::default(),
+            done: RunFlags::default(),
             here_mark: empty,
             reply_mark: empty,
             away_mark: empty,
@@ -210,12 +211,12 @@ impl Outbox {
         Outbox { shared_types, ..self }
     }
 
-    /// Prepares for a handler's run. With [`Done::UNDOABLE`], it marks the ends of the queues.
+    /// Prepares for a handler's run. With [`RunFlags::UNDOABLE`], it marks the ends of the queues.
     #[inline(always)]
-    pub fn begin(&mut self, flags: Done) {
+    pub fn begin(&mut self, flags: RunFlags) {
         self.now = self.hlc;
         self.done = flags;
-        if flags.any(Done::UNDOABLE) {
+        if flags.any(RunFlags::UNDOABLE) {
             self.here_mark = self.here.mark();
             self.reply_mark = self.replies.mark();
             self.away_mark = self.away.mark();
@@ -240,7 +241,7 @@ impl Outbox {
         }
         self.led_to.clear();
         self.served.clear();
-        self.done = Done(self.done.0 & (Done::ASKED.0 | Done::HANDED_ON.0));
+        self.done = RunFlags(self.done.0 & (RunFlags::ASKED.0 | RunFlags::HANDED_ON.0));
     }
 
     /// Sets whether the next handler's sends are traced. Tracing disables the fast path, which does not check for it.
@@ -264,7 +265,7 @@ impl Outbox {
         if self.mark == 0 { to } else { self.marked(to) }
     }
 
-    /// Adds the tenant's mark, or takes it away.
+    /// Toggles the tenant's mark.
     #[cold]
     fn marked(&self, id: ActorId) -> ActorId {
         match self.shared_types.contains(&id.type_id) {
@@ -291,40 +292,40 @@ impl Outbox {
                 None => streak.lead_with(put(&mut self.here, Kind::Tell, to, from, stamp, message)),
             }
         } else {
-            self.send_off(to, from, stamp, *message);
+            self.send_remote(to, from, stamp, *message);
         }
     }
 
     #[inline(never)]
-    fn send_off<M: Plain>(&mut self, to: ActorId, from: ActorId, stamp: Hlc, message: M) {
+    fn send_remote<M: Plain>(&mut self, to: ActorId, from: ActorId, stamp: Hlc, message: M) {
         let Some(hops) = self.traced.filter(|_| self.led_to.len() < TRACED_PER_MS as usize) else {
-            put(self.road_to(to.key), Kind::Tell, to, from, stamp, &message);
+            put(self.queue_for(to.key), Kind::Tell, to, from, stamp, &message);
             return;
         };
         let header = Header::new(Kind::Tell, to, from, M::SIZE, stamp).traced(hops);
         if header.hops().is_some() {
             self.led_to.push((header.span(), false));
         }
-        self.road_to(to.key).push(&header, &message.to_bytes());
+        self.queue_for(to.key).push(&header, &message.to_bytes());
     }
 
-    /// Sends a message whose time has come, with a stamp of its own. Returns its header.
+    /// Sends a delayed message that is due, with a new stamp. Returns its header.
     pub fn forward(&mut self, header: &Header, payload: &[u8]) -> Header {
         let mut header = *header;
         header.hlc = self.next_stamp().0;
-        self.road_to(header.to().key).push(&header, payload);
+        self.queue_for(header.to().key).push(&header, payload);
         header
     }
 
-    /// Returns the queue that leads to an actor.
-    pub fn road_to(&mut self, to: Key) -> &mut Queue {
+    /// Returns the queue for messages to an actor.
+    pub fn queue_for(&mut self, to: Key) -> &mut Queue {
         let (owner, queue) = match self.owners.of(to) {
             owner if owner == self.worker => return &mut self.here,
             AWAY => return &mut self.away,
             PARKED => (PARKED, &mut self.parked),
             owner => (owner, &mut self.others[owner as usize]),
         };
-        if self.done.any(Done::UNDOABLE) {
+        if self.done.any(RunFlags::UNDOABLE) {
             self.touched.push((owner, queue.mark()));
         }
         queue
@@ -336,7 +337,7 @@ impl Outbox {
 
     /// Switches to another shard table. Call it only between two messages.
     pub fn set_owners(&mut self, owners: Owners) {
-        self.done = Done::default();
+        self.done = RunFlags::default();
         self.owns_all = is_alone(self.worker, &owners);
         self.alone = self.owns_all;
         self.owners = owners;
@@ -384,10 +385,10 @@ impl Outbox {
 
     #[inline(always)]
     pub(crate) fn reply<R: Plain>(&mut self, asked: &Header, reply: &R) {
-        if self.done.0 & (Done::ASKED | Done::REPLIED | Done::HANDED_ON).0 != Done::ASKED.0 {
+        if self.done.0 & (RunFlags::ASKED | RunFlags::REPLIED | RunFlags::HANDED_ON).0 != RunFlags::ASKED.0 {
             return self.reply_to_asker(asked, reply.to_bytes());
         }
-        self.done = self.done | Done::REPLIED;
+        self.done = self.done | RunFlags::REPLIED;
         let stamp = self.next_stamp();
         if R::SIZE > self.payload_bytes_max {
             let error = Header::new(Kind::Error, asked.from(), asked.to(), 0, stamp).with_reason(Reason::TooLarge);
@@ -399,11 +400,11 @@ impl Outbox {
     #[cold]
     #[inline(never)]
     fn reply_to_asker(&mut self, asked: &Header, reply: Vec<u8>) {
-        if !self.done.any(Done::ASKED) || self.done.any(Done::REPLIED) {
+        if !self.done.any(RunFlags::ASKED) || self.done.any(RunFlags::REPLIED) {
             self.replies_unasked += 1;
             return;
         }
-        self.done = self.done | Done::REPLIED;
+        self.done = self.done | RunFlags::REPLIED;
         self.answer(asked.to(), self.asker, (Kind::Reply, None), &reply);
     }
 
@@ -416,7 +417,7 @@ impl Outbox {
         }
         self.served.push(asker);
         let stamp = self.next_stamp();
-        let (header, payload) = match reply.len() + BEHIND_BYTES <= self.payload_bytes_max {
+        let (header, payload) = match reply.len() + TRAILER_BYTES <= self.payload_bytes_max {
             true => asker::answer(from, asker, what, reply, stamp),
             false => asker::answer(from, asker, (Kind::Error, Some(Reason::TooLarge)), &[], stamp),
         };
@@ -426,8 +427,8 @@ impl Outbox {
     /// Returns the asker of the running message. It is waiting, unless the message is not an ask or already has a reply.
     fn waiting_asker(&self, asked: &Header) -> ActorId {
         match () {
-            () if !self.done.any(Done::ASKED) || self.done.any(Done::REPLIED) => ActorId::default(),
-            () if self.done.any(Done::HANDED_ON) => self.asker,
+            () if !self.done.any(RunFlags::ASKED) || self.done.any(RunFlags::REPLIED) => ActorId::default(),
+            () if self.done.any(RunFlags::HANDED_ON) => self.asker,
             () => asker::of_client(asked),
         }
     }
@@ -437,17 +438,17 @@ impl Outbox {
     pub(crate) fn take_asker(&mut self, asked: &Header) -> ActorId {
         let asker = self.waiting_asker(asked);
         if asker::is_waiting(asker) {
-            if !self.done.any(Done::HANDED_ON) {
+            if !self.done.any(RunFlags::HANDED_ON) {
                 let stamp = self.next_stamp();
                 self.replies.push(&Header::handed_on(asked, stamp), &[]);
             }
             self.asker = asker;
-            self.done = self.done | Done::REPLIED | Done::TAKEN;
+            self.done = self.done | RunFlags::REPLIED | RunFlags::TAKEN;
         }
         asker
     }
 
-    /// Sends a message whose handler is to answer the asker.
+    /// Forwards the ask: sends a message whose handler answers the asker.
     #[cold]
     pub(crate) fn hand_on<M: MessageOf>(&mut self, asked: &Header, to: ActorId, message: &M) {
         let asker = self.take_asker(asked);
@@ -456,7 +457,7 @@ impl Outbox {
         }
         let refused = match () {
             () if to.type_id != M::Actor::TYPE => Some(Reason::WrongType),
-            () if M::SIZE + BEHIND_BYTES > self.payload_bytes_max => Some(Reason::TooLarge),
+            () if M::SIZE + TRAILER_BYTES > self.payload_bytes_max => Some(Reason::TooLarge),
             () => None,
         };
         if refused.is_some() {
@@ -465,12 +466,12 @@ impl Outbox {
         self.pass_on_askers(message);
         self.served.push(asker);
         let mut payload = message.to_bytes();
-        payload.extend(asker::behind_message(asker));
+        payload.extend(asker::encode_trailer(asker));
         let header = Header::new(Kind::Tell, self.with_mark(to), asked.to(), payload.len(), self.next_stamp());
-        self.road_to(to.key).push(&header, &payload);
+        self.queue_for(to.key).push(&header, &payload);
     }
 
-    /// Notes the askers in a message that is sent.
+    /// Records the askers in an outgoing message as served.
     #[inline(always)]
     fn pass_on_askers<M: Plain>(&mut self, message: &M) {
         if M::HAS_ASKERS {
@@ -479,8 +480,8 @@ impl Outbox {
     }
 
     /// Returns the queue for a message that was in flight. A message for a gateway goes to the node.
-    pub fn road_of(&mut self, header: &Header) -> &mut Queue {
-        if header.is_for_gateway() { &mut self.away } else { self.road_to(header.to().key) }
+    pub fn queue_of(&mut self, header: &Header) -> &mut Queue {
+        if header.is_for_gateway() { &mut self.away } else { self.queue_for(header.to().key) }
     }
 
     #[cold]
@@ -488,12 +489,12 @@ impl Outbox {
         if self.logged.len() < LINES_PER_RUN {
             self.logged.push(line);
         }
-        self.done = self.done | Done::LOGGED;
+        self.done = self.done | RunFlags::LOGGED;
     }
 
     #[inline(always)]
     pub(crate) fn stop(&mut self) {
-        self.done = self.done | Done::STOPPED;
+        self.done = self.done | RunFlags::STOPPED;
     }
 
     #[inline(always)]

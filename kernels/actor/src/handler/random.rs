@@ -1,9 +1,8 @@
 //! Random numbers for handlers, which are the same when a message is run again.
 //!
 //! After a crash, a message may get another stamp and another ticket, and its handler may see another time. Three things stay the
-//! same, and form the seed: the actor's id, the number of messages that it has had (checkpoints hold it), and the bytes of the
-//! message. The generator is SplitMix64 (Steele, Lea and Flood, 2014). `kernels/cuda/random.cuh` is the counterpart for ring
-//! kernels.
+//! same, and form the seed: the actor's id, its count of handled messages (which checkpoints store), and the bytes of the message.
+//! The generator is SplitMix64 (Steele, Lea and Flood, 2014). `kernels/cuda/random.cuh` is the counterpart for ring kernels.
 
 use crate::id::ActorId;
 

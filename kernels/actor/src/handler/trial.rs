@@ -13,7 +13,7 @@ use crate::hlc::Hlc;
 use crate::id::{ActorId, TypeId};
 use crate::log_line::LogLine;
 use crate::message::{Header, Kind};
-use crate::outbox::{Done, Outbox, Owners};
+use crate::outbox::{Outbox, Owners, RunFlags};
 use crate::plain::Plain;
 use crate::stack;
 
@@ -22,8 +22,11 @@ use crate::stack;
 pub struct Delivery {
     /// A tell or an ask.
     pub kind: Kind,
+    /// The receiver.
     pub id: ActorId,
+    /// The sender.
     pub sender: ActorId,
+    /// The time of the handler's run.
     pub now: Hlc,
     /// Which of the actor's messages it is, from 1. Random numbers depend on it.
     pub number: u64,
@@ -36,17 +39,18 @@ impl Delivery {
     }
 }
 
-/// What a handler did with one message.
+/// The effects of one run of a handler.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// With a fault, the other fields but `logged` are empty and the state is as before.
+    /// The fault, if any. After a fault, all other fields except `logged` are empty, and the state is unchanged.
     pub fault: Option<Fault>,
-    /// In the order sent.
+    /// The sent messages, in order.
     pub sends: Vec<Sent>,
     /// The bytes of the first reply.
     pub reply: Option<Vec<u8>>,
-    /// Replies after the first.
+    /// The number of replies after the first.
     pub replies_extra: u32,
+    /// Whether the handler stopped its actor.
     pub stopped: bool,
     /// Replies to asks of other actors or earlier messages, made with `ctx.answer`.
     pub answers: Vec<Vec<u8>>,
@@ -54,12 +58,16 @@ pub struct Outcome {
     pub logged: Vec<LogLine>,
 }
 
+/// A message that a handler has sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sent {
+    /// The delay, or zero for an immediate send.
     pub delay_us: u64,
+    /// The receiver.
     pub to: ActorId,
-    /// `None` where the id was of another type than the message: a dead letter.
+    /// The message's actor type. `None` if the receiver has a different type, which makes the message a dead letter.
     pub message_type: Option<TypeId>,
+    /// The encoded message.
     pub payload: Vec<u8>,
 }
 
@@ -71,7 +79,7 @@ pub fn run<A: Actor>(state: &mut [u8], message: &[u8], id: ActorId, sender: Acto
     run_as::<A>(Kind::Ask, state, message, id, sender, now)
 }
 
-/// Does the same for a message of this kind, a tell or an ask.
+/// Like [`run`], for a message of this kind, a tell or an ask.
 ///
 /// # Panics
 /// As [`run`].
@@ -86,7 +94,7 @@ pub fn run_as<A: Actor>(
     deliver::<A>(state, message, Delivery { kind, ..Delivery::ask(id, sender, now) })
 }
 
-/// Does the same for any delivery.
+/// Like [`run`], for any delivery.
 ///
 /// # Panics
 /// As [`run`].
@@ -98,7 +106,7 @@ pub fn deliver<A: Actor>(state: &mut [u8], payload: &[u8], delivery: Delivery) -
     outcome
 }
 
-/// Does the same on a state in place.
+/// Like [`deliver`], but modifies a decoded state in place.
 ///
 /// # Panics
 /// If `payload` is not the bytes of a message.
@@ -114,8 +122,8 @@ fn handle<A: Actor>(state: &mut A::State, payload: &[u8], delivery: Delivery) ->
     let dice = Dice::new(number, &payload[..A::Message::SIZE]);
     let header = Header::new(kind, id, sender, A::Message::SIZE, now);
     outbox.hlc = now;
-    let asked = if kind == Kind::Ask { Done::ASKED } else { Done::default() };
-    outbox.begin(asked | Done::UNDOABLE);
+    let asked = if kind == Kind::Ask { RunFlags::ASKED } else { RunFlags::default() };
+    outbox.begin(asked | RunFlags::UNDOABLE);
     match A::handle(state, message, &mut Context::new(&header, &mut outbox, dice)) {
         Ok(()) => record(outbox),
         Err(fault) => Outcome { fault: Some(fault), logged: outbox.logged, ..Outcome::default() },
@@ -193,7 +201,7 @@ fn record(mut outbox: Outbox) -> Outcome {
         reply,
         answers,
         replies_extra: outbox.replies_unasked as u32,
-        stopped: outbox.done.any(Done::STOPPED),
+        stopped: outbox.done.any(RunFlags::STOPPED),
         logged: outbox.logged,
     }
 }

@@ -236,8 +236,8 @@ fn parse_number(digits: &str) -> Result<Key, String> {
 
 /// Returns whether this text parses as a name, so that the number that it packs into needs a prefix.
 ///
-/// It holds for few short texts, so that most numbers in use need no prefix. It holds for a letter, and for words of letters and
-/// digits, which may have punctuation between them. `*` is the number 42 and nothing else.
+/// Few short texts qualify, so that most numbers in use need no prefix: a single letter, and words of letters and digits, which may
+/// have punctuation between them. `*` is the number 42 and nothing else.
 fn is_plain_name(text: &str) -> bool {
     if text.is_empty() || is_digits(text) || [NUMBER, NAME, HASH].iter().any(|prefix| text.starts_with(prefix)) {
         return false;
@@ -294,22 +294,26 @@ impl fmt::Debug for TypeId {
     }
 }
 
-/// One actor: its type and its key. Plain data: actors may keep ids in their state and send them on.
+/// Identifies one actor by its type and its key. Actors can store ids in their state and send them in messages.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[repr(C)]
 pub struct ActorId {
+    /// The actor's key within its type.
     pub key: Key,
+    /// The actor's type.
     pub type_id: TypeId,
 }
 
 const _: () = assert!(size_of::<ActorId>() == 16 && align_of::<ActorId>() == 8);
 
 impl ActorId {
+    /// Creates the id of the actor with this type and key.
     #[inline(always)]
     pub const fn new(type_id: TypeId, key: Key) -> ActorId {
         ActorId { key, type_id }
     }
 
+    /// Returns whether this id stands for a client and not for an actor.
     pub const fn is_client(self) -> bool {
         self.type_id.0 == 0
     }

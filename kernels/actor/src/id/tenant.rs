@@ -1,4 +1,4 @@
-//! Tenants share a cluster, and each has actors of its own.
+//! Tenants share a cluster, and each has separate actors.
 //!
 //! An actor's type id encodes its tenant: inside the cluster, it is the type's id combined with the tenant's mark. So two
 //! tenants' actors with the same type and key are distinct everywhere, and messages need no further field. Clients and handlers
@@ -11,13 +11,14 @@ use crate::id::TypeId;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tenant(pub u8);
 
-/// The most tenants that a cluster may have, including the default one.
+/// The maximum number of tenants in a cluster, including the default one.
 pub const TENANTS_MAX: usize = 63;
 
-/// Odd, so that all marks differ. Ring kernels have the same one.
+/// A tenant's mark is its number times this constant, which is odd so that all marks differ. Ring kernels use the same constant.
 pub const MARK: u32 = 0x9e37_79b1;
 
 impl Tenant {
+    /// The tenant of clients whose certificate names none.
     pub const DEFAULT: Tenant = Tenant(0);
 
     /// Iterates over all possible tenants, starting with the default one.

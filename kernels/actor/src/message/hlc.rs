@@ -7,7 +7,7 @@
 /// Bits of the logical counter.
 pub const LOGICAL_BITS: u32 = 12;
 
-/// One stamp. The order respects causality: a stamp that had been seen when another was made is the smaller one.
+/// A timestamp. The order respects causality: a stamp is greater than every stamp that its clock had seen.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, serde::Serialize, serde::Deserialize)]
 #[repr(transparent)]
 pub struct Hlc(pub u64);
@@ -19,10 +19,12 @@ impl Hlc {
         Hlc(us << LOGICAL_BITS)
     }
 
+    /// Returns the microseconds since the Unix epoch.
     pub const fn us(self) -> u64 {
         self.0 >> LOGICAL_BITS
     }
 
+    /// Returns the logical counter.
     pub const fn logical(self) -> u64 {
         self.0 & ((1 << LOGICAL_BITS) - 1)
     }

@@ -5,7 +5,7 @@ pub mod hlc;
 use crate::hlc::Hlc;
 use crate::id::{ActorId, Key, TypeId};
 
-/// What every message starts with. 40 bytes; the payload follows at offset 40.
+/// The 40 bytes at the start of every message. The payload follows them.
 ///
 /// | offset | bytes | field |
 /// |---|---|---|
@@ -21,7 +21,9 @@ use crate::id::{ActorId, Key, TypeId};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Header {
+    /// Reserved for the ring or queue that holds the message, and zero elsewhere.
     pub lap: u32,
+    /// The length of the payload in bytes.
     pub len: u16,
     kind: u8,
     reason: u8,
@@ -29,9 +31,11 @@ pub struct Header {
     to_type: u32,
     from_type: u32,
     from_key: u64,
+    /// The message's [timestamp](Hlc).
     pub hlc: u64,
 }
 
+/// The size of a [`Header`].
 pub const HEADER_BYTES: usize = size_of::<Header>();
 const _: () = assert!(HEADER_BYTES == 40 && align_of::<Header>() == 8);
 const _: () = assert!(
@@ -45,8 +49,8 @@ const _: () = assert!(
         && std::mem::offset_of!(Header, hlc) == 32
 );
 
-/// What a message is for. A client's asks and the replies to them carry the client's ticket as the key of
-/// the client's side, with type 0.
+/// The kind of a message. A client's asks and the replies to them carry the client's ticket as the key of the client's side, with
+/// type 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -71,6 +75,7 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// Returns the kind with this number.
     pub const fn from_u8(value: u8) -> Option<Kind> {
         Some(match value {
             1 => Kind::Tell,
@@ -90,55 +95,79 @@ impl Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, thiserror::Error)]
 #[repr(u8)]
 pub enum Reason {
+    /// The receiver's actor type is not registered.
     #[error("no such actor type is registered on the device")]
     UnknownType = 1,
+    /// The payload is not a valid message of the receiver's type.
     #[error("the payload is not a valid message of the actor's type")]
     Malformed = 2,
+    /// The message or its reply does not fit a slot.
     #[error("the message is larger than the slots of the device allow")]
     TooLarge = 3,
+    /// The handler divided by zero.
     #[error("the handler divided by zero")]
     FaultDivisionByZero = 4,
+    /// The handler used an index that was out of bounds.
     #[error("the handler's index was out of bounds")]
     FaultIndexOutOfBounds = 5,
+    /// The handler called `clamp` with invalid bounds.
     #[error("the handler called clamp with a lower bound above the upper bound")]
     FaultClampBounds = 6,
+    /// The handler returned without answering the ask.
     #[error("the handler returned without a reply")]
     NoReply = 7,
+    /// The device was full, and its overflow policy rejects new messages.
     #[error("the device is full and its overflow policy is to reject")]
     Rejected = 8,
+    /// The device was full, and its overflow policy drops the oldest message.
     #[error("the device was full and dropped its oldest waiting message")]
     DroppedOldest = 9,
+    /// The device was full, and its overflow policy drops the newest message.
     #[error("the device was full and dropped the newest message")]
     DroppedNewest = 10,
+    /// The device failed while it held the message, and its actors' state was lost.
     #[error("the device failed while it held the message; the state of its actors was lost")]
     StateLost = 11,
+    /// The node is shutting down.
     #[error("the node is stopping")]
     Stopping = 12,
+    /// The actor does not exist.
     #[error("the actor does not exist: no message has been sent to it, or it has stopped")]
     NoActor = 13,
+    /// No device is running.
     #[error("no device is running")]
     NoDevice = 14,
+    /// The message belongs to a different actor type than its receiver.
     #[error("the message belongs to a different actor type than its receiver")]
     WrongType = 15,
+    /// The device has no memory for a new actor.
     #[error("the device is out of memory")]
     OutOfMemory = 16,
+    /// No reply arrived before the deadline.
     #[error("no reply came before the deadline")]
     DeadlineExceeded = 17,
+    /// The connection was lost before the reply arrived.
     #[error("the connection to the node was lost before the reply came")]
     ConnectionLost = 18,
+    /// The message stalled or crashed its worker twice, so it is not run again.
     #[error("the message stalled or crashed its worker twice, and was put aside")]
     Poison = 19,
+    /// The node is shedding load.
     #[error("the node is overloaded and sheds load: try again later")]
     Overloaded = 20,
+    /// The node that owns the actor is unreachable.
     #[error("the node that owns the actor could not be reached")]
     Unreachable = 21,
+    /// An operator stopped the actor, which had sent this message to itself.
     #[error("an operator stopped the actor, which had sent this message to itself")]
     Stopped = 22,
+    /// The tenant has exhausted its quota.
     #[error("the tenant has used up its quota")]
     OverQuota = 23,
 }
 
 impl Reason {
+    /// All reasons, in the order of their numbers.
     pub const ALL: [Reason; 23] = [
         Reason::UnknownType,
         Reason::Malformed,
@@ -170,6 +199,7 @@ impl Reason {
         matches!(self, Reason::FaultDivisionByZero | Reason::FaultIndexOutOfBounds | Reason::FaultClampBounds)
     }
 
+    /// Returns the reason with this number.
     pub fn from_u8(value: u8) -> Option<Reason> {
         Reason::ALL.get((value as usize).wrapping_sub(1)).copied()
     }
@@ -190,10 +220,11 @@ pub(crate) fn version_of(reason: u8) -> Option<u32> {
 /// A flag in the `reason` of a tell or an ask: the message is traced, and the bits of [`HOPS_MAX`] count the messages that led to
 /// it.
 const TRACED: u8 = 0x80;
+/// The maximum [hop count](Header::hops) of a traced message.
 pub const HOPS_MAX: u8 = 0x1f;
 const _: () = assert!(Reason::ALL.len() < TRACED as usize);
 
-/// What an `Inspected` payload starts with. 24 bytes; state bytes follow.
+/// The 24 bytes at the start of an `Inspected` payload. State bytes follow them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Inspected {
@@ -203,8 +234,9 @@ pub struct Inspected {
     pub offset: u32,
     /// How many messages this actor has handled. Two answers with the same number show the same state.
     pub handled: u64,
-    /// Of those, how many ended in a fault.
+    /// How many of those messages ended in a fault.
     pub faults: u32,
+    /// The worker that runs the actor.
     pub worker: u32,
 }
 const _: () = assert!(size_of::<Inspected>() == 24);
@@ -219,6 +251,7 @@ impl Inspected {
 }
 
 impl Header {
+    /// Creates the header for a payload of `len` bytes.
     #[inline(always)]
     pub fn new(kind: Kind, to: ActorId, from: ActorId, len: usize, hlc: Hlc) -> Header {
         Header {
@@ -240,20 +273,24 @@ impl Header {
         Kind::from_u8(self.kind)
     }
 
+    /// Returns whether the message is of this kind.
     #[inline(always)]
     pub fn is(&self, kind: Kind) -> bool {
         self.kind == kind as u8
     }
 
+    /// Returns the reason of an error or a dead letter.
     pub fn reason(&self) -> Option<Reason> {
         Reason::from_u8(self.reason)
     }
 
+    /// Returns a copy with a different kind.
     #[must_use]
     pub fn with_kind(self, kind: Kind) -> Header {
         Header { kind: kind as u8, ..self }
     }
 
+    /// Returns a copy with this reason.
     #[must_use]
     pub fn with_reason(self, reason: Reason) -> Header {
         Header { reason: reason as u8, ..self }
@@ -265,6 +302,7 @@ impl Header {
         self.with_reason(Reason::Overloaded)
     }
 
+    /// Returns whether the message is [restricted to an existing actor](Header::creating_nothing).
     pub fn creates_nothing(&self) -> bool {
         self.reason == Reason::Overloaded as u8
     }
@@ -312,6 +350,7 @@ impl Header {
         version_of(self.reason).filter(|_| self.is(Kind::Reply))
     }
 
+    /// Returns a copy without a reason or any other mark.
     #[must_use]
     pub fn without_reason(self) -> Header {
         Header { reason: 0, ..self }
@@ -334,6 +373,7 @@ impl Header {
         self.with_kind(Kind::Tell).with_reason(Reason::Poison)
     }
 
+    /// Returns whether this is a poison message that is being [resent](Header::sent_again).
     pub fn is_sent_again(&self) -> bool {
         self.is(Kind::Tell) && self.reason == Reason::Poison as u8
     }
@@ -350,21 +390,25 @@ impl Header {
         self.is(Kind::Tell) && self.reason == Reason::Stopped as u8
     }
 
+    /// Returns the receiver.
     #[inline(always)]
     pub fn to(&self) -> ActorId {
         ActorId::new(TypeId(self.to_type), Key(self.to_key))
     }
 
+    /// Returns the sender.
     #[inline(always)]
     pub fn from(&self) -> ActorId {
         ActorId::new(TypeId(self.from_type), Key(self.from_key))
     }
 
+    /// Returns a copy with a different receiver.
     #[must_use]
     pub fn with_to(self, to: ActorId) -> Header {
         Header { to_key: to.key.0, to_type: to.type_id.0, ..self }
     }
 
+    /// Returns a copy with a different sender.
     #[must_use]
     pub fn with_from(self, from: ActorId) -> Header {
         Header { from_key: from.key.0, from_type: from.type_id.0, ..self }
@@ -376,11 +420,13 @@ impl Header {
         (self.len as usize + 7) & !7
     }
 
+    /// Returns the encoded header.
     pub fn as_bytes(&self) -> &[u8; HEADER_BYTES] {
         // SAFETY: repr(C) with no padding (asserted by the offsets above), so all 40 bytes are initialised.
         unsafe { &*std::ptr::from_ref(self).cast() }
     }
 
+    /// Decodes a header. Any bytes are accepted, so the [kind](Header::kind) may be invalid.
     #[inline(always)]
     pub fn from_bytes(bytes: &[u8; HEADER_BYTES]) -> Header {
         // SAFETY: every field is an integer, so any 40 bytes are a header.
@@ -388,7 +434,7 @@ impl Header {
     }
 }
 
-/// Returns the largest payload for slots of `slot_bytes`. The limit is the same on every device, so it is what fits the tightest
+/// Returns the largest payload for slots of `slot_bytes`. The limit is the same on every device, so it follows from the tightest
 /// framing: 12 of each 16 bytes, with a GPU at one end.
 ///
 /// Slots of 64 bytes hold 12 bytes of payload, 128 hold 60, 256 hold 156, and 4096 hold 3036.

@@ -83,8 +83,8 @@ fn widen(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> bool {
     true
 }
 
-/// Describes what [`carry`] could lose: the first field or variant without a counterpart. If arrays are `fixed`, an array that
-/// grows counts too, because the items of a ring buffer have other positions in a longer array.
+/// Describes the first field or variant that [`carry`] would lose because it has no counterpart. If arrays are `fixed`, an array
+/// that grows counts too, because the items of a ring buffer have other positions in a longer array.
 pub fn lost(from: &Type, to: &Type, fixed: bool) -> Option<String> {
     lost_in(from, to, from.name(), fixed)
 }

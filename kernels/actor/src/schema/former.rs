@@ -31,7 +31,7 @@ struct Step {
     function: Option<String>,
 }
 
-/// What a version can convert.
+/// The parts of a version that can be converted.
 #[derive(Clone, Copy)]
 enum Part {
     State,
@@ -51,14 +51,13 @@ impl Part {
         format!("`{signature}` in `mod v{version}`")
     }
 
-    /// Returns what would be lost without a function.
+    /// Describes the data that would be lost without a conversion function.
     fn lost(self, from: &Type, to: &Type) -> Option<String> {
         lost(from, to, matches!(self, Part::State))
     }
 }
 
-/// Returns advice on what to write in a type's module so that it can continue from an unknown layout. `then` is that layout, if
-/// it can be read.
+/// Explains how to change a type's module so that it can load data of an unknown layout. `then` is that layout, if it can be read.
 pub fn advice(then: Option<&Schema>, now: &ActorType) -> String {
     let is_raised = now.version > 1 && now.formers.first().is_none_or(|former| former.version + 1 < now.version);
     let version = now.version - u32::from(is_raised);
@@ -89,6 +88,7 @@ pub fn advice(then: Option<&Schema>, now: &ActorType) -> String {
 type Convert = dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync;
 
 impl Former {
+    /// Starts the declaration of a former version in which nothing differs.
     pub fn new(version: u32) -> Former {
         Former { version, state: None, message: None, reply: None }
     }
@@ -100,6 +100,7 @@ impl Former {
         self
     }
 
+    /// Declares that messages had the type `Old`, and have the type `New` in the next version.
     #[must_use]
     pub fn message<Old: Plain, New: Plain>(mut self, convert: Option<fn(Old) -> New>) -> Former {
         self.message = Some(Step::of::<Old, New>(convert));
@@ -151,24 +152,31 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
     text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no message".into())
 }
 
-/// Why something of a former version has no counterpart today.
+/// Why a value could not be converted between two versions.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the variants' documentation describes their fields")]
 pub enum NotConverted {
+    /// The bytes are not a valid value of the named type.
     #[error("the bytes are not a valid `{0}`")]
     NoValue(String),
+    /// The named target type lacks the value's variant or one of its fields.
     #[error("`{0}` lacks this variant or some of its fields")]
     NoCounterpart(String),
+    /// The target type lacks the value's variant or one of its fields, and a conversion function is needed.
     #[error("`{of}` lacks this variant or some of its fields: write {function}")]
     NeedsFunction { of: String, function: String },
+    /// The conversion function panicked.
     #[error("{function} panicked: {text}")]
     Panicked { function: String, text: String },
 }
 
 /// A former version of a registered type, with all conversion steps from it to the present one.
 pub struct Version {
+    /// The version's number.
     pub version: u32,
     /// The schema as the build with that version knew it.
     pub schema: Schema,
+    /// The hash of `schema`.
     pub layout_hash: u64,
     state: Vec<Step>,
     message: Vec<Step>,
@@ -211,7 +219,7 @@ impl Version {
         versions
     }
 
-    /// Returns what a conversion without its own function would lose, if anything, and the missing function.
+    /// If a conversion by field names would lose data, describes that data and the missing conversion function.
     pub(crate) fn lost(&self) -> Option<(String, String)> {
         let steps = [
             (self.state.first(), Part::State),
@@ -232,7 +240,7 @@ impl Version {
         run(&self.state, state)
     }
 
-    /// Does the same for a message.
+    /// Converts a message of this version to the present version.
     ///
     /// # Errors
     /// As [`Version::state`].
@@ -251,7 +259,7 @@ impl Version {
         }
     }
 
-    /// Does the same for a reply that was made by `then`, a later version than this one.
+    /// Converts a reply of the later version `then` back to this version.
     ///
     /// # Errors
     /// As [`Version::reply`].

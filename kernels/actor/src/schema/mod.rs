@@ -1,4 +1,4 @@
-//! Describes actor types as data, for printing and checking values and for refusing invalid ones.
+//! Describes actor types as data, so that their values can be checked, converted and printed.
 
 pub mod carry;
 pub mod former;
@@ -24,48 +24,74 @@ pub struct Schema {
     pub name: String,
     /// The first line of the module's documentation.
     pub about: String,
+    /// How many GPU threads run one handler.
     pub threads_per_actor: u32,
-    /// A struct.
+    /// The state, which is a struct.
     pub state: Type,
-    /// An enum.
+    /// The messages, which are an enum.
     pub message: Type,
-    /// An enum.
+    /// The replies, which are an enum.
     pub reply: Type,
 }
 
-/// A type of the subset. Offsets and sizes are in bytes.
+/// A type as it is stored and sent. Offsets and sizes are in bytes.
+///
+/// To read or write values, match on [`Type::shape`], which also recognises `Text`, `Ring`, `Map`, tuples and `Option`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Type {
+    /// `bool`
     Bool,
+    /// `u8`
     U8,
+    /// `u16`
     U16,
+    /// `u32`
     U32,
+    /// `u64`
     U64,
+    /// `i8`
     I8,
+    /// `i16`
     I16,
+    /// `i32`
     I32,
+    /// `i64`
     I64,
+    /// `f32`
     F32,
+    /// `f64`
     F64,
+    /// An `ActorId`, an `Asker` or a `Timer`.
     ActorId,
+    /// An array: the type of its items, and its length.
     Array(#[serde(deserialize_with = "nested")] Box<Type>, u32),
+    /// A struct, a tuple, a `Text`, a `Ring` or a `Map`.
     Struct(Struct),
+    /// An enum, an `Option` or a `Result`.
     Enum(Enum),
 }
 
+/// A struct with the C layout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Struct {
+    /// The name in Rust syntax.
     pub name: String,
+    /// The size, including padding.
     pub size: u32,
+    /// The alignment.
     pub align: u32,
+    /// The fields, in the order of declaration.
     pub fields: Vec<Field>,
 }
 
+/// A field of a struct or of an enum's variant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Field {
+    /// The name, or the position if the field is unnamed.
     pub name: String,
-    /// From the start of the struct or enum that holds it.
+    /// The offset from the start of the enclosing struct or enum.
     pub offset: u32,
+    /// The field's type.
     #[serde(deserialize_with = "nested")]
     pub ty: Type,
 }
@@ -73,15 +99,22 @@ pub struct Field {
 /// An enum: a u32 tag (the variant's index) at offset 0, followed by the fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Enum {
+    /// The name in Rust syntax.
     pub name: String,
+    /// The size, including the tag and padding.
     pub size: u32,
+    /// The alignment.
     pub align: u32,
+    /// The variants, in the order of their tags.
     pub variants: Vec<Variant>,
 }
 
+/// A variant of an enum.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Variant {
+    /// The variant's name.
     pub name: String,
+    /// The fields, in the order of declaration.
     pub fields: Vec<Field>,
 }
 
@@ -103,6 +136,7 @@ fn nested<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<T, 
 }
 
 impl Schema {
+    /// Returns the id that is derived from the name.
     pub fn type_id(&self) -> TypeId {
         TypeId::of(&self.name)
     }

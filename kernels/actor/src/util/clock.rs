@@ -1,4 +1,4 @@
-//! Time as a dependency: chosen once, in `main` or by the simulator.
+//! Clocks as traits, so that the simulator can replace them.
 
 use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! Counts durations by size.
+//! A lock-free histogram of durations.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 /// have the same buckets: see `kernels/cuda/telemetry.cuh`.
 pub const BUCKETS: usize = 37;
 
-/// How often durations of each size have occurred.
+/// Counts durations in buckets whose bounds are powers of two.
 #[repr(C)]
 pub struct Histogram {
     buckets: [AtomicU64; BUCKETS],
@@ -42,16 +42,19 @@ impl Histogram {
         add(&self.sum_ns, ns.saturating_mul(times));
     }
 
+    /// Returns the current counts.
     pub fn read(&self) -> Counts {
         let buckets = std::array::from_fn(|bucket| self.buckets[bucket].load(Relaxed));
         Counts { buckets, sum_ns: self.sum_ns.load(Relaxed) }
     }
 }
 
-/// What a [`Histogram`] has counted.
+/// A snapshot of a [`Histogram`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counts {
+    /// The number of durations in each bucket.
     pub buckets: [u64; BUCKETS],
+    /// The sum of all durations.
     pub sum_ns: u64,
 }
 
@@ -62,16 +65,18 @@ impl Default for Counts {
 }
 
 impl Counts {
+    /// Returns the total number of durations.
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
+    /// Adds the counts of another snapshot.
     pub fn add(&mut self, other: &Counts) {
         self.buckets.iter_mut().zip(other.buckets).for_each(|(sum, count)| *sum += count);
         self.sum_ns = self.sum_ns.wrapping_add(other.sum_ns);
     }
 
-    /// Returns what was counted since `before`; everything, if the histogram was reset since.
+    /// Returns the difference from an earlier snapshot, or all counts if the histogram has been reset since then.
     #[must_use]
     pub fn since(&self, before: &Counts) -> Counts {
         if self.buckets.iter().zip(before.buckets).any(|(now, before)| *now < before) {
@@ -81,7 +86,7 @@ impl Counts {
         Counts { buckets, sum_ns: self.sum_ns.wrapping_sub(before.sum_ns) }
     }
 
-    /// Returns the upper bound of a bucket in seconds; that of the last is infinite.
+    /// Returns the upper bound of a bucket in seconds. The last bucket's bound is infinite.
     pub fn bound_s(bucket: usize) -> f64 {
         if bucket == BUCKETS - 1 { f64::INFINITY } else { 2f64.powi(bucket as i32 - 30) }
     }

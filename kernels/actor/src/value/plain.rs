@@ -5,7 +5,7 @@ use std::mem::MaybeUninit;
 use crate::id::{ActorId, Key, TypeId};
 use crate::{schema, stack};
 
-/// Plain data with the C layout: what states, messages and replies are made of.
+/// Plain data with the C layout. States, messages and replies consist of such types.
 ///
 /// Zero bytes are a valid value of any such type (the first variant of an enum, `None`, `false`, 0). A new actor's state has that
 /// value.
@@ -14,19 +14,21 @@ use crate::{schema, stack};
 /// `SIZE`, `ALIGN` and every offset that `write`, `read` and `describe` use are those of the C layout of the type. In memory the
 /// Rust type is no larger, and where `IS_ZEROED` holds, zeroed memory is the value that zero bytes encode.
 pub unsafe trait Plain: Copy + Send + Sync + 'static {
+    /// The size of an encoded value in bytes.
     const SIZE: usize;
+    /// The alignment of the C layout.
     const ALIGN: usize;
 
     /// Whether zeroed memory is the value that zero bytes encode. Rust chooses the layout of its own enums and tuples.
     const IS_ZEROED: bool = true;
 
-    /// Whether it can hold the right to answer an ask.
+    /// Whether a value can contain an asker or a timer.
     const HAS_ASKERS: bool = false;
 
     /// Describes the type, with the offsets of its fields.
     fn describe() -> schema::Type;
 
-    /// Calls `see` with each [`Asker`](crate::asker::Asker) in it, including empty ones.
+    /// Calls `see` with each [`Asker`](crate::asker::Asker) and timer in the value, including empty ones.
     fn each_asker(&self, _see: &mut dyn FnMut(ActorId)) {}
 
     /// Writes every field at its offset; padding is left as it was, so callers start from zeros. A NaN is written in its
@@ -279,7 +281,7 @@ fn enumeration<T: Plain>(name: String, variants: Vec<schema::Variant>) -> schema
     schema::Type::Enum(schema::Enum { name, size: T::SIZE as u32, align: T::ALIGN as u32, variants })
 }
 
-// SAFETY: as an enum of `None` and `Some` in C, the tag before what it holds.
+// SAFETY: the layout is that of a C enum with `None` and `Some`: the tag, then the value.
 unsafe impl<T: Plain> Plain for Option<T> {
     const SIZE: usize = enum_bytes(T::SIZE, T::ALIGN);
     const ALIGN: usize = larger(T::ALIGN, TAG_BYTES);
@@ -294,7 +296,7 @@ unsafe impl<T: Plain> Plain for Option<T> {
     }
     #[inline(always)]
     unsafe fn write(&self, to: *mut u8) {
-        // SAFETY: the caller's: SIZE bytes hold the tag and what is behind it.
+        // SAFETY: the caller provides SIZE bytes, which hold the tag and the value.
         unsafe {
             (self.is_some() as u32).write(to);
             if let Some(held) = self {
@@ -315,7 +317,7 @@ unsafe impl<T: Plain> Plain for Option<T> {
     }
 }
 
-// SAFETY: as an enum of `Ok` and `Err` in C, the tag before what they hold.
+// SAFETY: the layout is that of a C enum with `Ok` and `Err`: the tag, then the value.
 unsafe impl<T: Plain, E: Plain> Plain for Result<T, E> {
     const SIZE: usize = enum_bytes(larger(T::SIZE, E::SIZE), larger(T::ALIGN, E::ALIGN));
     const ALIGN: usize = larger(larger(T::ALIGN, E::ALIGN), TAG_BYTES);
@@ -335,7 +337,7 @@ unsafe impl<T: Plain, E: Plain> Plain for Result<T, E> {
     #[inline(always)]
     unsafe fn write(&self, to: *mut u8) {
         let at = held_at(larger(T::ALIGN, E::ALIGN));
-        // SAFETY: the caller's: SIZE bytes hold the tag and what is behind it.
+        // SAFETY: the caller provides SIZE bytes, which hold the tag and the value.
         unsafe {
             (self.is_err() as u32).write(to);
             match self {

@@ -3,13 +3,13 @@
 /// A thread's stack for everything but large values. This is Rust's default for any thread.
 pub const USUAL_BYTES: usize = 2 << 20;
 
-/// Up to this much is taken from the calling thread's stack.
+/// The maximum number of bytes to take from the calling thread's stack.
 pub(crate) const SPARE_BYTES: usize = 256 << 10;
 
 /// How many copies of a value an unoptimized build may make while passing it through a few functions.
 pub(crate) const COPIES: usize = 16;
 
-/// Runs `work` with this many bytes of stack for its large values. Unless that is little, it uses a new thread.
+/// Runs `work` with this many bytes of stack for its large values. Above `SPARE_BYTES`, it uses a new thread.
 ///
 /// # Panics
 /// If `work` does, or if no thread can be started.

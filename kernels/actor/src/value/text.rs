@@ -20,22 +20,26 @@ pub struct Text<const N: usize> {
 /// Why a string cannot become a [`Text`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
+    /// The text is too long. The fields are its length and the capacity.
     #[error("the text has {0} bytes, but the limit is {1}: shorten it")]
     TooLong(usize, usize),
+    /// The text contains a zero byte.
     #[error("the text contains a zero byte: remove it")]
     Zero,
 }
 
 impl<const N: usize> Text<N> {
+    /// Copies a string.
+    ///
     /// # Errors
-    /// If the text is longer than `N` bytes, or has a zero byte in it.
+    /// If the string is longer than `N` bytes, or contains a zero byte.
     pub fn new(text: &str) -> Result<Text<N>, Error> {
         let mut bytes = [0; N];
         bytes.get_mut(..text.len()).ok_or(Error::TooLong(text.len(), N))?.copy_from_slice(text.as_bytes());
         if text.contains('\0') { Err(Error::Zero) } else { Ok(Text { bytes }) }
     }
 
-    /// Returns the text up to the first invalid UTF-8. Only a message that none of our clients made can contain any.
+    /// Returns the text up to the first invalid UTF-8. Ringhold's clients never send invalid UTF-8.
     pub fn as_str(&self) -> &str {
         let end = self.bytes.iter().position(|byte| *byte == 0).unwrap_or(N);
         let text = &self.bytes[..end];

@@ -1,11 +1,12 @@
-//! The struct that a device's worker is a template over: it runs the handler, and undoes it after a fault.
+//! The C++ struct `Actor`, over which a device's worker is a template. It runs the handler, and undoes it after a fault.
 
 use super::names;
 use crate::ir::{Module, ParamKind, Pass, Ty};
 use crate::layout;
 use crate::undo::Plan;
 
-/// Spare memory up to this size is a thread's own. Most threads of a wide actor would never use theirs.
+/// Spare memory up to this size is local to each thread. Larger amounts are stored with the actor, because most threads of a wide
+/// actor would never use theirs.
 const LOCAL_BYTES_MAX: u64 = 4096;
 const LOCAL_BYTES_MAX_WIDE: u64 = 512;
 /// A journal that may overflow gets this fraction of the state's size, or the minimum. Beyond that, copying the state is not much
@@ -40,7 +41,7 @@ impl Spare {
         16 * self.askers + self.journal_bytes + self.shadow_bytes
     }
 
-    /// Returns how much of it follows each actor's state: all or nothing.
+    /// Returns how much of this memory follows each actor's state: all of it or none.
     pub fn in_slot_bytes(&self) -> u64 {
         if self.bytes() > self.local_bytes_max { self.bytes() } else { 0 }
     }

@@ -4,8 +4,8 @@
 //! later operand writes statements, the earlier operands' values are first saved in constants, so that nothing is read later than
 //! Rust would read it. An expression that diverges has no value, and nothing more is written.
 //!
-//! A function that can fault returns an `rh::Fault` and gives its result through its first parameter; its
-//! callers return the fault at once.
+//! A function that can fault returns an `rh::Fault` and passes its result through its first parameter; its callers return the fault
+//! at once.
 
 mod calls;
 mod flow;
@@ -24,7 +24,7 @@ use crate::ir::{
 use crate::native::line;
 use crate::undo::Plan;
 
-/// The module's functions, and the twins of those that have one.
+/// Emits the module's functions, and their journaling twins.
 pub fn emit(module: &Module, plan: &Plan) -> String {
     let both = (0..module.functions.len()).flat_map(|id| {
         let twin = plan.has_twin(id).then(|| Lower { undo: Some(plan), ..Lower::new(module, id) }.function());
@@ -37,7 +37,7 @@ pub fn emit(module: &Module, plan: &Plan) -> String {
 #[derive(Clone)]
 pub struct Value {
     pub text: String,
-    /// Whether the text means the same later on.
+    /// Whether the text still has the same value after later statements.
     stable: bool,
 }
 
@@ -66,7 +66,7 @@ pub struct EnclosingLoop {
     result: Option<String>,
 }
 
-/// What the operand of a call or an operator is.
+/// An operand of a call or an operator.
 enum Operand<'a> {
     Expr(&'a Expr),
     Argument(&'a Argument),
@@ -86,7 +86,7 @@ pub struct Lower<'a> {
     pub inside: Option<Inside>,
     /// The structs of the function's data-parallel loops.
     pub loops: Vec<String>,
-    /// In a twin: what it saves.
+    /// In a twin, the plan of the places to save.
     pub undo: Option<&'a Plan<'a>>,
 }
 
@@ -154,7 +154,7 @@ impl<'a> Lower<'a> {
         self.numbers
     }
 
-    /// A comment that maps what follows to its line of Rust.
+    /// Writes a comment that maps the following statements to their line of Rust.
     fn mark(&mut self, line: u32) {
         if line != 0 && line != self.line {
             self.line = line;
@@ -162,7 +162,7 @@ impl<'a> Lower<'a> {
         }
     }
 
-    /// Captures what `inner` writes as separate lines, indented one level deeper.
+    /// Captures the lines that `inner` writes, indented one level deeper.
     pub fn nested<T>(&mut self, inner: impl FnOnce(&mut Self) -> T) -> (Vec<String>, T) {
         let outside = std::mem::take(&mut self.lines);
         self.indent += 1;
@@ -279,7 +279,7 @@ impl<'a> Lower<'a> {
             ExprKind::Zero => Value::stable(format!("{}{{}}", self.ty(ty))),
             ExprKind::Place(place) => self.read(place)?,
             ExprKind::Borrow(place, _) => self.address(place)?,
-            ExprKind::Lend(value, _) => {
+            ExprKind::BorrowTemporary(value, _) => {
                 let (ty, value, name) = (self.ty(&value.ty), self.expr(value)?, format!("t{}", self.number()));
                 self.put(format!("{ty} {name} = {};", value.text));
                 Value::stable(format!("&{name}"))

@@ -1,8 +1,8 @@
-//! The device's back end: an actor module as CUDA C++.
+//! The CUDA back end, which emits an actor module as C++.
 //!
 //! The text compiles with NVRTC for a GPU and, with a host compiler, as C++17 for the tests; the headers in `kernels/cuda` come
 //! before it. Rust evaluates operands in a strict order and C++ does not, so the functions are lowered to statements in Rust's
-//! order, and what is left inside one C++ expression has no effects.
+//! order, and the remaining C++ expressions have no side effects.
 
 mod actor;
 mod lower;
@@ -14,15 +14,18 @@ mod types;
 use crate::ir::Module;
 use crate::undo::{Plan, Target};
 
-/// The text of a module. Every registered module's types come before any module's functions, because a function may send another
+/// The C++ of a module. Every registered module's types come before any module's functions, because a function may send another
 /// module's message.
 pub struct Source {
+    /// The declarations of the module's types.
     pub types: String,
+    /// The module's functions, and the struct `Actor` that a worker calls.
     pub functions: String,
-    /// The bytes that each actor has after its state in a ring kernel.
+    /// The extra bytes that a ring kernel stores after each actor's state.
     pub slot_spare_bytes: u64,
 }
 
+/// Emits an actor module as CUDA C++.
 pub fn emit(module: &Module) -> Source {
     let plan = Plan::of_actor(module, Target::Device);
     let spare = actor::Spare::of(module, &plan);

@@ -102,7 +102,7 @@ pub fn int_literal(value: i128, int: Int) -> String {
         Int::I8 | Int::I16 | Int::U8 | Int::U16 => format!("{}({value})", int_type(int)),
         Int::U32 => format!("{value}u"),
         Int::U64 => format!("{value}ull"),
-        // C++ has no negative literals, so the smallest number has none.
+        // C++ has no negative literals, so the minimum cannot be written as one.
         Int::I32 if value == i128::from(i32::MIN) => "(-2147483647 - 1)".into(),
         Int::I64 if value == i128::from(i64::MIN) => "(-9223372036854775807ll - 1)".into(),
         Int::I32 if value < 0 => format!("({value})"),

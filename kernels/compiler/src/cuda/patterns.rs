@@ -1,4 +1,4 @@
-//! Patterns, taken apart: what to test and what to bind, in the order in which Rust tries them.
+//! Decomposes patterns into tests and bindings, in the order in which Rust tries them.
 
 use super::names;
 use crate::ir::{Field, Int, Local, Module, Pattern, Ty};
@@ -13,9 +13,9 @@ pub struct Alternative {
 #[derive(Clone)]
 pub struct Bind {
     pub local: Local,
-    /// What it is a copy of.
+    /// The expression that is copied.
     pub from: String,
-    /// Whether that is a reference itself.
+    /// Whether that expression is itself a reference.
     pub is_reference: bool,
 }
 

@@ -1,5 +1,5 @@
-//! Data-parallel loops as C++: a struct that holds what the iterations read and runs one of them, and the call that makes the
-//! actor's threads run them all.
+//! Data-parallel loops as C++. Each loop becomes a struct that captures the iterations' inputs and runs one iteration, and a call
+//! that distributes the iterations over the actor's threads.
 
 use super::lower::{Lower, Value};
 use super::names;
@@ -48,7 +48,7 @@ impl Lower<'_> {
         Some(Value::unit())
     }
 
-    /// The struct's members: the range's first number, and what the body reads, under the names it has outside.
+    /// Returns the struct's members: the start of the range, and the captured locals under their original names.
     fn parts(&self, threads: &Threads, ty: &str) -> Vec<Part> {
         let mut parts = vec![Part { ty: ty.to_owned(), name: "first".into(), value: String::new() }];
         for local in &threads.captures {

@@ -186,7 +186,8 @@ fn load_by_variant(text: &mut String, variants: &[Variant], offsets: &[Vec<u64>]
     line(text, format!("    return to.tag < {}u;", variants.len()));
 }
 
-/// The same for a message of numbers and bools, without a branch: on a GPU, each costs about as much as a load from shared memory.
+/// Like `load_by_variant`, for a message of numbers and bools, but without a branch. On a GPU, a branch costs about as much as a
+/// load from shared memory.
 fn load_at_once(text: &mut String, name: &str, variants: &[Variant], offsets: &[Vec<u64>]) {
     line(text, format!("    to = rh::get<{name}>(from);"));
     let mut valid = format!("(to.tag < {}u)", variants.len());

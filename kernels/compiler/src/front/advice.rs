@@ -1,5 +1,5 @@
-//! Code for the user to write instead of what was refused. It gives the same results, whatever expression stood there:
-//! `advice_tests.rs` compiles it and compares.
+//! Builds the code that errors suggest. A suggestion must give the same results as the refused code, for any expression:
+//! `advice_tests.rs` compiles both and compares them.
 
 use proc_macro2::Ident;
 use syn::punctuated::Punctuated;

@@ -1,4 +1,4 @@
-//! Code that is accepted, and code that errors suggest, compiled as actors: each does what it means in plain Rust.
+//! Compiles accepted and suggested code as actors, and checks that it behaves as in plain Rust.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use proc_macro2::TokenStream;
 use super::compile;
 
 /// Code that computes `x` from `a` and `b: i64`, `n: u32` and `flag: bool`. The text between « and » is refused, and replaced by
-/// what its error suggests.
+/// its error's suggestion.
 struct Case {
     code: &'static str,
     /// The same in plain Rust, where it is not the refused code itself.
@@ -87,7 +87,7 @@ const CASES: &[Case] = &[
         "for i in 0..4 { let (Some(mut p), q) = (if i == n { None } else { Some(a) }, b) else { break }; p += q; x = x * 3 + p; }",
     ),
     plain("x = if matches!(n, 1..=3) { 5 } else { 6 }; if matches!(Some(a), Some(p) if p > b) { x += 1; }"),
-    // Iterators, closures, and references in what they give.
+    // Iterators, closures, and references in their items.
     plain(
         "let items = [a, b, 3, 4]; x = items.iter().all(|&v| v > 0) as i64 * 2 + items.iter().any(|v| *v == a + 1) as \
          i64;",
@@ -250,7 +250,7 @@ const CASES: &[Case] = &[
          map.retain(|&key, value| { *value *= 2; key != a }); for value in map.values() { x = x * 10 + value; }",
         "for key in (0..4).filter(|key| *key != a) { x = x * 10 + key * 2; }",
     ),
-    // What Rust writes in another way.
+    // Code that needs a different spelling here.
     means(
         "let mut all = [b as f32, f32::NAN, -0.5, a as f32, f32::NEG_INFINITY]; all.sort(); x = (all[1] * 10.0 + all[3]) as i64;",
         "let mut all = [b as f32, -0.5, a as f32]; all.sort_by(f32::total_cmp); x = (all[0] * 10.0 + all[2]) as i64;",
@@ -325,7 +325,7 @@ impl Case {
     }
 }
 
-/// The code that a message says to write.
+/// Extracts the suggested code from an error message.
 fn suggested(message: &str) -> Option<String> {
     let (_, after) = message.split_once("write ")?;
     let (_, code) = after.split_once('`')?;

@@ -12,7 +12,7 @@ const NAME_MAX: usize = 64;
 /// A thread, a warp, and blocks whose threads are whole warps that halve evenly.
 const THREADS: [u32; 7] = [1, 32, 64, 128, 256, 512, 1024];
 
-/// What the attribute says; `None` where it says nothing.
+/// The attribute's options. `None` stands for an option that is not given.
 #[derive(Default)]
 pub struct Options {
     pub name: Option<String>,

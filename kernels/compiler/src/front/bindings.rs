@@ -1,4 +1,4 @@
-//! Patterns that always match: those of `let`, of `for`, and of a closure's parameters. Each name becomes a `let` of its own.
+//! Irrefutable patterns, in `let`, in `for` and in a closure's parameters. Each name becomes a separate `let`.
 
 use proc_macro2::Ident;
 use syn::Pat;
@@ -10,7 +10,7 @@ use super::infer::Type;
 use super::patterns::{HOLDS_REFERENCE, items_of};
 use super::refuse;
 use super::tree::{Node, PlaceNode, ProjectionNode, StatementNode};
-use crate::ir::Made;
+use crate::ir::BuiltinType;
 
 const MAY_NOT_MATCH: &str = "this pattern may not match: write `let .. else { return };`, `if let` or a `match`";
 
@@ -24,7 +24,7 @@ struct Mode {
 }
 
 impl Checker<'_, '_> {
-    /// The name of a simple binding; reports what else it might be.
+    /// Returns the name of a simple binding, and reports any other form.
     pub fn plain_name(&mut self, name: &syn::PatIdent) -> Option<Ident> {
         if let Some(word) = &name.by_ref {
             self.error(word, "`ref` is not supported, because patterns copy values: remove it");
@@ -79,7 +79,7 @@ impl Checker<'_, '_> {
             }
             Pat::Ident(_) if mode.by_reference && is_reference => {
                 self.error(pattern, HOLDS_REFERENCE);
-                self.bring_in_refused(pattern);
+                self.declare_refused_names(pattern);
             }
             Pat::Ident(_) => {
                 let value = if mode.by_reference { self.reference_to(place) } else { place.read() };
@@ -106,12 +106,12 @@ impl Checker<'_, '_> {
                     }
                     _ => self.error(other, MAY_NOT_MATCH),
                 }
-                self.bring_in_refused(other);
+                self.declare_refused_names(other);
             }
         }
     }
 
-    /// The type, or what it refers to.
+    /// Returns the type, or its target if it is a reference.
     pub fn behind(&self, ty: &Type) -> Type {
         match self.vars.shallow(ty) {
             Type::Ref(to, _) => *to,
@@ -119,7 +119,7 @@ impl Checker<'_, '_> {
         }
     }
 
-    /// What the reference in this place points to.
+    /// Returns the target of the reference in this place.
     fn pointee(&mut self, place: PlaceNode, out: &mut Vec<StatementNode>) -> PlaceNode {
         let (mut root, at, ty) = (place.root, place.at, self.behind(&place.ty));
         if !place.projections.is_empty() {
@@ -132,13 +132,13 @@ impl Checker<'_, '_> {
     /// Binds a pattern of fields, or of a tuple's items.
     fn bind_parts(&mut self, pattern: &Pat, place: PlaceNode, mode: Mode, out: &mut Vec<StatementNode>) {
         let parts: Vec<(ProjectionNode, Type, &Pat)> = match pattern {
-            _ if place.ty == Type::Error => return self.bring_in_refused(pattern),
+            _ if place.ty == Type::Error => return self.declare_refused_names(pattern),
             Pat::Tuple(tuple) => {
                 let types = self.tuple_types(tuple, &place.ty);
-                let of = Type::Made(Made::Tuple, types.clone());
+                let of = Type::BuiltinType(BuiltinType::Tuple, types.clone());
                 if !self.vars.unify(&of, &place.ty) {
                     self.same(&of, &place.ty, tuple);
-                    return self.bring_in_refused(pattern);
+                    return self.declare_refused_names(pattern);
                 }
                 let items = items_of(tuple, types.len()).into_iter();
                 items
@@ -148,7 +148,7 @@ impl Checker<'_, '_> {
             Pat::Struct(fields) => {
                 let Some(id) = self.struct_named(&fields.path) else {
                     self.error(&fields.path, MAY_NOT_MATCH);
-                    return self.bring_in_refused(pattern);
+                    return self.declare_refused_names(pattern);
                 };
                 self.same(&Type::Struct(id), &place.ty, &fields.path);
                 let world = self.world;

@@ -16,18 +16,18 @@ use super::world::{INTS, Named, World};
 use super::{refuse, sugar};
 use crate::ir::{self, Function, Int, Local, LocalInfo, Param, ParamKind, Pass};
 
-/// What is known of an expression's type before it is looked at.
+/// The type that the context expects of an expression.
 #[derive(Clone, Copy)]
 pub enum Hint<'h> {
     None,
-    /// It will have to be this type.
+    /// The expression must have this type.
     Is(&'h Type),
-    /// It is about to be cast to this type.
+    /// The expression is cast to this type.
     Cast(&'h Type),
 }
 
 impl<'h> Hint<'h> {
-    /// The type it will have to be.
+    /// Returns the type that the expression must have.
     pub fn required(self) -> Option<&'h Type> {
         match self {
             Hint::Is(ty) => Some(ty),
@@ -50,22 +50,22 @@ pub struct Checker<'w, 'a> {
     pub owner: Option<Named>,
     /// Types of indexes, which are `u32` where nothing else fixes them.
     pub indexes: Vec<Type>,
-    /// Types of what `skip`, `take` and `step_by` are given, which are `u64` where nothing else fixes them.
+    /// The argument types of `skip`, `take` and `step_by`, which default to `u64`.
     pub amounts: Vec<Type>,
-    /// Fields of other modules' messages, whose types nothing here may guess.
+    /// Fields of other modules' messages, whose types must not be defaulted.
     pub foreign_fields: Vec<(At, Type)>,
     pub calls: Vec<(usize, At)>,
     /// Calls of generic functions, with the type to be inferred.
     pub generic_calls: Vec<(usize, Type, At)>,
-    /// The name of the call that is being checked, for errors without tokens of their own.
+    /// The name of the call that is being checked, for errors that have no other tokens.
     pub call_span: Span,
     pub in_constant: bool,
     pub in_closure: bool,
-    /// Set while our own code for a method is being checked.
+    /// Set while the expansion of a built-in method is being checked.
     pub inline: Option<Rc<Inline>>,
     /// The variants that each enclosing block imports with `use`.
     pub imports: Vec<Vec<Imported>>,
-    /// Whether the function stands in a shared module; `None` for a constant.
+    /// Whether the function is in a shared module. `None` for a constant.
     pub is_shared: Option<bool>,
 }
 
@@ -78,7 +78,7 @@ pub struct LocalData {
     pub was_reference: bool,
 }
 
-/// Where a local comes from, which says how it may be used.
+/// How a local was declared, which determines how it may be used.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     Param(Pass),
@@ -128,7 +128,7 @@ pub fn check(world: &World, index: usize) -> Checked {
     }
     for input in &signature.item.sig.inputs {
         match input {
-            FnArg::Typed(param) if !matches!(*param.pat, Pat::Ident(_)) => checker.bring_in_refused(&param.pat),
+            FnArg::Typed(param) if !matches!(*param.pat, Pat::Ident(_)) => checker.declare_refused_names(&param.pat),
             _ => {}
         }
     }
@@ -152,7 +152,7 @@ pub fn check(world: &World, index: usize) -> Checked {
     }
 }
 
-/// A function that has its signature and never returns.
+/// Returns a stub with the function's signature, which never returns.
 pub fn outline(world: &World, index: usize) -> Function {
     let signature = &world.functions[index];
     let final_type = |ty: &Type| world.settle(&Vars::default(), ty).unwrap_or(ir::Ty::Unit);
@@ -334,7 +334,7 @@ impl<'w, 'a> Checker<'w, 'a> {
     }
 
     /// Declares the names in a refused pattern, with unknown types.
-    pub fn bring_in_refused(&mut self, pattern: &Pat) {
+    pub fn declare_refused_names(&mut self, pattern: &Pat) {
         for name in refuse::names_in(pattern) {
             self.local(name, Type::Error, true, Origin::Let);
         }
@@ -381,7 +381,7 @@ impl<'w, 'a> Checker<'w, 'a> {
                     ),
                     Stmt::Macro(call) => {
                         refuse::macro_call(&call.mac.path, this.world.errors);
-                        // A macro that never returns was meant to end the block: say nothing more.
+                        // A diverging macro was meant to end the block, so report no further error.
                         value = last.then(|| Box::new(Node::error(At::of(call))));
                     }
                 }

@@ -4,7 +4,7 @@ use super::consts::Value;
 use super::infer::{Kind, Type, bits, float_named, int_named, is_signed, limits, unsigned};
 use crate::ir::{Builtin, Float, Int, Ty};
 
-/// A method of a number: what it becomes, what it takes besides its receiver, and what it gives.
+/// A method of a number: its IR operation, its arguments besides the receiver, and its result.
 pub struct Method {
     pub builtin: Builtin,
     pub arguments: Vec<Type>,
@@ -21,7 +21,7 @@ pub fn method(name: &str, receiver: &Type) -> Option<Method> {
     }
     match receiver {
         Type::Int(int) => {
-            // The name is ours: see `Checker::checked`.
+            // Only generated code uses this name: see `Checker::checked`.
             if name == "__overflowing_mul" {
                 return found(Builtin::OverflowingMul, vec![same()], Type::Bool);
             }
@@ -158,7 +158,7 @@ pub fn method_names(kind: Kind) -> &'static str {
     }
 }
 
-/// `u32::MAX` and its like.
+/// Looks up a constant such as `u32::MAX`.
 pub fn constant(ty: &str, name: &str) -> Option<(Ty, Value)> {
     if let Some(int) = int_named(ty) {
         let (low, high) = limits(int);
@@ -187,7 +187,7 @@ pub fn constant(ty: &str, name: &str) -> Option<(Ty, Value)> {
     Some((Ty::Float(float), Value::Float(value)))
 }
 
-/// `std::f64::consts::PI` and its like.
+/// Looks up a constant such as `std::f64::consts::PI`.
 pub fn math_constant(ty: &str, name: &str) -> Option<(Ty, Value)> {
     use std::f64::consts as double;
     let float = float_named(ty)?;

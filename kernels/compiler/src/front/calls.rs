@@ -43,7 +43,7 @@ impl Checker<'_, '_> {
         match segments[..] {
             [name] if *name == "id" && self.find(name).is_none() => self.make_id(None, &call.args, at),
             [name] if ["Some", "Ok", "Err"].contains(&name.to_string().as_str()) && call.args.len() == 1 => {
-                self.made_variant(&name.to_string(), call.args.first(), at, hint)
+                self.builtin_variant(&name.to_string(), call.args.first(), at, hint)
             }
             [name] => self.free_call(name, call, at),
             [module, name] if self.world.foreign_named(module).is_some() && name == "id" => {
@@ -326,7 +326,9 @@ impl Checker<'_, '_> {
                 );
             }
             let lent = Type::Ref(Box::new(value.ty.clone()), mutable);
-            return ArgumentNode::Value(Node::new(lent, At::of(e), move |f| ExprKind::Lend(value.boxed(f), mutable)));
+            return ArgumentNode::Value(Node::new(lent, At::of(e), move |f| {
+                ExprKind::BorrowTemporary(value.boxed(f), mutable)
+            }));
         }
         if matches!(
             advice::under_parentheses(e),
@@ -420,8 +422,8 @@ fn open(here: &Type, there: &Type, number: &Type) -> Type {
     match (here, there) {
         (Type::Array(a, length), Type::Array(b, _)) => Type::Array(Box::new(open(a, b, number)), *length),
         (Type::Ref(a, mutable), Type::Ref(b, _)) => Type::Ref(Box::new(open(a, b, number)), *mutable),
-        (Type::Made(made, a), Type::Made(_, b)) => {
-            Type::Made(*made, a.iter().zip(b).map(|(a, b)| open(a, b, number)).collect())
+        (Type::BuiltinType(made, a), Type::BuiltinType(_, b)) => {
+            Type::BuiltinType(*made, a.iter().zip(b).map(|(a, b)| open(a, b, number)).collect())
         }
         _ if here == there => here.clone(),
         _ => number.clone(),

@@ -1,7 +1,7 @@
-//! Iterators: a source and its adapters become one loop, which a `for` or a method of [`super::consumers`] ends.
+//! Iterators: a source and its adapters become one loop, which a `for` or a method of [`super::consumers`] completes.
 //!
 //! Until the first closure, an adapter only changes which position an item is taken from, so `skip` and `step_by` cost nothing and
-//! `rev` can stand anywhere. From there on, each adapter is a statement in the loop.
+//! `rev` can be anywhere. From there on, each adapter is a statement in the loop.
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
@@ -24,9 +24,9 @@ const WITH_CLOSURE: [&str; 5] = ["map", "filter", "filter_map", "take_while", "s
 
 /// An iterator as it is written.
 pub struct Chain<'e> {
-    /// A range, or what has items.
+    /// A range or a sequence.
     base: &'e Expr,
-    /// `iter()` or its like.
+    /// A call such as `iter()`.
     source: Option<&'e ExprMethodCall>,
     adapters: Vec<&'e ExprMethodCall>,
 }
@@ -60,36 +60,36 @@ fn is(call: &ExprMethodCall, names: &[&str]) -> bool {
     names.iter().any(|name| call.method == name)
 }
 
-/// Items by their positions, which are `u64`s where `Looping::is_wide` and else `u32`s.
+/// Items by their positions, which are `u64`s where `ChainLoop::is_wide` and else `u32`s.
 struct Positions {
     count: TokenStream,
     item: Box<dyn Fn(TokenStream) -> TokenStream>,
 }
 
-/// The loop of a chain, while it is written. Each round has an `__item`.
-pub struct Looping {
+/// The loop of a chain while it is being built. Each iteration binds `__item`.
+pub struct ChainLoop {
     pub expansion: Expansion,
     span: Span,
     is_wide: bool,
     /// How many names were made.
     names: usize,
-    /// Statements before the loop, its head, and statements at the start of a round and behind its `__item`.
+    /// The statements before the loop, its head, the statements at the start of an iteration, and those after `__item` is bound.
     before: TokenStream,
     head: TokenStream,
     exits: TokenStream,
     steps: TokenStream,
-    /// No more items come than these.
+    /// An upper bound on the number of items.
     most: Option<u32>,
-    /// Whether items are copies where Rust has references, because their array is a value and no place.
+    /// Whether items are copies where Rust has references, because their array is a temporary.
     pub copies: bool,
     /// Whether items are or hold a `&mut` into the source.
     pub is_exclusive: bool,
 }
 
-impl Looping {
-    /// The code of the loop, with what ends each round.
+impl ChainLoop {
+    /// Returns the code of the loop, with `end` as the last part of each iteration.
     pub fn code(&self, label: Option<&syn::Label>, end: TokenStream) -> TokenStream {
-        let Looping { before, head, exits, steps, .. } = self;
+        let ChainLoop { before, head, exits, steps, .. } = self;
         quote_spanned!(self.span=> #before #label #head { #exits #steps #end })
     }
 
@@ -122,7 +122,7 @@ impl Looping {
 }
 
 impl Checker<'_, '_> {
-    /// The iterator that this is, if it is one.
+    /// Parses the expression as an iterator, if it is one.
     pub fn chain<'e>(&mut self, e: &'e Expr) -> Option<Chain<'e>> {
         let (mut base, mut adapters) = (under_parentheses(e), Vec::new());
         let source = loop {
@@ -146,7 +146,7 @@ impl Checker<'_, '_> {
         (!is_own).then_some(Chain { base, source, adapters })
     }
 
-    /// The same where a value with items is one too, as behind `in`.
+    /// Like `chain`, but also accepts a plain sequence, as after `in`.
     pub fn iterable<'e>(&mut self, e: &'e Expr) -> Chain<'e> {
         self.chain(e).unwrap_or_else(|| {
             let (mut base, mut adapters) = (under_parentheses(e), Vec::new());
@@ -160,7 +160,8 @@ impl Checker<'_, '_> {
         })
     }
 
-    /// Whether the call is of a method that the module has. Only the receiver's type tells, so it is checked, and that is undone.
+    /// Returns whether the call is of a user-defined method. That depends on the receiver's type, so the receiver is checked
+    /// speculatively.
     fn is_own_method(&mut self, call: &ExprMethodCall) -> bool {
         if !self.world.has_method(&call.method) {
             return false;
@@ -175,7 +176,7 @@ impl Checker<'_, '_> {
     /// Checks `for item in chain`.
     pub fn over_chain(&mut self, counted: &ExprForLoop, chain: &Chain, at: At) -> Node {
         let Some(mut looping) = self.looping(chain, &Ident::new("for_", counted.expr.span()), at) else {
-            self.bring_in_refused(&counted.pat);
+            self.declare_refused_names(&counted.pat);
             return Node::error(at);
         };
         looping.expansion.body(counted, looping.copies);
@@ -184,11 +185,11 @@ impl Checker<'_, '_> {
     }
 
     /// Checks the values in a chain, and writes its loop. Returns `None` where errors were reported.
-    pub fn looping(&mut self, chain: &Chain, method: &Ident, at: At) -> Option<Looping> {
+    pub fn looping(&mut self, chain: &Chain, method: &Ident, at: At) -> Option<ChainLoop> {
         let span = method.span();
         let adapters = chain.reversed_early();
         let (placed, streamed) = adapters.split_at(adapters.iter().take_while(|call| !is(call, &WITH_CLOSURE)).count());
-        let mut looping = Looping {
+        let mut looping = ChainLoop {
             expansion: Expansion::new(method, at),
             span,
             is_wide: chain.is_range() || placed.iter().any(|call| !is(call, &PLAIN)),
@@ -216,7 +217,7 @@ impl Checker<'_, '_> {
         Some(looping)
     }
 
-    fn bounds(&mut self, looping: &mut Looping, range: &Expr) -> Option<(Ident, Ident, bool)> {
+    fn bounds(&mut self, looping: &mut ChainLoop, range: &Expr) -> Option<(Ident, Ident, bool)> {
         let errors = self.world.errors.count();
         let (from, to, inclusive) = self.range(range)?;
         let (first, last) = (looping.fresh("from").to_string(), looping.fresh("to").to_string());
@@ -225,7 +226,7 @@ impl Checker<'_, '_> {
     }
 
     /// Checks a chain without closures.
-    fn positions(&mut self, looping: &mut Looping, chain: &Chain) -> Option<Positions> {
+    fn positions(&mut self, looping: &mut ChainLoop, chain: &Chain) -> Option<Positions> {
         let span = looping.span;
         let mut adapters = &chain.adapters[..];
         let mut positions = if chain.is_range() {
@@ -252,8 +253,8 @@ impl Checker<'_, '_> {
         Some(positions)
     }
 
-    /// Checks the source of a chain that is no range.
-    fn items(&mut self, looping: &mut Looping, chain: &Chain) -> Option<Positions> {
+    /// Checks the source of a chain that is not a range.
+    fn items(&mut self, looping: &mut ChainLoop, chain: &Chain) -> Option<Positions> {
         let span = looping.span;
         if chain.source.is_some_and(|call| !self.takes(call, 0, "nothing")) {
             return None;
@@ -299,14 +300,15 @@ impl Checker<'_, '_> {
         Some(Positions { count, item: Box::new(item) })
     }
 
-    /// The sequence that a chain goes over. Reports where the type is none, or has no such source.
+    /// Returns the sequence that a chain iterates over. Reports an error if the type is not a sequence, or lacks this source
+    /// method.
     fn sequence_for(&mut self, ty: &Type, source: &str, chain: &Chain) -> Option<Sequence> {
         let (of_maps, found) = (!source.contains("iter"), self.world.quoted(&self.vars, ty));
         let message = match Sequence::of(ty) {
             Some((sequence, _)) if !of_maps || matches!(sequence, Sequence::Map(_)) => return Some(sequence),
             Some(_) => format!("`{source}` requires a `Map`, found {found}: write `iter()`"),
             None if *ty == Type::Error => return None,
-            None if matches!(ty, Type::Made(crate::ir::Made::Option, _)) => {
+            None if matches!(ty, Type::BuiltinType(crate::ir::BuiltinType::Option, _)) => {
                 "cannot iterate over an `Option`: write `if let Some(value) = ..`".to_owned()
             }
             None => format!("cannot iterate over {found}: use a range such as `0..10`, an array, a `Ring` or a `Map`"),
@@ -316,7 +318,7 @@ impl Checker<'_, '_> {
     }
 
     /// Checks the argument of `skip`, `take`, `step_by` or `nth`, and returns its code as a `u64`.
-    pub fn amount(&mut self, looping: &mut Looping, call: &ExprMethodCall) -> Option<TokenStream> {
+    pub fn amount(&mut self, looping: &mut ChainLoop, call: &ExprMethodCall) -> Option<TokenStream> {
         self.takes(call, 1, "a number").then_some(())?;
         let (value, known) = self.count_argument(&call.args[0]);
         if known == Some(0) && call.method == "step_by" {
@@ -333,8 +335,8 @@ impl Checker<'_, '_> {
         Some(quote_spanned!(looping.span=> (#name as u64)))
     }
 
-    /// Checks an adapter that stands before every closure.
-    fn place_adapter(&mut self, looping: &mut Looping, from: Positions, call: &ExprMethodCall) -> Option<Positions> {
+    /// Checks an adapter that precedes every closure.
+    fn place_adapter(&mut self, looping: &mut ChainLoop, from: Positions, call: &ExprMethodCall) -> Option<Positions> {
         let (Positions { count, item }, span) = (from, call.method.span());
         if is(call, &PLAIN) && !self.takes(call, 0, "nothing") {
             return None;
@@ -390,8 +392,8 @@ impl Checker<'_, '_> {
         Some(Positions { count, item })
     }
 
-    /// Checks an adapter that has a closure, or stands behind one.
-    fn stream(&mut self, looping: &mut Looping, call: &ExprMethodCall) -> Option<()> {
+    /// Checks an adapter that has a closure, or follows one.
+    fn stream(&mut self, looping: &mut ChainLoop, call: &ExprMethodCall) -> Option<()> {
         let (name, span) = (call.method.to_string(), call.method.span());
         let given = if is(call, &WITH_CLOSURE) {
             self.takes(call, 1, "a closure").then_some(())?;
@@ -429,7 +431,7 @@ impl Checker<'_, '_> {
                 quote_spanned!(span=> if #left > 0 { #left -= 1; continue; })
             }
             "take" => {
-                // No closure sees an item behind the last one.
+                // No closure may see an item after the last one.
                 let left = looping.variable(given);
                 looping.exits.extend(quote_spanned!(span=> if #left == 0 { break; }));
                 quote_spanned!(span=> #left -= 1;)
@@ -449,8 +451,8 @@ impl Checker<'_, '_> {
         Some(())
     }
 
-    /// Whether the call makes an iterator that nothing goes over, which is reported.
-    pub fn is_kept_chain(&mut self, e: &Expr, call: &ExprMethodCall) -> bool {
+    /// Reports a call that creates an iterator without consuming it, and returns whether it did.
+    pub fn refuse_unconsumed_chain(&mut self, e: &Expr, call: &ExprMethodCall) -> bool {
         let is_chain = self.chain(e).is_some();
         if is_chain {
             let advice =

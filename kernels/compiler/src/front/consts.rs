@@ -124,7 +124,7 @@ impl World<'_> {
             Type::Array(item, _) => self.is_constant_type(item),
             Type::Struct(id) => all(&self.structs[*id].fields),
             Type::Enum(id) => self.enums[*id].variants.iter().all(|variant| all(&variant.fields)),
-            Type::Made(_, of) => of.iter().all(|ty| self.is_constant_type(ty)),
+            Type::BuiltinType(_, of) => of.iter().all(|ty| self.is_constant_type(ty)),
             Type::Bool | Type::Int(_) | Type::Float(_) | Type::Unit | Type::Error => true,
             _ => false,
         }
@@ -332,8 +332,8 @@ fn compare<T: PartialOrd>(op: BinOp, a: &T, b: &T) -> bool {
 }
 
 fn floats(op: BinOp, float: Float, a: f64, b: f64) -> Value {
-    // An f32 sum, product or quotient rounded from f64 is the same as one computed in f32 (double rounding
-    // is innocent here, as 53 >= 2 * 24 + 2); the remainder is exact in both.
+    // An f32 sum, product or quotient rounded from f64 is the same as one computed in f32 (double rounding is harmless here, as 53
+    // >= 2 * 24 + 2); the remainder is exact in both.
     let value = match op {
         BinOp::Add => a + b,
         BinOp::Sub => a - b,

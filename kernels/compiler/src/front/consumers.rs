@@ -1,11 +1,11 @@
-//! The methods that go over an iterator of [`super::chains`] and give a value.
+//! The methods that consume an iterator of [`super::chains`] and return a value.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 use syn::{Expr, ExprMethodCall, GenericArgument, RangeLimits};
 
 use super::body::{Checker, Hint};
-use super::chains::{Chain, Looping};
+use super::chains::{Chain, ChainLoop};
 use super::errors::At;
 use super::infer::Type;
 use super::inline::Expansion;
@@ -16,7 +16,7 @@ const OF_ITERATORS: &str = "`all`, `any`, `position`, `find`, `find_map`, `count
     `skip_while`, `enumerate`, `rev`, `skip`, `take`, `step_by`, `zip` and `copied`";
 
 impl Checker<'_, '_> {
-    /// Checks a method of an iterator that is no adapter.
+    /// Checks a method that consumes an iterator.
     pub fn consume(&mut self, chain: &Chain, call: &ExprMethodCall, at: At) -> Node {
         let name = call.method.to_string();
         let (count, described) = match name.as_str() {
@@ -49,11 +49,11 @@ impl Checker<'_, '_> {
         node.for_reference(was_reference)
     }
 
-    fn consumer(&mut self, looping: &mut Looping, call: &ExprMethodCall) -> Option<TokenStream> {
+    fn consumer(&mut self, looping: &mut ChainLoop, call: &ExprMethodCall) -> Option<TokenStream> {
         let (span, name) = (call.method.span(), call.method.to_string());
         let closure = (!call.args.is_empty() && name != "nth").then(|| looping.expansion.closure(call));
         let given = quote_spanned!(span=> __call(#closure, __item));
-        // Each has statements before the loop, statements at the end of a round, and its value behind the loop.
+        // Each method has statements before the loop, statements at the end of an iteration, and a value after the loop.
         let (before, round, value) = match name.as_str() {
             "count" | "len" => {
                 let count = looping.index(quote!(__count), true);
@@ -155,7 +155,7 @@ impl Checker<'_, '_> {
     }
 }
 
-/// What to write instead of a method that iterators do not have.
+/// Suggests a replacement for an unsupported iterator method.
 fn advice(name: &str) -> String {
     match name {
         "collect" | "unzip" | "partition" => {

@@ -1,4 +1,4 @@
-//! What `ctx` offers, and the messages and replies that go through it.
+//! The methods of `ctx`, and the messages and replies that are passed to them.
 
 use proc_macro2::Ident;
 use syn::{Expr, ExprMethodCall, Member};

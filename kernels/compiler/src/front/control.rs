@@ -1,4 +1,4 @@
-//! `if`, `match`, loops and the ways out of them.
+//! `if`, `match`, loops, `break`, `continue` and `return`.
 
 use syn::{
     Expr, ExprBreak, ExprContinue, ExprForLoop, ExprIf, ExprLoop, ExprMatch, ExprReturn, ExprWhile, Label, Lifetime,
@@ -169,7 +169,7 @@ impl Checker<'_, '_> {
         }
         self.diverges = before || all_diverge;
         let at = At::from(choice.match_token.span);
-        // What `let .. else` binds comes out of a `match`.
+        // `let .. else` expands to a `match` that yields its bindings.
         let was_reference = subject.was_reference;
         let node = Node::new(joined(join), At::of(e), move |f| {
             let subject = subject.boxed(f);
@@ -303,7 +303,7 @@ impl Checker<'_, '_> {
             Pat::Wild(underscore) => self.unused(ty, underscore.underscore_token.span),
             other => {
                 self.error(other, "a loop over a range binds one integer: write a name, as in `for i in 0..10`");
-                self.bring_in_refused(other);
+                self.declare_refused_names(other);
                 self.temporary(Type::Error, At::of(other).start)
             }
         }
@@ -368,7 +368,9 @@ impl Checker<'_, '_> {
         Node::new(Type::Never, at, move |f| {
             let value = value.map(|value| value.boxed(f));
             match value {
-                Some(value) if value.ty == Ty::Unit => last_words(*value, ExprKind::Break { label, value: None }),
+                Some(value) if value.ty == Ty::Unit => {
+                    evaluate_then_exit(*value, ExprKind::Break { label, value: None })
+                }
                 value => ExprKind::Break { label, value },
             }
         })
@@ -394,7 +396,9 @@ impl Checker<'_, '_> {
                         "this function returns no value: write `return;`, or declare a return type with `-> T`";
                     self.error(value, advice);
                 }
-                return Node::new(Type::Never, At::of(e), |f| last_words(node.finish(f), ExprKind::Return(None)));
+                return Node::new(Type::Never, At::of(e), |f| {
+                    evaluate_then_exit(node.finish(f), ExprKind::Return(None))
+                });
             }
             Some(value) => Some(self.expect(value, &result)),
             None => {
@@ -424,7 +428,7 @@ fn joined(join: Join) -> Type {
 }
 
 /// Builds `return value` or `break value` for a unit value: the value is evaluated, and then control leaves.
-fn last_words(value: crate::ir::Expr, exit: ExprKind) -> ExprKind {
+fn evaluate_then_exit(value: crate::ir::Expr, exit: ExprKind) -> ExprKind {
     let exit = crate::ir::Expr { ty: Ty::Never, span: value.span, kind: exit };
     let statements = vec![Statement::Expr(value), Statement::Expr(exit)];
     ExprKind::Block(Block { statements, value: None, ty: Ty::Never })

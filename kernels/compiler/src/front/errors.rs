@@ -1,4 +1,4 @@
-//! Errors at tokens. All errors of a module are collected, so that the user sees them at once.
+//! Errors with their source locations. All errors of a module are collected, so that the user sees them at once.
 
 use std::cell::RefCell;
 use std::fmt::Display;
@@ -6,7 +6,7 @@ use std::fmt::Display;
 use proc_macro2::{Delimiter, Ident, Span, TokenStream, TokenTree};
 use quote::ToTokens;
 
-/// Where something stands in the user's source: its first and its last token.
+/// A range in the user's source, given by its first and its last token.
 #[derive(Clone, Copy)]
 pub struct At {
     pub start: Span,
@@ -89,7 +89,7 @@ const LONG: [&str; 24] = [
 const KEYWORDS: [&str; 14] =
     ["as", "in", "if", "else", "match", "return", "break", "mut", "let", "for", "while", "loop", "move", "ref"];
 
-/// What stands before a token.
+/// The kind of the preceding token.
 #[derive(Clone, Copy, PartialEq)]
 enum Before {
     /// Nothing, or something that the token follows at once.

@@ -1,12 +1,12 @@
 //! Whether the arms of a `match` cover every value.
 //!
-//! The usefulness algorithm of Luc Maranget, "Warnings for pattern matching" (Journal of Functional
-//! Programming, 2007): a value is missing when a row of wildcards is still useful after all arms. Integers
-//! are split at the ends of the ranges that occur; what is found missing is returned as a pattern.
+//! The usefulness algorithm of Luc Maranget, "Warnings for pattern matching" (Journal of Functional Programming, 2007): a value is
+//! missing when a row of wildcards is still useful after all arms. Integers are split at the ends of the ranges that occur, and a
+//! missing value is returned as a pattern.
 
 use super::infer::{int_name, limits};
 use super::world::World;
-use crate::ir::{Field, Int, Made, Pattern, Ty};
+use crate::ir::{BuiltinType, Field, Int, Pattern, Ty};
 use crate::layout::Types;
 
 /// A pattern for values that none of `patterns` matches, or `None` where they match every value of `ty`.
@@ -105,7 +105,7 @@ type Select<'s> = &'s dyn for<'p> Fn(&'p Pattern) -> Option<&'p Vec<(usize, Patt
 fn useful_fields(
     types: &dyn Types,
     rows: &[Row],
-    (declared, name, made): (&[Field], &str, Option<Made>),
+    (declared, name, made): (&[Field], &str, Option<BuiltinType>),
     rest: &[&Ty],
     select: Select,
 ) -> Option<Vec<String>> {

@@ -13,7 +13,7 @@ use super::refuse;
 use super::sugar;
 use super::tree::{BlockNode, Finish, Node};
 use super::world::Named;
-use crate::ir::{Block, Enum, ExprKind, Field, Float, Int, Made, Statement, Ty, UnOp};
+use crate::ir::{Block, BuiltinType, Enum, ExprKind, Field, Float, Int, Statement, Ty, UnOp};
 
 impl Checker<'_, '_> {
     /// Checks an expression. If `hint` requires a type and the expression has branches, each branch must have that type.
@@ -113,7 +113,7 @@ impl Checker<'_, '_> {
         self.coerce_beside(found, e, expected, false);
     }
 
-    /// Does the same for an operand. Next to an `operator`, the suggestion is parenthesized.
+    /// Like `coerce`, for an operand. Next to an `operator`, the suggestion is parenthesized.
     pub fn coerce_beside(&mut self, found: &Type, e: &Expr, expected: &Type, operator: bool) {
         if *found == Type::Never {
             return;
@@ -151,7 +151,7 @@ impl Checker<'_, '_> {
         }
     }
 
-    /// What to write to get from one type to the other.
+    /// Suggests the code that converts one type to the other.
     fn conversion(&self, found: &Type, e: &Expr, expected: &Type) -> Option<String> {
         let (text, operand) = (sketch(e), advice::term(e));
         let (found, expected) = (self.vars.shallow(found), self.vars.shallow(expected));
@@ -189,7 +189,7 @@ impl Checker<'_, '_> {
         let message = "`let` chains are not supported: nest the conditions, as in `if let .. = .. { if .. { } }`";
         self.error(&condition.let_token, message);
         self.operand(&condition.expr, Hint::None);
-        self.bring_in_refused(&condition.pat);
+        self.declare_refused_names(&condition.pat);
         Node::error(At::of(condition))
     }
 
@@ -224,7 +224,8 @@ impl Checker<'_, '_> {
 
     /// Checks a text literal, whose capacity comes from the context.
     fn text(&mut self, text: &syn::LitStr, at: At, hint: Hint) -> Node {
-        let Some(Type::Made(Made::Text(length), _)) = hint.required().map(|ty| self.vars.shallow(ty)) else {
+        let Some(Type::BuiltinType(BuiltinType::Text(length), _)) = hint.required().map(|ty| self.vars.shallow(ty))
+        else {
             let advice = "cannot infer the capacity of this text: use it where a `Text<32>` is expected, as in `let name: Text<32> = \"..\"`";
             return self.refuse_literal(at, advice);
         };
@@ -237,7 +238,7 @@ impl Checker<'_, '_> {
             return self.refuse_literal(at, &message);
         }
         bytes.resize(length as usize, 0);
-        let ty = Type::Made(Made::Text(length), Vec::new());
+        let ty = Type::BuiltinType(BuiltinType::Text(length), Vec::new());
         let value = Value::Fields(vec![Value::Array(bytes.iter().map(|byte| Value::Int(i128::from(*byte))).collect())]);
         let own = ty.clone();
         Node::new(ty, at, move |f| match f.ty(&own, at) {
@@ -253,11 +254,11 @@ impl Checker<'_, '_> {
             return nothing.into_node(at);
         }
         let wanted = match hint.required().map(|ty| self.vars.shallow(ty)) {
-            Some(Type::Made(Made::Tuple, types)) if types.len() == tuple.elems.len() => types,
+            Some(Type::BuiltinType(BuiltinType::Tuple, types)) if types.len() == tuple.elems.len() => types,
             _ => tuple.elems.iter().map(|_| self.vars.any()).collect(),
         };
         let items: Vec<Node> = tuple.elems.iter().zip(&wanted).map(|(e, ty)| self.held(e, ty)).collect();
-        let ty = Type::Made(Made::Tuple, wanted);
+        let ty = Type::BuiltinType(BuiltinType::Tuple, wanted);
         let own = ty.clone();
         Node::new(ty, at, move |f| {
             let fields = items.into_iter().enumerate().map(|(index, item)| (index, item.finish(f))).collect();
@@ -269,13 +270,13 @@ impl Checker<'_, '_> {
     }
 
     /// `None`, `Some(value)`, `Ok(value)` and `Err(value)`.
-    pub fn made_variant(&mut self, name: &str, value: Option<&Expr>, at: At, hint: Hint) -> Node {
+    pub fn builtin_variant(&mut self, name: &str, value: Option<&Expr>, at: At, hint: Hint) -> Node {
         let (made, place, count) = match name {
-            "None" | "Some" => (Made::Option, 0, 1),
-            _ => (Made::Result, usize::from(name == "Err"), 2),
+            "None" | "Some" => (BuiltinType::Option, 0, 1),
+            _ => (BuiltinType::Result, usize::from(name == "Err"), 2),
         };
         let types = match hint.required().map(|ty| self.vars.shallow(ty)) {
-            Some(Type::Made(of, types)) if of == made => types,
+            Some(Type::BuiltinType(of, types)) if of == made => types,
             Some(Type::Error) => vec![Type::Error; count],
             _ => (0..count).map(|_| self.vars.any()).collect(),
         };
@@ -285,7 +286,7 @@ impl Checker<'_, '_> {
             value
         });
         let variant = usize::from(matches!(name, "Some" | "Err"));
-        let ty = Type::Made(made, types);
+        let ty = Type::BuiltinType(made, types);
         let own = ty.clone();
         Node::new(ty, at, move |f| {
             let Ty::Enum(id) = f.ty(&own, at) else { return ExprKind::Bool(false) };
@@ -319,7 +320,7 @@ impl Checker<'_, '_> {
         number
     }
 
-    /// The type of a number without a sign: its suffix, else what the context asks for, else open.
+    /// Returns the type of an unsigned literal: that of its suffix, else the type that the context expects, else a type variable.
     fn literal_type(&mut self, suffix: &str, at: &At, hint: Hint, kind: Kind) -> Type {
         if !suffix.is_empty() {
             return primitive_named(suffix).unwrap_or_else(|| {
@@ -356,7 +357,7 @@ impl Checker<'_, '_> {
         Node::error(at)
     }
 
-    /// What is in a local or in a part of one: a value, or a reference.
+    /// Reads a local or a part of one, which may be a reference.
     fn named_value(&mut self, e: &Expr) -> Node {
         let place = self.place_or_reference(e);
         let was_reference = self.locals[place.root.0].was_reference;
@@ -366,7 +367,7 @@ impl Checker<'_, '_> {
     /// Resolves a single name that is not a local.
     fn global(&mut self, ident: &Ident, at: At, hint: Hint) -> Node {
         if ident == "None" {
-            return self.made_variant("None", None, at, hint);
+            return self.builtin_variant("None", None, at, hint);
         }
         if self.world.consts.contains(ident) {
             let Some((ty, value)) = self.world.constant(ident) else { return Node::error(at) };
@@ -449,7 +450,7 @@ impl Checker<'_, '_> {
         }
     }
 
-    /// `Enum::Variant`, or `Variant` behind a `use`.
+    /// Resolves `Enum::Variant`, or a `Variant` that was imported with `use`.
     pub fn variant_named(&self, path: &Path) -> Option<(usize, usize)> {
         if let Some(name) = path.get_ident() {
             return self.imported_variant(name);

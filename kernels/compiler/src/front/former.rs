@@ -1,4 +1,4 @@
-//! What an actor looked like in a former version: `pub mod v1 { .. }` in its module.
+//! Former versions of an actor, which are declared as `pub mod v1 { .. }` in its module.
 //!
 //! Its types are read like the actor's own. Its functions run on the host and stay as written, because a node converts data
 //! before a device gets it.
@@ -36,7 +36,7 @@ fn version_of(ident: &Ident) -> Option<u32> {
     text.strip_prefix('v')?.parse().ok().filter(|version| *version > 0 && text == format!("v{version}"))
 }
 
-/// Compiles what [`take`] returned. `around` are the actor's items, whose types a former version may still use.
+/// Compiles the modules that [`take`] returned. `around` are the actor's items, whose types a former version may still use.
 pub fn compile(
     formers: &[(u32, ItemMod)],
     version: u32,
@@ -98,7 +98,7 @@ fn former(
     let mut declared = items::collect(&others, &written, uses, errors);
     let consts = declared.consts[declared.shared.0..].to_vec();
     let mut world = World::new(&mut declared, 1, false, errors);
-    // The version's module has all that the actor's has.
+    // The version's module sees everything in the actor's module.
     world.foreign.iter_mut().for_each(|foreign| foreign.path = foreign.ident.clone().into());
     let of = |name: &str, function: &str, is_struct: bool| {
         let function = code.iter().find_map(|item| match item {

@@ -1,4 +1,4 @@
-//! The forms of `use` beside that of one module: groups, and variants of an enum.
+//! The forms of `use` that do not import a single module: groups, and the variants of an enum.
 
 use proc_macro2::Ident;
 use syn::{Item, ItemUse, UseTree};
@@ -9,25 +9,25 @@ use super::expr::variant_names;
 use super::shared::{code_of, is_library, is_path_start};
 use super::world::{Named, World};
 
-/// What programs import from `ringhold`, and every actor has without.
+/// Names that programs import from `ringhold`, and that actors can use without an import.
 const KNOWN: [&str; 5] = ["ActorId", "Key", "Map", "Ring", "Text"];
 
 /// Stands for all names, among those that a refused `use` would have brought in.
 pub const ALL: &str = "*";
 
-/// A variant that goes by its name alone.
+/// A variant that can be used without its enum's name.
 #[derive(Clone)]
 pub struct Imported {
     name: String,
     id: usize,
     variant: usize,
-    /// Whether it was named, and so hides those of a `*`.
+    /// Whether it was imported by name, and so shadows glob imports.
     is_named: bool,
-    /// Whether the `use` stands in a shared module.
+    /// Whether the `use` is in a shared module.
     shared: bool,
 }
 
-/// Writes a `use` of several modules as one for each, and adds one of the shared module whose enum's variants are used.
+/// Splits a `use` of several modules into one `use` for each. If a shared module's variants are imported, also imports that module.
 pub fn flatten(items: &mut Vec<Item>) {
     let code = code_of(&*items);
     let mut flat = Vec::new();
@@ -95,7 +95,7 @@ fn is_relative(name: &Ident) -> bool {
     ["super", "crate", "self"].iter().any(|word| name == word)
 }
 
-/// Whether a type behind this path is the module's own, or one of a shared module.
+/// Whether a type at this path belongs to this module or to a shared module.
 fn is_enum_path(path: &[Ident]) -> bool {
     match path {
         [] => true,
@@ -104,7 +104,7 @@ fn is_enum_path(path: &[Ident]) -> bool {
     }
 }
 
-/// The enum and what is used of it, where this is a `use` of variants.
+/// If this `use` imports variants, returns the enum and the rest of the tree.
 pub fn of_variants(tree: &UseTree) -> Option<(&Ident, &UseTree)> {
     match tree {
         UseTree::Path(part) if part.ident == "self" => of_variants(&part.tree),
@@ -125,7 +125,7 @@ pub fn names(tree: &UseTree) -> Vec<String> {
 }
 
 impl World<'_> {
-    /// The variants that a `use` brings in. Reports what it names in error; `owner` is what `Self` means.
+    /// Returns the variants that a `use` imports, and reports invalid names. `owner` is the meaning of `Self`.
     pub fn variants_of(&self, tree: &UseTree, owner: Option<Named>, shared: bool) -> Vec<Imported> {
         let (errors, mut imported) = (self.errors.count(), Vec::new());
         match of_variants(tree).map(|(name, used)| (name, used, if name == "Self" { owner } else { self.named(name) }))
@@ -168,14 +168,14 @@ impl World<'_> {
         }
     }
 
-    /// Whether an error was reported where this name should have come from, so that none is due where it is used.
+    /// Returns whether the import of this name was refused, so that its uses need no further error.
     pub fn is_refused(&self, name: &Ident) -> bool {
         self.refused.borrow().iter().any(|refused| name == refused || refused == ALL)
     }
 }
 
 impl Checker<'_, '_> {
-    /// The enum and the variant that this name alone stands for, by the nearest `use`. Reports where there are two.
+    /// Resolves a bare name to an enum and a variant by the innermost `use`. Reports an ambiguous name.
     pub fn imported_variant(&self, name: &Ident) -> Option<(usize, usize)> {
         if self.world.consts.contains(name) {
             return None;

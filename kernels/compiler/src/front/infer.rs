@@ -3,7 +3,7 @@
 //! Inference is by unification within one function body, as in Rust: a literal without a suffix has a type variable until
 //! something fixes it. If nothing does, it becomes `i32` or `f64`.
 
-use crate::ir::{Float, Int, Made, Ty};
+use crate::ir::{BuiltinType, Float, Int, Ty};
 
 /// A type that may still be unknown.
 #[derive(Clone, Debug, PartialEq)]
@@ -20,7 +20,7 @@ pub enum Type {
     Struct(usize),
     Enum(usize),
     /// A built-in type, with its component types.
-    Made(Made, Vec<Type>),
+    BuiltinType(BuiltinType, Vec<Type>),
     /// `&T`, or `&mut T` if the flag is true.
     Ref(Box<Type>, bool),
     Foreign(usize),
@@ -37,7 +37,7 @@ enum Slot {
     Bound(Type),
 }
 
-/// What is known of one type, so far.
+/// The current knowledge about a type variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Integer,
@@ -104,7 +104,7 @@ impl Vars {
             (Type::Var(var), ty) | (ty, Type::Var(var)) => self.bind(var, ty),
             (Type::Array(a, n), Type::Array(b, m)) => n == m && self.unify(&a, &b),
             (Type::Ref(a, n), Type::Ref(b, m)) => n == m && self.unify(&a, &b),
-            (Type::Made(a, of), Type::Made(b, with)) => {
+            (Type::BuiltinType(a, of), Type::BuiltinType(b, with)) => {
                 a == b && of.len() == with.len() && of.iter().zip(&with).all(|(a, b)| self.unify(a, b))
             }
             (a, b) => a == b,
@@ -136,7 +136,7 @@ impl Vars {
         match self.shallow(ty) {
             Type::Var(other) => var == other,
             Type::Array(item, _) | Type::Ref(item, _) => self.occurs(var, &item),
-            Type::Made(_, of) => of.iter().any(|ty| self.occurs(var, ty)),
+            Type::BuiltinType(_, of) => of.iter().any(|ty| self.occurs(var, ty)),
             _ => false,
         }
     }
@@ -146,14 +146,14 @@ impl Vars {
         match self.shallow(ty) {
             Type::Var(var) => !matches!(self.slots[var], Slot::Any),
             Type::Array(item, _) => self.is_open_number(&item),
-            Type::Made(_, of) => of.iter().any(|ty| self.is_open_number(ty)),
+            Type::BuiltinType(_, of) => of.iter().any(|ty| self.is_open_number(ty)),
             _ => false,
         }
     }
 
     /// Returns the final type: open integers become `i32`, open floats `f64`. Fails with `Err(true)` if nothing fixed the type,
     /// and with `Err(false)` if an error was already reported. `make` returns the module's definition of a built-in type.
-    pub fn settle(&self, ty: &Type, make: &dyn Fn(Made, Vec<Ty>) -> Ty) -> Result<Ty, bool> {
+    pub fn settle(&self, ty: &Type, make: &dyn Fn(BuiltinType, Vec<Ty>) -> Ty) -> Result<Ty, bool> {
         Ok(match self.shallow(ty) {
             Type::Unit => Ty::Unit,
             Type::Never => Ty::Never,
@@ -166,7 +166,9 @@ impl Vars {
             Type::Array(item, length) => Ty::Array(Box::new(self.settle(&item, make)?), length),
             Type::Struct(id) => Ty::Struct(id),
             Type::Enum(id) => Ty::Enum(id),
-            Type::Made(made, of) => make(made, of.iter().map(|ty| self.settle(ty, make)).collect::<Result<_, bool>>()?),
+            Type::BuiltinType(made, of) => {
+                make(made, of.iter().map(|ty| self.settle(ty, make)).collect::<Result<_, bool>>()?)
+            }
             Type::Ref(to, mutable) => Ty::Ref(Box::new(self.settle(&to, make)?), mutable),
             Type::Foreign(id) => Ty::ForeignMessage(id),
             Type::Var(var) => match self.slots[var] {

@@ -1,22 +1,23 @@
-//! Methods that are short for code. The code is checked as if it stood at the call, so neither back end knows these methods.
+//! Built-in methods that expand to code. The expansion is checked in place of the call, so the back ends never see these methods.
 //!
 //! An [`Expansion`] collects the user's part: values, each computed once and in order, and closures. The user's tokens never become
-//! part of our code, which names the values and reaches the rest through functions that exist only there:
+//! part of the generated code, which refers to the values by name and to the rest through these intrinsics:
 //!
-//! | function | what it is |
+//! | intrinsic | meaning |
 //! |---|---|
 //! | `__call(n, a, ..)` | the body of the `n`th closure, with these locals for its parameters |
 //! | `__body(item)` | the body of the user's `for` loop |
-//! | `__read(x)` | `x`, or what it refers to |
+//! | `__read(x)` | `x`, dereferenced if it is a reference |
 //! | `__number(x)` | the same, which has to be a number |
 //! | `__order(x)` | an integer that is ordered as `x` is |
 //! | `__like(x, y)` | `x`, cast to the type of `y` |
 //! | `__index(x, most)` | `x`, cast to the integer that its use asks for, which has to hold `most` |
-//! | `__zero()` | the value that zero bytes are |
-//! | `__neutral(0)`, `__neutral(1)` | what a sum or a product starts from |
+//! | `__zero()` | the value that zero bytes encode |
+//! | `__neutral(0)`, `__neutral(1)` | the initial value of a sum or a product |
 //! | `__checked(x)` | `x`, with its indexes checked |
 //!
-//! Every other index in our code is inside its array, and is not checked. Our code also sees the fields of `Ring`, `Map` and `Text`.
+//! Every other index in generated code is in bounds, and is not checked. Generated code can also access the fields of `Ring`, `Map`
+//! and `Text`.
 
 use std::rc::Rc;
 
@@ -36,7 +37,7 @@ use super::tree::{BlockNode, Node, PlaceNode, ProjectionNode, StatementNode};
 use crate::ir::{ExprKind, Int, Local, Ty};
 use crate::layout;
 
-/// The user's part of a method that is short for code.
+/// The user's values and closures in the call of a built-in method.
 pub struct Expansion {
     at: At,
     lets: Vec<StatementNode>,
@@ -44,10 +45,10 @@ pub struct Expansion {
     inline: Inline,
 }
 
-/// What our code can reach while it is checked.
+/// The user's code that an expansion can call while it is checked.
 #[derive(Clone)]
 pub struct Inline {
-    /// Errors name it, and stand at it.
+    /// The method, which errors name and point at.
     method: Ident,
     /// Each with the method that it was given to.
     closures: Vec<(Ident, Expr)>,
@@ -76,7 +77,7 @@ impl Expansion {
 }
 
 impl Checker<'_, '_> {
-    /// Computes the value next, and gives it this name in our code.
+    /// Evaluates the value next, and binds it to this name in the generated code.
     pub fn name(&mut self, expansion: &mut Expansion, name: &str, value: Node) -> Ident {
         let ident = Ident::new(name, expansion.at.start);
         let local = self.scoped(|this| this.local(&ident, value.ty.clone(), false, Origin::Let));
@@ -85,10 +86,11 @@ impl Checker<'_, '_> {
         ident
     }
 
-    /// Computes next what the place depends on. It is borrowed only after the arguments, which may read it.
+    /// Evaluates the place's subexpressions next. The place is borrowed only after the arguments, which may read it.
     pub fn pin(&mut self, expansion: &mut Expansion, mut place: PlaceNode) -> PlaceNode {
         place.bare = false;
-        // These take their arguments before a call that gives the receiver, so `side(state).fill(state.value)` compiles.
+        // These methods evaluate their arguments before a call that returns the receiver, so that `side(state).fill(state.value)`
+        // compiles.
         let is_late = ["fill", "swap", "contains", "replace"].iter().any(|name| expansion.inline.method == name);
         if is_late && place.deref && place.temporary.is_some() {
             return place;
@@ -106,7 +108,7 @@ impl Checker<'_, '_> {
         place
     }
 
-    /// Checks our code, behind the values that it names.
+    /// Checks the generated code, after the values that it refers to.
     pub fn expand(&mut self, expansion: Expansion, code: TokenStream) -> Node {
         let Expansion { at, lets, names, inline } = expansion;
         let value = self.scoped(|this| {
@@ -117,7 +119,7 @@ impl Checker<'_, '_> {
         BlockNode { statements: lets, value: Some(Box::new(value)), ty }.into_node(at)
     }
 
-    /// Checks our code, or with `None` the user's.
+    /// Checks generated code, or the user's code if `inline` is `None`.
     fn within<T>(&mut self, inline: Option<Rc<Inline>>, inside: impl FnOnce(&mut Self) -> T) -> T {
         let around = std::mem::replace(&mut self.inline, inline);
         let result = inside(self);
@@ -125,7 +127,7 @@ impl Checker<'_, '_> {
         result
     }
 
-    /// Whether the call has so many arguments, which are described as `takes`. Reports it otherwise.
+    /// Checks that the call has `count` arguments. The error describes them as `takes`.
     pub fn takes(&mut self, call: &ExprMethodCall, count: usize, takes: &str) -> bool {
         let given = call.args.len();
         if given != count {
@@ -134,7 +136,7 @@ impl Checker<'_, '_> {
         given == count
     }
 
-    /// Checks an argument that counts or places items, and returns its value too where that is a constant.
+    /// Checks an argument that is a count or a position. Also returns its value if that is constant.
     pub fn count_argument(&mut self, e: &Expr) -> (Node, Option<i128>) {
         let mut node = self.operand(e, Hint::None);
         self.require_integer(&node, e);
@@ -166,7 +168,7 @@ impl Checker<'_, '_> {
         node
     }
 
-    /// The value, or what it refers to.
+    /// Dereferences the value if it is a reference.
     pub fn read_through(&mut self, node: Node) -> Node {
         match self.vars.shallow(&node.ty) {
             Type::Ref(..) => value_of(self.place_of(node)),
@@ -174,7 +176,7 @@ impl Checker<'_, '_> {
         }
     }
 
-    /// Checks a call of one of the functions that only our code has.
+    /// Checks a call of an intrinsic.
     pub fn intrinsic(&mut self, call: &ExprCall, at: At, hint: Hint) -> Option<Node> {
         let (inline, Expr::Path(function)) = (self.inline.clone()?, &*call.func) else { return None };
         let arguments: Vec<&Expr> = call.args.iter().collect();
@@ -212,7 +214,7 @@ impl Checker<'_, '_> {
             ("__neutral", [value]) => {
                 let (value, ty) = (known(value), self.vars.any());
                 Node::new(ty.clone(), at, move |f| match f.ty(&ty, at) {
-                    // As in Rust: a sum of negative zeros is one.
+                    // As in Rust, a sum of negative zeros is negative zero.
                     Ty::Float(_) => ExprKind::Float(if value == 0 { -0.0 } else { 1.0 }),
                     _ => ExprKind::Int(value.into()),
                 })
@@ -272,16 +274,17 @@ impl Checker<'_, '_> {
         self.expand(expansion, code)
     }
 
-    /// Binds a pattern of the user's to a local of our code.
+    /// Binds a user's pattern to a local of the generated code.
     fn bind_given(&mut self, pattern: &Pat, given: &Expr, was_reference: bool, out: &mut Vec<StatementNode>) {
         let Expr::Path(path) = given else { unreachable!("our code passes locals") };
         let local = self.find(&path.path.segments[0].ident).expect("our code passes locals");
         let ty = self.vars.shallow(&self.locals[local.0].ty);
         if let Pat::Ident(name @ syn::PatIdent { mutability: None, by_ref: None, subpat: None, .. }) = pattern
-            && matches!(ty, Type::Made(..))
+            && matches!(ty, Type::BuiltinType(..))
             && self.holds_exclusive(&ty)
         {
-            // A `let` would move it away from the code behind `filter`. So the name stands for our local, which no other may hide.
+            // A `let` would move the value away from the code after `filter`. So the name becomes an alias of the generated local,
+            // which must not be shadowed.
             let data = &mut self.locals[local.0];
             (data.ident, data.was_reference) =
                 (format_ident!("__{}", local.0, span = name.ident.span()), was_reference);
@@ -295,7 +298,7 @@ impl Checker<'_, '_> {
     pub fn holds_exclusive(&self, ty: &Type) -> bool {
         match self.vars.shallow(ty) {
             Type::Ref(_, mutable) => mutable,
-            Type::Made(_, of) => of.iter().any(|ty| self.holds_exclusive(ty)),
+            Type::BuiltinType(_, of) => of.iter().any(|ty| self.holds_exclusive(ty)),
             _ => false,
         }
     }
@@ -329,7 +332,7 @@ impl Checker<'_, '_> {
                 Some(ty) => {
                     let value = this.expr(&closure.body, Hint::Is(&ty));
                     this.coerce(&value.ty, &closure.body, &ty);
-                    // A mismatch was reported at the body, and so was a way out of it.
+                    // A type mismatch or an early exit has already been reported at the body.
                     let fits = value.ty != Type::Never && this.vars.unify(&value.ty, &ty);
                     if fits { value } else { value.retyped(Type::Error) }
                 }
@@ -354,7 +357,7 @@ impl Checker<'_, '_> {
         })
     }
 
-    /// Whether this way out of a function or a loop stands in a closure, which is reported.
+    /// Reports a `return`, `break` or `continue` inside a closure, and returns whether it did.
     pub fn leaves_closure(&mut self, token: &impl quote::ToTokens) -> bool {
         if self.in_closure {
             self.error(token, "cannot return early from a closure: write `if` and `else`, or call a function in it");
@@ -363,7 +366,7 @@ impl Checker<'_, '_> {
         self.in_closure
     }
 
-    /// A local that the user did not write, with a name of its own.
+    /// Creates a generated local with a unique name.
     pub fn hidden(&mut self, ty: Type, span: proc_macro2::Span) -> Local {
         let ident = format_ident!("__{}", self.locals.len(), span = span);
         self.scoped(|this| this.local(&ident, ty, false, Origin::Let))
@@ -376,7 +379,7 @@ impl Checker<'_, '_> {
     }
 }
 
-/// The value of this type that zero bytes are.
+/// Returns the value of this type that zero bytes encode.
 pub fn zero(ty: Type, at: At) -> Node {
     Node::new(ty.clone(), at, move |f| {
         let ty = f.ty(&ty, at);

@@ -1,4 +1,4 @@
-//! What a module declares: its items, sorted by kind, and an error at each item that may not be there.
+//! Sorts a module's items by kind, and reports unsupported items.
 
 use std::collections::HashMap;
 
@@ -21,7 +21,7 @@ pub struct Declared<'a> {
     pub enums: Vec<&'a ItemEnum>,
     pub functions: Vec<FunctionItem<'a>>,
     pub foreign: Vec<Foreign>,
-    /// Each `use` of variants, and whether it stands in a shared module.
+    /// Each `use` of variants, and whether it is in a shared module.
     pub variants: Vec<(&'a UseTree, bool)>,
     /// Names of generic parameters and imports that were refused: their uses are not errors as well.
     pub refused: Vec<String>,
@@ -41,7 +41,7 @@ pub struct FunctionItem<'a> {
     pub block: &'a Block,
 }
 
-/// Names that mean something else in every actor module.
+/// Names that are reserved in every actor module.
 const TAKEN: &[&str] = &[
     "Actor", "ActorId", "Box", "Context", "Err", "Fault", "Key", "None", "Ok", "Option", "Result", "Schema", "Self",
     "Some", "String", "TypeId", "Vec", "bool", "char", "f32", "f64", "i128", "i16", "i32", "i64", "i8", "isize", "str",
@@ -207,7 +207,7 @@ fn implementation<'a>(item: &'a ItemImpl, declared: &mut Declared<'a>, errors: &
     }
 }
 
-/// Returns the actor module that this imports, or reports what else it is.
+/// Returns the actor module that this imports, or reports an unsupported import.
 fn actor_module(item: &ItemUse, errors: &Errors) -> Option<Foreign> {
     let mut path: Vec<&Ident> = Vec::new();
     let mut tree = &item.tree;

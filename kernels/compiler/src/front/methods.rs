@@ -1,4 +1,4 @@
-//! Method calls: which methods each receiver has, and what to suggest for a missing one.
+//! Method calls: the methods of each receiver type, and suggestions for missing ones.
 
 use syn::{Expr, ExprMethodCall};
 
@@ -12,13 +12,13 @@ use super::tree::{Node, PlaceNode};
 use super::world::Named;
 use super::{advice, builtins, refuse};
 use crate::faults;
-use crate::ir::{self, Block, Builtin, ExprKind, Int, Made, Statement, Ty};
+use crate::ir::{self, Block, Builtin, BuiltinType, ExprKind, Int, Statement, Ty};
 
 impl Checker<'_, '_> {
     pub fn method_call(&mut self, e: &Expr, call: &ExprMethodCall) -> Node {
         let at = At::of(e);
         self.call_span = call.method.span();
-        if self.is_kept_chain(e, call) {
+        if self.refuse_unconsumed_chain(e, call) {
             return Node::error(at);
         }
         if let Some(chain) = self.chain(&call.receiver) {
@@ -42,10 +42,12 @@ impl Checker<'_, '_> {
             Type::ActorId => self.id_method(place, call, at),
             Type::Asker(_) => self.asker_method(place, call, at),
             Type::Timer => self.timer_method(place, call, at),
-            Type::Made(..) | Type::Array(..) | Type::Bool => {
+            Type::BuiltinType(..) | Type::Array(..) | Type::Bool => {
                 let found = match &ty {
-                    Type::Made(Made::Text(_), _) => self.text_method(place, call, at),
-                    Type::Made(Made::Option | Made::Result, _) | Type::Bool => self.option_method(place, call, at),
+                    Type::BuiltinType(BuiltinType::Text(_), _) => self.text_method(place, call, at),
+                    Type::BuiltinType(BuiltinType::Option | BuiltinType::Result, _) | Type::Bool => {
+                        self.option_method(place, call, at)
+                    }
                     _ => self.sequence_method(place, call, at),
                 };
                 found.unwrap_or_else(|| self.refuse_method(call, &ty, at))
@@ -155,14 +157,16 @@ impl Checker<'_, '_> {
         let advice = refuse::method(&name);
         let kind = self.vars.kind(ty);
         let message = match ty {
-            Type::Made(Made::Option | Made::Result, _) if ["unwrap", "expect"].contains(&name.as_str()) => {
-                let variant = if matches!(ty, Type::Made(Made::Option, _)) { "Some" } else { "Ok" };
+            Type::BuiltinType(BuiltinType::Option | BuiltinType::Result, _)
+                if ["unwrap", "expect"].contains(&name.as_str()) =>
+            {
+                let variant = if matches!(ty, Type::BuiltinType(BuiltinType::Option, _)) { "Some" } else { "Ok" };
                 format!("handlers cannot panic: write `let {variant}(value) = .. else {{ .. }}`, or `unwrap_or(..)`")
             }
-            Type::Made(Made::Option, _) => {
+            Type::BuiltinType(BuiltinType::Option, _) => {
                 format!("`{name}`: `Option` supports {OF_OPTIONS}; for anything else, write a `match` or `if let`")
             }
-            Type::Made(Made::Result, _) => {
+            Type::BuiltinType(BuiltinType::Result, _) => {
                 format!("`{name}`: `Result` supports {OF_RESULTS}; for anything else, write a `match` or `if let`")
             }
             _ if let Some((sequence, _)) = Sequence::of(ty) => match refuse::sequence_method(sequence, &name) {
@@ -170,7 +174,7 @@ impl Checker<'_, '_> {
                 None if !advice.is_empty() => format!("`{name}`: {advice}"),
                 None => format!("{found} has no method `{name}`: the supported methods are {}", sequence.methods()),
             },
-            Type::Made(Made::Text(_), _) => {
+            Type::BuiltinType(BuiltinType::Text(_), _) => {
                 "a `Text` has `len()` and `is_empty()`, and is compared with `==`".to_owned()
             }
             Type::Var(_) if advice.is_empty() => {

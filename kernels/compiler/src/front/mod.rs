@@ -1,13 +1,16 @@
-//! The front end: from a user's module to [`Module`], or to errors at tokens that say what to write.
+//! The front end, which checks a module and produces the [`Module`] of the IR, or errors with suggestions.
 //!
-//! It reads in stages, each of which knows only what the stages before it found out:
-//! [`attribute`] and [`items`] sort what is written; [`world`] resolves types, constants and signatures
-//! (with [`layout`], [`types`] and [`consts`]); [`body`] checks each function (with [`expr`], [`operators`],
-//! [`places`], [`calls`], [`methods`], [`context`], [`control`] and [`patterns`]) by the unification of [`infer`], giving a [`tree`]; [`order`]
-//! sorts the functions; and the trees are finished into the IR, the bodies of data-parallel loops held to the rules of
-//! [`threads`]. [`refuse`] holds what is outside of the
-//! subset, [`advice`] the code to write instead. The methods of [`sequences`], [`options`] and [`chains`] are short for code, which
-//! [`inline`] checks in their place. Every stage goes on after an error, so that all errors of a module are reported at once.
+//! It runs in stages. Every stage continues after an error, so that all errors of a module are reported at once.
+//!
+//! | stage | files |
+//! |---|---|
+//! | sort the attribute's options and the module's items | `attribute`, `items`, `imports` |
+//! | resolve types, constants and signatures | `world`, `layout`, `types`, `consts` |
+//! | check each function and infer its types | `body`, `expr`, `operators`, `places`, `calls`, `methods`, `context`, `control`, `patterns`, `infer` |
+//! | expand built-in methods while doing so | `inline`, `sequences`, `options`, `chains` |
+//! | order the functions, finish the IR, and check data-parallel loops | `order`, `tree`, `threads` |
+//!
+//! `refuse` reports the constructs outside the subset, and `advice` builds the suggested code.
 
 mod advice;
 mod attribute;
@@ -38,7 +41,7 @@ mod patterns;
 mod places;
 mod refuse;
 mod sequences;
-pub mod shared;
+pub(crate) mod shared;
 mod sugar;
 mod threads;
 mod tree;
@@ -57,9 +60,10 @@ use syn::{Item, ItemMod, Path, Visibility};
 use self::body::Checked;
 use self::errors::Errors;
 use self::infer::Type;
-pub use self::infer::is_signed;
+pub(crate) use self::infer::is_signed;
 use self::items::kept;
-use self::shared::{Import, Used, code_of, unqualified};
+pub use self::shared::Used;
+use self::shared::{Import, code_of, unqualified};
 use self::world::{INTS, Named, World};
 use crate::ir::{Const, Function, Int, Module, ParamKind, Pass, Ty};
 use crate::native::plain_name;
@@ -68,7 +72,10 @@ use crate::native::plain_name;
 /// the actor gets no further errors.
 pub type Refusal = (syn::Error, Option<Box<Module>>);
 
-/// Checks the module under `#[ringhold::actor(attribute)]`.
+/// Checks the module `item` under `#[ringhold::actor(attribute)]`. `used` are the modules that it imports.
+///
+/// # Errors
+/// If the module is not a valid actor. Definite assignment, borrows and the messages of other actor modules are left to rustc.
 pub fn compile(attribute: TokenStream, item: TokenStream, used: Vec<Used>) -> Result<Module, Refusal> {
     let mut module: ItemMod = syn::parse2(item).map_err(|error| (error, None))?;
     let formers = former::take(&mut module);
@@ -95,6 +102,9 @@ pub fn compile(attribute: TokenStream, item: TokenStream, used: Vec<Used>) -> Re
 }
 
 /// Checks the module under `#[ringhold::shared]`.
+///
+/// # Errors
+/// If the module is outside the subset.
 pub fn compile_shared(item: TokenStream) -> Result<Module, Refusal> {
     let mut module: ItemMod = syn::parse2(item).map_err(|error| (error, None))?;
     flatten_uses(&mut module);
@@ -227,8 +237,8 @@ fn with_types(module: Module, world: World) -> Module {
     Module { structs, enums, foreign, log_lines, ..module }
 }
 
-/// The types and the signatures of a module with errors in it, which were reported; `None` where even those are in doubt. A shared
-/// module has no `attribute`.
+/// Returns the types and signatures of a module that has errors, or `None` if even they are invalid. A shared module has no
+/// `attribute`.
 fn outline(attribute: Option<TokenStream>, module: &ItemMod, (shared, uses): (&[ItemMod], &[Path])) -> Option<Module> {
     let (errors, is_shared) = (Errors::default(), attribute.is_none());
     let name = attribute.and_then(|attribute| attribute::parse(attribute, &errors).name);
@@ -344,7 +354,7 @@ struct Roles {
 }
 
 impl Roles {
-    /// Finds them by their names, and reports what is missing or of another kind.
+    /// Finds the items by their names, and reports any that is missing or of the wrong kind.
     fn find(world: &World, module: &ItemMod) -> Option<Roles> {
         let public = |vis: &Visibility, named: Named, what: &str| {
             if !matches!(vis, Visibility::Public(_)) {

@@ -1,4 +1,5 @@
-//! What `Option`, `Result` and `bool` can do, and what gives an `Option`. Each method is short for code: see [`super::inline`].
+//! The methods of `Option`, `Result` and `bool`, and other methods that return an `Option`. Each expands to code: see
+//! [`super::inline`].
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::quote_spanned;
@@ -11,7 +12,7 @@ use super::errors::At;
 use super::infer::Type;
 use super::inline::Expansion;
 use super::tree::{Node, PlaceNode};
-use crate::ir::Made;
+use crate::ir::BuiltinType;
 
 pub const OF_OPTIONS: &str = "`is_some()`, `is_none()`, `is_some_and(..)`, `unwrap_or(..)`, `unwrap_or_else(..)`, \
     `unwrap_or_default()`, `map(..)`, `map_or(..)`, `and_then(..)`, `filter(..)`, `or(..)`, `or_else(..)`, `ok_or(..)`, `as_ref()`, \
@@ -27,7 +28,7 @@ enum Receiver {
     Exclusive,
 }
 
-/// What a method takes. A value is `__other`.
+/// A method's arguments. A value is bound to `__other`.
 #[derive(Clone, Copy, PartialEq)]
 enum MethodArguments {
     Nothing,
@@ -103,8 +104,8 @@ impl Checker<'_, '_> {
     pub fn option_method(&mut self, place: PlaceNode, call: &ExprMethodCall, at: At) -> Option<Node> {
         let (span, name) = (call.method.span(), call.method.to_string());
         let ((receiver, takes, code), held) = match self.vars.shallow(&place.ty) {
-            Type::Made(Made::Option, of) => (of_option(&name, span)?, of[0].clone()),
-            Type::Made(Made::Result, of) => (of_result(&name, span)?, of[0].clone()),
+            Type::BuiltinType(BuiltinType::Option, of) => (of_option(&name, span)?, of[0].clone()),
+            Type::BuiltinType(BuiltinType::Result, of) => (of_result(&name, span)?, of[0].clone()),
             Type::Bool => (of_bool(&name, span)?, Type::Bool),
             _ => return None,
         };
@@ -131,7 +132,7 @@ impl Checker<'_, '_> {
         if receiver == Receiver::Exclusive {
             self.require_mutable(&place);
         }
-        // No reference outlives a value that is no place.
+        // A reference cannot outlive a temporary.
         let by_value = receiver == Receiver::Value || receiver == Receiver::Shared && place.is_value();
         was_reference |= by_value && name == "as_ref";
         let borrowed = if by_value {
@@ -189,11 +190,11 @@ impl Checker<'_, '_> {
         let (at, span) = (At::of(e), tried.question_token.span);
         let value = self.operand(&tried.expr, Hint::None);
         let (made, early, code) = match self.vars.shallow(&value.ty) {
-            Type::Made(made @ Made::Option, _) => {
+            Type::BuiltinType(made @ BuiltinType::Option, _) => {
                 let code = quote_spanned!(span=> match __tried { Some(__value) => __value, None => return None });
                 (made, "`None`", code)
             }
-            Type::Made(made @ Made::Result, _) => {
+            Type::BuiltinType(made @ BuiltinType::Result, _) => {
                 let code = quote_spanned! {span=>
                     match __tried { Ok(__value) => __value, Err(__error) => return Err(__error) }
                 };
@@ -209,7 +210,7 @@ impl Checker<'_, '_> {
         if self.leaves_closure(&tried.question_token) {
             return Node::error(at);
         }
-        if !matches!(self.vars.shallow(&self.result), Type::Made(gives, _) if gives == made) {
+        if !matches!(self.vars.shallow(&self.result), Type::BuiltinType(gives, _) if gives == made) {
             let gives = match self.vars.shallow(&self.result) {
                 Type::Unit => "nothing".to_owned(),
                 ty => self.world.quoted(&self.vars, &ty),
@@ -226,7 +227,7 @@ impl Checker<'_, '_> {
         self.expand(expansion, code).for_reference(was_reference)
     }
 
-    /// `a.checked_add(b)` and its like.
+    /// Checks a method such as `a.checked_add(b)`.
     pub fn checked(&mut self, place: PlaceNode, call: &ExprMethodCall, at: At) -> Node {
         let (span, name) = (call.method.span(), call.method.to_string());
         if !self.takes(call, 1, "one value") {
@@ -236,7 +237,7 @@ impl Checker<'_, '_> {
         let (a, b) = (value_of(PlaceNode { bare: false, ..place }), self.expect(&call.args[0], &ty));
         let by = |kind: &str| Ident::new(&name.replace("checked", kind), span);
         let (wrapping, saturating) = (by("wrapping"), by("saturating"));
-        // A sum or a difference that does not fit is never cut to the limit that it passes.
+        // A wrapped sum or difference equals the saturated one exactly if it did not overflow.
         let fits = match name.as_str() {
             "checked_mul" => quote_spanned!(span=> !__a.__overflowing_mul(__b)),
             _ => quote_spanned!(span=> __a.#saturating(__b) == __a.#wrapping(__b)),

@@ -12,7 +12,7 @@ use super::infer::{Kind, Type, int_name, limits, primitive_named};
 use super::refuse;
 use super::tree::{Finish, Node, PatternNode};
 use super::world::Named;
-use crate::ir::{Field, Local, Made, Pattern, Ty};
+use crate::ir::{BuiltinType, Field, Local, Pattern, Ty};
 
 /// The names that a pattern binds.
 #[derive(Default)]
@@ -72,17 +72,17 @@ impl Checker<'_, '_> {
                 wild()
             }
             Pat::Tuple(tuple) => self.tuple_pattern(tuple, ty, names),
-            Pat::TupleStruct(tuple) if made_variant(&tuple.path).is_some() && tuple.elems.len() == 1 => {
-                self.made_pattern(tuple, ty, names)
+            Pat::TupleStruct(tuple) if builtin_variant(&tuple.path).is_some() && tuple.elems.len() == 1 => {
+                self.builtin_pattern(tuple, ty, names)
             }
             Pat::TupleStruct(tuple) => {
                 self.refuse_tuple_struct(tuple);
-                self.bring_in_refused(pattern);
+                self.declare_refused_names(pattern);
                 wild()
             }
             other => {
                 refuse::pattern(other, self.world.errors);
-                self.bring_in_refused(other);
+                self.declare_refused_names(other);
                 wild()
             }
         }
@@ -97,7 +97,7 @@ impl Checker<'_, '_> {
             return self.constant_pattern(self.world.constant(&name.ident), ty, name);
         }
         if name.ident == "None" {
-            let of = Type::Made(Made::Option, vec![self.vars.any()]);
+            let of = Type::BuiltinType(BuiltinType::Option, vec![self.vars.any()]);
             self.same(&of, &self.behind(ty), name);
             return PatternNode::new(move |f| match f.ty(&of, At::from(Span::call_site())) {
                 Ty::Enum(id) => Pattern::Variant { id, variant: 0, fields: Vec::new() },
@@ -143,7 +143,7 @@ impl Checker<'_, '_> {
 
     fn tuple_pattern(&mut self, tuple: &syn::PatTuple, ty: &Type, names: &mut Bindings) -> PatternNode {
         let types = self.tuple_types(tuple, ty);
-        let of = Type::Made(Made::Tuple, types.clone());
+        let of = Type::BuiltinType(BuiltinType::Tuple, types.clone());
         self.same(&of, ty, tuple);
         let fields = self.inner_patterns(items_of(tuple, types.len()), &types, names);
         PatternNode::new(move |f| {
@@ -158,17 +158,21 @@ impl Checker<'_, '_> {
     /// Returns the types of a tuple's items: one for each item of the pattern, or of the value if the pattern omits some.
     pub fn tuple_types(&mut self, tuple: &syn::PatTuple, ty: &Type) -> Vec<Type> {
         match self.vars.shallow(ty) {
-            Type::Made(Made::Tuple, types) if types.len() == tuple.elems.len() || rest(tuple).is_some() => types,
+            Type::BuiltinType(BuiltinType::Tuple, types)
+                if types.len() == tuple.elems.len() || rest(tuple).is_some() =>
+            {
+                types
+            }
             _ => tuple.elems.iter().map(|_| self.vars.any()).collect(),
         }
     }
 
     /// `Some(pattern)`, `Ok(pattern)` and `Err(pattern)`.
-    fn made_pattern(&mut self, tuple: &syn::PatTupleStruct, ty: &Type, names: &mut Bindings) -> PatternNode {
-        let (made, variant) = made_variant(&tuple.path).expect("the caller has looked");
-        let types: Vec<Type> = (0..if made == Made::Option { 1 } else { 2 }).map(|_| self.vars.any()).collect();
-        let held = types[if made == Made::Option { 0 } else { variant }].clone();
-        let of = Type::Made(made, types);
+    fn builtin_pattern(&mut self, tuple: &syn::PatTupleStruct, ty: &Type, names: &mut Bindings) -> PatternNode {
+        let (made, variant) = builtin_variant(&tuple.path).expect("the caller has looked");
+        let types: Vec<Type> = (0..if made == BuiltinType::Option { 1 } else { 2 }).map(|_| self.vars.any()).collect();
+        let held = types[if made == BuiltinType::Option { 0 } else { variant }].clone();
+        let of = Type::BuiltinType(made, types);
         self.same(&of, ty, tuple);
         let inner = self.pattern(&tuple.elems[0], &held, names);
         let at = At::of(tuple);
@@ -417,7 +421,7 @@ impl Checker<'_, '_> {
         }
         let Some((id, variant)) = self.variant_named(&pattern.path) else {
             self.unknown_fields_path(&pattern.path);
-            pattern.fields.iter().for_each(|field| self.bring_in_refused(&field.pat));
+            pattern.fields.iter().for_each(|field| self.declare_refused_names(&field.pat));
             return wild();
         };
         self.same(&Type::Enum(id), ty, &pattern.path);
@@ -512,11 +516,11 @@ fn wild() -> PatternNode {
 }
 
 /// Returns the type and the variant that `Some`, `Ok` or `Err` names.
-fn made_variant(path: &Path) -> Option<(Made, usize)> {
+fn builtin_variant(path: &Path) -> Option<(BuiltinType, usize)> {
     match path.get_ident()?.to_string().as_str() {
-        "Some" => Some((Made::Option, 1)),
-        "Ok" => Some((Made::Result, 0)),
-        "Err" => Some((Made::Result, 1)),
+        "Some" => Some((BuiltinType::Option, 1)),
+        "Ok" => Some((BuiltinType::Result, 0)),
+        "Err" => Some((BuiltinType::Result, 1)),
         _ => None,
     }
 }

@@ -10,7 +10,7 @@ use super::infer::Type;
 use super::operators::{note_division, operator_span};
 use super::tree::{Node, PlaceNode, ProjectionNode, with_temporary};
 use super::world::parts_of;
-use crate::ir::{BinOp, ExprKind, Made, Pass};
+use crate::ir::{BinOp, BuiltinType, ExprKind, Pass};
 
 impl Checker<'_, '_> {
     /// Checks the place that `e` names, for reading. A reference must be dereferenced with `*`.
@@ -64,7 +64,7 @@ impl Checker<'_, '_> {
         PlaceNode { at: At::of(e), ..self.place_of(value) }
     }
 
-    /// Puts the value into a temporary. For a reference, returns what it points to.
+    /// Puts the value into a temporary. For a reference, returns its target.
     pub fn place_of(&mut self, value: Node) -> PlaceNode {
         let root = self.temporary(value.ty.clone(), value.at.start);
         self.locals[root.0].was_reference = value.was_reference;
@@ -74,7 +74,7 @@ impl Checker<'_, '_> {
         place
     }
 
-    /// What a local points to, if it is a reference.
+    /// Returns the target of a local that is a reference.
     fn through_reference(&self, mut place: PlaceNode) -> PlaceNode {
         if let Type::Ref(to, _) = self.vars.shallow(&place.ty) {
             (place.deref, place.ty) = (true, *to);
@@ -154,11 +154,13 @@ impl Checker<'_, '_> {
                     None => Type::Error,
                 }
             }
-            Type::Made(Made::Tuple, types) => match &field.member {
+            Type::BuiltinType(BuiltinType::Tuple, types) => match &field.member {
                 Member::Unnamed(member) if (member.index as usize) < types.len() => {
                     let index = member.index as usize;
                     let item = types[index].clone();
-                    place.projections.push(ProjectionNode::Part { of: Type::Made(Made::Tuple, types), index });
+                    place
+                        .projections
+                        .push(ProjectionNode::Part { of: Type::BuiltinType(BuiltinType::Tuple, types), index });
                     item
                 }
                 member => {
@@ -167,11 +169,11 @@ impl Checker<'_, '_> {
                     Type::Error
                 }
             },
-            Type::Made(made, of) if self.inline.is_some() => {
+            Type::BuiltinType(made, of) if self.inline.is_some() => {
                 let parts = parts_of(made, &of, Type::Int, |item, length| Type::Array(Box::new(item), length));
                 let name = sketch(&field.member);
                 let index = parts.iter().position(|(part, _)| *part == name).expect("our code names its parts");
-                place.projections.push(ProjectionNode::Part { of: Type::Made(made, of), index });
+                place.projections.push(ProjectionNode::Part { of: Type::BuiltinType(made, of), index });
                 parts[index].1.clone()
             }
             Type::Error => Type::Error,
@@ -193,12 +195,14 @@ impl Checker<'_, '_> {
         let name = sketch(member);
         let advice = match ty {
             Type::ActorId if name == "key" || name == "type_id" => format!("write `{name}()`"),
-            Type::Enum(_) | Type::Made(Made::Option | Made::Result, _) => {
+            Type::Enum(_) | Type::BuiltinType(BuiltinType::Option | BuiltinType::Result, _) => {
                 "destructure it with `if let`, `let .. else` or a `match`".to_owned()
             }
             Type::Var(_) => "annotate the type where the value is created, as in `let x: Point = ..`".to_owned(),
             Type::Array(..) => "write an index: `items[0]`".to_owned(),
-            Type::Made(Made::Ring(_) | Made::Map(_), _) => "write one of its methods, such as `len()`".to_owned(),
+            Type::BuiltinType(BuiltinType::Ring(_) | BuiltinType::Map(_), _) => {
+                "write one of its methods, such as `len()`".to_owned()
+            }
             _ => "only structs have fields".to_owned(),
         };
         self.error(member, format!("{found} has no field `{name}`: {advice}"));
@@ -225,7 +229,7 @@ impl Checker<'_, '_> {
         };
         let at = self.operand(&index.index, Hint::None);
         // A key of a map gets the advice below.
-        if !matches!(self.vars.shallow(&place.ty), Type::Made(Made::Map(_), _)) {
+        if !matches!(self.vars.shallow(&place.ty), Type::BuiltinType(BuiltinType::Map(_), _)) {
             self.require_integer(&at, &index.index);
         }
         self.indexes.push(at.ty.clone());
@@ -241,8 +245,8 @@ impl Checker<'_, '_> {
             ty => {
                 let found = self.world.quoted(&self.vars, &ty);
                 let advice = match ty {
-                    Type::Made(Made::Ring(_), _) => ": write `get(i)`, which counts from the oldest item",
-                    Type::Made(Made::Map(_), _) => ": write `get(&key)`",
+                    Type::BuiltinType(BuiltinType::Ring(_), _) => ": write `get(i)`, which counts from the oldest item",
+                    Type::BuiltinType(BuiltinType::Map(_), _) => ": write `get(&key)`",
                     _ => "",
                 };
                 self.error(&index.expr, format!("only arrays can be indexed, found {found}{advice}"));

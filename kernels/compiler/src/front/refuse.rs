@@ -1,4 +1,4 @@
-//! What is outside the subset, and what to write instead.
+//! Errors for constructs outside the subset, with suggested replacements.
 
 use proc_macro2::TokenStream;
 use syn::visit::Visit;
@@ -89,7 +89,7 @@ pub fn item(item: &Item, errors: &Errors) {
     }
 }
 
-/// Explains why a type of this name is unavailable, and what to use instead.
+/// Explains why a type of this name is unavailable, and suggests a replacement.
 pub fn type_name(name: &str) -> Option<&'static str> {
     Some(match name {
         "usize" => "`usize` differs between devices: write `u32` or `u64`; an index may have any integer type",
@@ -119,7 +119,7 @@ pub fn type_name(name: &str) -> Option<&'static str> {
     })
 }
 
-/// What to write instead of a type, a function or a crate from outside of the module.
+/// Suggests a replacement for a type, a function or a crate from outside the module.
 pub fn outside(name: &str) -> Option<&'static str> {
     Some(match name {
         "Instant" | "SystemTime" | "Utc" => {
@@ -163,7 +163,7 @@ pub fn type_form(ty: &syn::Type) -> &'static str {
     }
 }
 
-/// What to write instead of this macro.
+/// Reports a macro call, and suggests a replacement.
 pub fn macro_call(path: &Path, errors: &Errors) {
     let name = path.segments.last().map(|segment| segment.ident.to_string()).unwrap_or_default();
     let advice = match name.as_str() {
@@ -246,7 +246,7 @@ pub fn names_in(pattern: &Pat) -> Vec<&Ident> {
     names.0
 }
 
-/// What to write instead of a method that arrays, `Ring` and `Map` do not have here.
+/// Suggests a replacement for an unsupported method of arrays, `Ring` or `Map`.
 pub fn sequence_method(sequence: Sequence, name: &str) -> Option<&'static str> {
     use Sequence::{Array, Map, Ring};
     Some(match (sequence, name) {
@@ -276,7 +276,7 @@ pub fn sequence_method(sequence: Sequence, name: &str) -> Option<&'static str> {
     })
 }
 
-/// What to write instead of a method that numbers do not have here.
+/// Suggests a replacement for an unsupported method of numbers.
 pub fn method(name: &str) -> &'static str {
     match name {
         "clone" | "to_owned" | "copied" | "cloned" => "all values are `Copy` here: remove the call",

@@ -1,7 +1,7 @@
-//! What arrays, `Ring`, `Map` and `Text` can do. Each method is short for code: see [`super::inline`].
+//! The methods of arrays, `Ring`, `Map` and `Text`. Each expands to code: see [`super::inline`].
 //!
-//! `kernels/actor/src/value/collections/` has the same `Ring` and `Map` for programs, and says what their fields mean. Any bytes are a value of
-//! both, so every count is cut to the capacity and every slot is taken modulo it.
+//! `kernels/actor/src/value/collections/` defines the same `Ring` and `Map` for programs, and documents their fields. All counts
+//! are valid, so every length is clamped to the capacity and every slot is taken modulo it.
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};
@@ -13,9 +13,9 @@ use super::expr::integer_literal;
 use super::infer::Type;
 use super::inline::{Expansion, zero};
 use super::tree::{Node, PlaceNode};
-use crate::ir::Made;
+use crate::ir::BuiltinType;
 
-/// What has items at the positions from 0, with its capacity.
+/// A type with items at positions from 0, and its capacity.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Sequence {
     Array(u32),
@@ -28,8 +28,8 @@ impl Sequence {
     pub fn of(ty: &Type) -> Option<(Sequence, Vec<Type>)> {
         match ty {
             Type::Array(item, length) => Some((Sequence::Array(*length), vec![(**item).clone()])),
-            Type::Made(Made::Ring(capacity), of) => Some((Sequence::Ring(*capacity), of.clone())),
-            Type::Made(Made::Map(capacity), of) => Some((Sequence::Map(*capacity), of.clone())),
+            Type::BuiltinType(BuiltinType::Ring(capacity), of) => Some((Sequence::Ring(*capacity), of.clone())),
+            Type::BuiltinType(BuiltinType::Map(capacity), of) => Some((Sequence::Map(*capacity), of.clone())),
             _ => None,
         }
     }
@@ -80,16 +80,16 @@ impl Sequence {
 /// An argument of a method.
 #[derive(Clone, Copy, PartialEq)]
 enum ArgumentKind {
-    /// `__first` or `__second`, as it comes: an integer.
+    /// An integer, bound to `__first` or `__second` in order.
     Position,
-    /// The same names, for a value of the `n`th of the sequence's types.
+    /// A value of the `n`th of the sequence's types, bound in the same way.
     Value(usize),
-    /// The same, where Rust takes a reference.
+    /// Like `Value`, where Rust takes a reference.
     Borrowed(usize),
     Closure,
 }
 
-/// What a method takes, how an error describes that, and whether the method changes its receiver.
+/// Returns a method's arguments, their description for errors, and whether the method changes its receiver.
 fn signature(sequence: Sequence, name: &str) -> Option<(&'static [ArgumentKind], &'static str, bool)> {
     use {ArgumentKind::*, Sequence::*};
     Some(match (sequence, name) {
@@ -114,7 +114,7 @@ fn signature(sequence: Sequence, name: &str) -> Option<(&'static [ArgumentKind],
 struct Code {
     sequence: Sequence,
     span: Span,
-    /// What stands before a place that is given out: `&`, `&mut`, or nothing for a copy.
+    /// The prefix of a returned place: `&`, `&mut`, or nothing for a copy.
     sign: TokenStream,
 }
 
@@ -334,7 +334,7 @@ impl Checker<'_, '_> {
         if changes {
             self.require_mutable(&place);
         }
-        // No reference outlives a value that is no place, such as a constant.
+        // A reference cannot outlive a temporary, such as a constant.
         let copies = place.is_value();
         let mut expansion = Expansion::new(&call.method, at);
         let place = self.pin(&mut expansion, place);
@@ -402,8 +402,8 @@ impl Checker<'_, '_> {
             false => Some(self.world.ty(&syn::parse_quote!(#ty), self.owner)),
         };
         match wanted {
-            Some(ty @ Type::Made(Made::Ring(_), _)) if which == "Ring" => return zero(ty, at),
-            Some(ty @ Type::Made(Made::Map(_), _)) if which == "Map" => return zero(ty, at),
+            Some(ty @ Type::BuiltinType(BuiltinType::Ring(_), _)) if which == "Ring" => return zero(ty, at),
+            Some(ty @ Type::BuiltinType(BuiltinType::Map(_), _)) if which == "Map" => return zero(ty, at),
             Some(Type::Error) => {}
             _ => {
                 let example = if which == "Ring" { "Ring<u32, 16>" } else { "Map<u64, u32, 16>" };
@@ -417,7 +417,7 @@ impl Checker<'_, '_> {
     /// Checks a method of a `Text`. Returns `None` where there is none of this name.
     pub fn text_method(&mut self, place: PlaceNode, call: &ExprMethodCall, at: At) -> Option<Node> {
         let span = call.method.span();
-        let Type::Made(Made::Text(length), _) = self.vars.shallow(&place.ty) else { return None };
+        let Type::BuiltinType(BuiltinType::Text(length), _) = self.vars.shallow(&place.ty) else { return None };
         let code = match call.method.to_string().as_str() {
             "is_empty" if call.args.is_empty() => quote_spanned!(span=> __it.bytes[0] == 0),
             "len" if call.args.is_empty() => quote_spanned! {span=> {

@@ -1,4 +1,4 @@
-//! What actors share: `#[ringhold::shared]`.
+//! Modules that actors share: `#[ringhold::shared]`.
 //!
 //! A macro sees only the tokens that it is applied to. So a shared module defines its own macro, [`MACRO`], which passes its
 //! tokens on, and an actor that uses the module is compiled in that macro's expansion. On the device, the shared functions and
@@ -11,16 +11,18 @@ use syn::{Item, ItemMod, Path, UseTree};
 /// The macro that an actor's module looks for in a module that it uses. If it is missing, rustc reports this name.
 pub const MACRO: &str = "ringhold_shared";
 
-/// What other modules use of an actor.
+/// The items of an actor that other modules use.
 const OF_ACTORS: [&str; 7] = ["Actor", "Asker", "Message", "Reply", "State", "handle", "id"];
 
-/// A module that an actor's module uses, by its path from there, and its tokens; `None` for another actor.
+/// A module that an actor imports.
 pub struct Used {
+    /// The path as it is written in the actor's `use`.
     pub path: Path,
+    /// The tokens of a shared module, or `None` for another actor.
     pub module: Option<TokenStream>,
 }
 
-/// What a `use` brings in, as far as its form and how the name is used tell.
+/// The meaning of a `use`, as inferred from its form and from the uses of the name.
 pub enum Import {
     /// Another actor, to send to.
     Actor,
@@ -82,7 +84,7 @@ pub fn is_path_start(name: &Ident, code: &TokenStream) -> bool {
     !used.0.is_empty()
 }
 
-/// What follows `name::`, and whether the name is called.
+/// Collects the names that follow `name::`, and whether `name` is called.
 fn uses(name: &Ident, code: TokenStream, found: &mut (Vec<String>, bool)) {
     let trees: Vec<TokenTree> = code.into_iter().collect();
     for (at, tree) in trees.iter().enumerate() {
@@ -121,7 +123,7 @@ pub fn wanted(item: &TokenStream) -> Vec<Path> {
     wanted
 }
 
-/// The module's code, without what it uses.
+/// Returns the module's code without its `use` items.
 pub fn code_of<'i>(items: impl IntoIterator<Item = &'i Item>) -> TokenStream {
     items.into_iter().filter(|item| !matches!(item, Item::Use(_))).map(ToTokens::to_token_stream).collect()
 }
@@ -138,7 +140,7 @@ pub fn ask(attribute: &TokenStream, item: &TokenStream, known: &TokenStream, wan
     quote!(#path::#name! { (#attribute) { #item } [#known] [#((#wanted))*] })
 }
 
-/// What [`ask`] passed to the macro, preceded by the macro's answer.
+/// The arguments that [`ask`] passed to the macro, preceded by the macro's answer.
 pub struct Answer {
     pub attribute: TokenStream,
     pub item: TokenStream,

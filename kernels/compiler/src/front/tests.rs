@@ -1,4 +1,4 @@
-//! Whole modules through the front end, where an error's absence or an inferred type is the point.
+//! Runs whole modules through the front end, and checks inferred types and the absence of errors.
 
 use proc_macro2::TokenStream;
 use quote::quote;

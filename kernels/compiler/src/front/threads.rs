@@ -1,8 +1,8 @@
-//! `for i in ctx.threads(LOW..HIGH)`: a loop whose iterations are dealt out to the actor's threads.
+//! `for i in ctx.threads(LOW..HIGH)`: a loop whose iterations are distributed over the actor's threads.
 //!
-//! The threads run at the same time and in any order, and the result has to be that of a plain loop. So an iteration may change
-//! its own locals, its own item of arrays in the state (`state.cells[i]`), and locals that all iterations only combine into (`sum
-//! += e`); no iteration reads what another writes. The rules are checked on the finished body, where every name is resolved.
+//! The threads run at the same time and in any order, and the result has to be that of a plain loop. So an iteration may change its
+//! own locals, its own item of arrays in the state (`state.cells[i]`), and locals that all iterations only combine into (`sum +=
+//! e`); no iteration reads a place that another writes. The rules are checked on the finished body, where every name is resolved.
 
 use std::collections::HashSet;
 
@@ -59,7 +59,7 @@ impl Checker<'_, '_> {
         let mut locals: Vec<(Ident, Type)> =
             self.locals.iter().map(|local| (local.ident.clone(), local.ty.clone())).collect();
         if matches!(*counted.pat, syn::Pat::Wild(_)) {
-            // What the advice calls it.
+            // The name that the suggestion uses.
             locals[local.0].0 = Ident::new("i", at.start);
         }
         Node::new(Type::Unit, at, move |f| {
@@ -114,7 +114,7 @@ impl Checker<'_, '_> {
     }
 }
 
-/// The size of what the C++ copies to each thread.
+/// Returns the size of the captured locals, which the C++ copies to each thread.
 fn layout_bytes(f: &mut Finish, locals: &[(Ident, Type)], found: &Found, counter: &Ty) -> u64 {
     let mut parts = vec![layout::of(f.world, counter)];
     for local in &found.captures {
@@ -131,11 +131,11 @@ fn layout_bytes(f: &mut Finish, locals: &[(Ident, Type)], found: &Found, counter
     parts.iter().fold(0, |offset: u64, part| offset.next_multiple_of(part.align) + part.size)
 }
 
-/// What a body uses of what is outside of it.
+/// The outer locals that a loop's body uses.
 #[derive(Default)]
 struct Found {
     captures: Vec<Local>,
-    /// Of those, the reference parameters.
+    /// The reference parameters among them.
     in_state: Vec<Local>,
     reads_id: bool,
     reads_sender: bool,
@@ -165,7 +165,7 @@ struct Rules<'b, 'f, 'w, 'a> {
 }
 
 impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
-    /// Reports what breaks a rule in the body.
+    /// Checks the body against the rules for data-parallel loops.
     fn check(
         f: &mut Finish<'w, 'a>,
         locals: &'f [(Ident, Type)],
@@ -234,7 +234,7 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
             | ExprKind::Cast(inner)
             | ExprKind::IdKey(inner)
             | ExprKind::IdType(inner)
-            | ExprKind::Lend(inner, _)
+            | ExprKind::BorrowTemporary(inner, _)
             | ExprKind::IsSet(inner)
             | ExprKind::IsWaiting(inner) => self.expr(inner),
             ExprKind::Binary(_, a, b) | ExprKind::And(a, b) | ExprKind::Or(a, b) => self.all([&**a, b]),
@@ -367,7 +367,7 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
 
     // ---- Places.
 
-    /// Returns whether it is a local of the body, or what such a local refers to. The latter was checked where it was borrowed.
+    /// Returns whether the place is a local of the body, or the target of such a local. A target was checked where it was borrowed.
     fn is_inside(&self, place: &Place) -> bool {
         self.inside.contains(&place.root)
     }
@@ -537,7 +537,7 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
         }
     }
 
-    // ---- No iteration uses what another writes.
+    // ---- Conflicts between iterations.
 
     fn no_item_is_shared(&self) {
         for (position, access) in self.accesses.iter().enumerate() {

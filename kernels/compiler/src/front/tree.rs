@@ -1,8 +1,8 @@
-//! Checked code that waits for its final types.
+//! Checked code whose types are not final yet.
 //!
 //! Checking an expression gives a [`Node`]: its type, perhaps still a variable, and a closure that makes
 //! the IR once inference is over. So each construct is written down in one place: how it is checked, and
-//! what it becomes.
+//! which IR it becomes.
 
 use proc_macro2::Span;
 
@@ -19,11 +19,11 @@ pub type Build<T> = Box<dyn FnOnce(&mut Finish<'_, '_>) -> T>;
 pub struct Node {
     pub ty: Type,
     pub at: At,
-    /// What a fault or an error of the compiler points at.
+    /// The location for faults and compile errors.
     pub span: Span,
     /// It is or holds a copy where Rust has a reference, such as an item of a constant: `*` and `&` in a pattern change nothing.
     pub was_reference: bool,
-    /// The error where its value is dropped.
+    /// The error to report if the value is unused.
     pub must_use: Option<&'static str>,
     build: Build<ExprKind>,
 }
@@ -49,7 +49,7 @@ pub struct PlaceNode {
     pub projections: Vec<ProjectionNode>,
     pub ty: Type,
     pub at: At,
-    /// The value to put into `root` first, where the user wrote a value and not a place.
+    /// The value to put into `root` first, if the user wrote a temporary and not a place.
     pub temporary: Option<Box<Node>>,
 }
 
@@ -93,7 +93,7 @@ pub struct Finish<'f, 'a> {
     pub in_state: Vec<Local>,
     /// How many of the function's first locals are parameters.
     pub params: usize,
-    /// Errors were reported already: unknown types are likely their consequence.
+    /// Whether errors were already reported. Unknown types are then likely a consequence of them.
     pub quiet: bool,
 }
 
@@ -112,7 +112,7 @@ impl<'f, 'a> Finish<'f, 'a> {
         }
     }
 
-    /// The final type, or an error where nothing says what it is.
+    /// Returns the final type, or reports that it cannot be inferred.
     pub fn ty(&mut self, ty: &Type, at: At) -> Ty {
         self.world.settle(self.vars, ty).unwrap_or_else(|unknown| {
             if unknown && !self.quiet {
@@ -162,12 +162,12 @@ impl Node {
         Node::new(Type::Error, at, |_| ExprKind::Bool(false))
     }
 
-    /// The same, pointing at another token.
+    /// Returns the node with a different location.
     pub fn pointing_at(self, span: Span) -> Node {
         Node { span, ..self }
     }
 
-    /// The same, with [`Node::was_reference`].
+    /// Returns the node with [`Node::was_reference`] set as given.
     pub fn for_reference(self, was_reference: bool) -> Node {
         Node { was_reference, ..self }
     }
@@ -250,7 +250,7 @@ impl PlaceNode {
         self.root == other.root && !self.projections.iter().zip(&other.projections).any(apart)
     }
 
-    /// Whether it is a value that the user wrote, or a part of one, and so ends with its expression.
+    /// Whether this is a temporary or a part of one, which lives only as long as its expression.
     pub fn is_value(&self) -> bool {
         self.temporary.is_some() && !self.deref
     }
@@ -310,7 +310,7 @@ impl ProjectionNode {
     }
 }
 
-/// Whether it is a literal in its type's limits: others have an error of their own.
+/// Whether this is a literal within its type's range. Other literals get a separate error.
 fn fits_its_type(literal: &Expr) -> bool {
     match (&literal.kind, &literal.ty) {
         (ExprKind::Int(value), Ty::Int(int)) => (limits(*int).0..=limits(*int).1).contains(value),

@@ -1,4 +1,4 @@
-//! Type syntax to types.
+//! Resolves the syntax of types.
 
 use proc_macro2::{Ident, TokenStream, TokenTree};
 use quote::ToTokens;
@@ -8,16 +8,16 @@ use super::expr::is_unit_only;
 use super::infer::{Type, primitive_named};
 use super::refuse;
 use super::world::{Named, World};
-use crate::ir::Made;
+use crate::ir::BuiltinType;
 
 /// The most items that an array may have, including those of nested arrays.
 const ITEMS_MAX: u64 = 1 << 20;
 
-/// As `kernels/actor/src/value/plain.rs` has it.
+/// The largest tuple for which `kernels/actor/src/value/plain.rs` implements `Plain`.
 const ITEMS_OF_TUPLE_MAX: usize = 8;
 
 impl World<'_> {
-    /// The type that `ty` names; `owner` is what `Self` means. Reports what is no type of the subset.
+    /// Resolves a type, and reports one outside the subset. `owner` is the meaning of `Self`.
     pub fn ty(&self, ty: &syn::Type, owner: Option<Named>) -> Type {
         match ty {
             syn::Type::Path(path) => self.type_path(path, owner),
@@ -38,7 +38,7 @@ impl World<'_> {
                 self.errors.at(tuple, format!("a tuple can have at most {ITEMS_OF_TUPLE_MAX} items: write a struct"));
                 Type::Error
             }
-            syn::Type::Tuple(tuple) if !tuple.elems.is_empty() => self.made(Made::Tuple, &tuple.elems, owner),
+            syn::Type::Tuple(tuple) if !tuple.elems.is_empty() => self.made(BuiltinType::Tuple, &tuple.elems, owner),
             other => {
                 self.errors.at(other, refuse::type_form(other));
                 Type::Error
@@ -66,13 +66,13 @@ impl World<'_> {
         let (made, held): (_, Vec<&syn::Type>) = match ty {
             syn::Type::Reference(reference) => return self.reference(reference, owner),
             _ if !has_reference(ty.to_token_stream()) => return self.ty(ty, owner),
-            syn::Type::Tuple(tuple) => (Made::Tuple, tuple.elems.iter().collect()),
+            syn::Type::Tuple(tuple) => (BuiltinType::Tuple, tuple.elems.iter().collect()),
             syn::Type::Path(path) if path.path.segments.len() == 1 && path.path.segments[0].ident == "Option" => {
                 match &path.path.segments[0].arguments {
                     PathArguments::AngleBracketed(of)
                         if let [GenericArgument::Type(held)] = of.args.iter().collect::<Vec<_>>()[..] =>
                     {
-                        (Made::Option, vec![held])
+                        (BuiltinType::Option, vec![held])
                     }
                     _ => return self.ty(ty, owner),
                 }
@@ -80,12 +80,12 @@ impl World<'_> {
             _ => return self.ty(ty, owner),
         };
         let of: Vec<Type> = held.into_iter().map(|ty| self.type_of_local(ty, owner)).collect();
-        if of.contains(&Type::Error) { Type::Error } else { Type::Made(made, of) }
+        if of.contains(&Type::Error) { Type::Error } else { Type::BuiltinType(made, of) }
     }
 
-    fn made<'t>(&self, made: Made, of: impl IntoIterator<Item = &'t syn::Type>, owner: Option<Named>) -> Type {
+    fn made<'t>(&self, made: BuiltinType, of: impl IntoIterator<Item = &'t syn::Type>, owner: Option<Named>) -> Type {
         let of: Vec<Type> = of.into_iter().map(|ty| self.held(ty, owner)).collect();
-        if of.contains(&Type::Error) { Type::Error } else { Type::Made(made, of) }
+        if of.contains(&Type::Error) { Type::Error } else { Type::BuiltinType(made, of) }
     }
 
     /// Resolves a type inside an `Option` or a `Result`, where `()` is allowed too.
@@ -99,11 +99,11 @@ impl World<'_> {
     /// `Option<T>`, `Result<T, E>`, `Text<N>`, `Ring<T, N>` and `Map<K, V, N>`.
     fn generic(&self, path: &TypePath, name: &str, owner: Option<Named>) -> Option<Type> {
         let (made, example) = match name {
-            "Option" => (Made::Option, "`Option<u32>`"),
-            "Result" => (Made::Result, "`Result<u32, Refused>`, with an enum or a number for the error"),
-            "Text" => (Made::Text(0), "`Text<32>`, for text of up to 32 bytes"),
-            "Ring" => (Made::Ring(0), "`Ring<u32, 16>`, for a queue of up to 16 items"),
-            "Map" => (Made::Map(0), "`Map<u64, u32, 16>`, for up to 16 keys and their values"),
+            "Option" => (BuiltinType::Option, "`Option<u32>`"),
+            "Result" => (BuiltinType::Result, "`Result<u32, Refused>`, with an enum or a number for the error"),
+            "Text" => (BuiltinType::Text(0), "`Text<32>`, for text of up to 32 bytes"),
+            "Ring" => (BuiltinType::Ring(0), "`Ring<u32, 16>`, for a queue of up to 16 items"),
+            "Map" => (BuiltinType::Map(0), "`Map<u64, u32, 16>`, for up to 16 keys and their values"),
             _ => return None,
         };
         let arguments = match &path.path.segments.last()?.arguments {
@@ -127,14 +127,14 @@ impl World<'_> {
         };
         let held = &types[..types.len().min(arguments.len().saturating_sub(1))];
         let ty = match (made, &arguments[..]) {
-            (Made::Text(_), [_]) if let Some(length) = &length => self.text(length),
-            (Made::Ring(_), [_, _]) | (Made::Map(_), [_, _, _])
+            (BuiltinType::Text(_), [_]) if let Some(length) = &length => self.text(length),
+            (BuiltinType::Ring(_), [_, _]) | (BuiltinType::Map(_), [_, _, _])
                 if let Some(length) = &length
                     && held.len() + 1 == arguments.len() =>
             {
                 self.bounded(made, held, length, owner)
             }
-            (Made::Option, [_]) | (Made::Result, [_, _]) if types.len() == arguments.len() => {
+            (BuiltinType::Option, [_]) | (BuiltinType::Result, [_, _]) if types.len() == arguments.len() => {
                 self.made(made, types, owner)
             }
             _ => {
@@ -146,22 +146,25 @@ impl World<'_> {
     }
 
     /// A `Ring` or a `Map` of these types.
-    fn bounded(&self, made: Made, held: &[&syn::Type], capacity: &syn::Expr, owner: Option<Named>) -> Type {
+    fn bounded(&self, made: BuiltinType, held: &[&syn::Type], capacity: &syn::Expr, owner: Option<Named>) -> Type {
         let of: Vec<Type> = held.iter().map(|ty| self.ty(ty, owner)).collect();
         let Some(length) = self.length(capacity).filter(|_| !of.contains(&Type::Error)) else { return Type::Error };
-        let ty = Type::Made(if made == Made::Ring(0) { Made::Ring(length) } else { Made::Map(length) }, of.clone());
+        let ty = Type::BuiltinType(
+            if made == BuiltinType::Ring(0) { BuiltinType::Ring(length) } else { BuiltinType::Map(length) },
+            of.clone(),
+        );
         if items(&ty) > ITEMS_MAX {
             self.errors
                 .at(capacity, format!("too many items, the limit is {ITEMS_MAX}: spread them over several actors"));
             return Type::Error;
         }
         let is_key = match &of[0] {
-            Type::Int(_) | Type::Bool | Type::ActorId | Type::Made(Made::Text(_), _) => true,
+            Type::Int(_) | Type::Bool | Type::ActorId | Type::BuiltinType(BuiltinType::Text(_), _) => true,
             // One that is not declared yet contains this map, which was reported.
             Type::Enum(id) => self.enums.get(*id).is_none_or(is_unit_only),
             _ => false,
         };
-        if made == Made::Map(0) && !is_key {
+        if made == BuiltinType::Map(0) && !is_key {
             let rule = "a map's key must be an integer, a `bool`, a `Text`, an `ActorId` or an enum without fields: encode it as one number";
             self.errors.at(held[0], rule);
             return Type::Error;
@@ -171,7 +174,7 @@ impl World<'_> {
 
     fn text(&self, length: &syn::Expr) -> Type {
         match self.length(length) {
-            Some(length) if u64::from(length) <= ITEMS_MAX => Type::Made(Made::Text(length), Vec::new()),
+            Some(length) if u64::from(length) <= ITEMS_MAX => Type::BuiltinType(BuiltinType::Text(length), Vec::new()),
             Some(_) => {
                 self.errors.at(length, "this capacity is too large for a `Text`: use fewer bytes");
                 Type::Error
@@ -257,7 +260,7 @@ fn has_reference(ty: TokenStream) -> bool {
 fn items(ty: &Type) -> u64 {
     match ty {
         Type::Array(item, length) => items(item) * u64::from(*length),
-        Type::Made(Made::Ring(length) | Made::Map(length), of) => {
+        Type::BuiltinType(BuiltinType::Ring(length) | BuiltinType::Map(length), of) => {
             of.iter().map(items).max().unwrap_or(1) * u64::from(*length)
         }
         _ => 1,

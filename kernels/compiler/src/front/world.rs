@@ -1,4 +1,4 @@
-//! What every function body can see: the module's types, constants, functions and the actors it sends to.
+//! The scope of every function body: the module's types, constants and functions, and the actors that it imports.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -13,7 +13,7 @@ use super::imports::Imported;
 use super::infer::{Kind, Type, Vars, float_name, int_name};
 use super::items::{Declared, FunctionItem, number_of};
 use super::{layout, refuse};
-use crate::ir::{Enum, Field, Foreign, Int, Made, ParamKind, Pass, Struct, Ty, Variant};
+use crate::ir::{BuiltinType, Enum, Field, Foreign, Int, ParamKind, Pass, Struct, Ty, Variant};
 use crate::layout::Types;
 
 /// The types that a generic function is copied for.
@@ -44,7 +44,7 @@ impl From<Named> for Ty {
     }
 }
 
-/// The module, with all names resolved but those in function bodies.
+/// The module, with all names resolved except those in function bodies.
 pub struct World<'a> {
     pub errors: &'a Errors,
     pub consts: Consts<'a>,
@@ -53,10 +53,10 @@ pub struct World<'a> {
     pub enums: Vec<Enum>,
     /// How many structs and enums the module declares. The built-in types that it uses follow them.
     pub declared: (usize, usize),
-    made: MadeTypes,
-    /// Whether it is a shared module, and no actor.
+    made: BuiltinTypes,
+    /// Whether this is a shared module and not an actor.
     pub is_shared: bool,
-    /// What the name of a generic function's type stands for, in the copy that is looked at.
+    /// The name and value of the type parameter, in the copy of a generic function that is being checked.
     pub number: RefCell<Option<(String, Int)>>,
     /// The texts of the lines that are logged.
     pub log_lines: RefCell<Vec<String>>,
@@ -73,9 +73,9 @@ pub struct World<'a> {
 
 /// The definitions of built-in types. They live until the compilation ends, which is soon.
 #[derive(Default)]
-struct MadeTypes {
-    structs: RefCell<Vec<(Made, Vec<Ty>, &'static Struct)>>,
-    enums: RefCell<Vec<(Made, Vec<Ty>, &'static Enum)>>,
+struct BuiltinTypes {
+    structs: RefCell<Vec<(BuiltinType, Vec<Ty>, &'static Struct)>>,
+    enums: RefCell<Vec<(BuiltinType, Vec<Ty>, &'static Enum)>>,
 }
 
 /// A function as its callers see it.
@@ -140,7 +140,7 @@ impl<'a> World<'a> {
             structs: Vec::new(),
             enums: Vec::new(),
             declared: (0, 0),
-            made: MadeTypes::default(),
+            made: BuiltinTypes::default(),
             is_shared,
             log_lines: RefCell::default(),
             number: RefCell::default(),
@@ -207,11 +207,11 @@ impl<'a> World<'a> {
             Ty::Array(item, length) => Type::Array(Box::new(self.type_of(item)), *length),
             Ty::Struct(id) if *id >= self.declared.0 => {
                 let (made, of, _) = &self.made.structs.borrow()[id - self.declared.0];
-                Type::Made(*made, all(of))
+                Type::BuiltinType(*made, all(of))
             }
             Ty::Enum(id) if *id >= self.declared.1 => {
                 let (made, of, _) = &self.made.enums.borrow()[id - self.declared.1];
-                Type::Made(*made, all(of))
+                Type::BuiltinType(*made, all(of))
             }
             Ty::Struct(id) => Type::Struct(*id),
             Ty::Enum(id) => Type::Enum(*id),
@@ -226,7 +226,7 @@ impl<'a> World<'a> {
     }
 
     /// Returns the definition of a built-in type, and creates it on first use.
-    fn make(&self, made: Made, of: Vec<Ty>) -> Ty {
+    fn make(&self, made: BuiltinType, of: Vec<Ty>) -> Ty {
         let field = |(index, ty): (usize, &Ty)| Field {
             ident: format_ident!("_{index}"),
             vis: syn::Visibility::Inherited,
@@ -243,12 +243,16 @@ impl<'a> World<'a> {
             parts.into_iter().map(|(name, ty)| Field { ident: format_ident!("{name}"), ..field((0, &ty)) }).collect()
         };
         let (fields, variants, name) = match made {
-            Made::Ring(_) => (parts(), None, "Ring"),
-            Made::Map(_) => (parts(), None, "Map"),
-            Made::Tuple => (of.iter().enumerate().map(field).collect(), None, "Tuple"),
-            Made::Text(_) => (parts(), None, "Text"),
-            Made::Option => (Vec::new(), Some(vec![variant("None", None), variant("Some", of.first())]), "Option"),
-            Made::Result => (Vec::new(), Some(vec![variant("Ok", of.first()), variant("Err", of.get(1))]), "Result"),
+            BuiltinType::Ring(_) => (parts(), None, "Ring"),
+            BuiltinType::Map(_) => (parts(), None, "Map"),
+            BuiltinType::Tuple => (of.iter().enumerate().map(field).collect(), None, "Tuple"),
+            BuiltinType::Text(_) => (parts(), None, "Text"),
+            BuiltinType::Option => {
+                (Vec::new(), Some(vec![variant("None", None), variant("Some", of.first())]), "Option")
+            }
+            BuiltinType::Result => {
+                (Vec::new(), Some(vec![variant("Ok", of.first()), variant("Err", of.get(1))]), "Result")
+            }
         };
         // In C++ it is a type among the module's.
         let named = |number: usize| {
@@ -331,14 +335,14 @@ impl<'a> World<'a> {
             Type::Timer => "Timer".to_owned(),
             Type::Asker(None) => "Asker".to_owned(),
             Type::Asker(Some(id)) => format!("{}::Asker", self.foreign[id].ident),
-            Type::Made(Made::Text(length), _) => format!("Text<{length}>"),
-            Type::Made(made, of) => {
+            Type::BuiltinType(BuiltinType::Text(length), _) => format!("Text<{length}>"),
+            Type::BuiltinType(made, of) => {
                 let of = of.iter().map(|ty| self.describe(vars, ty)).collect::<Vec<_>>().join(", ");
                 match made {
-                    Made::Option => format!("Option<{of}>"),
-                    Made::Result => format!("Result<{of}>"),
-                    Made::Ring(capacity) => format!("Ring<{of}, {capacity}>"),
-                    Made::Map(capacity) => format!("Map<{of}, {capacity}>"),
+                    BuiltinType::Option => format!("Option<{of}>"),
+                    BuiltinType::Result => format!("Result<{of}>"),
+                    BuiltinType::Ring(capacity) => format!("Ring<{of}, {capacity}>"),
+                    BuiltinType::Map(capacity) => format!("Map<{of}, {capacity}>"),
                     _ => format!("({of})"),
                 }
             }
@@ -515,15 +519,20 @@ impl<'a> World<'a> {
     }
 }
 
-/// The fields of a `Text`, a `Ring` or a `Map` of these types, as their definitions in `kernels/src` have them.
-pub fn parts_of<T: Clone>(made: Made, of: &[T], int: fn(Int) -> T, array: fn(T, u32) -> T) -> Vec<(&'static str, T)> {
+/// The fields of a `Text`, a `Ring` or a `Map` of these types, as `kernels/actor/src/value/` defines them.
+pub fn parts_of<T: Clone>(
+    made: BuiltinType,
+    of: &[T],
+    int: fn(Int) -> T,
+    array: fn(T, u32) -> T,
+) -> Vec<(&'static str, T)> {
     let (count, items) =
         (|name| (name, int(Int::U32)), |name, at: usize, length| (name, array(of[at].clone(), length)));
     match made {
-        Made::Text(length) => vec![("bytes", array(int(Int::U8), length))],
-        Made::Ring(capacity) => vec![count("head"), count("len"), items("items", 0, capacity)],
-        Made::Map(capacity) => vec![count("len"), items("keys", 0, capacity), items("values", 1, capacity)],
-        Made::Option | Made::Result | Made::Tuple => Vec::new(),
+        BuiltinType::Text(length) => vec![("bytes", array(int(Int::U8), length))],
+        BuiltinType::Ring(capacity) => vec![count("head"), count("len"), items("items", 0, capacity)],
+        BuiltinType::Map(capacity) => vec![count("len"), items("keys", 0, capacity), items("values", 1, capacity)],
+        BuiltinType::Option | BuiltinType::Result | BuiltinType::Tuple => Vec::new(),
     }
 }
 

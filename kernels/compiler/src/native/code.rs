@@ -1,8 +1,7 @@
 //! The functions of a module as Rust.
 //!
-//! The shape of the user's code is kept; only what may differ between devices or between debug and release
-//! is written out: wrapping arithmetic, masked shifts, and faults. A function that can fault returns a
-//! `Result` and is called with `?`.
+//! The structure of the user's code is kept. Only operations that may differ between devices, or between debug and release, are
+//! rewritten: wrapping arithmetic, masked shifts, and faults. A function that can fault returns a `Result` and is called with `?`.
 
 mod calls;
 mod literals;
@@ -17,8 +16,8 @@ use quote::{format_ident, quote, quote_spanned};
 use super::types::{int_ident, ty, zero};
 use crate::faults;
 use crate::ir::{
-    Argument, Arm, BinOp, Block, Builtin, Expr, ExprKind, Float, Function, Int, Local, Made, Module, ParamKind, Pass,
-    Pattern, Place, Projection, Statement, Struct, Threads, Ty, UnOp,
+    Argument, Arm, BinOp, Block, Builtin, BuiltinType, Expr, ExprKind, Float, Function, Int, Local, Module, ParamKind,
+    Pass, Pattern, Place, Projection, Statement, Struct, Threads, Ty, UnOp,
 };
 use crate::undo::Plan;
 use calls::method;
@@ -35,7 +34,7 @@ pub fn emit(module: &Module, plan: &Plan) -> TokenStream {
     quote!(#(#functions)*)
 }
 
-/// The value of a constant: literals and what holds them.
+/// Emits the value of a constant, which consists of literals.
 pub fn constant(module: &Module, value: &Expr) -> TokenStream {
     Emitter::new(module, None).expr(value)
 }
@@ -46,7 +45,7 @@ struct Emitter<'a> {
     function: Option<&'a Function>,
     /// How often an expression has changed the context so far, as by taking an asker or a random number from it.
     askers: Cell<u32>,
-    /// In a twin: what it saves.
+    /// In a twin, the plan of the places to save.
     undo: Option<&'a Plan<'a>>,
 }
 
@@ -195,14 +194,14 @@ impl Emitter<'_> {
             ExprKind::Int(value) => int_literal(*value, &expr.ty, span),
             ExprKind::Float(value) => float_literal(*value, &expr.ty, span),
             ExprKind::Zero => zero(self.module, &expr.ty),
-            // What an `Ok(())` holds is not there to be read.
+            // `Ok(())` stores no value to read.
             ExprKind::Place(Place { ty: Ty::Unit, .. }) => quote_spanned!(span=> ()),
             ExprKind::Place(place) => self.place(place),
             ExprKind::Borrow(place, mutable) => {
                 let (place, mutable) = (self.place(place), mutable.then(|| quote_spanned!(span=> mut)));
                 quote_spanned!(span=> &#mutable #place)
             }
-            ExprKind::Lend(value, mutable) => {
+            ExprKind::BorrowTemporary(value, mutable) => {
                 let (value, mutable) = (self.operand(value), mutable.then(|| quote_spanned!(span=> mut)));
                 quote_spanned!(span=> &#mutable #value)
             }
@@ -220,7 +219,7 @@ impl Emitter<'_> {
                     // The items of a tuple are written in their order.
                     let items = fields.iter().map(|(_, value)| self.expr(value));
                     return match made {
-                        Made::Text(_) => quote_spanned!(span=> ::ringhold::rt::Text::of_bytes(#(#items)*)),
+                        BuiltinType::Text(_) => quote_spanned!(span=> ::ringhold::rt::Text::of_bytes(#(#items)*)),
                         _ => quote_spanned!(span=> (#(#items,)*)),
                     };
                 }
@@ -234,9 +233,9 @@ impl Emitter<'_> {
             ExprKind::Variant { id, variant, fields } => {
                 let definition = &self.module.enums[*id];
                 if let Some(made) = definition.made {
-                    let path = made_variant(made, &definition.variants[*variant].ident);
+                    let path = builtin_variant(made, &definition.variants[*variant].ident);
                     let value = fields.first().map_or(quote!(()), |(_, value)| self.expr(value));
-                    let held = (made != Made::Option || *variant != 0).then(|| quote_spanned!(span=> (#value)));
+                    let held = (made != BuiltinType::Option || *variant != 0).then(|| quote_spanned!(span=> (#value)));
                     return quote_spanned!(span=> #path #held);
                 }
                 let (name, variant) = (respan(&definition.ident, span), &definition.variants[*variant]);
@@ -441,7 +440,7 @@ impl Emitter<'_> {
         for projection in &place.projections {
             tokens = match projection {
                 Projection::Field { id, index } => match &self.module.structs[*id] {
-                    Struct { made: Some(Made::Tuple), .. } => {
+                    Struct { made: Some(BuiltinType::Tuple), .. } => {
                         let mut item = Literal::usize_unsuffixed(*index);
                         item.set_span(place.span);
                         quote_spanned!(place.span=> #tokens.#item)
@@ -506,9 +505,9 @@ pub fn journal() -> Ident {
 }
 
 /// `::core::option::Option::Some`
-fn made_variant(made: Made, variant: &Ident) -> TokenStream {
+fn builtin_variant(made: BuiltinType, variant: &Ident) -> TokenStream {
     match made {
-        Made::Option => quote!(::core::option::Option::#variant),
+        BuiltinType::Option => quote!(::core::option::Option::#variant),
         _ => quote!(::core::result::Result::#variant),
     }
 }

@@ -1,14 +1,13 @@
-//! The native back end: an actor module as Rust.
+//! The native back end, which emits an actor module as Rust.
 //!
-//! What comes out is what a person would write by hand: plain types with the C layout, plain functions, and
-//! a unit struct `Actor` that ties them to the runtime. Identifiers and expressions keep the spans of the
-//! user's tokens, so that what only rustc finds (an unassigned local, a wrong field of another actor's
-//! message, two borrows at once) is reported where the user wrote it.
+//! The output resembles hand-written code: plain types with the C layout, plain functions, and a unit struct `Actor` that ties them
+//! to the runtime. Identifiers and expressions keep the spans of the user's tokens. So errors that only rustc finds (an unassigned
+//! local, a wrong field of another actor's message, conflicting borrows) are reported where the user wrote them.
 
 mod code;
 mod types;
 
-pub use code::line;
+pub(crate) use code::line;
 
 use proc_macro2::{Ident, Literal, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
@@ -18,7 +17,7 @@ use crate::ir::{Former, FormerType, Function, Module, ParamKind, Pass, Ty};
 use crate::undo::{Plan, Target};
 use crate::{cuda, large, layout};
 
-/// The module as Rust, the device's C++ in two constants of it.
+/// Emits an actor module as Rust. Two of its constants contain the module's CUDA C++.
 pub fn emit(module: &Module) -> TokenStream {
     let Module { ident, vis, docs, .. } = module;
     let (types, default_state) = (types::emit(module), types::default_state(module, module.state));
@@ -106,7 +105,7 @@ fn formers(module: &Module) -> TokenStream {
     }
 }
 
-/// A shared module as Rust, with the macro that hands its tokens on to the actors that use it.
+/// Emits a shared module as Rust, with the macro that passes its tokens to the actors that use it. `item` are those tokens.
 pub fn emit_shared(module: &Module, item: &TokenStream) -> TokenStream {
     let Module { ident, vis, docs, .. } = module;
     let (types, functions, allowed) = (types::emit(module), code::emit(module, &Plan::of_shared(module)), allowed());
@@ -151,8 +150,8 @@ fn allowed() -> TokenStream {
     }
 }
 
-/// The number by which devices know an actor type: the same hash as `TypeId::of`, which is asserted.
-pub fn type_number(name: &str) -> u32 {
+/// Returns the id of an actor type. The generated code asserts that it equals `TypeId::of`.
+pub(crate) fn type_number(name: &str) -> u32 {
     let hash = name
         .bytes()
         .fold(0xcbf2_9ce4_8422_2325u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3));
@@ -240,7 +239,7 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
             type Actor = Actor;
         }
 
-        /// The actor of this type with that key.
+        /// Returns the id of this type's actor with this key.
         #[inline]
         pub fn id(key: impl ::core::convert::Into<::ringhold::rt::Key>) -> ::ringhold::rt::ActorId {
             ::ringhold::rt::ActorId::new(<Actor as ::ringhold::rt::Actor>::TYPE, ::core::convert::Into::into(key))
@@ -248,7 +247,7 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
     }
 }
 
-/// The call of the user's `handle` with what the trait's method is given, and what undoes it after a fault.
+/// Emits the call of the user's `handle` from the trait's method, and the code that undoes it after a fault.
 fn call_of_handle(module: &Module, handle: &Function, plan: &Plan) -> TokenStream {
     let arguments = handle.params.iter().map(|param| {
         let ty = &handle.locals[param.local.0].ty;
@@ -269,7 +268,7 @@ fn call_of_handle(module: &Module, handle: &Function, plan: &Plan) -> TokenStrea
     }
     let call = if plan.has_twin(module.handle) {
         let (twin, journal) = (code::twin_name(handle), code::journal());
-        // SAFETY: the twin saves a place before it writes it, and what it writes unsaved before a fault is put back below.
+        // SAFETY: the twin saves a place before it writes it, except for the kept fields, which are restored below.
         quote!(unsafe { ctx.journaled(state, |state, ctx, #journal| #twin(#(#arguments,)* #journal)) })
     } else {
         quote!(#ident(#(#arguments),*))
@@ -309,7 +308,7 @@ fn foreign(module: &Module) -> TokenStream {
 }
 
 /// An identifier's text without `r#`.
-pub fn plain_name(ident: &Ident) -> String {
+pub(crate) fn plain_name(ident: &Ident) -> String {
     let text = ident.to_string();
     text.strip_prefix("r#").map(str::to_owned).unwrap_or(text)
 }

@@ -4,7 +4,7 @@ use proc_macro2::{Ident, Literal, TokenStream};
 use quote::{ToTokens, format_ident, quote};
 
 use super::plain_name;
-use crate::ir::{Enum, Field, Float, Int, Made, Module, Struct, Ty, Variant};
+use crate::ir::{BuiltinType, Enum, Field, Float, Int, Module, Struct, Ty, Variant};
 use crate::layout::{self, Fields};
 
 pub fn emit(module: &Module) -> TokenStream {
@@ -14,7 +14,7 @@ pub fn emit(module: &Module) -> TokenStream {
         // Uses of a constant are folded, so rustc cannot see them.
         quote!(#(#docs)* #[allow(dead_code)] #vis const #ident: #ty = #value;)
     });
-    let own = |made: Option<Made>, shared: bool| made.is_none() && !shared;
+    let own = |made: Option<BuiltinType>, shared: bool| made.is_none() && !shared;
     let structs = (0..module.structs.len()).filter(|id| own(module.structs[*id].made, module.structs[*id].shared));
     let structs = structs.map(|id| struct_type(module, id));
     let enums = (0..module.enums.len()).filter(|id| own(module.enums[*id].made, module.enums[*id].shared));
@@ -22,7 +22,7 @@ pub fn emit(module: &Module) -> TokenStream {
     quote!(#(#consts)* #(#structs)* #(#enums)*)
 }
 
-/// What the state of a new actor is.
+/// Emits `Default` for the state, which returns the state of a new actor.
 pub fn default_state(module: &Module, id: usize) -> TokenStream {
     let state = &module.structs[id].ident;
     let zeros = if layout::is_c(module, &Ty::Struct(id)) {
@@ -35,7 +35,7 @@ pub fn default_state(module: &Module, id: usize) -> TokenStream {
     };
     quote! {
         impl ::core::default::Default for #state {
-            /// The state of an actor that has had no message: zeros.
+            /// Returns the state of a new actor, which is all zeros.
             #[inline]
             fn default() -> Self {
                 #zeros
@@ -63,11 +63,13 @@ pub fn ty(module: &Module, of: &Ty) -> TokenStream {
             quote!([#item; #length])
         }
         Ty::Struct(id) => match &module.structs[*id] {
-            Struct { made: Some(Made::Text(length)), .. } => {
+            Struct { made: Some(BuiltinType::Text(length)), .. } => {
                 let length = Literal::u32_unsuffixed(*length);
                 quote!(::ringhold::rt::Text<#length>)
             }
-            Struct { made: Some(made @ (Made::Ring(capacity) | Made::Map(capacity))), fields, .. } => {
+            Struct {
+                made: Some(made @ (BuiltinType::Ring(capacity) | BuiltinType::Map(capacity))), fields, ..
+            } => {
                 let held = fields.iter().filter_map(|field| match &field.ty {
                     Ty::Array(item, _) => Some(ty(module, item)),
                     _ => None,
@@ -85,7 +87,7 @@ pub fn ty(module: &Module, of: &Ty) -> TokenStream {
             Enum { made: Some(made), variants, .. } => {
                 let held = |variant: &Variant| variant.fields.first().map_or(quote!(()), |field| ty(module, &field.ty));
                 match made {
-                    Made::Option => {
+                    BuiltinType::Option => {
                         let some = held(&variants[1]);
                         quote!(::core::option::Option<#some>)
                     }
@@ -108,8 +110,8 @@ pub fn ty(module: &Module, of: &Ty) -> TokenStream {
     }
 }
 
-fn bounded(made: Made) -> TokenStream {
-    if matches!(made, Made::Ring(_)) { quote!(::ringhold::rt::Ring) } else { quote!(::ringhold::rt::Map) }
+fn bounded(made: BuiltinType) -> TokenStream {
+    if matches!(made, BuiltinType::Ring(_)) { quote!(::ringhold::rt::Ring) } else { quote!(::ringhold::rt::Map) }
 }
 
 /// Returns code for the value that zero bytes encode, without a call that allocates.
@@ -131,7 +133,7 @@ pub fn zero(module: &Module, of: &Ty) -> TokenStream {
             quote!([#item; #length])
         }
         Ty::Struct(id) => match &module.structs[*id] {
-            Struct { made: Some(Made::Tuple), fields, .. } => {
+            Struct { made: Some(BuiltinType::Tuple), fields, .. } => {
                 let items = fields.iter().map(|field| zero(module, &field.ty));
                 quote!((#(#items,)*))
             }
@@ -141,7 +143,7 @@ pub fn zero(module: &Module, of: &Ty) -> TokenStream {
             }
         },
         Ty::Enum(id) => match &module.enums[*id] {
-            Enum { made: Some(Made::Option), .. } => quote!(::core::option::Option::None),
+            Enum { made: Some(BuiltinType::Option), .. } => quote!(::core::option::Option::None),
             Enum { made: Some(_), variants, .. } => {
                 let held = zero(module, variants[0].fields.first().map_or(&Ty::Unit, |field| &field.ty));
                 quote!(::core::result::Result::Ok(#held))
@@ -278,7 +280,7 @@ fn enum_type(module: &Module, id: usize) -> TokenStream {
         let offsets = layout::variant_fields(module, id, tag).offsets;
         let (variant_ident, variant_name) = (&variant.ident, plain_name(&variant.ident));
         let names: Vec<_> = variant.fields.iter().map(|field| &field.ident).collect();
-        // Bound under names of ours: a field may be called like a constant.
+        // Bind generated names, because a field may have the name of a constant.
         let bound: Vec<_> = (0..names.len()).map(|index| format_ident!("field_{index}")).collect();
         let at: Vec<_> = offsets.iter().map(|offset| bytes(*offset)).collect();
         let types: Vec<_> = variant.fields.iter().map(|field| ty(module, &field.ty)).collect();

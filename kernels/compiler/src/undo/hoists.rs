@@ -1,7 +1,7 @@
-//! What is better saved once before a loop than at each write in it.
+//! Finds places that are cheaper to save once before a loop than at each write in it.
 //!
-//! That is the array that a place lies in, if it is small or the loop goes over much of it. Whether it has to be saved at all is for
-//! `needs.rs` to say.
+//! The candidate is the array that contains a written place, if that array is small or the loop covers much of it. `needs.rs`
+//! decides whether it has to be saved at all.
 
 use std::collections::HashMap;
 
@@ -11,9 +11,9 @@ use crate::ir::{Block, Expr, ExprKind, Function, Local, Module, Place, Projectio
 use crate::layout;
 use crate::walk::{self, Part};
 
-/// So much is copied in about the time of one entry of the journal.
+/// Copying this many bytes takes about as long as one journal entry.
 const BYTES_PER_TRIP: u64 = 32;
-/// So much is saved before a loop of any length.
+/// Up to this many bytes are saved before a loop of any length.
 const BYTES_ANYWAY: u64 = 1024;
 
 /// A place that can be saved before a loop.
@@ -27,7 +27,7 @@ pub struct Hoist {
 #[derive(Default)]
 pub struct Hoists {
     pub all: Vec<Hoist>,
-    /// For a place in a loop, which of them it lies in.
+    /// For a place in a loop, the index of the hoisted place that contains it.
     by_place: HashMap<*const Place, usize>,
 }
 
@@ -52,11 +52,11 @@ impl Hoists {
 #[derive(Clone, Copy)]
 struct Reference {
     local: Local,
-    /// It points to the same for as long as it lives.
+    /// Whether its target never changes.
     is_fixed: bool,
 }
 
-/// A loop around the place that is looked at.
+/// A loop around the place that is being examined.
 struct Enclosing<'a> {
     expr: &'a Expr,
     /// Iterations that are certain; 1 if that is not known.
@@ -196,7 +196,7 @@ impl<'a> Search<'a> {
         self.hoists.by_place.insert(place, hoist);
     }
 
-    /// Whether so many bytes behind the `root`th reference of the scope are saved before the `at`th loop.
+    /// Whether this many bytes at the target of the scope's `root`th reference are saved before the `at`th loop.
     fn is_saved_before(&self, at: usize, root: usize, bytes: u64) -> bool {
         let around = &self.loops[at];
         if root >= around.outside {
@@ -205,7 +205,8 @@ impl<'a> Search<'a> {
         if self.target == Target::Device && matches!(around.expr.kind, ExprKind::Threads(_)) {
             return true;
         }
-        // Another reference may point into what is saved, beside what the loop writes, and rustc would refuse to read that.
+        // Another reference may point into the saved place, beside the part that the loop writes, and rustc would then refuse the
+        // read.
         let outside = &self.scope[..around.outside];
         let is_alone = around.outside <= (root + 1).max(self.function.params.len())
             && outside.iter().all(|reference| reference.is_fixed)

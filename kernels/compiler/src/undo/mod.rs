@@ -1,4 +1,4 @@
-//! What a handler has to save of its actor's state, so that a fault can be undone.
+//! Plans which parts of the state a handler saves, so that a fault can be undone.
 //!
 //! Only a write that a fault may follow needs its old value (`needs.rs`), and only if it may reach the state (`origins.rs`). The old
 //! value is saved in one of two ways:
@@ -7,9 +7,9 @@
 //! - Everything else goes into a *journal* just before it is written, so an item of an array costs that item. A loop that goes over
 //!   most of an array saves the array once, before it begins (`hoists.rs`).
 //!
-//! A function that adds to the journal is emitted twice: as it is, and as a *twin* that takes the journal as its last parameter. The
-//! twin saves whatever any of its callers needs. That may be more than one of them needs, which is harmless: the journal ignores
-//! what lies outside the state.
+//! A function that adds to the journal is emitted twice: as it is, and as a *twin* that takes the journal as its last parameter.
+//! The twin saves whatever any of its callers needs. That may be more than one of them needs, which is harmless: the journal
+//! ignores places outside the state.
 
 mod hoists;
 mod needs;
@@ -28,13 +28,13 @@ use hoists::Hoists;
 use needs::Needs;
 use origins::{Origin, Path};
 
-/// How much is kept in locals. Up to here a copy for each message costs less than a journal.
+/// The maximum size of the kept fields. Up to this size, a copy for each message costs less than a journal.
 const KEPT_BYTES_MAX: u64 = 256;
 
-/// What a plan is for.
+/// The back end that a plan is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Target {
-    /// Rust: what is saved before a loop must pass the borrow checker.
+    /// Rust: a save before a loop must pass the borrow checker.
     Native,
     /// C++: the threads of a loop cannot add to the journal, so all that they write is saved before it.
     Device,
@@ -47,7 +47,7 @@ pub struct Kept<'m> {
     pub ty: Ty,
 }
 
-/// What the twins of a module's functions save. Nodes of the module are known by their addresses.
+/// The places that the twins of a module's functions save. Nodes of the IR are identified by their addresses.
 #[derive(Default)]
 struct Marks {
     twins: BTreeSet<usize>,
@@ -56,7 +56,7 @@ struct Marks {
     hoists: BTreeSet<usize>,
 }
 
-/// See the module's documentation.
+/// The kept fields and the journaled places of a module.
 pub struct Plan<'m> {
     module: &'m Module,
     pub kept: Vec<Kept<'m>>,
@@ -103,7 +103,7 @@ impl<'m> Plan<'m> {
         self.marks.calls.contains(&std::ptr::from_ref(call))
     }
 
-    /// Returns what a twin saves before this expression, which is nothing but for a loop.
+    /// Returns the places that a twin saves before this expression. Only loops have any.
     pub fn saves_before(&self, expr: &Expr) -> Vec<&Place> {
         let hoists = self.marks.hoists.iter().map(|hoist| &self.hoists.all[*hoist]);
         hoists.filter(|hoist| std::ptr::eq(hoist.before, expr)).map(|hoist| &hoist.place).collect()
@@ -148,7 +148,7 @@ impl<'m> Plan<'m> {
     }
 }
 
-/// Chooses what is kept of the written parts of the state: the smallest first, and none that lies in another.
+/// Chooses the written parts of the state to keep: the smallest first, and none that is inside another.
 fn smallest(module: &Module, written: BTreeSet<Path>) -> Vec<Path> {
     let bytes = |path: &Path| layout::of(module, &resolve(module, path).ty).size;
     let mut written: Vec<Path> = written.into_iter().collect();

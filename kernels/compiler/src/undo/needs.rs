@@ -1,7 +1,7 @@
-//! Which writes to the state a fault may follow.
+//! Finds the writes to the state that a fault may follow.
 //!
-//! The handler is gone through backwards, into each call, with one fact: whether a fault can still come. Each method takes that fact
-//! for the moment after its node, and returns it for the moment before.
+//! The analysis walks the handler backwards, into each call, with one fact: whether a fault can still come. Each method takes that
+//! fact for the moment after its node, and returns it for the moment before.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::walk::{self, Part};
 pub struct Needs<'a> {
     module: &'a Module,
     hoists: &'a Hoists,
-    /// What needs no journal.
+    /// The kept parts, which need no journal.
     kept: &'a [Path],
     /// By the function, its arguments, and whether a fault may follow.
     called: BTreeMap<(usize, Vec<Origins>, bool), Summary>,
@@ -24,18 +24,18 @@ pub struct Needs<'a> {
     pub marks: Marks,
 }
 
-/// What one call comes to.
+/// The result of analysing one call.
 #[derive(Clone, Default)]
 struct Summary {
     /// A fault may come in it, or after it.
     may_fault: bool,
     /// It adds to the journal.
     journals: bool,
-    /// What it relies on its callers to save before their loops.
+    /// The hoisted places that its callers must save before their loops.
     hoists: BTreeSet<usize>,
 }
 
-/// A call that is being gone through.
+/// A call that is being analysed.
 struct Frame<'a> {
     references: References<'a>,
     after_return: bool,
@@ -43,7 +43,7 @@ struct Frame<'a> {
     summary: Summary,
 }
 
-/// Whether a fault may follow the ways out of a loop's body.
+/// Whether a fault may follow each exit from a loop's body.
 struct Exits {
     label: u32,
     after_break: bool,
@@ -55,7 +55,7 @@ impl<'a> Needs<'a> {
         Needs { module, hoists, kept, called: BTreeMap::new(), written: BTreeSet::new(), marks: Marks::default() }
     }
 
-    /// Goes through a function whose `&mut` parameters point to `origin`.
+    /// Analyses a function whose `&mut` parameters point to `origin`.
     pub fn of_function(&mut self, id: usize, origin: &Origin, after: bool) {
         let (module, function) = (self.module, &self.module.functions[id]);
         let arguments = function.params.iter().map(|param| {
@@ -157,7 +157,7 @@ impl<'a> Needs<'a> {
         })
     }
 
-    /// Goes through a loop. `test` is what runs before each iteration, if the loop can end there.
+    /// Analyses a loop. `test` runs before each iteration, if the loop can end there.
     fn repeated(
         &mut self,
         frame: &mut Frame<'a>,

@@ -1,4 +1,4 @@
-//! Where in the state the `&mut` references of a function may point.
+//! Finds the parts of the state that a function's `&mut` references may point to.
 //!
 //! The order of statements is ignored: a local points to everything that it is ever given.
 
@@ -18,7 +18,7 @@ pub struct Origin {
     pub path: Path,
     /// It points to all of that part, and not to somewhere inside.
     exact: bool,
-    /// What saves it before a loop, if anything can.
+    /// The hoisted place that saves it before a loop, if there is one.
     pub hoist: Option<usize>,
 }
 
@@ -78,7 +78,7 @@ impl<'a> References<'a> {
         }
     }
 
-    /// Notes what a `let`, an assignment or a pattern gives to locals.
+    /// Records the origins that a `let`, an assignment or a pattern gives to locals.
     fn follow(&mut self, function: &Function, part: Part<'_>) {
         match part {
             Part::Block(block) => {

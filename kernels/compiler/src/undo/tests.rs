@@ -1,4 +1,4 @@
-//! What is saved for handlers of different shapes. That it is enough is for the differential tests to show.
+//! Tests which places are saved for handlers of different shapes. The differential tests show that they suffice.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -6,7 +6,7 @@ use quote::quote;
 use super::{Plan, Target};
 use crate::front::compile;
 
-/// Returns what is kept, and the bytes of the journal: each entry takes eight more than it saves.
+/// Returns the kept fields, and the size of the journal. Each entry takes eight bytes more than it saves.
 fn saved(target: Target, body: TokenStream) -> (String, u64) {
     let item = quote! {
         pub mod probe {

@@ -1,9 +1,9 @@
 //! A worker's part in checkpoints: the restore in a new host, and the cut.
 //!
 //! The node asks for a cut by a number, its *epoch*. Each worker that sees the request stops between two messages. When all have
-//! stopped, each notes where its inbox ends. When all have done that, each copies what has changed since the last cut and resumes
-//! at once. It streams the copy through its ring pair's staging ring while it runs. What a worker sends after it has resumed lies
-//! beyond the ends that the others noted, so the copies describe a single moment.
+//! stopped, each notes where its inbox ends. When all have done that, each copies its changes since the last cut and resumes at
+//! once. It streams the copy through its ring pair's staging ring while it runs. Messages that a worker sends after it has resumed
+//! lie beyond the ends that the others noted, so the copies describe a single moment.
 
 use std::ptr::NonNull;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ impl Barriers {
     }
 }
 
-/// What has changed since the last cut.
+/// The actors that have changed since the last cut.
 #[derive(Default)]
 pub(super) struct Changes {
     /// Counts cuts from 1. Slots that were touched since the last cut carry this number. Without checkpoints it is 0, as in every
@@ -68,7 +68,7 @@ pub(super) struct Cuts {
     epoch: u64,
     count: u64,
     /// How many of them were switches at which shards left the device.
-    partings: u64,
+    departures: u64,
     pub(super) switch: Option<Switch>,
     stage: Stage,
     staged: Vec<u8>,
@@ -78,8 +78,8 @@ pub(super) struct Cuts {
     /// When the worker stopped for the cut. It is kept until the length of the pause is known.
     stood_us: Option<u64>,
     loading: Option<Loading>,
-    /// How many of the messages ever pushed to the run queue it takes to cover those that were restored or came by a switch.
-    /// Their senders may belong to another worker by now, so nothing else may come in until they have run.
+    /// The run queue's count of pushed messages after the last message that was restored or arrived by a switch. The senders of
+    /// those messages may belong to another worker by now, so nothing else is admitted until the messages have run.
     restored: u64,
     up_yet: bool,
 }
@@ -97,7 +97,7 @@ enum Stage {
     HandedOver,
 }
 
-/// The part of a new host's initial state that has come down so far.
+/// The part of a new host's initial state that has been received so far.
 #[derive(Default)]
 struct Loading {
     splitter: Splitter,
@@ -112,7 +112,7 @@ impl Cuts {
             meeting,
             epoch: node.epoch.load(Acquire),
             count: 0,
-            partings: 0,
+            departures: 0,
             switch: None,
             stage: Stage::Running,
             staged: Vec::new(),
@@ -195,7 +195,7 @@ impl Worker {
         if self.cuts.stage == Stage::Running {
             self.cuts.stage = Stage::Standing;
             self.cuts.stood_us = Some(now_us);
-            // Release, and acquire below: a worker that sees that all have stopped also sees what they have sent.
+            // Release, and acquire below: a worker that sees that all have stopped also sees the messages that they have sent.
             self.cuts.meeting.stand.fetch_add(1, AcqRel);
         }
         if self.cuts.stage == Stage::Standing {
@@ -212,16 +212,16 @@ impl Worker {
             let leaving = if switches { self.prepare_to_leave() } else { Vec::new() };
             self.capture(wanted, inbox_end);
             if switches && self.leave(leaving) {
-                self.cuts.partings += 1;
+                self.cuts.departures += 1;
                 self.cuts.stage = Stage::HandedOver;
                 self.mark_handed_over();
             }
         }
-        if self.cuts.stage == Stage::HandedOver && !self.all_have_handed_over(self.cuts.partings) {
+        if self.cuts.stage == Stage::HandedOver && !self.all_have_handed_over(self.cuts.departures) {
             return Some(self.paused_step());
         }
         // The cut has captured all changes, so nothing refers to a slot now.
-        if self.table.is_untidy() {
+        if self.table.needs_tidying() {
             self.table.tidy();
         }
         if switches {
@@ -310,7 +310,7 @@ impl Worker {
         checkpoint::push_cut(out, &Cut { epoch, ring_pair: self.index as u32, ingress, egress, hlc });
     }
 
-    /// Streams what was captured, as far as the node has made room.
+    /// Streams the captured records, as far as the node has made room.
     fn stream(&mut self, now_us: u64) {
         let cuts = &mut self.cuts;
         if cuts.staged.is_empty() || cuts.stage != Stage::Running {
@@ -346,8 +346,8 @@ impl Worker {
             self.apply_record(record);
             Ok(())
         });
-        // The node has checked what it sends.
-        taken.expect("what comes down from the node is records");
+        // The node has validated these records.
+        taken.expect("the node sends valid records");
         loading.bytes = bytes;
         if whole {
             return true;
@@ -396,7 +396,7 @@ impl Worker {
             Record::Out { header, payload } => match header.kind() {
                 Some(Kind::Reply | Kind::Error | Kind::Inspected) => self.outbox.replies.push(&header, payload),
                 // Its receiver may have moved to this device since.
-                Some(Kind::Tell) => self.outbox.road_of(&header).push(&header, payload),
+                Some(Kind::Tell) => self.outbox.queue_of(&header).push(&header, payload),
                 _ => self.outbox.away.push(&header, payload),
             },
             Record::Cut(cut) => self.outbox.hlc = self.outbox.hlc.max(Hlc(cut.hlc)),

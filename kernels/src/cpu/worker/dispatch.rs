@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, TypeId};
 use ringhold_actor::message::{Header, Kind, Reason};
-use ringhold_actor::outbox::Done;
+use ringhold_actor::outbox::RunFlags;
 use ringhold_actor::queue::{PLACES_AHEAD, parts};
-use ringhold_actor::registry::{Ran, Run};
+use ringhold_actor::registry::{Run, RunResult};
 
 use super::{Hot, Worker};
 use crate::cpu::table::{SLOT_BYTES, Slot, state_of};
@@ -57,7 +57,7 @@ impl Worker {
     /// Continues a batch, of which `ran` messages have run, for as long as the run queue's first message has followers. Returns
     /// the new count.
     ///
-    /// Each message runs as in [`Worker::run_for`], but what depends only on the shared header is checked once.
+    /// Each message runs as in [`Worker::run_for`], but checks that depend only on the shared header are made once.
     #[inline(never)]
     pub(super) fn run_burst(&mut self, mut ran: usize, batch: usize) -> usize {
         let mut front = self.outbox.here.front().expect("the caller has seen a message");
@@ -173,9 +173,9 @@ impl Worker {
         self.handle_asked(slot, at, asked(unsafe { at.as_ref() }));
     }
 
-    /// Does the same when it is already known whether an asker is waiting.
+    /// Like [`Worker::handle`], when it is already known whether an asker is waiting.
     #[inline(always)]
-    pub(super) fn handle_asked(&mut self, slot: NonNull<Slot>, at: NonNull<Header>, asked: Done) {
+    pub(super) fn handle_asked(&mut self, slot: NonNull<Slot>, at: NonNull<Header>, asked: RunFlags) {
         // SAFETY: as for `run_on`.
         let actor = unsafe { self.hot.get_unchecked(slot.as_ref().type_index as usize) };
         self.call(actor.run, actor.flags | asked, slot, at);
@@ -183,14 +183,14 @@ impl Worker {
 
     /// Calls `run`, which is the handler of the slot's type, and finishes its run.
     #[inline(always)]
-    fn call(&mut self, run: Run, flags: Done, slot: NonNull<Slot>, at: NonNull<Header>) {
+    fn call(&mut self, run: Run, flags: RunFlags, slot: NonNull<Slot>, at: NonNull<Header>) {
         self.outbox.begin(flags);
         // SAFETY: the state is this slot's, of this type; the payload has the type's message size.
         let ran = unsafe { run(state_of(slot), at, slot.as_ref().handled, &mut self.outbox) };
-        if ran != Ran::DONE {
+        if ran != RunResult::DONE {
             return self.handle_failed_run(slot, at, ran);
         }
-        if self.outbox.done.any(Done::ASKED | Done::STOPPED | Done::LOGGED) {
+        if self.outbox.done.any(RunFlags::ASKED | RunFlags::STOPPED | RunFlags::LOGGED) {
             self.settle(slot, at);
         }
     }
@@ -199,21 +199,21 @@ impl Worker {
     #[inline(never)]
     pub(super) fn settle(&mut self, slot: NonNull<Slot>, at: NonNull<Header>) {
         let done = self.outbox.done;
-        if done.any(Done::LOGGED) {
+        if done.any(RunFlags::LOGGED) {
             self.pass_on_log(at);
         }
-        if done.any(Done::ASKED) {
+        if done.any(RunFlags::ASKED) {
             self.counts.replies += 1;
-            if !done.any(Done::REPLIED) {
+            if !done.any(RunFlags::REPLIED) {
                 self.answer_error(at, Reason::NoReply, &[]);
             }
         }
-        if done.any(Done::STOPPED) {
+        if done.any(RunFlags::STOPPED) {
             self.free(slot);
         }
     }
 
-    /// Frees an actor: the next message finds a new one. The slot came from the table, which still holds it.
+    /// Frees an actor: the next message creates a new one. The slot came from the table, which still holds it.
     pub(super) fn free(&mut self, slot: NonNull<Slot>) {
         // SAFETY: the caller's.
         let (id, type_index) = unsafe { (slot.as_ref().id(), slot.as_ref().type_index as usize) };
@@ -260,7 +260,7 @@ impl Worker {
         }
     }
 
-    /// Counts an actor that was made, or freed, if it is a tenant's.
+    /// Updates a tenant's usage for an actor that was created or freed.
     #[inline]
     pub(super) fn count_for_tenant(&self, type_id: TypeId, type_index: usize, made: bool) {
         if type_id == self.hot[type_index].type_id {
@@ -288,10 +288,10 @@ impl Worker {
     }
 }
 
-/// Returns [`Done::ASKED`] for an ask.
+/// Returns [`RunFlags::ASKED`] for an ask.
 #[inline(always)]
-fn asked(header: &Header) -> Done {
-    if header.is(Kind::Ask) { Done::ASKED } else { Done::default() }
+fn asked(header: &Header) -> RunFlags {
+    if header.is(Kind::Ask) { RunFlags::ASKED } else { RunFlags::default() }
 }
 
 /// Publishes which message is running, so that the node knows it if the handler stalls or crashes.

@@ -1,11 +1,11 @@
 //! A worker: the event loop that runs actors, one batch per step.
 //!
-//! It has no clock and no thread of its own. Its driver is a thread (see [`crate::cpu`]) or a task of the simulator. The driver
-//! calls [`Worker::step`] with the time, and parks when there is nothing to do.
+//! It owns no clock and no thread. Its driver is a thread (see [`crate::cpu`]) or a task of the simulator. The driver calls
+//! [`Worker::step`] with the time, and parks when there is nothing to do.
 //!
-//! A step first takes part in a cut, if one is requested (see `cut.rs`), and fires due timers. It runs at most a batch from its
-//! own queue, then messages from other workers, and then messages from outside, unless the queue is past its high-water mark.
-//! Finally it sends on what the handlers sent. `dispatch.rs` runs each message.
+//! A step first takes part in a cut, if one is requested (see `cut.rs`), and fires due timers. It runs at most a batch from its own
+//! queue, then messages from other workers, and then messages from outside, unless the queue is past its high-water mark. Finally
+//! it delivers the handlers' output. `dispatch.rs` runs each message.
 
 mod cut;
 mod dispatch;
@@ -25,7 +25,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::TypeId;
 use ringhold_actor::message::{HEADER_BYTES, Reason};
-use ringhold_actor::outbox::{Done, Outbox, Owner, PARKED};
+use ringhold_actor::outbox::{Outbox, Owner, PARKED, RunFlags};
 use ringhold_actor::queue::Queue;
 use ringhold_actor::registry::{ActorType, Registry, Run};
 
@@ -46,13 +46,13 @@ type Siblings = Arc<Vec<Inbox<LocalRing>>>;
 /// How many messages ahead an actor is prefetched, if actors do not fit into the cache.
 const FETCHED_AHEAD: u64 = 6;
 
-/// One of a device's workers. See the module's documentation.
+/// One of a device's workers.
 pub struct Worker {
     index: usize,
     segment: Arc<Segment>,
     telemetry: NonNull<Telemetry>,
     registry: Arc<Registry>,
-    /// What each message needs of its type, by the type's index in the registry.
+    /// The data that each message needs about its type, by the type's index in the registry.
     hot: Box<[Hot]>,
     table: Table,
     outbox: Outbox,
@@ -82,7 +82,7 @@ struct Hot {
     /// [`ringhold_actor::message::Header::len_and_reason`] of its messages.
     plain: u32,
     /// The flags with which each run begins.
-    flags: Done,
+    flags: RunFlags,
     actors: u64,
     handled: u64,
     faults: u64,
@@ -92,7 +92,9 @@ struct Hot {
 /// The bells of a device: every worker's, and the node's.
 #[derive(Clone)]
 pub struct Bells {
+    /// The workers' bells, by index.
     pub workers: Arc<Vec<Arc<dyn Bell>>>,
+    /// The node's bell.
     pub node: Arc<dyn Bell>,
 }
 
@@ -131,7 +133,7 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
         type_id: t.type_id,
         run: t.run,
         plain: t.message_bytes as u32,
-        flags: if t.can_fault { Done::UNDOABLE } else { Done::default() },
+        flags: if t.can_fault { RunFlags::UNDOABLE } else { RunFlags::default() },
         actors: 0,
         handled: 0,
         faults: 0,
@@ -197,7 +199,7 @@ impl Worker {
             self.admits();
         }
         // If cuts are made, the slots that they list must not move until the next cut.
-        if self.table.is_untidy() && self.changes.generation == 0 {
+        if self.table.needs_tidying() && self.changes.generation == 0 {
             self.table.tidy();
         }
         self.watch.worked = ran > 0;
@@ -245,12 +247,13 @@ impl Worker {
         !waited
     }
 
-    /// Reports that this worker has stopped for good.
+    /// Reports that this worker has stopped permanently.
     pub fn end(&mut self) {
         self.telemetry().pulse.store(Pulse::Stopped as u32, Release);
         wake(&self.segment.node().parked, &*self.bells.node);
     }
 
+    /// Returns the worker's number within its device.
     pub fn index(&self) -> usize {
         self.index
     }
@@ -283,8 +286,8 @@ impl Worker {
         self.outbox.here.len() + spilled + self.timers.len() > self.segment.shape().waiting_max as usize
     }
 
-    /// Turns a batch of waiting messages into dead letters instead of running them, since what they sent would wait too. Does
-    /// nothing while the node is behind with taking dead letters.
+    /// Turns a batch of waiting messages into dead letters instead of running them, because their handlers' output would add to the
+    /// backlog. Does nothing while the node is behind with taking dead letters.
     #[cold]
     fn shed_queued(&mut self) -> usize {
         let shape = *self.segment.shape();
@@ -427,7 +430,7 @@ impl Worker {
         self.queued() == 0
     }
 
-    /// Sends on what handlers sent, as far as there are credits and room. What is left stays, in order.
+    /// Delivers the handlers' output, as far as there are credits and room. The rest stays queued, in order.
     fn flush(&mut self) {
         for (worker, queue) in self.outbox.others.iter_mut().enumerate() {
             if !queue.is_empty() && self.siblings[worker].send_from(queue) > 0 {

@@ -1,22 +1,22 @@
-//! What happens to a message that no handler answers: an error for its asker, or a dead letter.
+//! Turns a message that no handler answers into an error for its asker, or into a dead letter.
 
 use std::ptr::NonNull;
 
 use ringhold_actor::actor::FaultKind;
-use ringhold_actor::asker::{self, BEHIND_BYTES};
+use ringhold_actor::asker::{self, TRAILER_BYTES};
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::ActorId;
 use ringhold_actor::message::{Header, Kind, Reason};
-use ringhold_actor::outbox::Done;
+use ringhold_actor::outbox::RunFlags;
 use ringhold_actor::queue::parts;
-use ringhold_actor::registry::Ran;
+use ringhold_actor::registry::RunResult;
 
 use super::Worker;
 use crate::cpu::table::Slot;
 
 impl Worker {
     #[cold]
-    pub(super) fn handle_failed_run(&mut self, mut slot: NonNull<Slot>, at: NonNull<Header>, ran: Ran) {
+    pub(super) fn handle_failed_run(&mut self, mut slot: NonNull<Slot>, at: NonNull<Header>, ran: RunResult) {
         let Some(fault) = ran.as_fault() else {
             return self.not_handled(at, Reason::Malformed, None);
         };
@@ -25,7 +25,7 @@ impl Worker {
         held.faults += 1;
         self.hot[held.type_index as usize].faults += 1;
         self.counts.faults += 1;
-        if self.outbox.done.any(Done::LOGGED) {
+        if self.outbox.done.any(RunFlags::LOGGED) {
             self.pass_on_log(at);
         }
         self.outbox.undo();
@@ -43,7 +43,7 @@ impl Worker {
     pub(super) fn not_handled(&mut self, at: NonNull<Header>, reason: Reason, line: Option<u32>) {
         // SAFETY: as for `run` in `dispatch.rs`.
         let (header, payload) = unsafe { parts(at) };
-        if matches!(header.kind(), Some(Kind::Ask | Kind::Inspect)) || self.asker_behind(at).is_some() {
+        if matches!(header.kind(), Some(Kind::Ask | Kind::Inspect)) || self.forwarded_asker(at).is_some() {
             self.counts.replies += 1;
             let text = line.map_or(String::new(), |line| format!("line {line} of the actor's source"));
             let text = &text.as_bytes()[..text.len().min(self.segment.shape().payload_bytes_max())];
@@ -66,20 +66,20 @@ impl Worker {
     }
 
     /// Returns the asker of a message that another actor has forwarded.
-    pub(super) fn asker_behind(&self, at: NonNull<Header>) -> Option<ActorId> {
+    pub(super) fn forwarded_asker(&self, at: NonNull<Header>) -> Option<ActorId> {
         // SAFETY: as for `run` in `dispatch.rs`.
         let (header, payload) = unsafe { parts(at) };
         let actor = &self.hot[self.registry.index_of(header.to().type_id)?];
-        let is_longer = payload.len() == actor.plain as usize + BEHIND_BYTES;
+        let is_longer = payload.len() == actor.plain as usize + TRAILER_BYTES;
         let handed_on = header.is(Kind::Tell) && is_longer && !header.from().is_client();
-        payload.last_chunk().filter(|_| handed_on).map(asker::read_behind)
+        payload.last_chunk().filter(|_| handed_on).map(asker::decode_trailer)
     }
 
     #[cold]
     pub(super) fn answer_error(&mut self, at: NonNull<Header>, reason: Reason, text: &[u8]) {
         // SAFETY: as for `run` in `dispatch.rs`.
         let asked = unsafe { at.as_ref() };
-        if let Some(asker) = self.asker_behind(at) {
+        if let Some(asker) = self.forwarded_asker(at) {
             return self.outbox.answer(asked.to(), asker, (Kind::Error, Some(reason)), text);
         }
         self.send_error(asked, reason, text);

@@ -23,14 +23,14 @@ use super::cut::STREAM_BYTES;
 use crate::checkpoint::{self, Record, Splitter};
 use crate::cpu::table::Slot;
 
-/// What workers hand over to each other at a switch: for each receiving worker, the sending workers and their messages.
+/// The messages that workers hand over at a switch: for each receiving worker, the sending workers and their queues.
 pub(super) type HandedOver = Mutex<Vec<Vec<(usize, Queue)>>>;
 
 /// A switch under way, as one worker sees it.
 #[derive(Default)]
 pub(super) struct Switch {
     splitter: Splitter,
-    /// The records of the arriving shards that have come down so far.
+    /// The records of the arriving shards that have been received so far.
     arriving: Vec<u8>,
     has_all: bool,
     /// The new table, and the shards that leave the device. Both are known once the workers have stopped.
@@ -66,8 +66,8 @@ impl Worker {
             *has_all |= matches!(record, Record::Cut(_));
             Ok(())
         });
-        // The node has checked what it sends.
-        taken.expect("what comes down from the node is records");
+        // The node has validated these records.
+        taken.expect("the node sends valid records");
         *has_all
     }
 
@@ -171,7 +171,7 @@ impl Worker {
         self.outbox.away = away;
     }
 
-    /// Switches to the new table, and takes in what was handed over and what has arrived.
+    /// Switches to the new table, and queues the messages that were handed over or have arrived with a shard.
     pub(super) fn enter(&mut self) {
         let switch = self.cuts.switch.take().expect("it was prepared");
         let left = switch.any_leaves();
@@ -191,7 +191,7 @@ impl Worker {
             self.cuts.protect(&self.outbox.here);
         }
         for record in checkpoint::records(&switch.arriving) {
-            let record = record.expect("what comes down from the node is records");
+            let record = record.expect("the node sends valid records");
             if let Some(slot) = self.apply_record(record) {
                 self.changes.touch(slot);
             }
@@ -199,13 +199,13 @@ impl Worker {
         // Reroute outgoing messages, because their shard may now be parked, or may have moved here.
         let mut away = std::mem::take(&mut self.outbox.away);
         away.drain(|header, payload| {
-            let queue = if header.is(Kind::Tell) { self.outbox.road_of(header) } else { &mut self.outbox.away };
+            let queue = if header.is(Kind::Tell) { self.outbox.queue_of(header) } else { &mut self.outbox.away };
             queue.push(header, payload);
             true
         });
         let mut parked = std::mem::take(&mut self.outbox.parked);
         parked.drain(|header, payload| {
-            self.outbox.road_to(header.to().key).push(header, payload);
+            self.outbox.queue_for(header.to().key).push(header, payload);
             true
         });
     }

@@ -5,14 +5,14 @@ use std::ptr::NonNull;
 use ringhold_actor::clock::{MonotonicClock, SteadyClock};
 use ringhold_actor::log_line::LINES_PER_MS;
 use ringhold_actor::message::{Header, Reason};
-use ringhold_actor::outbox::Done;
+use ringhold_actor::outbox::RunFlags;
 
 use super::Worker;
 use crate::cpu::table::Slot;
 use crate::segment::trace::{Event, Handled, TRACED_PER_MS};
 
 /// The minimum interval between two timed messages. It keeps the cost of timing the same, however many messages there are.
-const TIMED_EVERY_US: u64 = 16;
+const TIMING_INTERVAL_US: u64 = 16;
 
 /// The sources of a step's messages, in the order in which they run. The sources take turns at being timed, because the first
 /// messages of a step are often of one kind.
@@ -68,7 +68,7 @@ impl Watch {
             // The source that had the turn delivered nothing, or is not being read now.
             self.turn = (self.turn + 1) % FROM;
         }
-        self.wanted = self.clock.is_some() && now_us.wrapping_sub(self.timed_us) >= TIMED_EVERY_US;
+        self.wanted = self.clock.is_some() && now_us.wrapping_sub(self.timed_us) >= TIMING_INTERVAL_US;
     }
 
     /// Notes that messages from this source are about to run.
@@ -146,7 +146,7 @@ impl Worker {
         }
         self.watch.timed_us = begun / 1_000;
         // While messages take long, time every one.
-        self.watch.is_due = took >= TIMED_EVERY_US * 1_000;
+        self.watch.is_due = took >= TIMING_INTERVAL_US * 1_000;
     }
 
     /// Runs a message that has a mark in its header, or an unexpected length.
@@ -157,9 +157,9 @@ impl Worker {
         let (held, header) = unsafe { (slot.as_ref(), at.as_ref()) };
         let type_index = held.type_index as usize;
         if u32::from(header.len) != self.hot[type_index].plain {
-            let Some(asker) = self.asker_behind(at) else { return self.not_handled(at, Reason::Malformed, None) };
+            let Some(asker) = self.forwarded_asker(at) else { return self.not_handled(at, Reason::Malformed, None) };
             self.outbox.asker = asker;
-            return self.handle_asked(slot, at, Done::ASKED | Done::HANDED_ON);
+            return self.handle_asked(slot, at, RunFlags::ASKED | RunFlags::HANDED_ON);
         }
         let Some(hops) = header.hops().filter(|_| self.watch.may_trace()) else { return self.handle(slot, at) };
         let (span, to, sent) = (header.span(), header.to(), ringhold_actor::hlc::Hlc(header.hlc));
@@ -177,7 +177,7 @@ impl Worker {
         }
     }
 
-    /// Passes on what the handler of this message has logged.
+    /// Publishes the lines that this message's handler has logged.
     #[cold]
     pub(super) fn pass_on_log(&mut self, at: NonNull<Header>) {
         // SAFETY: as for `run`.

@@ -20,8 +20,9 @@
 //!
 //! **Mapped time never runs backwards** unless the device's clock does. A mapping that is slightly off is *slewed* rather than
 //! stepped: it converges on the true time gradually. A mapping that was far off is corrected at once if that moves time forward.
-//! Otherwise it stands still until time has caught up with what it reported before ([`Mapping::floor_ns`]). If the device's clock
-//! itself runs backwards, mapped time may follow it until the next sample. After that it is later than any time reported before.
+//! Otherwise it stands still until time has caught up with the latest time that it has reported ([`Mapping::floor_ns`]). If the
+//! device's clock itself runs backwards, mapped time may follow it until the next sample. After that it is later than any time
+//! reported before.
 
 mod fit;
 #[cfg(test)]
@@ -58,7 +59,7 @@ pub struct Options {
     /// The resolution of the device's clock.
     pub device_tick_ns: u64,
     /// The longest interval between two samples. The first intervals are shorter.
-    pub sample_every_ns: u64,
+    pub sample_interval_ns: u64,
 }
 
 impl Default for Options {
@@ -73,24 +74,28 @@ impl Default for Options {
             slew_over_ns: 1_000_000_000,
             adopt_ns: 10_000_000,
             device_tick_ns: 1,
-            sample_every_ns: 32_000_000,
+            sample_interval_ns: 32_000_000,
         }
     }
 }
 
 /// The first interval between two samples. It doubles with every sample that is kept.
-const SAMPLE_EVERY_MIN_NS: u64 = 1_000_000;
+const SAMPLE_INTERVAL_MIN_NS: u64 = 1_000_000;
 
 /// A device time that was read between two host times. The host's clock may jump, but not backwards within one sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
+    /// The host's time before the request.
     pub before_ns: u64,
+    /// The device's time.
     pub device_ns: u64,
+    /// The host's time after the reply.
     pub after_ns: u64,
 }
 
 /// The outcome of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the variants' documentation describes their fields")]
 pub enum Effect {
     /// The device may report the time, using this mapping.
     Resume(Mapping),
@@ -154,7 +159,7 @@ impl Mapping {
     }
 }
 
-/// What is known of the device's clock. See the module's documentation.
+/// Estimates the mapping of a device's clock from samples.
 #[derive(Debug)]
 pub struct ClockMap {
     options: Options,
@@ -169,7 +174,7 @@ pub struct ClockMap {
     /// The last valid sample.
     last: Option<Sample>,
     /// No mapping may report a time before this, because an earlier mapping may already have reported it.
-    told_ns: u64,
+    reported_ns: u64,
     figures: Figures,
 }
 
@@ -208,11 +213,12 @@ impl ClockMap {
             fit: Fit::default(),
             mapping: None,
             last: None,
-            told_ns: 0,
+            reported_ns: 0,
             figures: Figures::default(),
         }
     }
 
+    /// Returns the counters of samples and pauses.
     pub fn figures(&self) -> Figures {
         self.figures
     }
@@ -221,7 +227,7 @@ impl ClockMap {
     pub fn sample_after_ns(&self) -> u64 {
         match self.state {
             State::Calibrating => 0,
-            State::Running => (SAMPLE_EVERY_MIN_NS << self.kept.len().min(16)).min(self.options.sample_every_ns),
+            State::Running => (SAMPLE_INTERVAL_MIN_NS << self.kept.len().min(16)).min(self.options.sample_interval_ns),
         }
     }
 
@@ -344,7 +350,7 @@ impl ClockMap {
             reference_ns: sample.device_ns,
             offset_ns,
             rate_ppb,
-            floor_ns: self.told_ns,
+            floor_ns: self.reported_ns,
             // A time that the device reads may be a tick old.
             error_ns: off_ns + self.fit.error_at(at).ceil() as u64 + self.options.device_tick_ns.div_ceil(2),
             error_ppb: bent_ppb + (self.fit.slope_error * BILLION as f64).ceil() as u64 + 1,
@@ -359,7 +365,7 @@ impl ClockMap {
         // Assume that the device's clock ran as fast as it can until it was set back just now. Its drift and the mapping's rate
         // are each below 1,000 ppm.
         let passed_ns = sample.after_ns.saturating_sub(last.before_ns);
-        self.told_ns = self.told_ns.max(mapping.host_ns(last.device_ns) + passed_ns + passed_ns / 400);
+        self.reported_ns = self.reported_ns.max(mapping.host_ns(last.device_ns) + passed_ns + passed_ns / 400);
     }
 
     fn drift_max(&self) -> f64 {

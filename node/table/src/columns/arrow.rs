@@ -1,7 +1,7 @@
 //! Exports columns through Arrow's C data interface: <https://arrow.apache.org/docs/format/CDataInterface.html>.
 //!
-//! Each struct owns what it points to through its `private_data`, and never points into itself. So a consumer may move a struct,
-//! or any child out of its parent, and release each on its own.
+//! Each struct owns its memory through its `private_data`, and never points into itself. So a consumer may move a struct, or any
+//! child out of its parent, and release each separately.
 
 use std::ffi::{CString, c_char, c_void};
 use std::ptr;
@@ -59,7 +59,7 @@ pub struct ArrayFields {
 
 const _: () = assert!(size_of::<ArrowSchema>() == 72 && size_of::<ArrowArray>() == 80);
 
-// SAFETY: each is the only owner of what it points to, and the interface lets a consumer release it on any thread. A shared
+// SAFETY: each is the only owner of its memory, and the interface lets a consumer release it on any thread. A shared
 // reference exposes only raw pointers.
 unsafe impl Send for ArrowSchema {}
 // SAFETY: as above.
@@ -81,7 +81,7 @@ struct ArrayMemory {
     children: Children<ArrowArray>,
 }
 
-/// The children of a struct, each in a box of its own.
+/// The children of a struct, each in a separate box.
 struct Children<T>(Vec<*mut T>);
 
 impl ArrowSchema {

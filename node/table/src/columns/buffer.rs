@@ -1,4 +1,4 @@
-//! Growing bytes with the alignment that Arrow requires.
+//! A growable byte buffer with the alignment that Arrow requires.
 
 use std::fmt;
 
@@ -20,7 +20,7 @@ impl Buffer {
         self.len
     }
 
-    /// Grows it to `len` bytes, and returns all of them. `fill` is the value of new bytes, and is the same in every call.
+    /// Grows the buffer to `len` bytes, and returns all of them. `fill` is the value of new bytes, and is the same in every call.
     #[inline]
     pub fn grow_to(&mut self, len: usize, fill: u8) -> &mut [u8] {
         self.words.resize(len.div_ceil(8), u64::from_ne_bytes([fill; 8]));

@@ -1,7 +1,8 @@
 //! Turns packed rows into columns.
 //!
 //! Rows are taken in blocks that fit the processor's cache. For each block, a column is given the offsets of its values, so its
-//! type is looked at once a block. [`Column::of_type`] and [`Column::append_values`] have the same cases in the same order.
+//! type is dispatched on only once per block. [`Column::of_type`] and [`Column::append_values`] have the same cases in the same
+//! order.
 
 use ringhold_actor::id::{ActorId, NameBuffer, shard_of};
 use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type, Variant};
@@ -37,7 +38,7 @@ impl Columns {
     }
 }
 
-/// Empty columns. `capacity` is the number of values to make room for.
+/// Constructors of empty columns. `capacity` is the number of values to reserve room for.
 impl Column {
     fn of_kind(name: &str, kind: &Kind, capacity: usize) -> Column {
         match kind {
@@ -117,7 +118,7 @@ impl Column {
 /// The fields of the struct that an `ActorId` becomes. Each is read at the offset of the id, which begins with its key.
 const ID_PARTS: [(&str, Kind); 3] = [("type", Kind::ActorType), ("key", Kind::ActorKey), ("name", Kind::Name)];
 
-/// Appending. `places` has the offset in `bytes` of each value, or `NULL`.
+/// Methods that append values. `places` holds the offset in `bytes` of each value, or `NULL`.
 impl Column {
     fn append(&mut self, kind: &Kind, bytes: &[u8], places: &[usize]) {
         match kind {

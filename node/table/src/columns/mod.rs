@@ -40,24 +40,35 @@ pub struct Column {
 /// The Arrow type of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataType {
+    /// `bool`, one bit per value.
     Bool,
+    /// `u8`
     U8,
+    /// `u16`
     U16,
+    /// `u32`
     U32,
+    /// `u64`
     U64,
+    /// `i8`
     I8,
+    /// `i16`
     I16,
+    /// `i32`
     I32,
+    /// `i64`
     I64,
+    /// `f32`
     F32,
+    /// `f64`
     F64,
     /// UTF-8.
     Text,
-    /// Each value is this many items of the only child.
+    /// A list with this many items, which are in the only child.
     FixedSizeList(u32),
-    /// Each value is some items of the only child.
+    /// A list of variable length, whose items are in the only child.
     List,
-    /// Each value is the one at the same position in every child.
+    /// A struct, with one child for each field.
     Struct,
 }
 
@@ -79,8 +90,9 @@ impl From<Scalar> for DataType {
     }
 }
 
-/// The numbers that a column can have.
+/// The number types that a column can contain.
 pub trait Primitive: Copy + sealed::Sealed {
+    /// The type of a column of these numbers.
     const DATA_TYPE: DataType;
 }
 
@@ -104,6 +116,7 @@ impl Columns {
         self.batch.len
     }
 
+    /// Returns whether there are no rows.
     pub fn is_empty(&self) -> bool {
         self.batch.is_empty()
     }
@@ -118,33 +131,39 @@ impl Columns {
         self.batch.children.iter()
     }
 
-    /// Hands the columns on as a record batch of Arrow's C data interface, without copying their values.
+    /// Exports the columns as a record batch of Arrow's C data interface, without copying their values.
     pub fn into_arrow(self) -> (ArrowSchema, ArrowArray) {
         (ArrowSchema::new(&self.batch), ArrowArray::new(self.batch))
     }
 }
 
 impl Column {
+    /// Returns the column's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
+    /// Returns the type of the column's values.
     pub fn data_type(&self) -> DataType {
         self.data_type
     }
 
+    /// Returns the number of values, including nulls.
     pub fn len(&self) -> usize {
         self.len
     }
 
+    /// Returns whether the column has no values.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
+    /// Returns the number of nulls.
     pub fn null_count(&self) -> usize {
         self.null_count
     }
 
+    /// Returns whether the value at this position is null.
     pub fn is_null(&self, i: usize) -> bool {
         assert!(i < self.len, "value {i} of {}", self.len);
         self.null_count > 0 && !self.validity.bit(i)
@@ -181,6 +200,7 @@ impl Column {
         &self.children
     }
 
+    /// Returns the child column with this name.
     pub fn child(&self, name: &str) -> Option<&Column> {
         self.children.iter().find(|child| child.name == name)
     }

@@ -13,7 +13,7 @@ use crate::reader::Comparable;
 
 #[derive(Clone, Debug)]
 pub(super) enum Constant {
-    /// A number for integers to be compared with: it is `floor`, or between that and the next integer.
+    /// A number to compare integers with. It equals `floor`, or lies between `floor` and the next integer.
     Integer {
         floor: i128,
         has_fraction: bool,

@@ -1,4 +1,4 @@
-//! Filters: which rows are wanted.
+//! Filters, which select rows.
 
 mod constant;
 mod parse;
@@ -60,7 +60,7 @@ impl Filter {
 }
 
 impl Condition {
-    /// Evaluates it. `None` is unknown.
+    /// Evaluates the condition. `None` means unknown.
     fn truth(&self, row: &Row) -> Option<bool> {
         let mut name = NameBuffer::default();
         match self {

@@ -42,7 +42,7 @@ const OPERATORS: [(&str, Operator); 8] = [
     (">=", Operator::Beyond { side: Ordering::Greater, or_equal: true }),
 ];
 
-/// Something with its offset in the text.
+/// A value with its offset in the text.
 type Located<T> = (usize, T);
 
 struct Parser<'a> {
@@ -121,7 +121,7 @@ impl<'a> Parser<'a> {
             (Err(_), Some(_)) if ["and", "or"].iter().any(|word| syntax.first.eq_ignore_ascii_case(word)) => {
                 Err(self.tokens.error(at, format!("expected a comparison, found `{}`", syntax.first)))
             }
-            // A word that is no field may be a constant, as in `Open = status`.
+            // A word that is not a field may be a constant, as in `Open = status`.
             (Err(unknown), Some(word)) => self.constant_first((at, word)).map_err(|_| unknown),
             (Err(unknown), None) => Err(unknown),
         }
@@ -240,7 +240,7 @@ impl<'a> Parser<'a> {
     }
 
     fn one_of(&self, mut path: Located<Path>, literals: &[Located<Literal>]) -> Result<Condition, Error> {
-        // A name is equal where its key is, so that `_name = 'hash:…'` finds an actor whose name cannot be shown.
+        // Names are compared by their keys, so that `_name = 'hash:…'` finds an actor whose name cannot be shown.
         if matches!(path.1.kind, Kind::Name) && literals.iter().all(|(_, literal)| matches!(literal, Literal::Text(_)))
         {
             path.1.kind = Kind::Key;

@@ -18,7 +18,7 @@ pub(crate) const OWN_COLUMNS: [(&str, Source, Kind); 5] = [
     ("_shard", Source::Key, Kind::Shard),
 ];
 
-/// Where a row has a value, and what the value is.
+/// The location and kind of a value in a row.
 #[derive(Clone, Debug)]
 pub(crate) struct Path {
     /// The path in its standard spelling, which is the name of its column.
@@ -37,7 +37,7 @@ pub(crate) enum Source {
     State,
 }
 
-/// What the bytes at the end of a path mean.
+/// The meaning of the bytes at the end of a path.
 #[derive(Clone, Debug)]
 pub(crate) enum Kind {
     Value(Type),
@@ -47,9 +47,9 @@ pub(crate) enum Kind {
     Name,
     /// The row's key, shown as its shard.
     Shard,
-    /// An `ActorId`, of which the key is meant.
+    /// The key of an `ActorId`.
     ActorKey,
-    /// An `ActorId`, of which the type is meant.
+    /// The type of an `ActorId`.
     ActorType,
     /// The length of a `Ring` or a `Map`.
     Length {
@@ -57,11 +57,11 @@ pub(crate) enum Kind {
     },
 }
 
-/// Where a state has a value.
+/// The location of a value in a state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Place {
-    /// What depends on the state's contents, each with the offset of the value that it looks at. Offsets are those in the first
-    /// slot of each collection on the way.
+    /// The steps that depend on the state's contents, each with the offset of the value that it examines. Offsets refer to the
+    /// first slot of each collection on the path.
     steps: Vec<(usize, Step)>,
     offset: usize,
 }
@@ -79,7 +79,7 @@ enum Step {
     Entry { slots: Slots, keys_at: usize, key: Vec<u8> },
 }
 
-/// What rings and maps have in common.
+/// The layout that rings and maps share.
 #[derive(Clone, Copy, Debug)]
 struct Slots {
     len_at: usize,
@@ -88,7 +88,7 @@ struct Slots {
 }
 
 impl Path {
-    /// Goes on to the value of `Some`. Returns `false`, and changes nothing, unless the path ends at an `Option`.
+    /// Extends the path to the value of `Some`. Returns `false`, and changes nothing, unless the path ends at an `Option`.
     pub fn enter_option(&mut self) -> bool {
         let Some(Shape::Option(some)) = self.kind.shape() else { return false };
         let some = some.clone();
@@ -122,7 +122,7 @@ impl Kind {
         }
     }
 
-    /// Names it for an error, after "is".
+    /// Describes the kind for an error message, as the words after "is".
     pub fn describe(&self) -> String {
         match self {
             Kind::Value(Type::Bool) => "a bool".into(),

@@ -39,7 +39,7 @@ struct CArray {
 /// The structs belong together and have not been released.
 unsafe fn read(schema: &CSchema, array: &CArray, i: usize) -> Value {
     assert!((i as i64) < array.length && array.offset == 0 && array.n_children == schema.n_children);
-    // SAFETY: the interface says what each pointer points to, for a position below the length.
+    // SAFETY: the interface defines the target of each pointer, for a position below the length.
     unsafe {
         let buffers = slice::from_raw_parts(array.buffers, array.n_buffers as usize);
         assert!(buffers.iter().all(|buffer| buffer.addr().is_multiple_of(8)));

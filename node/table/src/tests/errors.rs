@@ -1,4 +1,4 @@
-//! What wrong texts are told. In each example, `§` marks where the caret must be.
+//! The errors for invalid texts. In each example, `§` marks where the caret must be.
 
 use super::*;
 use crate::{Error, Filter, Order};

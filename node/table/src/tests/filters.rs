@@ -1,4 +1,4 @@
-//! What filters select and how orders sort, by example.
+//! Examples of the rows that filters select, and of how orders sort.
 
 use super::*;
 use crate::{Filter, Order, state_hash};

@@ -1,15 +1,15 @@
 //! Bursts: messages in a queue that share one header.
 //!
 //! Messages that one run of a handler sends in a row to actors of one type differ only in receiver, stamp and payload, and their
-//! stamps are consecutive. So only the first, the leader, is whole. Its followers lie behind it in the same chunk:
+//! stamps are consecutive. So only the first, the leader, is stored in full. The followers come after it in the same chunk:
 //!
 //! ```text
 //! to one actor:       | header | payload | payload       | payload       | ...
 //! to several actors:  | header | payload | key | payload | key | payload | ...
 //! ```
 //!
-//! The leader's `lap`, which only rings need otherwise, says how many follow and in which form. Popping a leader writes a header
-//! before the next payload, over bytes that have been read. So the first message of a queue is always whole, and runs in place.
+//! The leader's `lap`, which only rings need otherwise, holds their number and form. Popping a leader writes a header before the
+//! next payload, over bytes that have been read. So the first message of a queue is always whole, and runs in place.
 
 use super::{Front, Queue, parts, without_lap};
 use crate::hlc::Hlc;
@@ -21,7 +21,8 @@ const WHOLE_FIRST: u32 = 8;
 
 const KEY_BYTES: usize = size_of::<Key>();
 
-/// What a leader's `lap` holds: the number of its followers times [`Followers::ONE`], plus the bytes before each one's payload.
+/// The content of a leader's `lap`: the number of followers times [`Followers::ONE`], plus the number of bytes before each one's
+/// payload.
 #[derive(Clone, Copy)]
 pub(super) struct Followers(u32);
 
@@ -112,7 +113,7 @@ impl Front {
         self.followers.count() != 0
     }
 
-    /// Returns the receiver of the message so many `places` after this one, if that is a follower with a key.
+    /// Returns the receiver of the message that is `places` positions after this one, if that is a follower with a key.
     #[inline(always)]
     pub fn receiver_ahead(&self, places: usize) -> Option<Key> {
         let is_there = self.followers.key_bytes() != 0 && (1..=self.followers.count()).contains(&places);
@@ -120,7 +121,7 @@ impl Front {
         is_there.then(|| unsafe { self.end.add((places - 1) * self.follower_bytes()).cast::<Key>().read() })
     }
 
-    /// Returns the header of the follower so many `places` after this message, which has the header `leader`.
+    /// Returns the header of the follower that is `places` positions after this message, whose header is `leader`.
     #[inline(always)]
     fn header_ahead(&self, leader: &Header, places: usize) -> Header {
         let key = self.receiver_ahead(places).unwrap_or(leader.to().key);
@@ -211,7 +212,7 @@ mod tests {
     /// The length of a message, by its receiver's type from 1.
     const LENGTHS: [usize; 6] = [0, 4, 8, 13, 60, 3036];
 
-    /// A queue, and what a plain queue of whole messages would hold.
+    /// A queue, and a simple model of its contents.
     #[derive(Default)]
     struct Pair {
         queue: Queue,
@@ -245,7 +246,7 @@ mod tests {
             }
         }
 
-        /// Does what a handler may do: sends in changing patterns, and perhaps faults.
+        /// Simulates a handler that sends in changing patterns, and sometimes faults.
         fn run_handler(&mut self, random: &mut ChaCha8Rng) {
             let mut below = |bound: u64| random.next_u64() % bound;
             let (mark, len, from) = (self.queue.mark(), self.plain.len(), below(100));

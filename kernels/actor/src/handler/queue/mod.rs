@@ -1,4 +1,4 @@
-//! A growable queue of messages that never moves what it holds.
+//! A growable queue of messages that never moves its contents.
 //!
 //! Messages are packed (header, payload, padding to eight bytes) into chunks. A full queue takes another chunk. An emptied chunk
 //! is reused at once, so that a short queue stays in the first-level cache. Because nothing moves, a handler reads its message in
@@ -18,7 +18,7 @@ use crate::message::{HEADER_BYTES, Header, copy_payload};
 use burst::Followers;
 pub(crate) use burst::Streak;
 
-/// Room for the largest message several times over, and two chunks fit the first-level cache.
+/// A chunk holds the largest message, and two chunks fit the first-level cache.
 const CHUNK_BYTES: usize = 4 * 1024;
 /// How much of the next chunk is prefetched. After that, the processor detects the pattern.
 const PREFETCHED_BYTES: usize = 256;
@@ -34,7 +34,7 @@ struct Chunk {
     bytes: [std::mem::MaybeUninit<u8>; CHUNK_BYTES],
 }
 
-/// See the module's documentation.
+/// A queue of messages with stable addresses.
 pub struct Queue {
     /// Every chunk but the last is read up to its recorded end; the last, up to `write`.
     chunks: VecDeque<(NonNull<Chunk>, usize)>,

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::{Encoder, Error, Step, TypeNames, decode, parse, to_bytes};
 use crate::schema::{Collection, Type};
 
-/// Whether it is a map whose keys can be the names in an object.
+/// Returns whether this is a map whose keys can be the field names of a JSON object.
 pub fn is_object(layout: &Collection) -> bool {
     layout.is_map() && *layout.columns[0].1 != Type::ActorId
 }

@@ -1,4 +1,4 @@
-//! Messages, replies and states as JSON: what people and scripts write and read.
+//! Converts messages, replies and states to and from JSON.
 //!
 //! | schema | JSON |
 //! |---|---|
@@ -38,11 +38,13 @@ use crate::timer::is_timer;
 /// Why JSON is not a value of a type. It describes the first mismatch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Error {
-    /// Where: `Deposit.cents`, `legs[2].delay`; empty for the whole value.
+    /// The location, such as `Deposit.cents` or `legs[2].delay`. Empty for the whole value.
     pub path: String,
+    /// A description of the expected value.
     pub expected: String,
+    /// A description of the actual value.
     pub found: String,
-    /// What to write instead, where there is a good guess.
+    /// A suggested correction.
     pub hint: Option<String>,
 }
 
@@ -61,10 +63,12 @@ impl fmt::Display for Error {
 pub struct TypeNames(Vec<String>);
 
 impl TypeNames {
+    /// Creates the list from registered names.
     pub fn new<T: Into<String>>(names: impl IntoIterator<Item = T>) -> TypeNames {
         TypeNames(names.into_iter().map(Into::into).collect())
     }
 
+    /// Creates the list from the names of these types.
     pub fn of(schemas: &[Schema]) -> TypeNames {
         TypeNames::new(schemas.iter().map(|schema| schema.name.as_str()))
     }
@@ -77,7 +81,7 @@ impl TypeNames {
         }
     }
 
-    /// Reads what [`TypeNames::name`] writes; the error is a hint.
+    /// Parses the output of [`TypeNames::name`]. The error is a suggestion for the user.
     pub fn parse(&self, text: &str) -> Result<TypeId, String> {
         if let Some(hex) = text.strip_prefix("0x") {
             return u32::from_str_radix(hex, 16)
@@ -427,7 +431,7 @@ impl Error {
     }
 }
 
-/// Describes what was found, briefly enough for one line.
+/// Describes a value briefly enough for one line.
 fn shortened(value: &Value) -> String {
     match value {
         Value::Object(object) if object.is_empty() => "an empty object".into(),
@@ -536,7 +540,7 @@ fn decode_actor_id(id: ActorId, names: &TypeNames) -> Value {
         return Value::Null;
     }
     if is_timer(id) {
-        // Only the actor that has it can use it.
+        // Only the actor that created a timer can use it.
         return json!("a timer");
     }
     let type_name = if id.is_client() || is_waiting(id) { Value::Null } else { Value::String(names.name(id.type_id)) };

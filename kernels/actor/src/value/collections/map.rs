@@ -55,14 +55,17 @@ impl<K: Plain + PartialEq, V: Plain, const N: usize> Map<K, V, N> {
 }
 
 impl<K: PartialEq, V, const N: usize> Map<K, V, N> {
+    /// Returns the value of a key.
     pub fn get(&self, key: &K) -> Option<&V> {
         self.position(key).map(|at| &self.values[at])
     }
 
+    /// Returns the value of a key for modification.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         self.position(key).map(|at| &mut self.values[at])
     }
 
+    /// Returns whether the map contains a key.
     pub fn contains_key(&self, key: &K) -> bool {
         self.position(key).is_some()
     }
@@ -73,22 +76,27 @@ impl<K: PartialEq, V, const N: usize> Map<K, V, N> {
 }
 
 impl<K, V, const N: usize> Map<K, V, N> {
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         N.min(self.len as usize)
     }
 
+    /// Returns whether the map has no entries.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
+    /// Returns whether the map has `N` entries.
     pub fn is_full(&self) -> bool {
         self.len() == N
     }
 
+    /// Returns the keys, the oldest first.
     pub fn keys(&self) -> std::slice::Iter<'_, K> {
         self.keys[..self.len()].iter()
     }
 
+    /// Returns the values, in the order of their keys.
     pub fn values(&self) -> std::slice::Iter<'_, V> {
         self.values[..self.len()].iter()
     }

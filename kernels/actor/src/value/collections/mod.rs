@@ -1,9 +1,10 @@
-//! A queue and a map of a fixed size, as plain data: what programs see of an actor's `Ring` and `Map`.
+//! A queue and a map with fixed capacities, for states, messages and replies.
 //!
-//! Handlers have the same methods on every device (`kernels/compiler/src/front/sequences.rs`). Two rules hold on both sides:
-//! - A slot without an item is zero, so that an `Asker` or a `Timer` that was taken out is not found in the state any more.
-//! - Any counts are a value: a length is cut to the capacity, and a slot is taken modulo it. So no message can make a device read
-//!   outside of one.
+//! Handlers have the same methods on every device (`kernels/compiler/src/front/sequences.rs`). Both implementations follow two
+//! rules:
+//! - An unused slot is zero, so that a removed `Asker` or `Timer` is no longer found in the state.
+//! - All counts are valid: a length is clamped to the capacity, and a slot number is taken modulo the capacity. So no message can
+//!   make a device read outside a collection.
 
 mod map;
 mod ring;

@@ -7,7 +7,7 @@ use crate::id::ActorId;
 use crate::plain::{Plain, larger};
 use crate::schema;
 
-/// A queue of up to `N` items, which gives up its oldest for a new one when it is full.
+/// A queue of up to `N` items, which evicts its oldest item when a new one does not fit.
 ///
 /// It is plain data: a state, a message or a reply can have one. In JSON it is an array, the oldest item first.
 #[derive(Clone, Copy)]
@@ -30,7 +30,7 @@ impl<T: Plain, const N: usize> Ring<T, N> {
         Ring { head: 0, len: 0, items: [T::zeros(); N] }
     }
 
-    /// Adds an item behind the newest. If the ring is full, removes the oldest and returns it.
+    /// Appends an item. If the ring is full, removes the oldest and returns it.
     pub fn push(&mut self, item: T) -> Option<T> {
         let oldest = if self.is_full() { self.pop() } else { None };
         self.items[self.slot(self.len())] = item;
@@ -54,14 +54,17 @@ impl<T: Plain, const N: usize> Ring<T, N> {
 }
 
 impl<T, const N: usize> Ring<T, N> {
+    /// Returns the number of items.
     pub fn len(&self) -> usize {
         N.min(self.len as usize)
     }
 
+    /// Returns whether the ring has no items.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
+    /// Returns whether the ring has `N` items.
     pub fn is_full(&self) -> bool {
         self.len() == N
     }

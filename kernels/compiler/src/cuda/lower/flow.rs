@@ -1,4 +1,4 @@
-//! Branches and loops: what decides which statements run.
+//! Branches and loops as C++.
 
 use super::*;
 use crate::cuda::patterns::Bind;
@@ -80,7 +80,7 @@ impl Lower<'_> {
                 comes_back |= back;
                 continue;
             }
-            // The last arm takes what is left: the front end has checked that nothing is missing.
+            // The last arm needs no test, because the front end has checked that the match is exhaustive.
             let condition = if is_last { None } else { either(&alternatives) };
             let (lines, body) = self.nested(|inner| {
                 inner.bind(&alternatives);
@@ -239,7 +239,7 @@ impl Lower<'_> {
         }
     }
 
-    /// What a name is bound to: a copy, or what it refers to.
+    /// Returns the C++ that a name is bound to: a copy of the value, or a reference to it.
     fn bound(&self, bind: &Bind) -> String {
         match self.function.locals[bind.local.0].ty {
             Ty::Ref(..) if !bind.is_reference => format!("&{}", bind.from),
@@ -277,7 +277,7 @@ impl Lower<'_> {
     }
 
     pub(super) fn while_loop(&mut self, label: u32, condition: &Expr, body: &Block) -> Option<Value> {
-        // The condition too is inside the C++ loop: from there, an outer loop is left by its label.
+        // The condition is inside the C++ loop too, so a `break` in it must leave an outer loop by its label.
         let (((condition_lines, condition), (lines, _)), around) = self.around(label, None, |inner| {
             let condition = inner.nested(|inner| inner.expr(condition));
             (condition, inner.nested(|inner| inner.block(body)))

@@ -1,10 +1,10 @@
-//! Writes to places: a twin saves the place first, and a large value goes where it belongs without a copy on the stack.
+//! Writes to places as C++. A twin saves the place first, and a large value is built in place, without a copy on the stack.
 
 use super::*;
 use crate::large::{self, InPlace, Piece};
 
 impl Lower<'_> {
-    /// Saves what a loop is going to write.
+    /// Saves the places that a loop is going to write.
     pub(super) fn save_before(&mut self, expr: &Expr) {
         for place in self.undo.map(|plan| plan.saves_before(expr)).unwrap_or_default() {
             let target = self.place(place).expect("it has no indexes");
@@ -21,7 +21,7 @@ impl Lower<'_> {
 
     pub(super) fn assign(&mut self, place: &Place, value: &Expr) -> Option<Value> {
         if let Some(InPlace { values, piece }) = InPlace::of(self.module, value, true) {
-            // They may read what is about to be overwritten.
+            // They may read the value that is about to be overwritten.
             let mut held = Vec::new();
             for value in values {
                 let had = self.expr(value)?;

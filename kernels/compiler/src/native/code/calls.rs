@@ -1,4 +1,4 @@
-//! Operators, calls and built-in methods as Rust. Arithmetic wraps, and what can fault is checked.
+//! Operators, calls and built-in methods as Rust. Arithmetic wraps, and operations that can fault are checked.
 
 use super::*;
 

@@ -33,9 +33,9 @@ impl Emitter<'_> {
             Pattern::Variant { id, variant, fields } => {
                 let definition = &self.module.enums[*id];
                 if let Some(made) = definition.made {
-                    let path = made_variant(made, &definition.variants[*variant].ident);
+                    let path = builtin_variant(made, &definition.variants[*variant].ident);
                     let inner = fields.first().map_or(quote!(..), |(_, inner)| self.pattern(inner));
-                    let held = (made != Made::Option || *variant != 0).then(|| quote!((#inner)));
+                    let held = (made != BuiltinType::Option || *variant != 0).then(|| quote!((#inner)));
                     return quote!(#path #held);
                 }
                 let (name, variant) = (&definition.ident, &definition.variants[*variant]);

@@ -1,4 +1,4 @@
-//! Writes to places as Rust: a twin saves the place first, and a large value goes where it belongs without a copy on the stack.
+//! Writes to places as Rust. A twin saves the place first, and a large value is built in place, without a copy on the stack.
 
 use super::*;
 use crate::large::{self, InPlace, Piece};

@@ -16,7 +16,7 @@ use crate::cpu::worker::{Bells, workers};
 use crate::segment::bell::Bell;
 use crate::segment::{Segment, Shape};
 
-/// Remembers all that it can see of its messages. Some of them make it send, fault or stop.
+/// Records everything that it can observe about its messages. Some messages make it send, fault or stop.
 #[ringhold_actor::actor]
 pub mod fan {
     pub struct State {
@@ -80,7 +80,7 @@ fn run_whole(worker: &mut Worker) {
     assert_eq!(worker.run_queued(1), 1);
 }
 
-/// Returns all that a worker's messages have changed.
+/// Returns everything that a worker's messages have changed.
 fn outcome(worker: &Worker) -> impl PartialEq + use<> {
     let actor = |slot: NonNull<Slot>| unsafe {
         let held = slot.as_ref();
