@@ -35,8 +35,7 @@ RH_FN Class class_of(u32 from, u32 to) {
     return RH_RARELY(worker_shared.inspects != 0) && any_of_run(from, to, inspects) ? Class::serial : Class::narrow;
 }
 
-// Puts the timers that are due at the head of what the first thread sends. `start_timers` puts those that handlers set into the
-// heap.
+// Puts the timers that are due at the head of the first thread's output. `start_timers` puts those that handlers set into the heap.
 RH_OUTLINE void fire_timers(u64 now_us) {
     Worker worker;
     WorkerShared& shared = worker.shared;
@@ -100,7 +99,7 @@ RH_OUTLINE void create_missing(u32 count) {
     }
 }
 
-// Sends due timers and spilled messages, and looks what waits. Returns how many messages this group could take.
+// Sends due timers and spilled messages, and checks for waiting messages. Returns how many messages this group could take.
 template <class Group>
 RH_FN u32 begin_step(Worker& worker, u64 now_us) {
     WorkerShared& shared = worker.shared;
@@ -199,7 +198,7 @@ RH_FN void run_batch(Worker& worker, u32 count) {
     }
 }
 
-// Sends what this thread has in entries. All threads of a warp call it, after a barrier.
+// Sends the messages in this thread's entries. All threads of a warp call it, after a barrier.
 RH_FN void send_entries(Worker& worker) {
     WorkerShared& shared = worker.shared;
     const u32 me = thread_index();
@@ -234,7 +233,7 @@ RH_FN void end_step(Worker& worker, u32 count, u64 now_us) {
     if (shared.careful_until_ns != 0 && nanoseconds() > shared.careful_until_ns) shared.careful_until_ns = 0;
 }
 
-// What a step of the first warp returns if it has taken nothing, because the whole block is needed.
+// The result of a step of the first warp that has taken nothing, because the whole block is needed.
 static constexpr u32 needs_block = ~0u;
 
 // Takes one step, and returns how many messages it ran. All threads of the group call it and get the same result.

@@ -1,4 +1,4 @@
-// The control block copies what the workers count and do to the host.
+// The control block copies the workers' counters and activity to the host.
 #ifndef RH_CARRY
 #define RH_CARRY
 

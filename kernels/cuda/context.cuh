@@ -1,4 +1,4 @@
-// The context: what a handler may ask of the code that runs it. Handlers are templates over it. The device's worker is one such
+// The context, through which a handler calls the code that runs it. Handlers are templates over it. The device's worker is one such
 // class, and the recorder of the differential tests is another. It has
 //
 //     ActorId id() const;         this actor
@@ -22,7 +22,7 @@
 //                                 R is the Reply of the module that was asked first
 //
 // None of them blocks or fails. A handler that returns a fault has had no effect: it has restored the state, and its caller drops
-// what these calls recorded. For the undo, the caller gives it `Actor::spare_bytes` of memory, aligned to eight.
+// the effects that these calls recorded. For the undo, the caller gives it `Actor::spare_bytes` of memory, aligned to eight.
 //
 // The handler of a wide actor (`Actor::threads_per_actor` above 1) is called by one of the actor's threads. When it reaches a
 // data-parallel loop, it hands the loop to all of them. So the context of a wide actor also has
@@ -41,16 +41,16 @@
 //         Merges `later` into this one. It is associative, except for the rounding of sums of floats.
 //
 // A thread starts from `neutral()`. The partials are combined in thread order. Then `into`, which holds the locals' values from
-// before the loop, is combined with the result. If iterations fault, the call returns the fault of the lowest one, whichever
-// thread ran it, so no iteration below a faulting one is skipped. Every iteration sees what the handler wrote before the loop,
-// and the handler sees their writes after it. A `Loop` may be copied byte by byte (to memory that all threads see); it holds
-// copies of locals and pointers into the actor's state.
+// before the loop, is combined with the result. If iterations fault, the call returns the fault of the lowest one, whichever thread
+// ran it, so no iteration below a faulting one is skipped. Every iteration sees the handler's writes from before the loop, and the
+// handler sees their writes after it. A `Loop` may be copied byte by byte (to memory that all threads see); it holds copies of
+// locals and pointers into the actor's state.
 #ifndef RH_CONTEXT
 #define RH_CONTEXT
 
 namespace rh {
 
-// Reports what a class lacks to be a context, so that the compile error does not appear somewhere inside a handler.
+// Reports the methods that a context class lacks, so that the compile error does not appear somewhere inside a handler.
 template <class M, class R, class C>
 RH_FN void check_context(C& context, const C& seen, const M* message = nullptr, const R* reply = nullptr) {
     static_assert(Same<decltype(seen.id()), ActorId>::value, "a context has ActorId id() const");

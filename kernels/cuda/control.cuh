@@ -105,7 +105,8 @@ RH_OUTLINE void run_control(const Memory& memory, IoShared& shared) {
             // Relaxed, at both scopes: the word publishes nothing else.
             store_relaxed_sys(memory.host<u32>(shape::segment_device + segment::device::throttled),
                               (u32)load_relaxed_gpu(&control.throttled.word));
-            // Release, at sys scope, both: a reader that sees the pass also sees what it copied, and what had left before it.
+            // Release, at sys scope, both: a reader that sees the pass also sees the copied counters, and the messages that had
+            // left before the pass.
             store_release_sys(passes, ++pass);
             // Acquire, at gpu scope: pairs with the release in `restore`. A device is up once it has restored its state.
             const bool loads = !loaded;
@@ -147,7 +148,7 @@ RH_OUTLINE void run_control(const Memory& memory, IoShared& shared) {
         if (any<BlockGroup>(thread_index() == 0 && is_over(memory), &shared.word)) break;
         rest_between_passes();
     }
-    // A device that abandons its messages reports what it was doing, like one whose host was killed.
+    // A device that abandons its messages reports its last activity, like one whose host was killed.
     carry(memory, ending);
     sync_block();
     if (thread_index() == 0) store_release_sys(passes, pass + 1);

@@ -1,6 +1,6 @@
-// A worker's part in a cut. The worker stops between two steps until all blocks have stopped, notes where its rings end, and
-// copies its data into its staging memory. It continues once all blocks have noted theirs. What it sends from then on comes after
-// what the others noted, so all copies show the same moment. Meanwhile `stream.cuh` sends the copy to the node.
+// A worker's part in a cut. The worker stops between two steps until all blocks have stopped, notes where its rings end, and copies
+// its data into its staging memory. It continues once all blocks have noted theirs. Its later messages come after the ends that the
+// others noted, so all copies show the same moment. Meanwhile `stream.cuh` sends the copy to the node.
 //
 // If the staging memory fills up, the worker stays stopped until its contents are sent, as often as necessary.
 #ifndef RH_CUT
@@ -68,7 +68,7 @@ struct Staging {
         // Release, at gpu scope: pairs with the acquire in `stream_up`. The barrier orders the block's stores before it.
         store_release_gpu(&copy.filled.word, filled);
         if (last) return;
-        // Acquire, at gpu scope: pairs with the release in `stream_up`; the loads of what is overwritten next are done.
+        // Acquire, at gpu scope: pairs with the release in `stream_up`; the loads of the words that are overwritten next are done.
         while (load_acquire_gpu(&copy.taken.word) != filled) {
             if ((load_relaxed_gpu(&worker.memory.control().wishes.word) & wish::leave) != 0) {
                 part.over = 1;
@@ -249,7 +249,7 @@ RH_OUTLINE bool capture_messages() {
     WorkerShared& shared = worker.shared;
     const Staging sink{worker};
     const u32 own = intake_shared.end[0];
-    // What it has for itself comes first, because restored messages may be among them.
+    // The worker's messages to itself come first, because restored messages may be among them.
     if (!emit_line(sink, shared.part, record::queued, worker.intake(), 0, own) ||
         !capture_list(worker.entries().list(worker.number).head, record::queued, 0) ||
         !emit_line(sink, shared.part, record::queued, worker.intake(), own, worker.intake().total())) {

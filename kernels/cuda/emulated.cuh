@@ -1,9 +1,9 @@
 // Emulates the machine of `machine.cuh` on a host. A block is a thread, and the block's threads are fibers on it. They take turns
 // at barriers and votes, so that a warp's threads advance in lock step from one to the next.
 //
-// Under ThreadSanitizer every fiber counts as a thread of its own, and only barriers, votes and atomics order them: what a GPU's
-// threads could race on is reported here. One thing is stronger than on a GPU: a flit is stored as three words and then, with
-// release, its lap, because a host compiler has no 16-byte access that the sanitizers know.
+// Under ThreadSanitizer every fiber counts as a separate thread, and only barriers, votes and atomics order them, so a race between
+// a GPU's threads is reported here. One thing is stronger than on a GPU: a flit is stored as three words and then, with release,
+// its lap, because a host compiler has no 16-byte access that the sanitizers know.
 #ifndef RH_EMULATED
 #define RH_EMULATED
 #ifndef __CUDACC__
@@ -30,7 +30,7 @@
 // drift.
 RH_EXPORT unsigned long long rh_clock_ahead_ns = 0;
 
-// What the threads of a block share: the emulator gives each block its own.
+// Memory that the threads of a block share. The emulator gives each block a separate copy.
 #define RH_SHARED static thread_local
 // The scheduler is not under test, and only the block's own thread accesses its data.
 #define RH_SCHEDULER __attribute__((noinline, no_sanitize("thread")))
@@ -39,7 +39,7 @@ namespace rh {
 namespace emulated {
 
 #if defined(__SANITIZE_ADDRESS__)
-// AddressSanitizer clears what it knows of a whole stack at the end of a launch, and at every `swapcontext`.
+// AddressSanitizer clears its shadow of a whole stack at the end of a launch, and at every `swapcontext`.
 static constexpr u64 stack_bytes = 64 * 1024 + shape::handler_stack_bytes;
 #else
 static constexpr u64 stack_bytes = 1024 * 1024 + shape::handler_stack_bytes;

@@ -1,5 +1,5 @@
-// Runs a handler for one message. This is the short path: it loads what it needs, decides once, and leaves all that is rare to
-// other functions. Batches (`run.cuh`) and the queue (`queue.cuh`) both come here, so a handler's code exists once.
+// Runs a handler for one message. This is the short path: it loads its inputs, branches once, and leaves rare cases to other
+// functions. Batches (`run.cuh`) and the queue (`queue.cuh`) both come here, so a handler's code exists once.
 #ifndef RH_HANDLE
 #define RH_HANDLE
 
@@ -39,7 +39,7 @@ RH_FN void hold(Hand& hand, const Header& header) {
     store_relaxed_gpu(&hand.type, (u64)header.to_type);
 }
 
-// What is special about a message that is not plain.
+// The special properties of a message that is not plain.
 struct Unusual {
     // It is malformed, and has been disposed of.
     bool rejected;
@@ -51,8 +51,8 @@ struct Unusual {
     u64 begun_ns;
 };
 
-// Does what the short path leaves out before a handler runs. The actor's messages have `size` bytes, and `valid` says whether that
-// many of this one are a value of their type.
+// Prepares a handler's run in the cases that the short path omits. The actor's messages have `size` bytes, and `valid` says whether
+// that many of this one are a value of their type.
 RH_OUTLINE Unusual prepare(Slot& slot, u32 place, u32 size, bool valid, bool uses_askers) {
     Worker worker;
     const Header& header = staged.place[place].header;
@@ -84,8 +84,8 @@ RH_OUTLINE void fail_ask(u32 place, Reason reason, u32 line, ActorId asker) {
     Worker::answer_error(message.header, reason, line, asker);
 }
 
-// Discards what a handler has sent since its thread's lists ended at `out` and `later`, and reports its fault. The handler has
-// restored the state. Only the clock keeps its ticks.
+// Discards the messages that a handler has sent since its thread's lists ended at `out` and `later`, and reports its fault. The
+// handler has restored the state. Only the clock keeps its ticks.
 RH_OUTLINE void take_back(Slot& slot, u32 place, Fault fault, u32 out, u32 later, ActorId forwarded) {
     Worker worker;
     WorkerShared& shared = worker.shared;

@@ -41,7 +41,8 @@ struct Intake {
     RH_FN_MEMBER u32 start(u32 position) { return position == 0 ? 0 : intake_shared.end[position - 1]; }
     RH_FN_MEMBER u32 total() { return intake_shared.end[sources - 1]; }
 
-    // Lines up what waits, beginning with the source `first`. All threads of the first warp call it, and a barrier follows.
+    // Lines up the waiting messages, beginning with the source `first`. All threads of the first warp call it, and a barrier
+    // follows.
     RH_MEMBER void look(u32 first) const {
         constexpr u32 each = (sources + warp_threads - 1) / warp_threads, lanes = (sources + each - 1) / each;
         const u32 lane = warp_lane_index(), own = lane * each;

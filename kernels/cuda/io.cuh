@@ -1,5 +1,5 @@
-// What the blocks have in common that communicate with the host: an ingress and an egress block for each ring pair of the segment,
-// and one control block. They access host memory at sys scope. Workers touch it only in `say_hand` and `write_trace`.
+// Code shared by the blocks that communicate with the host: an ingress and an egress block for each ring pair of the segment, and
+// one control block. They access host memory at sys scope. Workers touch it only in `say_hand` and `write_trace`.
 #ifndef RH_IO
 #define RH_IO
 

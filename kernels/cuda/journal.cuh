@@ -1,5 +1,6 @@
-// The old values of what a handler writes, from which a fault is undone. The macro says which writes are saved
-// (`kernels/compiler/src/undo/`), and how large the journal is; `kernels/actor/src/handler/journal.rs` is the same for CPU devices.
+// The undo journal: the old values that a handler overwrites, which are restored after a fault. The compiler decides which writes
+// are saved (`kernels/compiler/src/undo/`), and how large the journal is; `kernels/actor/src/handler/journal.rs` is the same for
+// CPU devices.
 #ifndef RH_JOURNAL
 #define RH_JOURNAL
 

@@ -51,7 +51,7 @@ RH_FN void ring_kernel(const Memory& memory, u64 epoch_offset_ns) {
     sync_block();
     if (thread_index() == 0) {
         u32* const started = &memory.control().started.word;
-        // Release, then acquire, at gpu scope: a block that has counted all blocks sees what each has set up.
+        // Release, then acquire, at gpu scope: a block that has counted all blocks sees each block's setup.
         add_release_gpu(started, 1);
         while (load_acquire_gpu(started) < blocks) pause(100);
     }

@@ -22,7 +22,7 @@ RH_FN bool keep_up_with_time(Worker& worker, u64 epoch_offset_ns) {
     return shared.timers.count != 0 && shared.timers.heap[0].due_us <= now_us;
 }
 
-// Polls, and runs what comes, until a step is needed. All threads of the first warp call it.
+// Polls, and runs arriving messages, until a step is needed. All threads of the first warp call it.
 RH_OUTLINE Lookout<worker_sources> run_lone_messages(Lookout<worker_sources> lookout) {
     Worker worker;
     WorkerShared& shared = worker.shared;

@@ -14,7 +14,7 @@ static constexpr u32 warmth_max = 4;
 // After this many rounds in a row that have left a message waiting, a batch is due, so that no source starves.
 static constexpr u32 patience = 16;
 
-// What a thread has seen in a poll.
+// One thread's result of a poll.
 struct Sighting {
     Flits flits;
     // The threads that have a whole message. The first of them takes its turn.

@@ -8,7 +8,7 @@
 
 namespace rh {
 
-// Works with the first warp until the whole block is needed. Returns what for, on the first thread.
+// Works with the first warp until the whole block is needed. Returns the reason, on the first thread.
 RH_FN Next run_first_warp(Lookout<worker_sources>& lookout) {
     WorkerShared& shared = worker_shared;
     for (u32 rounds = 0;;) {

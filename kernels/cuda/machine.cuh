@@ -1,5 +1,5 @@
-// What the device runtime needs from the machine: threads, barriers, votes, atomics with their scopes, 16-byte accesses, time. On
-// a GPU, each is an instruction. On a host, `emulated.cuh` implements the same names with threads and fibers.
+// The machine's primitives that the device runtime uses: threads, barriers, votes, atomics with their scopes, 16-byte accesses,
+// time. On a GPU, each is an instruction. On a host, `emulated.cuh` implements the same names with threads and fibers.
 //
 // Every collective (`sync_block`, `sync_warp`, `ballot`, `match`, `shuffle`) is called by all threads of its block or
 // warp, converged. That is a rule of this runtime, stricter than the hardware's.

@@ -34,9 +34,10 @@ static constexpr u64 slots_of_worker = ((u64)shape::workers << pair_slot_bits) +
 
 // The shared words of one reader's rings, by source: the low halves of counts of messages.
 struct RingWords {
-    // What the writer has stored, or is about to. It tells the reader where to look; the flits prove their own arrival.
+    // The position up to which the writer has stored messages, or is about to. It tells the reader where to look; the flits prove
+    // their own arrival.
     alignas(128) u32 tail[worker_sources + 1];
-    // What the reader has returned.
+    // The position up to which the reader has returned slots.
     alignas(128) u32 head[worker_sources];
 };
 
@@ -55,7 +56,7 @@ struct Ring {
 // A worker's counters, which `control.cuh` copies to the host. Its first thread writes them, but any thread writes `progress`.
 struct alignas(128) Counters {
     u64 steps;
-    // 0, or `idle_mark` and what `taken` was when the worker had nothing left to do: see `is_idle`.
+    // 0, or `idle_mark` and the value of `taken` when the worker had nothing left to do: see `is_idle`.
     u64 idle;
     u64 finished;
     u64 sent;
@@ -93,7 +94,7 @@ struct Hand {
     u64 hash;
 };
 
-// What the control block notes of a worker, for itself and for the ingress blocks.
+// The control block's notes on a worker, for itself and for the ingress blocks.
 struct Noted {
     // Its steps and progress at the control block's last poll.
     u64 beat;
@@ -162,7 +163,7 @@ struct Control {
     Line<u32> wishes;
     // Why the device cannot go on: a `DeviceError`, or 0.
     Line<u32> failed;
-    // What to add to `nanoseconds()` for nanoseconds since the Unix epoch.
+    // The offset from `nanoseconds()` to nanoseconds since the Unix epoch.
     Line<u64> epoch_offset_ns;
     Line<PagePool> pages;
     // There are tenants other than the default one. Private to the control block.
@@ -194,8 +195,8 @@ struct Control {
 // Written to the segment for the host, which explains each error.
 enum DeviceError : u32 { out_of_memory = 1, restore_out_of_memory = 2 };
 
-// What a worker has copied of a cut. It fills its part of the staging memory repeatedly, one filling at a time. The worker writes
-// this before `filled`.
+// A worker's progress in copying a cut. It fills its part of the staging memory repeatedly, one filling at a time. The worker
+// writes this before `filled`.
 struct alignas(128) Staged {
     u64 words;
     // Whether this is the cut's last filling. The following fields then describe the whole cut.

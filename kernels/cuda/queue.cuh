@@ -1,6 +1,6 @@
-// The worker's own queue. While messages come one at a time, the first thread runs them alone, and what their handlers send goes
-// into a queue in shared memory. A message for an actor of this worker runs straight from there, without a trip to the L2 cache.
-// Any other is stored into its ring.
+// The worker's own queue. While messages come one at a time, the first thread runs them alone, and their handlers' output goes into
+// a queue in shared memory. A message for an actor of this worker runs straight from there, without a trip to the L2 cache. Any
+// other is stored into its ring.
 //
 // The queue continues the worker's ring to itself: a message runs from it only while that ring is empty. Whatever cannot run
 // from it goes into that ring, before any entry is sent. So the queue is empty during every step and cut, which know nothing of it.
@@ -52,7 +52,7 @@ RH_OUTLINE void remove_now(Slot* slot) {
     if (worker.shared.emptied != 0 && worker.shared.keeps == 0) give_back_all_pages();
 }
 
-// What the first thread has done in one go.
+// The first thread's counts for one uninterrupted run.
 struct Served {
     u32 ran;
     // Messages that it has stored into the rings of other workers.
@@ -70,7 +70,7 @@ struct Served {
     }
 };
 
-// The message that was timed last. It is reported when what it has sent is on its way.
+// The message that was timed last. It is reported once its handler's output has been sent.
 struct Timed {
     u32 type_index;
     u64 stamp;
@@ -164,7 +164,7 @@ RH_OUTLINE void drain(u32 head, u32 tail) {
     }
 }
 
-// Counts what the first thread has done, when its messages are on their way. `took` is 1 if one of them came from a ring.
+// Counts the first thread's work, once its messages are on their way. `took` is 1 if one of them came from a ring.
 RH_FN void account(Worker& worker, Served& served, u32 took, u32 timed) {
     WorkerShared& shared = worker.shared;
     // All are loaded before the first is stored, so that the loads overlap.

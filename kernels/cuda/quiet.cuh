@@ -66,7 +66,7 @@ RH_FN bool nothing_under_way(const Memory& memory, const u64* since) {
 RH_OUTLINE u64 leaving(Memory memory) {
     u64 count = 0;
     for (u32 ring_pair = 0; ring_pair < shape::ring_pairs; ring_pair++) {
-        // Acquire, at gpu scope: pairs with the release in `run_egress`; what was copied before it is in the host's ring.
+        // Acquire, at gpu scope: pairs with the release in `run_egress`; the messages copied before it are in the host's ring.
         const u32 carried = load_acquire_gpu(&memory.carried(ring_pair));
         count += sum_of_tails<egress_sources>(memory, shape::workers + ring_pair) - carried;
     }

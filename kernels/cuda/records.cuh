@@ -24,7 +24,7 @@ struct Part {
     u64 at;
     u64 room;
     u64 moved;
-    // The device must end at once, so nothing will read what is written.
+    // The device must end at once, so nothing will read the records.
     u32 over;
     // How many entries of a list are processed together, and the entry after them.
     u32 count;

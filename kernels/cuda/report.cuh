@@ -1,4 +1,4 @@
-// What a worker tells the control block, and how it follows that block's wishes. All of it runs on the first thread, while no
+// A worker's reports to the control block, and its responses to that block's requests. All of it runs on the first thread, while no
 // handler does.
 #ifndef RH_REPORT
 #define RH_REPORT
@@ -89,7 +89,7 @@ RH_OUTLINE void give_up_timers() {
     if (shared.sent[0].out.head == 0) store_release_gpu(&worker.memory.counters(worker.number).ended, (u64)1);
 }
 
-// Reports a step that ran `count` messages, and says what comes next. `rounds` counts the idle steps in a row.
+// Reports a step that ran `count` messages, and returns the next action. `rounds` counts the idle steps in a row.
 RH_OUTLINE Next look_around(u32 count, u32& rounds) {
     Worker worker;
     WorkerShared& shared = worker.shared;

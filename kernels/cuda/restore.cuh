@@ -165,7 +165,8 @@ RH_OUTLINE bool feed_workers(Memory memory, Part& part, u32 ring_pair) {
         if (thread_index() == 0) {
             u64 slowest = ~(u64)0;
             for (u32 worker = ring_pair; worker < shape::workers; worker += shape::ring_pairs) {
-                // Acquire, at gpu scope: pairs with the releases in `Restore`; the worker has read what is overwritten next.
+                // Acquire, at gpu scope: pairs with the releases in `Restore`; the worker has read the words that are overwritten
+                // next.
                 const u64 eaten = load_acquire_gpu(&memory.eaten(worker));
                 if (eaten < slowest) slowest = eaten;
             }

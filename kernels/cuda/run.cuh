@@ -5,7 +5,7 @@
 
 namespace rh {
 
-// What a thread remembers about an actor between two of its messages.
+// A thread's cached data about an actor, between two of its messages.
 struct Running {
     Slot* slot;
     // It has stopped: the next message finds a new actor in its place.

@@ -1,5 +1,5 @@
-// Messages that wait at their worker, as lists of entries from a pool. A thread's handlers put what they send into entries.
-// `flush` moves each message into its ring or, if that has no room, into the spill list of its destination.
+// Messages that wait at their worker, as lists of entries from a pool. A thread's handlers put their messages into entries. `flush`
+// moves each message into its ring or, if that has no room, into the spill list of its destination.
 //
 // Order between two actors: one thread runs an actor's messages, and flushes in the order sent. A spill list has messages only
 // while its outlet knows of no room: `make_room` alone finds more, and gives it to the list first. So no message overtakes another.
@@ -93,7 +93,7 @@ struct Entries {
         if (destination == to_away) add_shared(&pool.away_waiting, 1u);
         if (destination == worker) add_shared(&pool.own_waiting, 1u);
     }
-    // Moves what was appended since the chain ended at `tail` to the front of a list.
+    // Moves the entries that were appended since the chain ended at `tail` to the front of a list.
     RH_MEMBER void cut(Chain& chain, u32 tail, u32& to) const {
         u32 at = tail == 0 ? chain.head : (*this)[tail].next;
         while (at != 0) {

@@ -38,7 +38,7 @@ RH_OUTLINE u64 mark_all_own(const Header& order, u32 from, u32 to) {
         count++;
     }
     count += mark_list(entries, entries.list(worker.number).head, order);
-    // What it has sent in this step.
+    // The messages that it has sent in this step.
     count += mark_list(entries, shared.sent[0].out.head, order);
     for (u32 at = shared.sent[0].later.head; at != 0; at = entries[at].next) {
         if (mark_own(entries[at].message.header, order) == 0) continue;

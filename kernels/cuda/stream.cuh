@@ -38,7 +38,7 @@ struct Upward {
     }
     RH_MEMBER u64 room(Part& part, bool) const {
         if ((load_relaxed_gpu(&memory.control().wishes.word) & wish::leave) != 0) part.over = 1;
-        // Acquire, at sys scope: pairs with the release in `Reader::read`; the node has read what is overwritten next.
+        // Acquire, at sys scope: pairs with the release in `Reader::read`; the node has read the words that are overwritten next.
         const u64 used = part.at * 8 - load_acquire_sys(memory.host_staging(ring_pair, 136));
         return (shape::staging_bytes - used) / 8;
     }
@@ -116,8 +116,7 @@ RH_OUTLINE void copy_up(const Upward& sink, u64 at, const u64* from, u64 count) 
     for (u64 i = thread_index(); i < count; i += shape::threads) sink.put(at + i, from[i]);
 }
 
-// Sends a little more of what the workers have copied. All threads call it while the stream is open. Returns whether it made
-// progress.
+// Sends a little more of the workers' copies. All threads call it while the stream is open. Returns whether it made progress.
 RH_OUTLINE bool stream_up(Memory memory, Stream& stream, u32 ring_pair) {
     const Upward sink{memory, ring_pair};
     Part& part = stream.part;

@@ -1,4 +1,4 @@
-// Messages that may have ended a host: which of them must not run again, and what is reported about one that runs.
+// Messages that may have ended a host: which of them must not run again, and the report on one that runs.
 // `kernels/src/segment/suspects.rs` is the other end.
 #ifndef RH_SUSPECTS
 #define RH_SUSPECTS

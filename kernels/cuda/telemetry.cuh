@@ -1,5 +1,5 @@
-// How a device measures its own work, and what it reports about traced messages. `kernels/src/cpu/worker/watch.rs` does the same on a
-// CPU, and `kernels/src/segment/trace.rs` reads what is written here.
+// Timing of a device's work, and the events of traced messages. `kernels/src/cpu/worker/watch.rs` does the same on a CPU, and
+// `kernels/src/segment/trace.rs` reads the events.
 #ifndef RH_TELEMETRY
 #define RH_TELEMETRY
 

@@ -1,5 +1,5 @@
-// A worker: the block that runs the actors of its shards. This is its data, and what all its parts do with them. `loop.cuh` says how
-// the parts fit together.
+// A worker: the block that runs the actors of its shards. This file defines its data and the operations that all its parts share.
+// `loop.cuh` explains how the parts fit together.
 #ifndef RH_WORKER
 #define RH_WORKER
 
@@ -73,7 +73,7 @@ RH_FN constexpr u32 slot_bytes_of() {
     return bytes;
 }
 
-// What a run of one actor's messages asks of the worker.
+// The kind of work that a run of one actor's messages needs.
 enum class Class : u32 {
     // One thread, beside other actors.
     narrow,
@@ -83,7 +83,7 @@ enum class Class : u32 {
     wide,
 };
 
-// What a worker does after a step.
+// A worker's next action after a step.
 enum class Next : u32 {
     // The first warp goes on alone.
     warp,
@@ -93,7 +93,7 @@ enum class Next : u32 {
     end,
 };
 
-// A thread's entries: what it sends now, what it sends later, and those that it may take before it asks the pool.
+// A thread's entries: its immediate messages, its delayed messages, and free entries that it may take before it asks the pool.
 struct alignas(8) Sent {
     Chain out;
     Chain later;
@@ -204,7 +204,7 @@ struct Worker {
         }
     }
 
-    // Reads what is known once all blocks are set up. Only the first thread calls it.
+    // Reads the values that are known once all blocks are set up. Only the first thread calls it.
     RH_MEMBER void begin() {
         const Control& control = memory.control();
         shared.keeps = control.keeps;
@@ -258,7 +258,7 @@ struct Worker {
         return entry;
     }
 
-    // Appends a message to what this thread has sent. Its payload is zeroed, and the caller writes it.
+    // Appends a message to this thread's output. Its payload is zeroed, and the caller writes it.
     RH_MEMBER Message* send(u32 destination, Kind kind, Reason reason, ActorId to, ActorId from, u32 len, u64 delay_us) {
         const u32 taken = take_entry();
         if (taken == 0) return nullptr;

@@ -1,4 +1,4 @@
-//! What a message costs a CPU device's worker, depending on the size of the actor's state and on how much of it the handler
+//! The cost of a message on a CPU worker, depending on the size of the actor's state and on how much of it the handler
 //! writes.
 //!
 //! `cargo run --release -p ringhold-kernels --example states`. One actor sends itself a chain of messages; the figure is the processor time of
@@ -22,7 +22,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 extern crate ringhold_kernels as ringhold;
 
-/// What the handlers do, in the order of their messages.
+/// The handlers' work, in the order of their messages.
 const WORK: [&str; 4] = ["writes an item", "swaps two items", "writes 16 items", "writes all items"];
 /// A chain is made longer until it takes this long.
 const CHAIN: Duration = Duration::from_millis(40);

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::library::{NotFound, loader_message};
 use super::pci;
 use super::xid::Xid;
+pub use crate::segment::telemetry::Usage;
 
 /// The name of the library. The driver's installer puts it beside libcuda.so.1.
 const LIBRARY: &str = "libnvidia-ml.so.1";
@@ -57,25 +58,6 @@ pub struct Health {
     pub repair_pending: Option<bool>,
     /// Whether a faulty part could not be replaced.
     pub repair_failed: Option<bool>,
-}
-
-/// A GPU's current load, and the errors that it has had. A field is `None` if the GPU cannot report it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
-    /// The GPU's UUID.
-    pub uuid: u128,
-    /// The share of the time in which a kernel was running.
-    pub utilization_percent: Option<u64>,
-    /// The memory that all processes use.
-    pub memory_used_bytes: Option<u64>,
-    /// The total memory.
-    pub memory_bytes: Option<u64>,
-    /// The temperature of the chip.
-    pub temperature_celsius: Option<u64>,
-    /// The power draw.
-    pub power_milliwatts: Option<u64>,
-    /// As [`Health::ecc_uncorrected`].
-    pub ecc_uncorrected: Option<u64>,
 }
 
 /// The action that the driver requests to recover a GPU (`nvmlDeviceGpuRecoveryAction_t`).

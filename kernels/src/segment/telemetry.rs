@@ -5,8 +5,6 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 
 use ringhold_actor::histogram::Histogram;
 
-use crate::gpu::nvml::Usage;
-
 /// The counters and the heartbeat that a worker publishes from its loop.
 #[repr(C, align(128))]
 pub struct Telemetry {
@@ -126,6 +124,25 @@ impl Pulse {
             _ => Pulse::Starting,
         }
     }
+}
+
+/// A GPU's current load, and the errors that it has had. A field is `None` if the GPU cannot report it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The GPU's UUID.
+    pub uuid: u128,
+    /// The share of the time in which a kernel was running.
+    pub utilization_percent: Option<u64>,
+    /// The memory that all processes use.
+    pub memory_used_bytes: Option<u64>,
+    /// The total memory.
+    pub memory_bytes: Option<u64>,
+    /// The temperature of the chip.
+    pub temperature_celsius: Option<u64>,
+    /// The power draw.
+    pub power_milliwatts: Option<u64>,
+    /// Uncorrectable memory errors since the driver was loaded.
+    pub ecc_uncorrected: Option<u64>,
 }
 
 /// The usage of the GPU that runs the device. The device's host writes it about once a second.

@@ -14,7 +14,7 @@ pub(super) struct Point {
 }
 
 impl Point {
-    /// Returns how far the two offsets differ beyond what their errors and the maximum drift can explain.
+    /// Returns how far the two offsets differ after allowing for their errors and the maximum drift.
     pub(super) fn excess(&self, other: &Point, drift_max: f64) -> f64 {
         let apart = (self.offset_ns - other.offset_ns).unsigned_abs() as f64;
         let drifted = (self.device_ns - other.device_ns).unsigned_abs() as f64 * drift_max;

@@ -1,4 +1,4 @@
-//! What a module says of former versions, wrongly.
+//! Invalid declarations of former versions.
 
 extern crate ringhold;
 
