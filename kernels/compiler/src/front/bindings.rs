@@ -135,7 +135,7 @@ impl Checker<'_, '_> {
             _ if place.ty == Type::Error => return self.declare_refused_names(pattern),
             Pat::Tuple(tuple) => {
                 let types = self.tuple_types(tuple, &place.ty);
-                let of = Type::BuiltinType(BuiltinType::Tuple, types.clone());
+                let of = Type::Builtin(BuiltinType::Tuple, types.clone());
                 if !self.vars.unify(&of, &place.ty) {
                     self.same(&of, &place.ty, tuple);
                     return self.declare_refused_names(pattern);

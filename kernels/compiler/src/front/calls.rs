@@ -422,8 +422,8 @@ fn open(here: &Type, there: &Type, number: &Type) -> Type {
     match (here, there) {
         (Type::Array(a, length), Type::Array(b, _)) => Type::Array(Box::new(open(a, b, number)), *length),
         (Type::Ref(a, mutable), Type::Ref(b, _)) => Type::Ref(Box::new(open(a, b, number)), *mutable),
-        (Type::BuiltinType(made, a), Type::BuiltinType(_, b)) => {
-            Type::BuiltinType(*made, a.iter().zip(b).map(|(a, b)| open(a, b, number)).collect())
+        (Type::Builtin(made, a), Type::Builtin(_, b)) => {
+            Type::Builtin(*made, a.iter().zip(b).map(|(a, b)| open(a, b, number)).collect())
         }
         _ if here == there => here.clone(),
         _ => number.clone(),

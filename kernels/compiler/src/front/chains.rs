@@ -308,7 +308,7 @@ impl Checker<'_, '_> {
             Some((sequence, _)) if !of_maps || matches!(sequence, Sequence::Map(_)) => return Some(sequence),
             Some(_) => format!("`{source}` requires a `Map`, found {found}: write `iter()`"),
             None if *ty == Type::Error => return None,
-            None if matches!(ty, Type::BuiltinType(crate::ir::BuiltinType::Option, _)) => {
+            None if matches!(ty, Type::Builtin(crate::ir::BuiltinType::Option, _)) => {
                 "cannot iterate over an `Option`: write `if let Some(value) = ..`".to_owned()
             }
             None => format!("cannot iterate over {found}: use a range such as `0..10`, an array, a `Ring` or a `Map`"),

@@ -124,7 +124,7 @@ impl World<'_> {
             Type::Array(item, _) => self.is_constant_type(item),
             Type::Struct(id) => all(&self.structs[*id].fields),
             Type::Enum(id) => self.enums[*id].variants.iter().all(|variant| all(&variant.fields)),
-            Type::BuiltinType(_, of) => of.iter().all(|ty| self.is_constant_type(ty)),
+            Type::Builtin(_, of) => of.iter().all(|ty| self.is_constant_type(ty)),
             Type::Bool | Type::Int(_) | Type::Float(_) | Type::Unit | Type::Error => true,
             _ => false,
         }

@@ -224,8 +224,7 @@ impl Checker<'_, '_> {
 
     /// Checks a text literal, whose capacity comes from the context.
     fn text(&mut self, text: &syn::LitStr, at: At, hint: Hint) -> Node {
-        let Some(Type::BuiltinType(BuiltinType::Text(length), _)) = hint.required().map(|ty| self.vars.shallow(ty))
-        else {
+        let Some(Type::Builtin(BuiltinType::Text(length), _)) = hint.required().map(|ty| self.vars.shallow(ty)) else {
             let advice = "cannot infer the capacity of this text: use it where a `Text<32>` is expected, as in `let name: Text<32> = \"..\"`";
             return self.refuse_literal(at, advice);
         };
@@ -238,7 +237,7 @@ impl Checker<'_, '_> {
             return self.refuse_literal(at, &message);
         }
         bytes.resize(length as usize, 0);
-        let ty = Type::BuiltinType(BuiltinType::Text(length), Vec::new());
+        let ty = Type::Builtin(BuiltinType::Text(length), Vec::new());
         let value = Value::Fields(vec![Value::Array(bytes.iter().map(|byte| Value::Int(i128::from(*byte))).collect())]);
         let own = ty.clone();
         Node::new(ty, at, move |f| match f.ty(&own, at) {
@@ -254,11 +253,11 @@ impl Checker<'_, '_> {
             return nothing.into_node(at);
         }
         let wanted = match hint.required().map(|ty| self.vars.shallow(ty)) {
-            Some(Type::BuiltinType(BuiltinType::Tuple, types)) if types.len() == tuple.elems.len() => types,
+            Some(Type::Builtin(BuiltinType::Tuple, types)) if types.len() == tuple.elems.len() => types,
             _ => tuple.elems.iter().map(|_| self.vars.any()).collect(),
         };
         let items: Vec<Node> = tuple.elems.iter().zip(&wanted).map(|(e, ty)| self.held(e, ty)).collect();
-        let ty = Type::BuiltinType(BuiltinType::Tuple, wanted);
+        let ty = Type::Builtin(BuiltinType::Tuple, wanted);
         let own = ty.clone();
         Node::new(ty, at, move |f| {
             let fields = items.into_iter().enumerate().map(|(index, item)| (index, item.finish(f))).collect();
@@ -276,7 +275,7 @@ impl Checker<'_, '_> {
             _ => (BuiltinType::Result, usize::from(name == "Err"), 2),
         };
         let types = match hint.required().map(|ty| self.vars.shallow(ty)) {
-            Some(Type::BuiltinType(of, types)) if of == made => types,
+            Some(Type::Builtin(of, types)) if of == made => types,
             Some(Type::Error) => vec![Type::Error; count],
             _ => (0..count).map(|_| self.vars.any()).collect(),
         };
@@ -286,7 +285,7 @@ impl Checker<'_, '_> {
             value
         });
         let variant = usize::from(matches!(name, "Some" | "Err"));
-        let ty = Type::BuiltinType(made, types);
+        let ty = Type::Builtin(made, types);
         let own = ty.clone();
         Node::new(ty, at, move |f| {
             let Ty::Enum(id) = f.ty(&own, at) else { return ExprKind::Bool(false) };

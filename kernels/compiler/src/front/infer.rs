@@ -20,7 +20,7 @@ pub enum Type {
     Struct(usize),
     Enum(usize),
     /// A built-in type, with its component types.
-    BuiltinType(BuiltinType, Vec<Type>),
+    Builtin(BuiltinType, Vec<Type>),
     /// `&T`, or `&mut T` if the flag is true.
     Ref(Box<Type>, bool),
     Foreign(usize),
@@ -104,7 +104,7 @@ impl Vars {
             (Type::Var(var), ty) | (ty, Type::Var(var)) => self.bind(var, ty),
             (Type::Array(a, n), Type::Array(b, m)) => n == m && self.unify(&a, &b),
             (Type::Ref(a, n), Type::Ref(b, m)) => n == m && self.unify(&a, &b),
-            (Type::BuiltinType(a, of), Type::BuiltinType(b, with)) => {
+            (Type::Builtin(a, of), Type::Builtin(b, with)) => {
                 a == b && of.len() == with.len() && of.iter().zip(&with).all(|(a, b)| self.unify(a, b))
             }
             (a, b) => a == b,
@@ -136,7 +136,7 @@ impl Vars {
         match self.shallow(ty) {
             Type::Var(other) => var == other,
             Type::Array(item, _) | Type::Ref(item, _) => self.occurs(var, &item),
-            Type::BuiltinType(_, of) => of.iter().any(|ty| self.occurs(var, ty)),
+            Type::Builtin(_, of) => of.iter().any(|ty| self.occurs(var, ty)),
             _ => false,
         }
     }
@@ -146,7 +146,7 @@ impl Vars {
         match self.shallow(ty) {
             Type::Var(var) => !matches!(self.slots[var], Slot::Any),
             Type::Array(item, _) => self.is_open_number(&item),
-            Type::BuiltinType(_, of) => of.iter().any(|ty| self.is_open_number(ty)),
+            Type::Builtin(_, of) => of.iter().any(|ty| self.is_open_number(ty)),
             _ => false,
         }
     }
@@ -166,7 +166,7 @@ impl Vars {
             Type::Array(item, length) => Ty::Array(Box::new(self.settle(&item, make)?), length),
             Type::Struct(id) => Ty::Struct(id),
             Type::Enum(id) => Ty::Enum(id),
-            Type::BuiltinType(made, of) => {
+            Type::Builtin(made, of) => {
                 make(made, of.iter().map(|ty| self.settle(ty, make)).collect::<Result<_, bool>>()?)
             }
             Type::Ref(to, mutable) => Ty::Ref(Box::new(self.settle(&to, make)?), mutable),

@@ -280,7 +280,7 @@ impl Checker<'_, '_> {
         let local = self.find(&path.path.segments[0].ident).expect("our code passes locals");
         let ty = self.vars.shallow(&self.locals[local.0].ty);
         if let Pat::Ident(name @ syn::PatIdent { mutability: None, by_ref: None, subpat: None, .. }) = pattern
-            && matches!(ty, Type::BuiltinType(..))
+            && matches!(ty, Type::Builtin(..))
             && self.holds_exclusive(&ty)
         {
             // A `let` would move the value away from the code after `filter`. So the name becomes an alias of the generated local,
@@ -298,7 +298,7 @@ impl Checker<'_, '_> {
     pub fn holds_exclusive(&self, ty: &Type) -> bool {
         match self.vars.shallow(ty) {
             Type::Ref(_, mutable) => mutable,
-            Type::BuiltinType(_, of) => of.iter().any(|ty| self.holds_exclusive(ty)),
+            Type::Builtin(_, of) => of.iter().any(|ty| self.holds_exclusive(ty)),
             _ => false,
         }
     }

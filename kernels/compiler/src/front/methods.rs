@@ -42,10 +42,10 @@ impl Checker<'_, '_> {
             Type::ActorId => self.id_method(place, call, at),
             Type::Asker(_) => self.asker_method(place, call, at),
             Type::Timer => self.timer_method(place, call, at),
-            Type::BuiltinType(..) | Type::Array(..) | Type::Bool => {
+            Type::Builtin(..) | Type::Array(..) | Type::Bool => {
                 let found = match &ty {
-                    Type::BuiltinType(BuiltinType::Text(_), _) => self.text_method(place, call, at),
-                    Type::BuiltinType(BuiltinType::Option | BuiltinType::Result, _) | Type::Bool => {
+                    Type::Builtin(BuiltinType::Text(_), _) => self.text_method(place, call, at),
+                    Type::Builtin(BuiltinType::Option | BuiltinType::Result, _) | Type::Bool => {
                         self.option_method(place, call, at)
                     }
                     _ => self.sequence_method(place, call, at),
@@ -157,16 +157,16 @@ impl Checker<'_, '_> {
         let advice = refuse::method(&name);
         let kind = self.vars.kind(ty);
         let message = match ty {
-            Type::BuiltinType(BuiltinType::Option | BuiltinType::Result, _)
+            Type::Builtin(BuiltinType::Option | BuiltinType::Result, _)
                 if ["unwrap", "expect"].contains(&name.as_str()) =>
             {
-                let variant = if matches!(ty, Type::BuiltinType(BuiltinType::Option, _)) { "Some" } else { "Ok" };
+                let variant = if matches!(ty, Type::Builtin(BuiltinType::Option, _)) { "Some" } else { "Ok" };
                 format!("handlers cannot panic: write `let {variant}(value) = .. else {{ .. }}`, or `unwrap_or(..)`")
             }
-            Type::BuiltinType(BuiltinType::Option, _) => {
+            Type::Builtin(BuiltinType::Option, _) => {
                 format!("`{name}`: `Option` supports {OF_OPTIONS}; for anything else, write a `match` or `if let`")
             }
-            Type::BuiltinType(BuiltinType::Result, _) => {
+            Type::Builtin(BuiltinType::Result, _) => {
                 format!("`{name}`: `Result` supports {OF_RESULTS}; for anything else, write a `match` or `if let`")
             }
             _ if let Some((sequence, _)) = Sequence::of(ty) => match refuse::sequence_method(sequence, &name) {
@@ -174,7 +174,7 @@ impl Checker<'_, '_> {
                 None if !advice.is_empty() => format!("`{name}`: {advice}"),
                 None => format!("{found} has no method `{name}`: the supported methods are {}", sequence.methods()),
             },
-            Type::BuiltinType(BuiltinType::Text(_), _) => {
+            Type::Builtin(BuiltinType::Text(_), _) => {
                 "a `Text` has `len()` and `is_empty()`, and is compared with `==`".to_owned()
             }
             Type::Var(_) if advice.is_empty() => {

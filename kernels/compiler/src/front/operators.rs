@@ -137,7 +137,7 @@ impl Checker<'_, '_> {
 
     fn arithmetic(&mut self, e: &Expr, binary: &ExprBinary, op: BinOp) -> Node {
         let left = self.operand_of_operator(&binary.left, Hint::None);
-        let is_text = matches!(self.vars.shallow(&left.ty), Type::BuiltinType(BuiltinType::Text(_), _));
+        let is_text = matches!(self.vars.shallow(&left.ty), Type::Builtin(BuiltinType::Text(_), _));
         let right = self.operand_of_operator(&binary.right, if is_text { Hint::Is(&left.ty) } else { Hint::None });
         self.operator_fits(op, &left.ty, (&right, &binary.right), binary);
         let ty = if is_comparison(op) { Type::Bool } else { left.ty.clone() };
@@ -179,7 +179,7 @@ impl Checker<'_, '_> {
         match ty {
             Type::Bool | Type::ActorId | Type::Timer => true,
             Type::Enum(id) => is_unit_only(&self.world.enums[*id]),
-            Type::BuiltinType(BuiltinType::Text(_), _) => true,
+            Type::Builtin(BuiltinType::Text(_), _) => true,
             _ => false,
         }
     }
@@ -191,7 +191,7 @@ impl Checker<'_, '_> {
                 "annotate the type where the value is created, as in `let x: u32 = ..`"
             }
             (BinOp::Eq | BinOp::Ne, Type::Enum(_)) => "its variants have fields: write a `match`",
-            (BinOp::Eq | BinOp::Ne, Type::BuiltinType(BuiltinType::Option | BuiltinType::Result, _)) => {
+            (BinOp::Eq | BinOp::Ne, Type::Builtin(BuiltinType::Option | BuiltinType::Result, _)) => {
                 "write `matches!(value, Some(5))`, `is_none()` or `if let`"
             }
             (BinOp::Eq | BinOp::Ne, Type::Struct(_)) => "compare its fields",

@@ -104,8 +104,8 @@ impl Checker<'_, '_> {
     pub fn option_method(&mut self, place: PlaceNode, call: &ExprMethodCall, at: At) -> Option<Node> {
         let (span, name) = (call.method.span(), call.method.to_string());
         let ((receiver, takes, code), held) = match self.vars.shallow(&place.ty) {
-            Type::BuiltinType(BuiltinType::Option, of) => (of_option(&name, span)?, of[0].clone()),
-            Type::BuiltinType(BuiltinType::Result, of) => (of_result(&name, span)?, of[0].clone()),
+            Type::Builtin(BuiltinType::Option, of) => (of_option(&name, span)?, of[0].clone()),
+            Type::Builtin(BuiltinType::Result, of) => (of_result(&name, span)?, of[0].clone()),
             Type::Bool => (of_bool(&name, span)?, Type::Bool),
             _ => return None,
         };
@@ -190,11 +190,11 @@ impl Checker<'_, '_> {
         let (at, span) = (At::of(e), tried.question_token.span);
         let value = self.operand(&tried.expr, Hint::None);
         let (made, early, code) = match self.vars.shallow(&value.ty) {
-            Type::BuiltinType(made @ BuiltinType::Option, _) => {
+            Type::Builtin(made @ BuiltinType::Option, _) => {
                 let code = quote_spanned!(span=> match __tried { Some(__value) => __value, None => return None });
                 (made, "`None`", code)
             }
-            Type::BuiltinType(made @ BuiltinType::Result, _) => {
+            Type::Builtin(made @ BuiltinType::Result, _) => {
                 let code = quote_spanned! {span=>
                     match __tried { Ok(__value) => __value, Err(__error) => return Err(__error) }
                 };
@@ -210,7 +210,7 @@ impl Checker<'_, '_> {
         if self.leaves_closure(&tried.question_token) {
             return Node::error(at);
         }
-        if !matches!(self.vars.shallow(&self.result), Type::BuiltinType(gives, _) if gives == made) {
+        if !matches!(self.vars.shallow(&self.result), Type::Builtin(gives, _) if gives == made) {
             let gives = match self.vars.shallow(&self.result) {
                 Type::Unit => "nothing".to_owned(),
                 ty => self.world.quoted(&self.vars, &ty),

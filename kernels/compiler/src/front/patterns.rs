@@ -97,7 +97,7 @@ impl Checker<'_, '_> {
             return self.constant_pattern(self.world.constant(&name.ident), ty, name);
         }
         if name.ident == "None" {
-            let of = Type::BuiltinType(BuiltinType::Option, vec![self.vars.any()]);
+            let of = Type::Builtin(BuiltinType::Option, vec![self.vars.any()]);
             self.same(&of, &self.behind(ty), name);
             return PatternNode::new(move |f| match f.ty(&of, At::from(Span::call_site())) {
                 Ty::Enum(id) => Pattern::Variant { id, variant: 0, fields: Vec::new() },
@@ -143,7 +143,7 @@ impl Checker<'_, '_> {
 
     fn tuple_pattern(&mut self, tuple: &syn::PatTuple, ty: &Type, names: &mut Bindings) -> PatternNode {
         let types = self.tuple_types(tuple, ty);
-        let of = Type::BuiltinType(BuiltinType::Tuple, types.clone());
+        let of = Type::Builtin(BuiltinType::Tuple, types.clone());
         self.same(&of, ty, tuple);
         let fields = self.inner_patterns(items_of(tuple, types.len()), &types, names);
         PatternNode::new(move |f| {
@@ -158,9 +158,7 @@ impl Checker<'_, '_> {
     /// Returns the types of a tuple's items: one for each item of the pattern, or of the value if the pattern omits some.
     pub fn tuple_types(&mut self, tuple: &syn::PatTuple, ty: &Type) -> Vec<Type> {
         match self.vars.shallow(ty) {
-            Type::BuiltinType(BuiltinType::Tuple, types)
-                if types.len() == tuple.elems.len() || rest(tuple).is_some() =>
-            {
+            Type::Builtin(BuiltinType::Tuple, types) if types.len() == tuple.elems.len() || rest(tuple).is_some() => {
                 types
             }
             _ => tuple.elems.iter().map(|_| self.vars.any()).collect(),
@@ -172,7 +170,7 @@ impl Checker<'_, '_> {
         let (made, variant) = builtin_variant(&tuple.path).expect("the caller has looked");
         let types: Vec<Type> = (0..if made == BuiltinType::Option { 1 } else { 2 }).map(|_| self.vars.any()).collect();
         let held = types[if made == BuiltinType::Option { 0 } else { variant }].clone();
-        let of = Type::BuiltinType(made, types);
+        let of = Type::Builtin(made, types);
         self.same(&of, ty, tuple);
         let inner = self.pattern(&tuple.elems[0], &held, names);
         let at = At::of(tuple);

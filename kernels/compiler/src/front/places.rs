@@ -154,13 +154,13 @@ impl Checker<'_, '_> {
                     None => Type::Error,
                 }
             }
-            Type::BuiltinType(BuiltinType::Tuple, types) => match &field.member {
+            Type::Builtin(BuiltinType::Tuple, types) => match &field.member {
                 Member::Unnamed(member) if (member.index as usize) < types.len() => {
                     let index = member.index as usize;
                     let item = types[index].clone();
                     place
                         .projections
-                        .push(ProjectionNode::Part { of: Type::BuiltinType(BuiltinType::Tuple, types), index });
+                        .push(ProjectionNode::Part { of: Type::Builtin(BuiltinType::Tuple, types), index });
                     item
                 }
                 member => {
@@ -169,11 +169,11 @@ impl Checker<'_, '_> {
                     Type::Error
                 }
             },
-            Type::BuiltinType(made, of) if self.inline.is_some() => {
+            Type::Builtin(made, of) if self.inline.is_some() => {
                 let parts = parts_of(made, &of, Type::Int, |item, length| Type::Array(Box::new(item), length));
                 let name = sketch(&field.member);
                 let index = parts.iter().position(|(part, _)| *part == name).expect("our code names its parts");
-                place.projections.push(ProjectionNode::Part { of: Type::BuiltinType(made, of), index });
+                place.projections.push(ProjectionNode::Part { of: Type::Builtin(made, of), index });
                 parts[index].1.clone()
             }
             Type::Error => Type::Error,
@@ -195,12 +195,12 @@ impl Checker<'_, '_> {
         let name = sketch(member);
         let advice = match ty {
             Type::ActorId if name == "key" || name == "type_id" => format!("write `{name}()`"),
-            Type::Enum(_) | Type::BuiltinType(BuiltinType::Option | BuiltinType::Result, _) => {
+            Type::Enum(_) | Type::Builtin(BuiltinType::Option | BuiltinType::Result, _) => {
                 "destructure it with `if let`, `let .. else` or a `match`".to_owned()
             }
             Type::Var(_) => "annotate the type where the value is created, as in `let x: Point = ..`".to_owned(),
             Type::Array(..) => "write an index: `items[0]`".to_owned(),
-            Type::BuiltinType(BuiltinType::Ring(_) | BuiltinType::Map(_), _) => {
+            Type::Builtin(BuiltinType::Ring(_) | BuiltinType::Map(_), _) => {
                 "write one of its methods, such as `len()`".to_owned()
             }
             _ => "only structs have fields".to_owned(),
@@ -229,7 +229,7 @@ impl Checker<'_, '_> {
         };
         let at = self.operand(&index.index, Hint::None);
         // A key of a map gets the advice below.
-        if !matches!(self.vars.shallow(&place.ty), Type::BuiltinType(BuiltinType::Map(_), _)) {
+        if !matches!(self.vars.shallow(&place.ty), Type::Builtin(BuiltinType::Map(_), _)) {
             self.require_integer(&at, &index.index);
         }
         self.indexes.push(at.ty.clone());
@@ -245,8 +245,8 @@ impl Checker<'_, '_> {
             ty => {
                 let found = self.world.quoted(&self.vars, &ty);
                 let advice = match ty {
-                    Type::BuiltinType(BuiltinType::Ring(_), _) => ": write `get(i)`, which counts from the oldest item",
-                    Type::BuiltinType(BuiltinType::Map(_), _) => ": write `get(&key)`",
+                    Type::Builtin(BuiltinType::Ring(_), _) => ": write `get(i)`, which counts from the oldest item",
+                    Type::Builtin(BuiltinType::Map(_), _) => ": write `get(&key)`",
                     _ => "",
                 };
                 self.error(&index.expr, format!("only arrays can be indexed, found {found}{advice}"));

@@ -28,8 +28,8 @@ impl Sequence {
     pub fn of(ty: &Type) -> Option<(Sequence, Vec<Type>)> {
         match ty {
             Type::Array(item, length) => Some((Sequence::Array(*length), vec![(**item).clone()])),
-            Type::BuiltinType(BuiltinType::Ring(capacity), of) => Some((Sequence::Ring(*capacity), of.clone())),
-            Type::BuiltinType(BuiltinType::Map(capacity), of) => Some((Sequence::Map(*capacity), of.clone())),
+            Type::Builtin(BuiltinType::Ring(capacity), of) => Some((Sequence::Ring(*capacity), of.clone())),
+            Type::Builtin(BuiltinType::Map(capacity), of) => Some((Sequence::Map(*capacity), of.clone())),
             _ => None,
         }
     }
@@ -402,8 +402,8 @@ impl Checker<'_, '_> {
             false => Some(self.world.ty(&syn::parse_quote!(#ty), self.owner)),
         };
         match wanted {
-            Some(ty @ Type::BuiltinType(BuiltinType::Ring(_), _)) if which == "Ring" => return zero(ty, at),
-            Some(ty @ Type::BuiltinType(BuiltinType::Map(_), _)) if which == "Map" => return zero(ty, at),
+            Some(ty @ Type::Builtin(BuiltinType::Ring(_), _)) if which == "Ring" => return zero(ty, at),
+            Some(ty @ Type::Builtin(BuiltinType::Map(_), _)) if which == "Map" => return zero(ty, at),
             Some(Type::Error) => {}
             _ => {
                 let example = if which == "Ring" { "Ring<u32, 16>" } else { "Map<u64, u32, 16>" };
@@ -417,7 +417,7 @@ impl Checker<'_, '_> {
     /// Checks a method of a `Text`. Returns `None` where there is none of this name.
     pub fn text_method(&mut self, place: PlaceNode, call: &ExprMethodCall, at: At) -> Option<Node> {
         let span = call.method.span();
-        let Type::BuiltinType(BuiltinType::Text(length), _) = self.vars.shallow(&place.ty) else { return None };
+        let Type::Builtin(BuiltinType::Text(length), _) = self.vars.shallow(&place.ty) else { return None };
         let code = match call.method.to_string().as_str() {
             "is_empty" if call.args.is_empty() => quote_spanned!(span=> __it.bytes[0] == 0),
             "len" if call.args.is_empty() => quote_spanned! {span=> {

@@ -80,12 +80,12 @@ impl World<'_> {
             _ => return self.ty(ty, owner),
         };
         let of: Vec<Type> = held.into_iter().map(|ty| self.type_of_local(ty, owner)).collect();
-        if of.contains(&Type::Error) { Type::Error } else { Type::BuiltinType(made, of) }
+        if of.contains(&Type::Error) { Type::Error } else { Type::Builtin(made, of) }
     }
 
     fn made<'t>(&self, made: BuiltinType, of: impl IntoIterator<Item = &'t syn::Type>, owner: Option<Named>) -> Type {
         let of: Vec<Type> = of.into_iter().map(|ty| self.held(ty, owner)).collect();
-        if of.contains(&Type::Error) { Type::Error } else { Type::BuiltinType(made, of) }
+        if of.contains(&Type::Error) { Type::Error } else { Type::Builtin(made, of) }
     }
 
     /// Resolves a type inside an `Option` or a `Result`, where `()` is allowed too.
@@ -149,7 +149,7 @@ impl World<'_> {
     fn bounded(&self, made: BuiltinType, held: &[&syn::Type], capacity: &syn::Expr, owner: Option<Named>) -> Type {
         let of: Vec<Type> = held.iter().map(|ty| self.ty(ty, owner)).collect();
         let Some(length) = self.length(capacity).filter(|_| !of.contains(&Type::Error)) else { return Type::Error };
-        let ty = Type::BuiltinType(
+        let ty = Type::Builtin(
             if made == BuiltinType::Ring(0) { BuiltinType::Ring(length) } else { BuiltinType::Map(length) },
             of.clone(),
         );
@@ -159,7 +159,7 @@ impl World<'_> {
             return Type::Error;
         }
         let is_key = match &of[0] {
-            Type::Int(_) | Type::Bool | Type::ActorId | Type::BuiltinType(BuiltinType::Text(_), _) => true,
+            Type::Int(_) | Type::Bool | Type::ActorId | Type::Builtin(BuiltinType::Text(_), _) => true,
             // One that is not declared yet contains this map, which was reported.
             Type::Enum(id) => self.enums.get(*id).is_none_or(is_unit_only),
             _ => false,
@@ -174,7 +174,7 @@ impl World<'_> {
 
     fn text(&self, length: &syn::Expr) -> Type {
         match self.length(length) {
-            Some(length) if u64::from(length) <= ITEMS_MAX => Type::BuiltinType(BuiltinType::Text(length), Vec::new()),
+            Some(length) if u64::from(length) <= ITEMS_MAX => Type::Builtin(BuiltinType::Text(length), Vec::new()),
             Some(_) => {
                 self.errors.at(length, "this capacity is too large for a `Text`: use fewer bytes");
                 Type::Error
@@ -260,7 +260,7 @@ fn has_reference(ty: TokenStream) -> bool {
 fn items(ty: &Type) -> u64 {
     match ty {
         Type::Array(item, length) => items(item) * u64::from(*length),
-        Type::BuiltinType(BuiltinType::Ring(length) | BuiltinType::Map(length), of) => {
+        Type::Builtin(BuiltinType::Ring(length) | BuiltinType::Map(length), of) => {
             of.iter().map(items).max().unwrap_or(1) * u64::from(*length)
         }
         _ => 1,

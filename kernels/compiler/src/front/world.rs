@@ -207,11 +207,11 @@ impl<'a> World<'a> {
             Ty::Array(item, length) => Type::Array(Box::new(self.type_of(item)), *length),
             Ty::Struct(id) if *id >= self.declared.0 => {
                 let (made, of, _) = &self.made.structs.borrow()[id - self.declared.0];
-                Type::BuiltinType(*made, all(of))
+                Type::Builtin(*made, all(of))
             }
             Ty::Enum(id) if *id >= self.declared.1 => {
                 let (made, of, _) = &self.made.enums.borrow()[id - self.declared.1];
-                Type::BuiltinType(*made, all(of))
+                Type::Builtin(*made, all(of))
             }
             Ty::Struct(id) => Type::Struct(*id),
             Ty::Enum(id) => Type::Enum(*id),
@@ -335,8 +335,8 @@ impl<'a> World<'a> {
             Type::Timer => "Timer".to_owned(),
             Type::Asker(None) => "Asker".to_owned(),
             Type::Asker(Some(id)) => format!("{}::Asker", self.foreign[id].ident),
-            Type::BuiltinType(BuiltinType::Text(length), _) => format!("Text<{length}>"),
-            Type::BuiltinType(made, of) => {
+            Type::Builtin(BuiltinType::Text(length), _) => format!("Text<{length}>"),
+            Type::Builtin(made, of) => {
                 let of = of.iter().map(|ty| self.describe(vars, ty)).collect::<Vec<_>>().join(", ");
                 match made {
                     BuiltinType::Option => format!("Option<{of}>"),

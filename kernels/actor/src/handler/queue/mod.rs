@@ -347,6 +347,7 @@ pub unsafe fn parts<'a>(at: NonNull<Header>) -> (&'a Header, &'a [u8]) {
 
 /// Starts to load the cache line at an address, which need not be valid.
 #[inline(always)]
+#[allow(clippy::not_unsafe_ptr_arg_deref, reason = "a prefetch does not dereference its address")]
 pub fn prefetch(at: *const i8) {
     #[cfg(target_arch = "x86_64")]
     // SAFETY: a prefetch does not access memory, whatever the address.
