@@ -1,4 +1,4 @@
-//! What a store knows about its checkpoints, in memory. Nothing here touches the disk.
+//! The in-memory index of a store's checkpoints. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -11,41 +11,43 @@ use super::layout::PartInfo;
 use super::{Damage, Error, Manifest, Mark};
 use crate::blocks::hold;
 
-/// An older restore point with more increments than this is reduced to its snapshot, which saves disk space and time at a start.
+/// An older restore point whose increments exceed this size is reduced to its snapshot, which saves disk space and
+/// startup time.
 const OLD_INCREMENTS_BYTES_MAX: u64 = 16 << 20;
 
-/// The checkpoints that a store has, and the chunks that it has yet to remove.
+/// The stored checkpoints, and the chunks that are waiting to be removed.
 ///
 /// A checkpoint whose base is damaged or missing is itself marked as damaged.
 pub(super) struct Catalog {
     devices: BTreeMap<String, Device>,
-    /// For each device, the checkpoint that is written and is being made durable.
+    /// For each device, the checkpoint that has been written but is not durable yet.
     pending: BTreeMap<String, Arc<Manifest>>,
     /// The devices and epochs of manifests that may be on the disk although their commits have failed.
     failed: BTreeSet<(String, u64)>,
     next_set: u64,
     /// Chunks to be removed.
     garbage: VecDeque<Garbage>,
-    /// By device. Each is told of its checkpoints for as long as it lives.
+    /// The history of each device. A history is notified of every commit until it is dropped.
     histories: HashMap<String, Weak<Mutex<Entries>>>,
 }
 
 #[derive(Default)]
 struct Device {
     epochs: BTreeMap<u64, Stored>,
-    /// There may be checkpoints to remove.
+    /// Whether there may be checkpoints to remove.
     unpruned: bool,
-    /// The size of the newest checkpoint's chain, if it is known. Each commit needs it, and must not walk the chain for it.
+    /// The cached size of the newest checkpoint's chain. Every commit needs this size and must not walk the chain to
+    /// compute it.
     size: Option<ChainSize>,
 }
 
-/// The place of an intact checkpoint in its chain.
+/// The position of an intact checkpoint in its chain.
 #[derive(Clone, Copy)]
 struct Link {
     base: Option<u64>,
-    /// The full checkpoint in which the chain ends.
+    /// The epoch of the full checkpoint on which the chain is based.
     full: u64,
-    /// The size of the chain's increments, up to this one.
+    /// The total size of the chain's increments, up to and including this checkpoint.
     increments_bytes: u64,
 }
 
@@ -53,14 +55,14 @@ struct Link {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ChainSize {
     pub(super) full_bytes: u64,
-    /// The number of incremental checkpoints, their bytes, and the bytes of the newest of them.
+    /// The number of incremental checkpoints. The next two fields are their total size and the size of the newest.
     pub(super) increments: usize,
     pub(super) increments_bytes: u64,
     pub(super) newest_bytes: u64,
 }
 
 impl ChainSize {
-    /// Returns the size of the chain that ends in this checkpoint, whose base ends the present one.
+    /// Returns the size of this chain after `manifest` is appended. A full checkpoint starts a new chain.
     fn with(self, manifest: &Manifest) -> ChainSize {
         let bytes = manifest.bytes();
         if manifest.base.is_none() {
@@ -73,13 +75,13 @@ impl ChainSize {
 
 /// A checkpoint whose manifest is on the disk.
 pub(super) struct Stored {
-    /// `None` if it cannot be read.
+    /// `None` if the manifest cannot be read.
     pub(super) manifest: Option<Arc<Manifest>>,
-    /// What is known to be wrong with the checkpoint.
+    /// A description of the checkpoint's known damage.
     pub(super) damage: Option<String>,
 }
 
-/// Chunks of a checkpoint that is gone.
+/// The chunks of a removed checkpoint.
 pub(super) struct Garbage {
     /// Any remaining reader of the checkpoint shares this reference.
     pub(super) manifest: Arc<Manifest>,
@@ -88,7 +90,8 @@ pub(super) struct Garbage {
 }
 
 impl Catalog {
-    /// Lists the manifests that were found on the disk: each with its device and epoch, or why it cannot be read.
+    /// Builds the catalog from the manifests found on the disk. Each entry is a device, an epoch, and either the
+    /// manifest or the reason why it cannot be read.
     pub(super) fn new(found: Vec<(String, u64, Result<Manifest, String>)>, next_set: u64) -> Catalog {
         let mut devices: BTreeMap<String, Device> = BTreeMap::new();
         for (device, epoch, read) in found {
@@ -133,7 +136,7 @@ impl Catalog {
         self.devices.get(device)?.epochs.keys().next_back().copied()
     }
 
-    /// Checks that a checkpoint may be made.
+    /// Checks that a new checkpoint is allowed: its epoch must be the newest, and its base must be stored and intact.
     pub(super) fn admit(&self, device: &str, epoch: u64, base: Option<u64>) -> Result<(), Error> {
         if let Some(newest) = self.newest(device).filter(|newest| *newest >= epoch) {
             return Err(Error::Stale { device: device.into(), epoch, newest });
@@ -168,7 +171,7 @@ impl Catalog {
         self.chain_until(device, epoch, None)
     }
 
-    /// Returns the same, but stops after the checkpoint `last` if that is in the chain.
+    /// Like `chain`, but stops after the checkpoint `last` if the chain contains it.
     pub(super) fn chain_until(
         &self,
         device: &str,
@@ -188,7 +191,8 @@ impl Catalog {
         Err(Error::Unknown { device: device.into(), epoch: next })
     }
 
-    /// Returns the size of the chain of a device's newest checkpoint; `None` if there is none, or it is damaged.
+    /// Returns the size of the chain of a device's newest checkpoint, or `None` if that checkpoint is missing or
+    /// damaged.
     pub(super) fn chain_size(&mut self, device: &str) -> Option<ChainSize> {
         if let Some(size) = self.devices.get(device)?.size {
             return Some(size);
@@ -198,7 +202,8 @@ impl Catalog {
         Some(*self.devices.get_mut(device)?.size.insert(size))
     }
 
-    /// Returns the checkpoints of a device that should not be kept, newest first, unless they were returned before.
+    /// Returns the epochs of a device's checkpoints that should be pruned, newest first. Later calls return nothing
+    /// until the device's checkpoints change.
     pub(super) fn take_unwanted(&mut self, device: &str, kept: usize) -> Vec<u64> {
         let Some(found) = self.devices.get_mut(device).filter(|found| found.unpruned) else { return Vec::new() };
         found.unpruned = false;
@@ -227,14 +232,15 @@ impl Catalog {
                     unwanted.push(epoch);
                 }
                 (_, Some(link)) => points.push(link),
-                // It stays until there are enough newer ones, because an operator may want to inspect it.
+                // Keep a damaged checkpoint until there are enough newer ones, because an operator may want to inspect
+                // it.
                 (_, None) => {}
             }
         }
         unwanted
     }
 
-    /// Returns ranges that contain these epochs, which are given newest first, and no other checkpoint of the device.
+    /// Returns ranges that cover `epochs` and no other checkpoint of the device. `epochs` must be sorted newest first.
     pub(super) fn ranges(&self, device: &str, epochs: &[u64]) -> Vec<RangeInclusive<u64>> {
         let (mut ranges, mut epochs) = (Vec::<RangeInclusive<u64>>::new(), epochs.iter().peekable());
         let mut is_open = false;
@@ -250,12 +256,12 @@ impl Catalog {
         ranges
     }
 
-    /// Has the next pruning look at all checkpoints of a device again.
+    /// Makes the next pruning examine all checkpoints of a device again.
     pub(super) fn prune_again(&mut self, device: &str) {
         self.devices.get_mut(device).into_iter().for_each(Device::changed);
     }
 
-    /// Returns the device's checkpoint that is written and is being made durable.
+    /// Returns the device's checkpoint that has been written but is not durable yet.
     pub(super) fn pending(&self, device: &str) -> Option<&Arc<Manifest>> {
         self.pending.get(device)
     }
@@ -283,14 +289,14 @@ impl Catalog {
         }
     }
 
-    /// Returns the entries of a device's history, which are empty if it had none.
+    /// Returns the entries of a device's history. Creates an empty history if the device has none.
     pub(super) fn history(&mut self, device: &str) -> Arc<Mutex<Entries>> {
         let entries = self.histories.get(device).and_then(Weak::upgrade).unwrap_or_default();
         self.histories.insert(device.into(), Arc::downgrade(&entries));
         entries
     }
 
-    /// Adds a durable checkpoint. It replaces those in `over`, and any of its own epoch.
+    /// Adds a durable checkpoint, which replaces the checkpoints in `over` and any checkpoint with the same epoch.
     pub(super) fn commit(&mut self, manifest: &Arc<Manifest>, mut over: BTreeMap<u64, Option<Arc<Manifest>>>) {
         if let Some(history) = self.histories.get(&manifest.device).and_then(Weak::upgrade) {
             hold(&history).add(manifest);
@@ -314,7 +320,7 @@ impl Catalog {
         over.into_values().flatten().for_each(|manifest| self.discard(manifest));
     }
 
-    /// Remembers what turned out to be damaged, so that nothing is built on it.
+    /// Marks a checkpoint as damaged, so that no new checkpoint uses it as a base.
     pub(super) fn mark_damaged(&mut self, damage: &Damage) {
         let Some(device) = self.devices.get_mut(&damage.device) else { return };
         if let Some(entry) = device.epochs.get_mut(&damage.epoch) {
@@ -348,8 +354,8 @@ impl Catalog {
         }
     }
 
-    /// Takes the garbage of one checkpoint that has no readers. A history may hold thousands, so it looks at no more than `looks`, and
-    /// goes on there the next time.
+    /// Takes the garbage of one checkpoint that has no readers. A history may pin thousands of checkpoints, so each
+    /// call examines at most `looks` entries, and the next call resumes from there.
     pub(super) fn take_garbage(&mut self, looks: u64) -> Option<Garbage> {
         for _ in 0..looks.min(self.garbage.len() as u64) {
             if Arc::strong_count(&self.garbage[0].manifest) == 1 {
@@ -360,14 +366,14 @@ impl Catalog {
         None
     }
 
-    /// Puts back what is left of garbage that was taken.
+    /// Puts back garbage that was only partly removed.
     pub(super) fn return_garbage(&mut self, garbage: Garbage) {
         self.garbage.push_front(garbage);
     }
 }
 
 impl Device {
-    /// Forgets what was derived from the checkpoints.
+    /// Invalidates the cached chain size, and schedules pruning.
     fn changed(&mut self) {
         (self.unpruned, self.size) = (true, None);
     }
@@ -387,7 +393,7 @@ impl Device {
             if entry.damage.is_none() {
                 entry.damage = below;
             }
-            // Only the cause is named, because a chain may have many thousand checkpoints.
+            // Report only the root cause, because a chain may contain many thousands of checkpoints.
             let cause = entry.damage.as_ref().map(|what| match what.starts_with(DEPENDS) {
                 true => what.clone(),
                 false => format!("{DEPENDS} {epoch}: {what}"),

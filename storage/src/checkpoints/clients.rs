@@ -1,7 +1,8 @@
-//! The node's records of its clients, which an increment may *amend* instead of repeating them.
+//! The node's records about its clients, which an increment may *amend* instead of repeating them.
 //!
-//! An amending checkpoint begins its node part with an empty [`AMENDMENT`] record. It then has the marks of only those clients that
-//! have changed, and only the new answers. Readers see the merged records, so they need not know about amendments.
+//! An amending checkpoint begins its node part with an empty [`AMENDMENT`] record. The rest of the part contains only
+//! the marks of clients that have changed, and only the new replies. Readers see the merged records, so they need not
+//! know about amendments.
 
 use std::sync::Arc;
 
@@ -12,22 +13,23 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::layout::Reader;
 use super::{Error, Manifest, Part, Store};
 
-/// The marks of a client. Both begin with the client's number, u32, and together they replace that client's marks in the base.
+/// `CLIENT` and `APART` records store a client's marks. Both begin with the client's number (u32), and together they
+/// replace that client's marks in the base.
 pub const CLIENT: u8 = 9;
 pub const APART: u8 = 14;
-/// An answer that a client may not have: the number of its ask u64, then the message. The upper half of its receiver's key is the
-/// client's number.
+/// A reply that a client may not have received: the ask's number (u64), then the message. The upper half of the
+/// receiver's key is the client's number.
 pub const ANSWER: u8 = 10;
 /// Without a body, this marks an amending checkpoint. Otherwise the body is a [`Dropped`].
 pub const AMENDMENT: u8 = 17;
 
-/// The records of one client in the base that no longer count.
+/// Identifies the records of one client in the base that are obsolete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Dropped {
     pub client: u32,
     /// Whether the client's marks are dropped.
     pub marks: bool,
-    /// The answers to asks up to this number are dropped.
+    /// The replies to asks up to this number are dropped.
     pub answers: u64,
 }
 
@@ -48,11 +50,11 @@ struct Merging {
     /// The drops of all parts that have been read, in the order in which their clients were first seen.
     dropped: Vec<Dropped>,
     dropped_at: FxHashMap<u32, usize>,
-    /// For each client, the index of the part that has its newest marks.
+    /// For each client, the index of the part that contains its newest marks.
     marks_in: FxHashMap<u32, usize>,
     marks: Vec<u8>,
     answered: FxHashSet<(u32, u64)>,
-    /// The answers that still count, for each part that has any.
+    /// The replies that have not been dropped, for each part that contains any.
     answers: Vec<Vec<u8>>,
     /// The other records of the newest part.
     others: Vec<u8>,
@@ -94,7 +96,7 @@ impl Merging {
         }
     }
 
-    /// Ends a part. Its drops apply only to the older parts.
+    /// Finishes reading a part. Its drops apply only to the older parts.
     fn end(&mut self, part: Reading) {
         for new in part.dropped {
             let at = *self.dropped_at.entry(new.client).or_insert_with(|| {
@@ -130,8 +132,8 @@ fn answered_ask(body: &[u8]) -> Option<(u32, u64)> {
 }
 
 impl Store {
-    /// Returns the node's records of the first checkpoint in `chain`, merged with those that it amends. If every checkpoint in
-    /// `chain` is an amendment, so is the result.
+    /// Returns the node's records from the first checkpoint in `chain`, merged with the records that they amend. If
+    /// every checkpoint in `chain` is an amendment, the result is an amendment too.
     pub(super) fn node_records(&self, chain: &[Arc<Manifest>]) -> Result<Vec<u8>, Error> {
         let mut merging = Merging::default();
         for (index, manifest) in chain.iter().enumerate() {

@@ -4,23 +4,24 @@ use super::layout::{self, chunk_key};
 use super::{Checkpoints, Draft, Error, Manifest, Store, draft};
 use crate::blocks::hold;
 
-/// A chain this long is due to be compacted, whatever it holds, because its manifests are in memory.
+/// A chain of this length is due for compaction regardless of its size, because its manifests are kept in memory.
 const CHAIN_MAX: usize = 1 << 18;
 /// A chain whose increments are smaller than this is not yet due for compaction.
 const INCREMENTS_BYTES_MIN: u64 = 1 << 20;
-/// Reading an increment takes as long as reading this many more bytes of a snapshot.
+/// The fixed cost of reading an increment, expressed as the bytes of a snapshot that can be read in the same time.
 const CHECKPOINT_BYTES: u64 = 2_048;
-/// A compaction that has been postponed is overdue once the increments have this many times the bytes at which it was due.
+/// A postponed compaction is overdue once the increments reach this multiple of the size at which it became due.
 const OVERDUE_FACTOR: u64 = 64;
-/// How many checkpoints leave the catalog while a commit may have to wait for its lock.
+/// The number of checkpoints removed from the catalog per acquisition of its lock. This bounds the wait of a concurrent
+/// commit.
 const REMOVED_AT_ONCE: usize = 256;
-/// After a commit, this many obsolete chunks are removed, plus twice the number that the commit wrote. So there is never more to
-/// remove than was ever kept.
+/// After a commit, this many obsolete chunks are removed, plus twice the number that the commit wrote. The backlog of
+/// obsolete chunks therefore never exceeds the peak number of kept chunks.
 const SWEPT_MIN: u64 = 16;
-/// A sweep gives up after so many checkpoints in a row that still have readers, unless its budget is larger.
+/// A sweep stops after this many consecutive checkpoints that still have readers, unless its budget is larger.
 const LOOKS_MIN: u64 = 256;
 
-/// What a compaction did.
+/// The result of a compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compacted {
     pub epoch: u64,
@@ -47,17 +48,18 @@ impl Checkpoints {
         bytes > factor * chain.full_bytes.max(INCREMENTS_BYTES_MIN) || chain.increments + 1 >= CHAIN_MAX
     }
 
-    /// Returns whether the newest checkpoint changes so many actors that a full one would have cost about as much. If the next
-    /// one is full, there is nothing to compact.
+    /// Returns whether the newest checkpoint changes so many actors that a full checkpoint would have cost about as
+    /// much. If the next checkpoint is full, no compaction is needed.
     pub fn changes_most(&self, device: &str) -> bool {
         let chain = hold(&self.0.catalog).chain_size(device);
         chain.is_some_and(|chain| chain.newest_bytes >= (chain.full_bytes / 2).max(INCREMENTS_BYTES_MIN))
     }
 
-    /// Replaces the chain of a device's newest checkpoint with one full checkpoint, and removes what is no longer kept. Commits
-    /// continue meanwhile. Returns `None` if there was nothing to do.
+    /// Replaces the chain of a device's newest checkpoint with one full checkpoint, and prunes obsolete checkpoints.
+    /// Commits continue meanwhile. Returns `None` if there was nothing to compact.
     ///
-    /// `progress` receives the bytes done, out of the chain's total. It may sleep, to leave the disk to commits.
+    /// `progress` receives the number of bytes processed, out of the chain's total. The callback may sleep to leave
+    /// disk bandwidth for commits.
     pub fn compact(&self, device: &str, progress: &mut dyn FnMut(u64)) -> Result<Option<Compacted>, Error> {
         let chain = {
             // Read both under one lock: a concurrent commit may add a newer checkpoint and prune this one.
@@ -93,8 +95,8 @@ impl Checkpoints {
         Ok(compacted)
     }
 
-    /// Removes some of what older checkpoints have left behind, after a commit. It takes about as long as writing the committed
-    /// checkpoint.
+    /// Removes some of the data of obsolete checkpoints after a commit. This takes about as long as writing the
+    /// committed checkpoint.
     pub fn sweep(&self, committed: &Manifest) {
         self.0.sweep_after(committed);
     }
@@ -107,7 +109,7 @@ impl Store {
         let _ = self.sweep(SWEPT_MIN + 2 * committed.chunks());
     }
 
-    /// Removes the log files, and at most `budget` chunks, of checkpoints that are gone and have no readers.
+    /// Removes the log files, and at most `budget` chunks, of removed checkpoints that have no readers.
     pub(super) fn sweep(&self, mut budget: u64) -> Result<(), Error> {
         self.remove_obsolete_log_files()?;
         while budget > 0 {
@@ -139,17 +141,18 @@ impl Store {
         }
     }
 
-    /// Removes checkpoints, which are given newest first. Their removal from the log is durable, and from the blocks it is after
-    /// the next sync. The caller holds [`Store::manifests`].
+    /// Removes the checkpoints in `epochs`, which must be sorted newest first. Removal from the log is durable on
+    /// return; removal from the blocks is durable after the next sync. The caller must hold [`Store::manifests`].
     ///
     /// # Errors
-    /// If the disk fails. Some of the checkpoints may then be gone, and the next start may find those again.
+    /// If the disk fails. Some of the checkpoints may then have been removed, and may reappear after a restart.
     pub(super) fn remove(&self, device: &str, epochs: &[u64]) -> Result<(), Error> {
         if epochs.is_empty() {
             return Ok(());
         }
         let ranges = hold(&self.catalog).ranges(device, epochs);
-        // Even a failed record may exist, so nothing may build on these checkpoints any more. That also frees a full disk.
+        // The cancellation may be on the disk even if its write fails, so these checkpoints must not serve as bases any
+        // more. Continuing after a failure also frees space on a full disk.
         let forgotten = self.forget_logged(device, &ranges);
         for epochs in epochs.chunks(REMOVED_AT_ONCE) {
             let in_blocks: Vec<u64> = {

@@ -1,4 +1,4 @@
-//! A checkpoint that is being written.
+//! Writes and commits checkpoints.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::layout::{ABOUT, CHUNK_BYTES, PartInfo, Place, chunk_key, chunk_name, 
 use super::{About, Error, Manifest, Mark, PARTS_MAX, Part, Store, logged};
 use crate::blocks::hold;
 
-/// A checkpoint that is being written. Dropping it leaves nothing behind.
+/// A checkpoint that is being written. Dropping the draft discards its data.
 pub struct Draft {
     store: Arc<Store>,
     place: Placement,
@@ -19,22 +19,22 @@ pub struct Draft {
     epoch: u64,
     base: Option<u64>,
     set: u64,
-    /// How often the store had been reopened when this draft began.
+    /// The number of times that the store had been reopened when this draft began.
     reopened: u64,
-    /// The size of the draft, as long as it is in memory and meant for the commit log.
+    /// The size of the draft while it is buffered in memory for the commit log.
     in_memory: Option<usize>,
     parts: BTreeMap<u32, Writing>,
-    /// Actors, and messages to them.
+    /// For each type, the number of actors and the number of messages to them.
     counts: FxHashMap<TypeId, (u64, u64)>,
 }
 
-/// A checkpoint that is completely written, but may not be durable. Dropping it leaves nothing behind.
+/// A checkpoint that is completely written, but may not be durable. Dropping it without a commit discards its data.
 pub struct Written {
     draft: Draft,
     manifest: Arc<Manifest>,
 }
 
-/// Where a draft goes when it commits.
+/// The position that a committed draft takes among its device's checkpoints.
 #[derive(Clone, Copy)]
 pub(super) enum Placement {
     /// After all checkpoints of its device.
@@ -43,14 +43,14 @@ pub(super) enum Placement {
     Own,
     /// In place of all checkpoints of its device.
     Alone,
-    /// Nowhere: it is only sent to a replica.
+    /// The draft is never committed, only sent to a replica.
     Nowhere,
 }
 
 #[derive(Default)]
 struct Writing {
     splitter: Splitter,
-    /// The bytes that are in no stored chunk.
+    /// The bytes that have not been stored in a chunk yet.
     unstored: Vec<u8>,
     chunks: u32,
     /// How many chunks have a key, with or without a value.
@@ -58,7 +58,7 @@ struct Writing {
     bytes: u64,
 }
 
-/// A larger increment is stored as a snapshot is, so that it need not be held in memory.
+/// A larger increment is stored in blocks, like a snapshot, so that it need not be held in memory.
 pub(super) const LOGGED_BYTES_MAX: usize = 16 << 20;
 /// Processing this many bytes in memory takes about as long as handing the work to another thread and back.
 const QUICK_BYTES_MAX: usize = 128 << 10;
@@ -114,7 +114,8 @@ impl Draft {
         self.write(part.number(), bytes)
     }
 
-    /// Appends the contents of a chain, with each actor once. `progress` receives the bytes done, out of the chain's total.
+    /// Appends the contents of a chain, with each actor once. `progress` receives the number of bytes processed, out of
+    /// the chain's total.
     pub(super) fn append_chain(&mut self, chain: &[Arc<Manifest>], progress: &mut dyn FnMut(u64)) -> Result<(), Error> {
         let (store, mut gathered, mut of) = (self.store.clone(), Vec::new(), Part::Node);
         store.visit(chain, progress, &mut |part, _, record| {
@@ -138,7 +139,7 @@ impl Draft {
         Ok(manifest)
     }
 
-    /// Writes the rest. The checkpoint can then be [sent to replicas](super::Checkpoints::lacks).
+    /// Writes the remaining data. The checkpoint can then be [sent to replicas](super::Checkpoints::lacks).
     pub fn finish(mut self, mut about: About) -> Result<Written, Error> {
         for (number, part) in &self.parts {
             let part_of = Part::of(*number).expect("only records were appended");
@@ -186,7 +187,7 @@ impl Draft {
         if self.in_memory.is_none() && has_chunk { self.store_chunks(false) } else { Ok(()) }
     }
 
-    /// Stores the full chunks of all parts, and at the end also the last chunks.
+    /// Stores the full chunks of all parts. If `is_end` is set, also stores the final, partial chunks.
     fn store_chunks(&mut self, is_end: bool) -> Result<(), Error> {
         let (blocks, compresses) = (&*self.store.blocks, !self.store.has_old_format());
         for (number, part) in &mut self.parts {
@@ -234,14 +235,15 @@ impl Draft {
 }
 
 impl Written {
-    /// Returns the manifest. It can be read for as long as it is held, also if the checkpoint is never committed.
+    /// Returns the manifest. The checkpoint stays readable while the manifest is held, even if it is never committed.
     pub(super) fn manifest(&self) -> Arc<Manifest> {
         self.manifest.clone()
     }
 
-    /// Makes the checkpoint durable. On success, the whole checkpoint exists. On failure, it may exist. If it
-    /// [is in blocks](Manifest::is_in_blocks), call [`Checkpoints::sweep`](super::Checkpoints::sweep) next; callers that wait for the
-    /// checkpoint need not wait for that.
+    /// Makes the checkpoint durable. On success, the whole checkpoint exists. On failure, it may or may not exist.
+    ///
+    /// If the checkpoint [is in blocks](Manifest::is_in_blocks), call [`Checkpoints::sweep`](super::Checkpoints::sweep)
+    /// next. Callers that wait for the checkpoint need not wait for the sweep.
     pub fn commit(mut self) -> Result<Arc<Manifest>, Error> {
         let (store, manifest) = (self.draft.store.clone(), self.manifest.clone());
         if let Place::Memory(content) = &manifest.place {
@@ -251,7 +253,7 @@ impl Written {
         store.check_open(self.draft.reopened)?;
         let published = store.publish(&manifest, self.draft.place, self.draft.reopened);
         if matches!(published, Ok(()) | Err(Error::Blocks(_) | Error::Reopened)) {
-            // The chunks now belong to the checkpoint. If the disk has failed, its manifest may exist all the same.
+            // The chunks now belong to the checkpoint. Its manifest may exist even if the disk has failed.
             self.draft.parts.clear();
         }
         published?;
@@ -264,7 +266,7 @@ impl Drop for Written {
         let mut catalog = hold(&self.draft.store.catalog);
         catalog.clear_pending(&self.manifest);
         if !std::mem::take(&mut self.draft.parts).is_empty() {
-            // Its chunks are removed once they are no longer being sent.
+            // The chunks are removed once they are no longer being sent to a replica.
             catalog.discard(self.manifest.clone());
         }
     }
@@ -287,10 +289,10 @@ impl Store {
         }
     }
 
-    /// Writes a manifest, whose chunks are durable, and syncs it.
+    /// Writes and syncs a manifest. Its chunks must already be durable.
     fn publish(&self, manifest: &Arc<Manifest>, place: Placement, reopened: u64) -> Result<(), Error> {
         let _manifests = hold(&self.manifests);
-        // The checkpoints that it replaces.
+        // The checkpoints that the new one replaces.
         let mut over: BTreeMap<u64, Option<Arc<Manifest>>> = BTreeMap::new();
         {
             let catalog = hold(&self.catalog);
@@ -310,12 +312,12 @@ impl Store {
             }
         }
         if let Placement::Newest = place {
-            // At the next start, the record of a failed commit would outrank this checkpoint.
+            // After a restart, the log record of a failed commit would take precedence over this checkpoint.
             let may_have_newer = self.log(&manifest.device).writer().may_have(manifest.epoch);
             if may_have_newer {
                 self.forget_logged(&manifest.device, &[manifest.epoch..=u64::MAX])?;
             }
-            // Until it has succeeded.
+            // Treat the commit as failed until it has succeeded.
             hold(&self.catalog).set_failed(&manifest.device, manifest.epoch, true);
         }
         for (epoch, _) in over.iter().filter(|(_, old)| old.as_ref().is_none_or(|old| old.is_in_blocks())) {

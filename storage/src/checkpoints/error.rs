@@ -5,7 +5,7 @@ use ringhold_kernels::checkpoint;
 use super::{DEVICE_NAME_BYTES_MAX, FORMAT, Mismatch, PARTS_MAX, Part};
 use crate::blocks;
 
-/// What can go wrong with checkpoints.
+/// An error from the checkpoint store.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -42,7 +42,7 @@ pub enum Error {
     Types { device: String, epoch: u64, mismatches: Vec<Mismatch> },
 }
 
-/// What is wrong with a checkpoint.
+/// Describes the damage to a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("checkpoint {epoch} of `{device}` is damaged: {what}")]
 pub struct Damage {

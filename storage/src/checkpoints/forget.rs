@@ -1,24 +1,25 @@
-//! Forgets a device that no longer belongs to the node, or its newest checkpoints.
+//! Removes the data of a device that no longer belongs to the node, or a device's newest checkpoints.
 
 use super::layout::manifest_key;
 use super::tag::tag_key;
 use super::{Checkpoints, Error, Manifest, Store, hold};
 
 impl Checkpoints {
-    /// Forgets all checkpoints and adoptions of a device that now runs elsewhere, from the data there. A new device of the same
-    /// name starts empty.
+    /// Removes all checkpoints and adoptions of a device that now runs on another node, from that node's data. A new
+    /// device with the same name starts empty.
     pub fn forget_device(&self, device: &str) -> Result<(), Error> {
         let store = &*self.0;
         store.remove_after(device, None)?;
         self.forget_adoptions(device, u64::MAX)?;
         store.blocks.sync()?;
-        // Only now: checkpoints without a tag count as those of the present device.
+        // Remove the tag last, because untagged checkpoints are attributed to the current device.
         store.blocks.remove(&tag_key(device))?;
         store.sweep(u64::MAX)
     }
 
-    /// Forgets the newest checkpoint of a device or replica if its manifest is incomplete. A power failure during a commit leaves
-    /// that, so the checkpoint was never committed. A manifest of full length with a wrong checksum is damage, and stays.
+    /// Removes the newest checkpoint of a device or replica if its manifest is truncated. A truncated manifest results
+    /// from a power failure during the commit, so the checkpoint was never committed. A manifest of full length with a
+    /// wrong checksum is damage, and is kept.
     pub fn forget_torn(&self, device: &str) -> Result<(), Error> {
         let (epochs, is_readable) = {
             let catalog = hold(&self.0.catalog);
@@ -32,7 +33,8 @@ impl Checkpoints {
         }
     }
 
-    /// Forgets the checkpoints of a device or replica after this epoch, or all if there is none. They are damaged.
+    /// Removes the checkpoints of a device or replica after `epoch`, or all of them if `epoch` is `None`. Used to
+    /// discard damaged checkpoints.
     pub fn forget_after(&self, device: &str, epoch: Option<u64>) -> Result<(), Error> {
         let store = &*self.0;
         store.remove_after(device, epoch)?;
@@ -41,14 +43,16 @@ impl Checkpoints {
 }
 
 impl Store {
-    /// Removes the checkpoints of a device or replica after this epoch, or all. The blocks are not synced.
+    /// Removes the checkpoints of a device or replica after `epoch`, or all of them if `epoch` is `None`. Does not sync
+    /// the blocks.
     pub(super) fn remove_after(&self, device: &str, epoch: Option<u64>) -> Result<(), Error> {
         let _manifests = hold(&self.manifests);
         // Newest first, so that an interruption leaves no checkpoint without its base.
         let mut epochs = hold(&self.catalog).epochs_newest_first(device);
         epochs.retain(|newer| Some(*newer) > epoch);
         self.remove(device, &epochs)?;
-        // The log may also have records that the catalog lacks: those of failed commits, and those that snapshots have replaced.
+        // The log may also contain records that are not in the catalog: failed commits, and increments that snapshots
+        // have replaced.
         let first = epoch.map_or(0, |epoch| epoch.saturating_add(1));
         self.forget_logged(device, &[first..=u64::MAX])?;
         if epoch.is_none() {

@@ -1,7 +1,7 @@
-//! The recent checkpoints of a device, one after the other, from which its changes are read.
+//! The sequence of a device's recent checkpoints, from which its changes are read.
 //!
-//! A store merges and removes checkpoints as soon as recovery no longer needs them. While a [`History`] lives, it keeps them, within
-//! limits. It is in memory only, and begins with the device's present chain.
+//! A store merges and removes checkpoints as soon as recovery no longer needs them. A [`History`] retains them, up to a
+//! size limit, until it is dropped. The history exists only in memory, and starts with the device's current chain.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
@@ -16,40 +16,41 @@ use crate::blocks::hold;
 /// A history keeps this many bytes, or [`FULL_KEPT`] times the device's last full checkpoint if that is more.
 const BYTES_KEPT: u64 = if cfg!(test) { 1 << 20 } else { 256 << 20 };
 const FULL_KEPT: u64 = 6;
-/// What a checkpoint counts beside its bytes, which limits their number.
+/// A fixed overhead that is added to each checkpoint's size, which limits the number of retained checkpoints.
 const CHECKPOINT_BYTES: u64 = 512;
 /// The most removals that one step reports.
 const REMOVED_MAX: usize = 4_096;
 
-/// See the module's documentation. Clones share it.
+/// Retains a device's recent checkpoints so that their changes can be read. Clones share the same history.
 #[derive(Clone)]
 pub struct History {
     store: Arc<Store>,
     entries: Arc<Mutex<Entries>>,
 }
 
-/// Oldest first. The first can be read without earlier ones: it is `whole`, or empty.
+/// The retained checkpoints, oldest first. The first entry needs no earlier one: it is `whole`, or empty.
 #[derive(Default)]
 pub(super) struct Entries {
     list: VecDeque<Entry>,
     bytes: u64,
 }
 
-/// One checkpoint. After a compaction it exists in both forms; the empty one of a new device has neither.
+/// One checkpoint. After a compaction, both `increment` and `whole` are set. For the empty checkpoint of a new device,
+/// neither is.
 struct Entry {
     mark: Mark,
-    /// The changes since the entry before.
+    /// The changes since the previous entry.
     increment: Option<Arc<Manifest>>,
     whole: Option<Arc<Manifest>>,
 }
 
 impl Entries {
-    /// Notes a durable checkpoint.
+    /// Records a durable checkpoint.
     pub(super) fn add(&mut self, manifest: &Arc<Manifest>) {
         let (mark, size) = (Mark::of(manifest), |manifest: &Manifest| manifest.bytes() + CHECKPOINT_BYTES);
         let last = self.list.back().map(|last| last.mark.epoch);
         if manifest.base.is_none() && self.list.front().is_some_and(|first| mark < first.mark) {
-            // The compaction of one that is no longer here.
+            // This is the compacted form of a checkpoint that has already left the history.
             return;
         }
         match (manifest.base, self.list.iter_mut().rev().take_while(|entry| entry.mark >= mark).last()) {
@@ -58,7 +59,7 @@ impl Entries {
             (Some(base), _) if Some(base) == last => {
                 self.list.push_back(Entry { mark, increment: Some(manifest.clone()), whole: None });
             }
-            // The device has gone back to an earlier checkpoint.
+            // The device has rolled back to an earlier checkpoint.
             _ => return *self = Entries::default(),
         }
         self.bytes += size(manifest);
@@ -87,8 +88,8 @@ impl Entries {
 }
 
 impl Checkpoints {
-    /// Returns the history of a device that has this checkpoint, and begins one if there is none. Nothing of the device may be
-    /// committed during the call, except by compaction.
+    /// Returns the device's history, and starts a new one unless the history contains the checkpoint `mark`. Only
+    /// compaction may commit a checkpoint of the device during the call.
     ///
     /// # Errors
     /// As [`Checkpoints::chain_of`].
@@ -109,8 +110,8 @@ impl Checkpoints {
 }
 
 impl History {
-    /// Returns what each checkpoint after `since` and up to `until` has changed of the actors with this type id, oldest first.
-    /// Returns `None` if one of the two is not in the history.
+    /// Returns the changes to actors of this type in each checkpoint after `since` and up to `until`, oldest first.
+    /// Returns `None` if either mark is not in the history.
     pub fn changes(&self, type_id: TypeId, since: Mark, until: Mark) -> Option<Vec<Changes>> {
         let entries = hold(&self.entries);
         let find = |mark| entries.list.iter().rposition(|entry| entry.mark == mark);
@@ -136,7 +137,7 @@ enum Kind {
 }
 
 impl Changes {
-    /// As [`Scan::step`].
+    /// Advances by one step, like [`Scan::step`].
     ///
     /// # Errors
     /// If a checkpoint is damaged, or the disk fails.
@@ -148,7 +149,8 @@ impl Changes {
     }
 }
 
-/// Compares a full checkpoint with the one before, by a hash of each actor. Like a scan, it takes the key space in parts if need be.
+/// Compares a full checkpoint with its predecessor, using a hash of each actor. Like a scan, it splits the key space
+/// into several passes if necessary.
 struct Difference {
     before: Chain,
     after: Chain,
@@ -156,7 +158,7 @@ struct Difference {
     keys: Keys,
     later: Vec<Keys>,
     hasher: RandomState,
-    /// The actors of `before` that `after` has not shown yet.
+    /// The hashes of the actors in `before` that have not been seen in `after` yet.
     known: HashMap<Key, u64>,
     stage: Stage,
 }

@@ -1,7 +1,8 @@
-//! How checkpoints are laid out in [`Blocks`](crate::blocks::Blocks): keys, chunks, manifests. `docs/internals/storage.md` has the tables.
+//! The layout of checkpoints in [`Blocks`](crate::blocks::Blocks): keys, chunks and manifests. See
+//! `docs/internals/storage.md` for the byte layouts.
 //!
-//! Every value starts with the crc32 of its key and of the rest of the value. A chunk's crc32 also covers the checkpoint's name.
-//! So a value with a valid checksum is also in the right place.
+//! Every value starts with the crc32 of its key and of the rest of the value. A chunk's crc32 also covers the
+//! checkpoint's name. A valid checksum therefore also shows that the value is in the right place.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ const MANIFEST_FORMAT: u32 = 1;
 
 pub(super) const FORMAT_KEY: &[u8] = b"f";
 pub(super) const CRC_BYTES: usize = 4;
-/// The most a chunk carries.
+/// The maximum payload of a chunk.
 pub(super) const CHUNK_BYTES: usize = VALUE_BYTES_MAX - CRC_BYTES;
 /// The most parts that a checkpoint may have, so that its manifest fits into a value.
 pub const PARTS_MAX: usize = 2_000;
@@ -30,12 +31,12 @@ pub const DEVICE_NAME_BYTES_MAX: usize = 255;
 /// Sets of chunks are numbered from 1, so no store reaches this number.
 pub(super) const SET_MAX: u64 = u64::MAX / 2;
 
-/// A part of a checkpoint: its records are kept in their order.
+/// A part of a checkpoint. The records within a part keep their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Part {
     /// The records from one of the device's ring pairs.
     RingPair(u32),
-    /// What the node added.
+    /// The records that the node added.
     Node,
 }
 
@@ -69,16 +70,16 @@ impl fmt::Display for Part {
     }
 }
 
-/// What a checkpoint consists of: enough to find every byte of it and to see whether it is whole.
+/// Lists the contents of a checkpoint, in enough detail to locate every byte and to check that none is missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
     pub device: String,
     pub epoch: u64,
-    /// The epoch that this checkpoint is an increment on, or `None` for a full checkpoint.
+    /// The epoch on which this increment is based, or `None` for a full checkpoint.
     pub base: Option<u64>,
     /// Wall time of the cut, microseconds since the Unix epoch.
     pub at_us: u64,
-    /// Ring pairs that the device had.
+    /// The number of ring pairs that the device had.
     pub ring_pairs: u32,
     /// A number that no other manifest has. In [`Place::Blocks`], the chunks are stored under it.
     pub(super) set: u64,
@@ -91,7 +92,7 @@ pub struct Manifest {
 pub(super) enum Place {
     Blocks,
     Log(Location),
-    /// The content of a record that is not in the log.
+    /// The content of a log record that has not been appended to the log.
     Memory(Arc<Vec<u8>>),
 }
 
@@ -107,7 +108,7 @@ pub(super) struct PartInfo {
 pub struct About {
     /// Wall time of the cut, microseconds since the Unix epoch.
     pub at_us: u64,
-    /// Ring pairs that the device has.
+    /// The number of ring pairs that the device has.
     pub ring_pairs: u32,
     /// The actor types that the device was built with.
     pub types: Vec<Type>,
@@ -122,9 +123,9 @@ pub struct Type {
     pub type_id: TypeId,
     pub layout_hash: u64,
     pub state_bytes: u32,
-    /// Actors of the type in this checkpoint. The store counts them.
+    /// The number of actors of this type in the checkpoint. The store fills it in.
     pub actors: u64,
-    /// Messages to actors of the type in this checkpoint. The store counts them.
+    /// The number of messages to actors of this type in the checkpoint. The store fills it in.
     pub messages: u64,
 }
 
@@ -142,7 +143,7 @@ impl From<&ActorType> for Type {
 }
 
 impl Manifest {
-    /// Returns the size of its records and metadata.
+    /// Returns the size of the checkpoint's records and metadata, in bytes.
     pub fn bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.bytes).sum()
     }
@@ -156,7 +157,7 @@ impl Manifest {
         self.parts.iter().filter_map(|part| Some((Part::of(part.number)?, part.bytes)))
     }
 
-    /// Returns whether it is stored as a snapshot is, and not in the commit log.
+    /// Returns whether the checkpoint is stored in blocks, like a snapshot, rather than in the commit log.
     pub fn is_in_blocks(&self) -> bool {
         matches!(self.place, Place::Blocks)
     }
@@ -272,7 +273,7 @@ pub(super) fn set_of(key: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(*rest.first_chunk().expect("sixteen bytes have eight")))
 }
 
-/// Returns what a chunk's checksum covers besides its bytes.
+/// Returns the name that a chunk's checksum covers in addition to the chunk's bytes.
 pub(super) fn chunk_name(device: &str, epoch: u64, key: &[u8; 17]) -> Vec<u8> {
     [manifest_key(device, epoch).as_slice(), key].concat()
 }
@@ -284,7 +285,8 @@ pub(super) fn empty_chunk() -> Vec<u8> {
     chunk
 }
 
-/// Returns the value that stores a chunk under a name. If `compresses` is set and it saves anything, that is in LZ4's block format.
+/// Encodes a chunk as the value to store under `name`. If `compresses` is set, uses LZ4's block format when that saves
+/// space.
 pub(super) fn pack(name: &[u8], chunk: &[u8], compresses: bool) -> Vec<u8> {
     let compressed = compresses.then(|| lz4_flex::block::compress(chunk)).filter(|bytes| bytes.len() < chunk.len());
     let mut value = [&[0; CRC_BYTES][..], compressed.as_deref().unwrap_or(chunk)].concat();
@@ -292,7 +294,7 @@ pub(super) fn pack(name: &[u8], chunk: &[u8], compresses: bool) -> Vec<u8> {
     value
 }
 
-/// Verifies a stored chunk of this length. Returns its bytes, or what is wrong with it.
+/// Verifies and decodes a stored chunk of `length` bytes. Returns the bytes, or a description of the damage.
 pub(super) fn unpack(name: &[u8], mut value: Vec<u8>, length: usize) -> Result<Vec<u8>, String> {
     let stored = unseal(name, &value)?;
     if stored.len() == length {
@@ -310,13 +312,13 @@ pub(super) fn format_value(format: u32) -> Vec<u8> {
     value
 }
 
-/// Writes the checksum of a value that is stored under a name into the value's first bytes.
+/// Computes the checksum of `name` and `value`, and writes it into the value's first bytes.
 pub(super) fn seal(name: &[u8], value: &mut [u8]) {
     let crc = checksum(name, &value[CRC_BYTES..]);
     value[..CRC_BYTES].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Verifies a value's checksum. Returns its contents, or what is wrong with it.
+/// Verifies a value's checksum. Returns its contents, or a description of the damage.
 pub(super) fn unseal<'a>(name: &[u8], value: &'a [u8]) -> Result<&'a [u8], String> {
     let (crc, held) = value.split_first_chunk().ok_or("is too short for its checksum")?;
     let (expected, found) = (u32::from_le_bytes(*crc), checksum(name, held));

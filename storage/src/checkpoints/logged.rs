@@ -1,6 +1,6 @@
 //! Stores incremental checkpoints in the [commit log](crate::commit_log), one record each.
 //!
-//! The content of a record is either a checkpoint, with its manifest and then its chunks, or a list of epochs to forget.
+//! A record contains either a checkpoint (its manifest, then its chunks) or a list of epochs to forget.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -17,10 +17,10 @@ const FORGET: u32 = 2;
 const HEAD_BYTES: u64 = 44;
 const PART_BYTES: u64 = 12;
 
-/// The checkpoints that one log contains, by epoch. Each has the time of its base; a lost one has nothing.
+/// The checkpoints in one log, by epoch, each with the time of its base. A lost checkpoint is `None`.
 pub(super) type Logged = BTreeMap<u64, Option<(Manifest, u64)>>;
 
-/// Returns what a chunk's checksum covers besides its bytes.
+/// Returns the name that a chunk's checksum covers in addition to the chunk's bytes.
 pub(super) fn logged_chunk_name(manifest: &Manifest, part: u32, number: u32) -> Vec<u8> {
     chunk_name(&manifest.device, manifest.epoch, &chunk_key(manifest.at_us, part, number))
 }
@@ -78,7 +78,7 @@ pub(super) fn replay(logged: &mut Logged, device: &str, replayed: Replayed<'_>) 
             (epoch, found)
         }
     };
-    // Epochs grow, so records with this epoch or a higher one are those of commits that failed.
+    // Epochs only increase, so earlier records with this epoch or a higher one belong to failed commits.
     while logged.last_key_value().is_some_and(|(last, _)| *last >= epoch) {
         logged.pop_last();
     }
@@ -109,7 +109,8 @@ impl Store {
         log
     }
 
-    /// Commits a checkpoint whose record is in memory. It needs no lock that a snapshot holds while it waits for the disk.
+    /// Commits a checkpoint whose record is in memory. Does not need any lock that a snapshot holds while waiting for
+    /// the disk.
     pub(super) fn append(&self, pending: &Arc<Manifest>, content: &[u8]) -> Result<Arc<Manifest>, Error> {
         self.remove_failed_manifests(&pending.device)?;
         let log = self.log(&pending.device);
@@ -123,7 +124,7 @@ impl Store {
         Ok(manifest)
     }
 
-    /// Durably forgets the logged checkpoints with these epochs. The catalog may still have them.
+    /// Durably cancels the logged checkpoints with these epochs. The catalog may still list them.
     pub(super) fn forget_logged(&self, device: &str, epochs: &[RangeInclusive<u64>]) -> Result<(), Error> {
         let log = self.log(device);
         let mut writer = log.writer();
@@ -147,7 +148,8 @@ impl Store {
         }
     }
 
-    /// Removes the manifests that failed commits of a device may have left. At the next start they would hide newer records.
+    /// Removes the manifests that failed commits of a device may have left. After a restart they would hide newer log
+    /// records.
     fn remove_failed_manifests(&self, device: &str) -> Result<(), Error> {
         if hold(&self.catalog).failed_manifests(device).is_empty() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Compares the actor types in a checkpoint with those of this binary.
+//! Compares the actor types in a checkpoint with the types in this binary.
 
 use std::fmt;
 
@@ -13,11 +13,11 @@ pub struct Mismatch {
     pub name: String,
     /// The layout hash in the checkpoint.
     pub kept: u64,
-    /// This binary's layout hash; `None` if it has no such type.
+    /// The layout hash in this binary, or `None` if the binary has no such type.
     pub built: Option<u64>,
-    /// What has changed, field by field, where that is known.
+    /// The differences, field by field, if they are known.
     pub differences: Vec<String>,
-    /// What to write in the type's module, where this binary has the type.
+    /// Advice on the code to add to the type's module. Empty if this binary has no such type.
     pub advice: String,
 }
 
@@ -37,7 +37,7 @@ impl fmt::Display for Mismatch {
     }
 }
 
-/// Returns the held types that do not match the registry.
+/// Returns the types that have stored actors or messages and do not match the registry.
 pub fn mismatches(types: &[Type], registry: &Registry) -> Vec<Mismatch> {
     let mut mismatches: Vec<Mismatch> = Vec::new();
     for kept in types {
@@ -63,7 +63,7 @@ pub fn mismatches(types: &[Type], registry: &Registry) -> Vec<Mismatch> {
 impl Checkpoints {
     /// Refuses a checkpoint that holds actors, or messages to them, of types that do not match the registry.
     ///
-    /// A type counts as held where any checkpoint of the chain holds one.
+    /// Every checkpoint in the chain is checked, not only the newest.
     pub fn check_types(&self, device: &str, epoch: u64, registry: &Registry) -> Result<(), Error> {
         let mut types = Vec::new();
         for manifest in self.chain(device, epoch)? {

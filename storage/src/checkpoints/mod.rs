@@ -1,15 +1,18 @@
-//! Checkpoints of devices: they are written as drafts, committed atomically, chained, compacted, verified and looked up.
+//! The checkpoint store: writes, commits, compacts, verifies and looks up the checkpoints of devices.
 //!
-//! A checkpoint is a *manifest* and *chunks* (`layout.rs`), and is written as a [`Draft`]. An increment is committed as one record
-//! of the commit log, with one sync (`logged.rs`). A full checkpoint, the *snapshot*, goes to [`Blocks`], as does an increment that
-//! is too large to be held in memory: its chunks are synced, and then its manifest is written and synced. So if a manifest exists,
-//! all its chunks do. Chunks without a manifest are left from an unfinished draft, and are removed when the store is opened.
+//! A checkpoint consists of a *manifest* and *chunks* (`layout.rs`), and is written as a [`Draft`]. An increment is
+//! committed as one record in the commit log, with one sync (`logged.rs`). A full checkpoint, the *snapshot*, is stored
+//! in [`Blocks`], as is an increment that is too large to be held in memory: the chunks are synced first, and then the
+//! manifest is written and synced. So if a manifest exists, all its chunks exist too. Chunks without a manifest belong
+//! to an unfinished draft, and are removed when the store is opened.
 //!
-//! An incremental checkpoint has a *base*, which may have a base too. They form a *chain*, which ends in a full checkpoint. A
-//! checkpoint is *whole* if every byte of its chain exists and matches its checksum. [`Checkpoints::compact`] turns a chain into
-//! one full checkpoint of the same epoch, while commits continue. The store keeps the newest checkpoint with its chain, and the
-//! configured number of older ones that share no byte with it or with each other. It removes everything else, manifests first. If
-//! a power failure interrupts that, the next start removes the rest.
+//! An incremental checkpoint has a *base*, which may have a base too. Together they form a *chain*, which ends in a
+//! full checkpoint. A checkpoint is *whole* if every byte of its chain exists and matches its checksum.
+//! [`Checkpoints::compact`] turns a chain into one full checkpoint of the same epoch, while commits continue.
+//!
+//! The store keeps the configured number of restore points: the newest checkpoint with its chain, and older checkpoints
+//! whose chains share no data with that chain or with each other. Everything else is removed, manifests first. If a
+//! power failure interrupts the removal, the next start completes it.
 
 mod catalog;
 pub mod clients;
@@ -54,10 +57,10 @@ pub use replica::{Mark, Piece, Replica, Sending, Taken, replica_name, replica_of
 pub use scan::{Chain, Scan, Seen};
 pub use verify::{Found, Looked};
 
-/// What can be configured.
+/// The configuration of a checkpoint store.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How many independent restore points each device has; at least 1.
+    /// The number of independent restore points to keep for each device; at least 1.
     pub kept: usize,
 }
 
@@ -67,7 +70,7 @@ impl Default for Options {
     }
 }
 
-/// The checkpoints of a node's devices. A cheap handle; every call blocks on the disk.
+/// A handle to the checkpoints of a node's devices. Cloning is cheap. Every call may block on disk I/O.
 #[derive(Clone)]
 pub struct Checkpoints(Arc<Store>);
 
@@ -85,21 +88,21 @@ struct Store {
 }
 
 impl Checkpoints {
-    /// Begins a checkpoint: a full one, or one that holds the changes since its base.
+    /// Begins a checkpoint: a full one, or an increment with the changes since `base`.
     pub fn begin(&self, device: &str, epoch: u64, base: Option<u64>) -> Result<Draft, Error> {
         check_name(device)?;
         hold(&self.0.catalog).admit(device, epoch, base)?;
         Ok(Draft::new(self.0.clone(), draft::Placement::Newest, device, epoch, base))
     }
 
-    /// Begins a full checkpoint like [`Checkpoints::begin`]. On commit it replaces all others of its device, whatever their
-    /// epochs.
+    /// Begins a full checkpoint like [`Checkpoints::begin`]. On commit, it replaces all other checkpoints of the
+    /// device, regardless of their epochs.
     pub fn begin_instead(&self, device: &str, epoch: u64) -> Result<Draft, Error> {
         check_name(device)?;
         Ok(Draft::new(self.0.clone(), draft::Placement::Alone, device, epoch, None))
     }
 
-    /// Returns the names of the devices that have checkpoints, except those that only have replicas here.
+    /// Returns the names of the devices that have checkpoints. Replicas of other nodes' devices are not included.
     pub fn devices(&self) -> Vec<String> {
         let own = |name: &&String| replica_of(name).is_none();
         hold(&self.0.catalog).devices().filter(own).cloned().collect()
@@ -130,7 +133,7 @@ impl Checkpoints {
     /// Visits a checkpoint's contents: first each actor once, in its newest state, and then every other record of the checkpoint
     /// itself, part by part, in the order in which they were appended. The records of [`clients`] come first in their part.
     ///
-    /// It keeps the ids of the actors in the chain's increments: some 20 bytes for each.
+    /// The visit keeps the ids of the actors in the chain's increments in memory: about 20 bytes for each.
     pub fn visit<E: From<Error>>(
         &self,
         device: &str,
@@ -140,7 +143,7 @@ impl Checkpoints {
         self.0.visit(&self.chain(device, epoch)?, &mut |_| (), &mut each)
     }
 
-    /// Like [`Checkpoints::visit`], with a choice of the states.
+    /// Like [`Checkpoints::visit`], but `states` selects whether outdated states are included.
     pub fn visit_states<E: From<Error>>(
         &self,
         device: &str,

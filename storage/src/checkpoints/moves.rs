@@ -1,17 +1,17 @@
-//! Shards that have moved to a device and are in no checkpoint of it yet.
+//! Stores adoptions: shards that have moved to a device and are not yet in any of its checkpoints.
 //!
-//! An *adoption* is what a device must restore in addition to its last checkpoint. It is durable before the cluster agrees that
-//! the device owns the shards. It is forgotten once a durable checkpoint of the device includes it.
+//! A device must restore its *adoptions* in addition to its last checkpoint. An adoption is made durable before the
+//! cluster agrees that the device owns the shards, and is removed once a durable checkpoint of the device includes it.
 
 use super::layout::{CHUNK_BYTES, Reader, empty_chunk, seal, unseal};
 use super::{Checkpoints, Damage, Error, Store, keys};
 
-/// The number of an adoption's last key, which follows the keys of its chunks.
+/// The chunk number in an adoption's head key, which sorts after the keys of its chunks.
 const HEAD: u32 = u32::MAX;
 
 impl Checkpoints {
-    /// Durably stores an adoption of a device, under an increasing number. Forgets the device's existing adoptions from this
-    /// number on.
+    /// Durably stores an adoption of a device. Adoption numbers increase, so any existing adoptions from `number` on
+    /// are removed.
     pub fn put_adoption(&self, device: &str, number: u64, bytes: &[u8]) -> Result<(), Error> {
         let store = &*self.0;
         let reopened = store.blocks.reopened();
@@ -36,8 +36,8 @@ impl Checkpoints {
         store.check_open(reopened)
     }
 
-    /// Returns, in order, the adoptions that a device must restore in addition to a checkpoint that includes those up to
-    /// `number`.
+    /// Returns a device's adoptions after `number`, in order. The device must restore them in addition to a checkpoint
+    /// that includes the adoptions up to `number`.
     ///
     /// # Errors
     /// If the disk fails, or an adoption is damaged.
@@ -53,7 +53,7 @@ impl Checkpoints {
         Ok(!self.0.adoptions(device)?.is_empty())
     }
 
-    /// Forgets the adoptions of a device up to this number.
+    /// Removes the adoptions of a device up to and including `number`.
     pub fn forget_adoptions(&self, device: &str, number: u64) -> Result<(), Error> {
         for old in self.0.adoptions(device)?.into_iter().filter(|found| *found <= number) {
             self.0.remove_adoption(device, old)?;
@@ -61,7 +61,7 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Forgets one adoption of a device.
+    /// Removes one adoption of a device.
     pub fn forget_adoption(&self, device: &str, number: u64) -> Result<(), Error> {
         self.0.remove_adoption(device, number)
     }
@@ -102,7 +102,7 @@ impl Store {
         Ok(Some(bytes))
     }
 
-    /// Removes an adoption. The head goes first, so that any remainder is ignored.
+    /// Removes an adoption. The head is removed first, so that any remaining chunks are ignored.
     fn remove_adoption(&self, device: &str, number: u64) -> Result<(), Error> {
         let head = key(device, number, HEAD);
         if self.blocks.get(&head)?.is_some() {

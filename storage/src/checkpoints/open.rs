@@ -1,4 +1,4 @@
-//! Opens a store: checks its format, reads its manifests, and removes what unfinished drafts left.
+//! Opens a store: checks its format, reads its manifests, and removes the chunks of unfinished drafts.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::Ordering::SeqCst;
@@ -11,11 +11,11 @@ use super::{Checkpoints, Damage, Error, FORMAT, Manifest, Options, Store, keys};
 use crate::blocks::{Blocks, hold};
 use crate::commit_log::{self, Pages};
 
-/// A manifest with its device and epoch, or why it cannot be read.
+/// A device, an epoch, and either the manifest or the reason why it cannot be read.
 type Found = (String, u64, Result<Manifest, String>);
 
 impl Checkpoints {
-    /// Opens the store, or creates it if there is none. Removes what unfinished drafts left.
+    /// Opens the store, or creates it if there is none. Removes the chunks of unfinished drafts.
     pub fn open(blocks: Arc<dyn Blocks>, options: Options) -> Result<Checkpoints, Error> {
         let format = check_format(&*blocks)?.into();
         let log_files = blocks.log_files().unwrap_or_else(|| Arc::new(Pages(blocks.clone())));
@@ -52,8 +52,9 @@ impl Checkpoints {
 }
 
 impl Checkpoints {
-    /// Raises the store to the current [`FORMAT`], which earlier releases refuse. Until then it is written in the format in which it
-    /// was found, so that a rolling upgrade can be rolled back. No existing checkpoint has to be converted.
+    /// Upgrades the store to the current [`FORMAT`], which earlier releases refuse to open. Until this call, the store
+    /// keeps writing its existing format, so that a rolling upgrade can be rolled back. Existing checkpoints need no
+    /// conversion.
     pub fn upgrade_format(&self) -> Result<(), Error> {
         let store = &*self.0;
         // A repair writes the format number too.
@@ -102,8 +103,8 @@ fn read_manifests(blocks: &dyn Blocks, logged: &mut BTreeMap<String, Logged>) ->
     Ok(found)
 }
 
-/// Finds logged checkpoints whose base has been replaced by another checkpoint with the same epoch. `bases` has the index of each
-/// logged checkpoint in `found`, and the time of its base.
+/// Finds logged checkpoints whose base has been replaced by another checkpoint with the same epoch. `bases` contains
+/// the index of each logged checkpoint in `found`, and the time of its base.
 fn misplaced(found: &[Found], bases: &[(usize, u64)]) -> Vec<Damage> {
     let in_blocks = found.iter().filter_map(|(.., read)| read.as_ref().ok()).take_while(|found| found.is_in_blocks());
     let times: BTreeMap<_, _> = in_blocks.map(|found| ((found.device.as_str(), found.epoch), found.at_us)).collect();
@@ -121,7 +122,7 @@ fn misplaced(found: &[Found], bases: &[(usize, u64)]) -> Vec<Damage> {
 /// Removes the chunks that belong to no manifest, and returns the highest set that has been in use.
 fn remove_orphaned_chunks(blocks: &dyn Blocks, found: &[Found]) -> Result<u64, Error> {
     let sets: HashSet<u64> = found.iter().filter_map(|(.., read)| Some(read.as_ref().ok()?.set)).collect();
-    // Chunks that seem orphaned may belong to an unreadable manifest, so they stay as long as it does.
+    // Chunks that seem orphaned may belong to an unreadable manifest, so keep them while such a manifest exists.
     let damaged = found.iter().any(|(_, _, read)| read.is_err());
     let mut last = sets.iter().max().copied().unwrap_or(0);
     let mut from = chunk_key(0, 0, 0);
@@ -137,7 +138,7 @@ fn remove_orphaned_chunks(blocks: &dyn Blocks, found: &[Found]) -> Result<u64, E
     Ok(last)
 }
 
-/// Returns the format number, which is written if the store is new.
+/// Returns the store's format number. Writes the number first if the store is new.
 fn check_format(blocks: &dyn Blocks) -> Result<u32, Error> {
     let found = match blocks.get(FORMAT_KEY)? {
         Some(value) => value,

@@ -1,4 +1,5 @@
-//! A device's checkpoint, pinned for a backup. It can be read slowly while the device runs, and is checked when it is read back.
+//! Pins a device's checkpoint for a backup. The checkpoint can be read slowly while the device runs, and is validated
+//! when the backup is read back.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,11 +8,11 @@ use super::layout::{Manifest, Reader};
 use super::{About, Checkpoints, Error, Mark, Piece, Replica, Sending, Taken, Type, replica_name};
 use crate::blocks::hold;
 
-/// About how much is copied at a time.
+/// The approximate number of bytes copied at a time.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// The chain of a device's newest checkpoint, and the device's adoptions. None of it is removed while this value lives, whatever
-/// happens to the device. A pin does not outlive its process.
+/// The chain of a device's newest checkpoint, and the device's adoptions. This data is retained until the value is
+/// dropped, regardless of changes to the device. A pin does not survive a restart of the process.
 pub struct Pinned {
     mark: Option<Mark>,
     bytes: u64,
@@ -41,6 +42,8 @@ impl Item {
         }
     }
 
+    /// Decodes an item.
+    ///
     /// # Errors
     /// If the bytes do not come from [`Item::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Item, Error> {
@@ -67,7 +70,8 @@ impl Checkpoints {
         self.pin_after(device, None, 0)
     }
 
-    /// Pins the part of that which a copy lacks whose newest checkpoint is `has`, with the adoptions after number `adopted`.
+    /// Like `pin`, but pins only the data missing from a replica whose newest checkpoint is `has`, and the adoptions
+    /// after number `adopted`.
     ///
     /// # Errors
     /// If the disk fails, or an adoption is damaged.
@@ -84,14 +88,16 @@ impl Checkpoints {
         })
     }
 
-    /// Returns the chain of a device's newest checkpoint that is not known to be damaged. It is empty if there is none.
+    /// Returns the chain of a device's newest checkpoint that is not known to be damaged, or an empty chain if there is
+    /// none.
     fn newest_chain(&self, device: &str) -> Vec<Arc<Manifest>> {
         let catalog = hold(&self.0.catalog);
         catalog.checkpoints(device).rev().find_map(|(epoch, _)| catalog.chain(device, *epoch).ok()).unwrap_or_default()
     }
 
-    /// Copies what `store` has under `name` into this store, as the replica of the device with this number. `store` may be this
-    /// store. The previous replica stays until the new one is complete. Calls `progress` with the bytes done.
+    /// Copies the checkpoints and adoptions named `name` from `store` into this store, as the replica of `device`.
+    /// `store` may be this store. The previous replica is kept until the new one is complete. Calls `progress` with the
+    /// number of bytes copied.
     ///
     /// # Errors
     /// If a disk fails, or the source is damaged.
@@ -129,7 +135,7 @@ impl Checkpoints {
 }
 
 impl Pinned {
-    /// Returns which checkpoint is pinned, or `None` if the device has none.
+    /// Returns the mark of the pinned checkpoint, or `None` if the device has no checkpoint.
     pub fn mark(&self) -> Option<Mark> {
         self.mark
     }
@@ -209,10 +215,10 @@ impl Following {
         Ok(())
     }
 
-    /// Returns which checkpoint it was, and the actor types of its whole chain.
+    /// Returns the mark of the newest checkpoint received, and the actor types of its whole chain.
     ///
     /// # Errors
-    /// If something is missing.
+    /// If the last checkpoint or adoption is incomplete.
     pub fn end(self) -> Result<(Option<Mark>, Vec<Type>), Error> {
         match self.open.is_none() && !self.adopting {
             true => Ok((self.newest, self.types)),

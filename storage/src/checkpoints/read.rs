@@ -1,4 +1,4 @@
-//! Reads a checkpoint's chunks, records and metadata, and checks them on the way.
+//! Reads and verifies a checkpoint's chunks, records and metadata.
 
 use std::sync::Arc;
 
@@ -10,11 +10,11 @@ use super::layout::{ABOUT, CHUNK_BYTES, CRC_BYTES, PartInfo, Place, chunk_key, c
 use super::logged::{chunk_offset, logged_chunk_name};
 use super::{About, Damage, Error, Manifest, Part, Store};
 
-/// Which states of an actor a visit of a chain includes.
+/// Selects the actor states that a visit of a chain includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum States {
     Newest,
-    /// Also outdated states, and those of removed actors. This is several times as fast.
+    /// Also includes outdated states and the states of removed actors. This is several times as fast.
     All,
 }
 
@@ -106,8 +106,8 @@ impl Store {
         })
     }
 
-    /// Visits the contents of a chain. If its oldest checkpoint is an increment, so are the contents: they then include removals.
-    /// `progress` receives the bytes done, out of the chain's total.
+    /// Visits the contents of a chain. If the oldest checkpoint is an increment, the contents form an increment too,
+    /// and include removals. `progress` receives the number of bytes processed, out of the chain's total.
     pub(super) fn visit<E: From<Error>>(
         &self,
         chain: &[Arc<Manifest>],
@@ -140,7 +140,7 @@ impl Store {
                     progress(done);
                     let is_newest = match record {
                         Record::Actor { .. } if states == States::All => true,
-                        // A part has each actor once.
+                        // An actor occurs at most once in a part.
                         Record::Actor { id, .. } if is_last => !seen.contains(&hashed(id)),
                         Record::Actor { id, .. } => seen.insert(hashed(id)),
                         Record::Removed { id } => seen.insert(hashed(id)) && is_increment,

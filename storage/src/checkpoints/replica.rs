@@ -1,16 +1,18 @@
-//! Copies of a device's checkpoints on other nodes: what is sent, and how it is stored there.
+//! Replicas of a device's checkpoints on other nodes: the transfer format, and the storage on the receiving node.
 //!
-//! The store treats a copy like any other device, under a name of its own ([`replica_name`]). It has the same records and
-//! metadata as the device's own node. It is compacted and pruned independently: two checkpoints with the same [`Mark`] are the
-//! same checkpoint, whatever their bases.
+//! The store treats a replica like any other device, under a dedicated name ([`replica_name`]). A replica contains the
+//! same records and metadata as the device's own node, but is compacted and pruned independently: two checkpoints with
+//! the same [`Mark`] are the same checkpoint, even if their bases differ.
 //!
-//! A copy that lacks several increments receives them merged, so that it does not need a round trip and a sync for each.
+//! A replica that is several increments behind receives them merged, which saves a round trip and a sync for each.
 //!
-//! A checkpoint is sent in [`Piece`]s. Each names its checkpoint, and the one after which it was sent. So a piece changes nothing
-//! if it comes late, comes twice, or reaches a copy that has moved on. The copy's own draft commits as the device's did.
+//! A checkpoint is sent in [`Piece`]s. Each piece identifies its checkpoint and the checkpoint that the replica is
+//! expected to have. A piece therefore has no effect if it is late, is duplicated, or reaches a replica that has
+//! advanced. The replica writes its own draft, and commits it in the same way as the device did.
 //!
-//! A copy durably remembers the newest *term* of the device that it has heard of, and refuses a node that runs the device in an
-//! older term. Once another node runs the device, nothing that the previous one still sends enters the copy.
+//! A replica durably stores the newest *term* that it has seen for the device, and rejects a node that runs the device
+//! in an older term. This fences the previous owner: once another node runs the device, the replica accepts no more
+//! data from the previous one.
 
 use std::sync::Arc;
 
@@ -20,20 +22,21 @@ use super::{About, Checkpoints, Draft, Error, Manifest, Part};
 use crate::blocks::hold;
 
 const PREFIX: &str = "replica/";
-/// Increments are merged up to this size. The result is in memory, and is one record in the copy's log.
+/// Increments are merged up to this size. The result is held in memory, and becomes one record in the replica's log.
 const MERGED_BYTES_MAX: u64 = LOGGED_BYTES_MAX as u64 / 4;
 
-/// Returns the name of the copy of a device's checkpoints, given the device's number in the cluster.
+/// Returns the name under which a device's replica is stored, given the device's number in the cluster.
 pub fn replica_name(device: u16) -> String {
     format!("{PREFIX}{device}")
 }
 
-/// Returns the device whose copy has this name, or `None` if the name is a device's own.
+/// Returns the number of the device whose replica has this name, or `None` if the name belongs to a local device.
 pub fn replica_of(name: &str) -> Option<u16> {
     name.strip_prefix(PREFIX)?.parse().ok()
 }
 
-/// Identifies a checkpoint of a device. The epoch alone does not: after an import, an epoch can recur for a different moment.
+/// Identifies a checkpoint of a device. The epoch alone is not unique: after an import, the same epoch can refer to a
+/// different moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
     pub epoch: u64,
@@ -42,7 +45,7 @@ pub struct Mark {
 }
 
 impl Mark {
-    /// Stands for the state of a device before its first checkpoint.
+    /// Represents the state of a device before its first checkpoint.
     pub const EMPTY: Mark = Mark { epoch: 0, at_us: 0 };
 
     pub(super) fn of(manifest: &Manifest) -> Mark {
@@ -50,18 +53,18 @@ impl Mark {
     }
 }
 
-/// Part of a checkpoint, on its way to a copy.
+/// Part of a checkpoint that is being sent to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
     pub mark: Mark,
-    /// The checkpoint that it is an increment on, or `None` for a full checkpoint.
+    /// The base of the increment, or `None` for a full checkpoint.
     pub base: Option<Mark>,
-    /// The copy's newest checkpoint when this was sent.
+    /// The replica's newest checkpoint when this piece was sent.
     pub after: Option<Mark>,
     pub(super) ring_pairs: u32,
     /// The size of the whole checkpoint.
     pub(super) bytes: u64,
-    /// Counted from 0.
+    /// The piece's sequence number, starting at 0.
     pub(super) number: u32,
     pub(super) last: bool,
     /// The bytes of parts, with their part numbers, in order.
@@ -90,6 +93,8 @@ impl Piece {
         out
     }
 
+    /// Decodes a piece.
+    ///
     /// # Errors
     /// If the bytes do not come from [`Piece::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Piece, Error> {
@@ -123,7 +128,7 @@ const NO_MARK: Mark = Mark { epoch: u64::MAX, at_us: u64::MAX };
 /// A checkpoint that is being sent.
 pub struct Sending {
     store: Checkpoints,
-    /// The checkpoint, and until the first piece is read, the increments below it that are merged into it.
+    /// The checkpoint to send. Until the first piece is read, also the older increments that will be merged into it.
     manifests: Vec<Arc<Manifest>>,
     base: Option<Mark>,
     after: Option<Mark>,
@@ -139,17 +144,17 @@ impl Sending {
         Mark::of(&self.manifests[0])
     }
 
-    /// Returns its size. Merging may make it smaller.
+    /// Returns the size in bytes. Merging may reduce it.
     pub(super) fn bytes(&self) -> u64 {
         self.manifests.iter().map(|manifest| manifest.bytes()).sum()
     }
 
-    /// Returns whether [`Sending::next`] needs no disk.
+    /// Returns whether [`Sending::next`] can run without disk I/O.
     pub fn is_in_memory(&self) -> bool {
         matches!(&self.manifests[..], [only] if matches!(only.place, Place::Memory(_)))
     }
 
-    /// Replaces several increments by one in memory.
+    /// Merges several increments into one, in memory.
     fn merge(&mut self) -> Result<(), Error> {
         let [newest, .., oldest] = &self.manifests[..] else { return Ok(()) };
         let store = &self.store.0;
@@ -202,7 +207,7 @@ fn push(parts: &mut Vec<(u32, Vec<u8>)>, info: PartInfo, chunk: Vec<u8>) {
 }
 
 impl Checkpoints {
-    /// Returns a device's newest checkpoint, as far as is known without reading it.
+    /// Returns the mark of a device's newest checkpoint, without reading or verifying its data.
     pub fn newest(&self, device: &str) -> Option<Mark> {
         hold(&self.0.catalog).newest_manifest(device).map(Mark::of)
     }
@@ -213,8 +218,9 @@ impl Checkpoints {
         pending.or_else(|| self.newest(device))
     }
 
-    /// Returns what a copy lacks of a device's [newest written](Checkpoints::newest_written) checkpoint, in the order to send.
-    /// `has` is the copy's newest checkpoint. If that is not in the chain, the copy lacks the whole chain.
+    /// Returns the checkpoints that a replica needs to reach the device's [newest written](Checkpoints::newest_written)
+    /// checkpoint, in sending order. `has` is the replica's newest checkpoint. If `has` is not in the chain, the
+    /// replica needs the whole chain.
     ///
     /// # Errors
     /// If the device has no checkpoint, or its newest is damaged.
@@ -235,14 +241,16 @@ impl Checkpoints {
         Ok(self.sendings_after(&chain, has))
     }
 
-    /// Returns the checkpoints of `chain` that follow `has`, or all if it is not among them, in the order to send.
+    /// Returns the checkpoints of `chain` that follow `has`, in sending order. Returns all of them if `has` is not in
+    /// the chain.
     pub(super) fn sendings_after(&self, chain: &[Arc<Manifest>], has: Option<Mark>) -> Vec<Sending> {
         let known = chain.iter().position(|manifest| Some(Mark::of(manifest)) == has);
         let base = has.filter(|_| known.is_some());
         self.sendings(&chain[..known.unwrap_or(chain.len())], base, has)
     }
 
-    /// Returns the checkpoints of `chain`, which is newest first, in the order to send. The copy already has `base` and `after`.
+    /// Returns the checkpoints of `chain`, which is newest first, in sending order. The replica already stores `base`
+    /// and `after`.
     pub(super) fn sendings(
         &self,
         chain: &[Arc<Manifest>],
@@ -267,12 +275,12 @@ impl Checkpoints {
         sendings
     }
 
-    /// Returns the numbers of the devices that have copies here.
+    /// Returns the numbers of the devices that have replicas in this store.
     pub fn replicas(&self) -> Vec<u16> {
         hold(&self.0.catalog).devices().filter_map(|name| replica_of(name)).collect()
     }
 
-    /// Forgets a whole copy.
+    /// Removes a replica, including its term and its adoptions.
     pub fn forget_replica(&self, device: u16) -> Result<(), Error> {
         let name = replica_name(device);
         let store = &*self.0;
@@ -283,8 +291,8 @@ impl Checkpoints {
         store.sweep(u64::MAX)
     }
 
-    /// Returns the newest term of a device that the copy with this name has heard of. Returns 0 if it has heard of none, or if
-    /// there has never been a copy.
+    /// Returns the newest term that the replica with this name has seen. Returns 0 if the replica has seen no term or
+    /// has never existed.
     ///
     /// # Errors
     /// If the disk fails, or the stored term is damaged.
@@ -295,7 +303,7 @@ impl Checkpoints {
         Reader(held).u64().ok_or_else(|| Error::Term { name: name.into(), what: "is cut short".into() })
     }
 
-    /// Records that a copy has heard of this term, and returns the newest term that it has heard of. A damaged record is replaced.
+    /// Raises a replica's stored term to at least `term`, and returns the stored term. Replaces a damaged record.
     ///
     /// # Errors
     /// If the disk fails.
@@ -322,7 +330,7 @@ fn term_key(name: &str) -> Vec<u8> {
     [b"t", name.as_bytes()].concat()
 }
 
-/// A node's copy of the checkpoints of another node's device.
+/// A node's replica of the checkpoints of another node's device.
 pub struct Replica {
     store: Checkpoints,
     name: String,
@@ -342,39 +350,40 @@ struct Arriving {
     bytes: u64,
 }
 
-/// What became of a piece.
+/// The outcome of receiving a piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Taken {
-    /// The next one is awaited.
+    /// The piece was accepted, and more pieces are expected.
     Some,
-    /// The checkpoint is durable.
+    /// The checkpoint is complete and durable.
     Whole,
-    /// The piece is out of order. `newest` is the copy's newest checkpoint, and what the copy lacks must be resent.
+    /// The piece is out of order. `newest` is the replica's newest checkpoint; the sender must resend everything after
+    /// it.
     Not { newest: Option<Mark> },
 }
 
 impl Replica {
-    /// Opens the copy of the checkpoints of the device with this number. Reads and checks every byte of its newest checkpoint.
+    /// Opens the replica of the device with this number. Reads and verifies every byte of its newest checkpoint.
     pub fn open(store: &Checkpoints, device: u16) -> Result<Replica, Error> {
         let name = replica_name(device);
         // If the record is damaged, the agreed state still fences nodes of older terms until the next request rewrites it.
         let term = store.raise_term(&name, 0)?;
         let found = store.latest(&name)?;
-        // Nothing is built on damage. The next checkpoint comes in full, and replaces all others.
+        // Never build on a damaged chain. The next checkpoint is sent in full, and replaces all others.
         let newest = found.checkpoint.filter(|_| found.passed_over.is_empty()).map(|manifest| Mark::of(&manifest));
         Ok(Replica { store: store.clone(), name, term, newest, arriving: None })
     }
 
-    /// Returns the newest term of the device that it has heard of.
+    /// Returns the newest term that the replica has seen for the device.
     pub fn term(&self) -> u64 {
         self.term
     }
 
-    /// Records that a node runs the device in this term, and returns the copy's newest checkpoint. Older terms are refused from
-    /// then on.
+    /// Records that a node runs the device in this term, and returns the replica's newest checkpoint. Older terms are
+    /// rejected from then on.
     ///
     /// # Errors
-    /// If it has heard of a newer term, or the disk fails.
+    /// If the replica has seen a newer term, or the disk fails.
     pub fn hear(&mut self, term: u64) -> Result<Option<Mark>, Error> {
         if term < self.term {
             return Err(Error::OlderTerm { name: self.name.clone(), term, heard: self.term });
@@ -389,7 +398,8 @@ impl Replica {
     /// Accepts a piece from the node that runs the device in this term.
     ///
     /// # Errors
-    /// If it has heard of a newer term, the piece is not valid, or the disk fails. The partly received checkpoint is discarded.
+    /// If the replica has seen a newer term, the piece is invalid, or the disk fails. The partly received checkpoint is
+    /// discarded.
     pub fn take(&mut self, term: u64, piece: Piece) -> Result<Taken, Error> {
         self.hear(term)?;
         let not = Taken::Not { newest: self.newest };
@@ -444,7 +454,7 @@ impl Replica {
         };
         match begun {
             Ok(draft) => Ok(Some(Arriving { mark, after, draft, about: Vec::new(), next: 0, bytes: 0 })),
-            // The copy has since been found to be damaged.
+            // The replica has since been found to be damaged.
             Err(Error::Base { .. } | Error::Stale { .. }) => {
                 self.newest = None;
                 Ok(None)

@@ -1,8 +1,9 @@
-//! Reads the actors of one type from a checkpoint, a chunk at a time and in bounded memory, while the device goes on.
+//! Reads the actors of one type from a checkpoint, a chunk at a time and in bounded memory, while the device keeps
+//! running.
 //!
-//! A chain is read from its newest checkpoint to its oldest, and an actor's first record counts. So a scan has to remember the keys
-//! that it has met in increments. If they become too many, it goes on with half of the key space, and reads the chain again for the
-//! other half.
+//! A chain is read from its newest checkpoint to its oldest, and the first record of each actor wins. A scan therefore
+//! has to remember the keys that it has seen in increments. If there are too many, the scan continues with half of the
+//! key space, and then reads the chain again for the other half.
 
 use std::collections::HashSet;
 use std::ops::RangeInclusive;
@@ -14,21 +15,21 @@ use ringhold_kernels::id::{Key, TypeId};
 use super::{Checkpoints, Damage, Error, Manifest, Mark, Part, Store};
 use crate::blocks::hold;
 
-/// The most keys that a scan remembers: as many as a hash table of 2²⁰ places takes, 9 MiB.
+/// The maximum number of keys that a scan remembers: the capacity of a hash table with 2²⁰ slots, which takes 9 MiB.
 pub(super) const KEYS_MAX: usize = if cfg!(test) { 20 } else { 900_000 };
 
-/// A checkpoint with all that it builds on. None of it is removed while this value lives.
+/// A checkpoint and all its bases. Their data is retained until this value is dropped.
 #[derive(Clone)]
 pub struct Chain {
     pub(super) store: Arc<Store>,
-    /// Newest first; none before a device's first checkpoint.
+    /// Newest first. Empty before a device's first checkpoint.
     pub(super) manifests: Arc<[Arc<Manifest>]>,
 }
 
-/// What a checkpoint says about an actor.
+/// A checkpoint's record of one actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Seen<'a> {
-    /// `layout_hash` is that of its type when the checkpoint was made.
+    /// `layout_hash` is the layout of the actor's type when the checkpoint was made.
     Actor {
         key: Key,
         handled: u64,
@@ -48,10 +49,10 @@ impl Seen<'_> {
 }
 
 impl Checkpoints {
-    /// Pins a checkpoint of a device. Epoch 0 is the empty one of a new device.
+    /// Pins a checkpoint of a device. Epoch 0 is the empty checkpoint of a new device.
     ///
     /// # Errors
-    /// If it is not kept, or is known to be damaged.
+    /// If the checkpoint is no longer stored, or is known to be damaged.
     pub fn chain_of(&self, device: &str, epoch: u64) -> Result<Chain, Error> {
         let manifests = if epoch == 0 { Vec::new() } else { hold(&self.0.catalog).chain(device, epoch)? };
         Ok(Chain { store: self.0.clone(), manifests: manifests.into() })
@@ -59,7 +60,7 @@ impl Checkpoints {
 }
 
 impl Chain {
-    /// Returns which checkpoint it is.
+    /// Returns the mark of the pinned checkpoint.
     pub fn mark(&self) -> Mark {
         self.manifests.first().map_or(Mark::EMPTY, |newest| Mark::of(newest))
     }
@@ -87,7 +88,7 @@ pub(super) fn halve(keys: &mut Keys) -> Keys {
     middle + 1..=last
 }
 
-/// See the module's documentation.
+/// An incremental reader of the actors of one type in a checkpoint. Reports each actor once.
 pub struct Scan {
     records: Records,
     pass: Pass,
@@ -97,15 +98,16 @@ pub struct Scan {
     met: HashSet<Key>,
 }
 
-/// One reading of the chain.
+/// One pass over the chain.
 struct Pass {
     keys: Keys,
-    /// How many records had been read when these keys were put off. What those say has been reported.
+    /// The number of records that had been read when these keys were deferred. Those records have already been
+    /// reported.
     reported: u64,
 }
 
 impl Scan {
-    /// Reads one more chunk, and calls `each` with the actors in it. Returns false if there was none left.
+    /// Reads one more chunk, and calls `each` with every actor in the chunk. Returns `false` if no chunk was left.
     ///
     /// # Errors
     /// If the checkpoint is damaged, or the disk fails.
@@ -137,7 +139,7 @@ impl Scan {
     }
 }
 
-/// All records that the checkpoints of a chain have of the actors of one type, newest checkpoint first.
+/// Reads all records of one type's actors from the checkpoints of a chain, newest checkpoint first.
 pub(super) struct Records {
     chain: Chain,
     type_id: TypeId,
@@ -146,7 +148,7 @@ pub(super) struct Records {
     part: usize,
     chunk: u32,
     splitter: Splitter,
-    /// Of the type in this manifest, once it has been looked up.
+    /// The type's layout hash in the current manifest, once it has been looked up.
     layout_hash: Option<u64>,
 }
 
@@ -156,7 +158,7 @@ impl Records {
         Records { chain, type_id, manifest: 0, part: 0, chunk: 0, splitter, layout_hash: None }
     }
 
-    /// As [`Scan::step`]. `each` also learns whether the record is of an increment.
+    /// Like [`Scan::step`], but also tells `each` whether the record belongs to an increment.
     pub(super) fn step(&mut self, mut each: impl FnMut(Seen<'_>, bool)) -> Result<bool, Error> {
         let store = &self.chain.store;
         loop {
@@ -168,7 +170,8 @@ impl Records {
                 None => {
                     let types = store.about(manifest)?.types;
                     let of = types.iter().find(|of| of.type_id.is_type_of(self.type_id));
-                    // Removals are not counted, and only increments have them.
+                    // Skip a full checkpoint without actors of the type. An increment may still contain removals, which
+                    // are not counted.
                     if !is_increment && of.is_none_or(|of| of.actors == 0) {
                         self.part = manifest.parts.len();
                     }

@@ -1,4 +1,4 @@
-//! The schemas of actor types, stored by layout hash, so that a build with another layout can say what differs.
+//! Stores the schemas of actor types by layout hash, so that a build with another layout can report the differences.
 
 use ringhold_kernels::carry::differences;
 use ringhold_kernels::former::advice;
@@ -41,7 +41,7 @@ impl Checkpoints {
         json::schema_from_text(unseal(&key, &value).ok()?)
     }
 
-    /// Adds to each mismatch what is different, where that is known.
+    /// Adds the field differences to each mismatch whose stored schema is available.
     pub(super) fn explain(&self, mismatches: &mut [Mismatch], registry: &Registry) {
         for mismatch in mismatches {
             if let (Some(then), Some(now)) = (self.schema(mismatch.kept), registry.by_name(&mismatch.name)) {

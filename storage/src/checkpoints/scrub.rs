@@ -11,7 +11,7 @@ use crate::blocks::{self, Reopening, hold};
 use crate::commit_log::{self, Window};
 use crate::scrub::Files;
 
-/// How much one step reads.
+/// The number of bytes that one step reads.
 const STEP_BYTES: u64 = 1 << 20;
 /// A smaller value counts as this size, because reading it costs as much.
 const VALUE_BYTES_MIN: u64 = 4_096;
@@ -21,7 +21,7 @@ pub struct ChainCheck {
     store: Checkpoints,
     /// The checkpoints to read, the next one last. Their chunks are not removed while they are listed here.
     remaining: Vec<Arc<Manifest>>,
-    /// The index of the next part of that checkpoint, and the next chunk of the part.
+    /// The index of the next part of the current checkpoint, and the next chunk of that part.
     part: usize,
     chunk: u32,
     window: Window,
@@ -34,7 +34,7 @@ pub struct Findings {
     name: String,
     /// Checkpoints with damaged chunks, each with the number of its set, if its manifest can be read.
     checkpoints: Vec<(Option<u64>, Damage)>,
-    /// Damaged values that the store also has in memory.
+    /// Descriptions of damaged values that can be restored from the store's memory.
     metadata: Vec<String>,
     adoptions: Vec<String>,
     term: Option<String>,
@@ -53,10 +53,10 @@ impl Findings {
 }
 
 impl ChainCheck {
-    /// Reads about 1 MiB, and returns how many bytes that was.
+    /// Checks about 1 MiB, and returns the number of bytes read.
     ///
     /// # Errors
-    /// If the disk fails in a way that says nothing about the stored data.
+    /// If the disk fails in a way that does not indicate damage to the stored data.
     pub fn step(&mut self) -> Result<u64, Error> {
         let mut bytes = 0;
         while let Some(manifest) = self.remaining.last().filter(|_| bytes < STEP_BYTES).cloned() {
@@ -73,7 +73,7 @@ impl ChainCheck {
     /// Checks the values that belong to no checkpoint, and returns all findings.
     pub fn finish(mut self) -> Result<Findings, Error> {
         let (store, name) = (&*self.store.0, self.findings.name.clone());
-        // The number in memory is raised after the one on the disk.
+        // An upgrade raises the format number on the disk before the one in memory, so accept either.
         let has_format = |format| store.has_value(FORMAT_KEY, &format_value(format));
         if !has_format(store.format.load(SeqCst))? && !has_format(FORMAT)? {
             self.findings.metadata.push("the format number of the checkpoints is damaged".into());
@@ -140,7 +140,7 @@ impl Checkpoints {
         Files { blocks: self.0.blocks.clone(), checkpoints: Some(self.clone()) }
     }
 
-    /// Begins to check the checkpoints that a device or replica has now.
+    /// Begins a check of the current checkpoints of a device or replica.
     pub fn check_chain(&self, name: &str) -> ChainCheck {
         let (mut remaining, mut findings) = (Vec::new(), Findings { name: name.into(), ..Findings::default() });
         for (epoch, Stored { manifest, damage }) in hold(&self.0.catalog).checkpoints(name) {
@@ -156,8 +156,9 @@ impl Checkpoints {
         ChainCheck { store: self.clone(), remaining, part: 0, chunk: 0, window: Window::default(), findings }
     }
 
-    /// Repairs what needs no other copy, and returns whether the newest checkpoint is intact. If it is, the damaged ones are
-    /// removed. Otherwise they are only marked, so that nothing is built on them: a full checkpoint has to follow.
+    /// Repairs the damage that can be fixed without another replica, and returns whether the newest checkpoint is
+    /// intact. If so, the damaged checkpoints are removed. Otherwise they are only marked, so that they cannot serve as
+    /// bases, and the next checkpoint must be a full one.
     pub fn repair(&self, findings: &Findings) -> Result<bool, Error> {
         let (store, name) = (&*self.0, findings.name.as_str());
         let manifests = hold(&store.manifests);
@@ -198,7 +199,7 @@ impl Checkpoints {
         }
     }
 
-    /// Forgets the damaged adoptions of a replica whose device is going to send all of them again.
+    /// Removes the damaged adoptions of a replica. The device must then resend all its adoptions.
     pub fn forget_damaged_adoptions(&self, name: &str) -> Result<(), Error> {
         self.0.damaged_adoptions(name)?.into_iter().try_for_each(|(number, _)| self.forget_adoption(name, number))
     }
@@ -206,7 +207,7 @@ impl Checkpoints {
     /// See [`Files::rewrite`].
     pub(crate) fn rewrite(&self, files: &Reopening, progress: &mut dyn FnMut(u64)) -> Result<bool, blocks::Error> {
         let rewrite = files.rewrite(|| self.landmarks(), progress)?;
-        // A checkpoint whose manifest is lost would be gone without a trace at the next start.
+        // A checkpoint whose manifest is lost would silently disappear after a restart.
         let manifests = hold(&self.0.manifests);
         let names: Vec<String> = hold(&self.0.catalog).devices().cloned().collect();
         let replaced = rewrite.finish(Some(&self.0.metadata(&names)))?;
@@ -234,7 +235,7 @@ impl Store {
         catalog.stored(name, epoch).is_some_and(|stored| stored.manifest.as_ref().map(|manifest| manifest.set) == set)
     }
 
-    /// Returns whether a checkpoint is kept although its manifest on the disk is wrong or missing.
+    /// Returns whether a checkpoint is in the catalog although its manifest on the disk is wrong or missing.
     fn lacks_manifest(&self, manifest: &Manifest) -> Result<bool, Error> {
         let is_stored = || self.has_value(&manifest.key(), &manifest.to_value());
         if is_stored()? {
@@ -245,7 +246,7 @@ impl Store {
         Ok(self.is_kept(&manifest.device, manifest.epoch, Some(manifest.set)) && !is_stored()?)
     }
 
-    /// Returns the keys and values of the format number and of the manifests with these names.
+    /// Returns the keys and values of the format number and of the manifests of the named devices.
     fn metadata(&self, names: &[String]) -> Vec<(Vec<u8>, Vec<u8>)> {
         let catalog = hold(&self.catalog);
         let stored = names.iter().flat_map(|name| catalog.checkpoints(name));
@@ -270,7 +271,7 @@ impl Store {
     fn damaged_adoptions(&self, name: &str) -> Result<Vec<(u64, Damage)>, Error> {
         let mut damaged = Vec::new();
         for number in self.adoptions(name)? {
-            // The first read also fails if the adoption is removed meanwhile.
+            // Retry once, because the first read also fails if the adoption is removed concurrently.
             match self.adoption(name, number).or_else(|_| self.adoption(name, number)) {
                 Err(Error::Damaged(damage)) => damaged.push((number, damage)),
                 read => _ = read?,

@@ -1,7 +1,7 @@
-//! Records which device of which cluster the checkpoints under a name belong to.
+//! Records the cluster and the device that own the checkpoints stored under a name.
 //!
-//! A name such as `cpu0` passes to a new device when the old one has failed over. The tag is stored with the checkpoints, so it is
-//! still right if they are put back from an older copy of the disk.
+//! A name such as `cpu0` passes to a new device when the old one has failed over. The tag is stored with the
+//! checkpoints, so it remains correct if they are restored from an older copy of the disk.
 
 use super::layout::{Reader, empty_chunk, seal, unseal};
 use super::{Checkpoints, Error, keys};
@@ -11,8 +11,8 @@ pub(super) fn tag_key(name: &str) -> Vec<u8> {
 }
 
 impl Checkpoints {
-    /// Returns the number that the device with this name had in this cluster. Returns `None` if that was never recorded, was
-    /// recorded in another cluster, or cannot be read.
+    /// Returns the number that the device with this name had in this cluster. Returns `None` if the number was never
+    /// recorded, was recorded in another cluster, or cannot be read.
     pub fn tag(&self, name: &str, cluster: &[u8; 16]) -> Option<u16> {
         let key = tag_key(name);
         let value = self.0.blocks.get(&key).ok()??;

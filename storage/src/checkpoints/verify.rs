@@ -15,18 +15,19 @@ pub struct Found {
     pub checkpoint: Option<Arc<Manifest>>,
     /// The device's newest epoch, whole or not. The next epoch must be greater.
     pub newest: Option<u64>,
-    /// When that epoch was cut, if this can be read.
+    /// The wall time of that epoch's cut, if its manifest can be read.
     pub newest_at_us: Option<u64>,
-    /// Newer ones that are not whole, the newest first.
+    /// The damage in newer checkpoints that are not whole, newest first.
     pub passed_over: Vec<Damage>,
-    /// Syncs that the disk has lost: there may have been newer checkpoints of which nothing is left.
+    /// The number of syncs that the disk has lost. Newer checkpoints may have disappeared with them.
     pub lost_syncs: u64,
 }
 
 impl Found {
-    /// Describes in sentences what recovering from this checkpoint loses. Returns `None` if it loses nothing.
+    /// Describes, in full sentences, the data lost by recovering from this checkpoint. Returns `None` if nothing is
+    /// lost.
     pub fn cost(&self) -> Option<String> {
-        // The newest and the oldest are enough: those between them depend on the same damage.
+        // Report only the newest and the oldest: the checkpoints between them depend on the same damage.
         let named = self.passed_over.first().into_iter().chain(self.passed_over.iter().skip(1).next_back());
         let mut cost: Vec<String> = named.map(|damage| format!("{damage}.")).collect();
         if self.lost_syncs > 0 {
@@ -56,14 +57,14 @@ impl Found {
     }
 }
 
-/// A checkpoint, and what is known of it.
+/// A checkpoint and its known condition.
 #[derive(Clone, Debug)]
 pub struct Looked {
     pub device: String,
     pub epoch: u64,
-    /// `None` if it cannot be read.
+    /// `None` if the manifest cannot be read.
     pub manifest: Option<Arc<Manifest>>,
-    /// What is wrong with it or with one of its bases; `None` if it is whole.
+    /// The damage to the checkpoint or to one of its bases; `None` if the checkpoint is whole.
     pub damage: Option<Damage>,
 }
 
@@ -93,7 +94,7 @@ impl Checkpoints {
         Ok(found)
     }
 
-    /// Lists every kept checkpoint, by device and epoch, with what is known about it without reading it.
+    /// Lists every stored checkpoint with its known damage, ordered by device and epoch. Reads no data.
     pub fn looked(&self) -> Vec<Looked> {
         let catalog = hold(&self.0.catalog);
         let mut looked = Vec::new();
@@ -106,12 +107,12 @@ impl Checkpoints {
         looked
     }
 
-    /// Reads everything that is kept, and reports whether each checkpoint is whole, by device and epoch.
+    /// Reads all stored checkpoints and reports whether each is whole, ordered by device and epoch.
     ///
-    /// `progress` receives the bytes done, out of the total of all manifests.
+    /// `progress` receives the number of bytes processed, out of the total of all manifests.
     pub fn verify(&self, progress: &mut dyn FnMut(u64)) -> Result<Vec<Looked>, Error> {
         let mut done = 0;
-        // Oldest first, so damage has been passed on to a checkpoint before its turn comes.
+        // Oldest first, so that damage in a base has propagated to its dependents before they are checked.
         for Looked { device, epoch, .. } in self.looked() {
             let Ok(manifest) = self.manifest(&device, epoch) else { continue };
             let mut read = |bytes| {
@@ -128,7 +129,7 @@ impl Checkpoints {
 }
 
 impl Store {
-    /// Reads and checks every byte of a chain. It skips the checkpoints whose set is already in `checked`.
+    /// Reads and checks every byte of a chain. Skips the checkpoints whose set is already in `checked`.
     fn check_chain(
         &self,
         device: &str,

@@ -1,4 +1,5 @@
-//! Scans and changes against a map. The limits are small here, so the key space is split many times.
+//! Compares scans and changes with a map as the model. The limits are small in tests, so the key space is split many
+//! times.
 
 use std::collections::BTreeMap;
 
