@@ -1,8 +1,8 @@
-//! Keys and small values on a disk, behind a narrow trait. Checkpoints are stored in it.
+//! A key-value store for small values, behind a narrow trait. The checkpoint store is built on it.
 //!
-//! Until [`Blocks::sync`] has returned, a power failure may lose any of the writes, independently and in any order. It never
-//! loses what was synced. [`Sled`] keeps that promise on a disk, [`Reopening`] recovers it from failures of the disk, and
-//! [`InMemory`] needs no disk.
+//! Until [`Blocks::sync`] has returned, a power failure may lose any of the writes, independently and in any order.
+//! Synced writes are never lost. [`Sled`] implements this guarantee on a disk, [`Reopening`] reopens that store after a
+//! disk failure, and [`InMemory`] needs no disk.
 
 mod memory;
 mod on_sled;
@@ -21,14 +21,14 @@ pub use on_sled::Sled;
 pub(crate) use on_sled::{damaged, io_at, read_uncached, unreadable};
 pub use reopening::Reopening;
 
-/// The largest value.
+/// The maximum size of a value.
 pub const VALUE_BYTES_MAX: usize = 32 * 1024;
 
-/// Durable keys and values. All methods may be called from several threads, and all of them block.
+/// A durable key-value store. All methods block, and may be called from several threads.
 pub trait Blocks: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error>;
 
-    /// Replaces the value as a whole. It has at most [`VALUE_BYTES_MAX`] bytes.
+    /// Replaces the whole value of a key. `value` must be at most [`VALUE_BYTES_MAX`] bytes long.
     fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error>;
 
     /// Removes the value, if there is one.
@@ -45,19 +45,20 @@ pub trait Blocks: Send + Sync {
         self.sync()
     }
 
-    /// Returns the files for commit logs. A store without them keeps the logs among its values.
+    /// Returns the files for commit logs. If a store returns `None`, the logs are stored as ordinary values.
     fn log_files(&self) -> Option<Arc<dyn LogFiles>> {
         None
     }
 
     fn bytes_on_disk(&self) -> u64;
 
-    /// Returns how many of the newest syncs were lost to damage of the disk: 0 if it is healthy.
+    /// Returns the number of recent syncs that were lost to disk damage: 0 for a healthy disk.
     fn lost_syncs(&self) -> u64 {
         0
     }
 
-    /// Returns how often the store was reopened after a failure. Writes that were not synced before then may be lost.
+    /// Returns the number of times that the store was reopened after a failure. Writes that were not synced before a
+    /// reopening may be lost.
     fn reopened(&self) -> u64 {
         0
     }
@@ -71,12 +72,13 @@ pub trait Blocks: Send + Sync {
 /// The result of checking one part of a store's files.
 #[derive(Clone, Debug, Default)]
 pub struct Checked {
-    /// How much was read from the disk.
+    /// The number of bytes read from the disk.
     pub bytes: u64,
     pub damage: Option<String>,
 }
 
-/// What can go wrong. After any of these errors, the store must be reopened before the next write. [`Reopening`] does that.
+/// An error from a block store. After any of these errors, the store must be reopened before the next write, which
+/// [`Reopening`] does automatically.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("no space is left on the disk of {}: free some, and it goes on; what is committed there is whole", .0.display())]

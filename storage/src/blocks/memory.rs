@@ -1,11 +1,12 @@
-//! The store in memory.
+//! An in-memory block store.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use super::{Blocks, Error, VALUE_BYTES_MAX, hold};
 
-/// The store in memory, for nodes without a data folder. It can lose unsynced writes, so tests and simulation use it too.
+/// An in-memory store for nodes without a data directory. Tests and the simulator also use it, because it can simulate
+/// the loss of unsynced writes.
 #[derive(Debug, Default)]
 pub struct InMemory(Mutex<Memory>);
 
@@ -17,8 +18,8 @@ struct Memory {
 }
 
 impl InMemory {
-    /// Simulates a power failure: each key keeps its synced value or any one of the later writes. `pick` chooses, by returning a
-    /// number below its argument.
+    /// Simulates a power failure: each key keeps its synced value or any one of the later writes. `pick` makes each
+    /// choice by returning a number below its argument.
     pub fn crash(&self, mut pick: impl FnMut(usize) -> usize) {
         let mut memory = hold(&self.0);
         for (key, mut writes) in std::mem::take(&mut memory.unsynced) {

@@ -1,20 +1,21 @@
-//! The store on sled 0.34. It hides these quirks of sled:
+//! A block store on sled 0.34. This module works around the following quirks of sled:
 //!
-//! - `flush` is not an fsync on Linux. It hands data to the disk, but flushes neither the file's length nor the disk's own cache.
-//!   So the file is fsynced as well.
-//! - sled reuses parts of its file (*segments*) once their contents are written elsewhere, and assumes that this is durable after
-//!   `flush`. A power failure could then lose data that was synced long ago. So the file is also fsynced after every eighth of a
-//!   segment that is put, concurrently with the next eighth. That suffices because a segment is reused a whole segment later at
-//!   the earliest, and sled writes up to three bytes for each byte that is put.
-//! - Pages over a quarter of a segment go to separate files, which are not fsynced and leak. A page has at most about twenty
-//!   values, so 4 MiB segments and values of at most 32 KiB produce no such files. Larger segments would work too, but a commit
-//!   waits for the segment that is being written.
-//! - sled ends a damaged log at the damage, and silently drops the rest. [`Blocks::lost_syncs`] detects this: the number of the
-//!   last sync is stored both in sled and in a file beside it.
-//! - After a failed fsync, Linux marks the pages as clean, and reads return data that is not on the disk. So a store is reopened
-//!   only after its files are dropped from the page cache.
-//! - Opening fails while an earlier handle is still closing, so it is retried. It can also panic on a damaged file, and that
-//!   panic becomes an error.
+//! - `flush` is not an fsync on Linux. It hands data to the disk, but flushes neither the file's length nor the disk's
+//!   own cache. So the file is fsynced as well.
+//! - sled reuses parts of its file (*segments*) once their contents are written elsewhere, and assumes that the new
+//!   copy is durable after `flush`. A power failure could then lose data that was synced long ago. So the file is also
+//!   fsynced each time an eighth of a segment has been put, concurrently with the next eighth. This is sufficient
+//!   because a segment is reused a whole segment later at the earliest, and sled writes up to three bytes for each byte
+//!   that is put.
+//! - Pages larger than a quarter of a segment go to separate files, which are not fsynced and leak. A page contains at
+//!   most about twenty values, so 4 MiB segments and values of at most 32 KiB produce no such files. Larger segments
+//!   would work too, but a commit waits for the segment that is being written.
+//! - sled truncates a damaged log at the damage, and silently drops the rest. [`Blocks::lost_syncs`] detects this: the
+//!   number of the last sync is stored both in sled and in a separate file.
+//! - After a failed fsync, Linux marks the pages as clean, and reads return data that is not on the disk. So a store is
+//!   reopened only after its files are dropped from the page cache.
+//! - Opening fails while an earlier handle is still closing, so it is retried. Opening can also panic on a damaged
+//!   file, and that panic is converted into an error.
 
 mod check;
 mod segment;
@@ -36,9 +37,9 @@ use crate::shortage::Shortage;
 use check::Baseline;
 pub(crate) use check::{read_uncached, unreadable};
 
-/// The store in a folder.
+/// A block store in a directory.
 ///
-/// | name | what |
+/// | name | content |
 /// |---|---|
 /// | `sled/` | sled's files |
 /// | `SYNCED` | the number of the last sync, u64, and the crc32 of these eight bytes, u32; little-endian |
@@ -48,7 +49,8 @@ pub struct Sled {
     /// Holds the number of the last sync.
     syncs: sled::Tree,
     log: Arc<Log>,
-    /// Requests an fsync of the log while the next values are written. Sending waits until the previous one is done.
+    /// Requests a background fsync of the log while the next values are written. Sending blocks until the previous
+    /// fsync is done.
     fsync: SyncSender<()>,
     synced: File,
     /// The number of the last sync. Locked during a sync, so that the numbers are written in order.
@@ -60,15 +62,15 @@ pub struct Sled {
     baseline: Baseline,
 }
 
-/// sled's file, for fsync.
+/// A handle to sled's file, used for fsync.
 struct Log {
     path: PathBuf,
     file: File,
-    /// An fsync has failed. The cached data may never reach the disk, and no later fsync would report that.
+    /// Set once an fsync has failed. The cached data may never reach the disk, and no later fsync would report that.
     failed: AtomicBool,
     /// Held during an fsync, because the system reports a failure to only one of several concurrent fsyncs.
     one: Mutex<()>,
-    /// The file as of the last fsync, if a test asks for it.
+    /// The file's content at the last fsync. Recorded only if a test enables it.
     #[cfg(test)]
     fsynced: std::sync::OnceLock<Mutex<Vec<u8>>>,
     #[cfg(test)]
@@ -154,7 +156,7 @@ impl Sled {
         let options = options.read(true).write(true).create(true).truncate(false).mode(0o600);
         let synced = options.open(&synced_path).map_err(io_at("open", &synced_path))?;
         let witnessed = read_sync_count(&synced).map_err(io_at("read", &synced_path))?;
-        // sled makes files and renames them when it opens, and at no other time.
+        // sled creates and renames files only when it opens.
         sync_tree(path).map_err(io_at("sync", path))?;
         let baseline = Baseline::read(&folder, &log.file, segment_bytes).map_err(io_at("read", &folder))?;
         let (fsync, wanted) = sync_channel::<()>(0);
@@ -176,7 +178,7 @@ impl Sled {
         })
     }
 
-    /// Continues the numbers of the syncs of a store that this one replaces.
+    /// Continues the sync numbering of the store that this one replaces.
     pub(super) fn continue_count_of(&self, replaced: &Sled) {
         *hold(&self.count) = *hold(&replaced.count);
     }
@@ -239,8 +241,8 @@ impl Blocks for Sled {
             return Err(Error::Gone(self.path.clone()));
         }
         *count = next;
-        // Written after the fsync, so that it never claims more than is on the disk. It need not be durable itself, because it
-        // detects damage, not power failures.
+        // Written after the fsync, so that it never claims more than is on the disk. It need not be durable itself,
+        // because it detects damage, not power failures.
         let witness = self.synced.write_all_at(&encode_sync_count(next), 0);
         witness.map_err(io_at("write to", &self.path.join("SYNCED")))
     }
@@ -265,7 +267,7 @@ fn encode_sync_count(count: u64) -> [u8; 12] {
     bytes
 }
 
-/// Returns the number in the file, or 0 if it is missing or damaged.
+/// Returns the sync number stored in the file, or 0 if the number is missing or damaged.
 fn read_sync_count(file: &File) -> io::Result<u64> {
     let mut bytes = [0; 12];
     match file.read_exact_at(&mut bytes, 0) {
@@ -277,7 +279,7 @@ fn read_sync_count(file: &File) -> io::Result<u64> {
     Ok(if encode_sync_count(count) == bytes { count } else { 0 })
 }
 
-/// Fsyncs everything in the folder, the folder itself, and its parent.
+/// Fsyncs everything in the directory, the directory itself, and its parent.
 fn sync_tree(path: &Path) -> io::Result<()> {
     fn sync(path: &Path) -> io::Result<()> {
         for entry in fs::read_dir(path)? {
@@ -339,8 +341,8 @@ mod tests {
         assert!(damaged.to_string().contains("/x is damaged") && damaged.to_string().contains("storage verify"));
     }
 
-    /// As in a power failure, each page that sled wrote after the last fsync may or may not reach the disk. The file has either
-    /// its old length or its new one.
+    /// As in a power failure, each page that sled wrote after the last fsync may or may not reach the disk. The file
+    /// has either its old length or its new one.
     ///
     /// The segments are small, so that many are reused between two syncs.
     #[test]

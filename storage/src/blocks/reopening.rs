@@ -1,4 +1,4 @@
-//! Reopens the store after a failure of the disk.
+//! Reopens the store after a disk failure.
 
 mod rewrite;
 
@@ -14,10 +14,11 @@ use super::{Blocks, Checked, Error, hold};
 use crate::commit_log::{Directory, LogFiles};
 use crate::opening::wait_until_closed;
 
-/// A [`Sled`] that is reopened after a disk failure, by the first call that can do so. It recovers by itself once there is room.
+/// A [`Sled`] that is reopened after a disk failure, by the first call that can do so. After a full disk, it recovers
+/// automatically once space is available.
 pub struct Reopening {
     path: PathBuf,
-    /// `None` after a failure. Write-locked during the reopening, when no thread may have a handle.
+    /// `None` after a failure. Write-locked during the reopening, when no thread may hold a handle.
     sled: RwLock<Option<Sled>>,
     reopened: AtomicU64,
     /// During a rewrite, the keys that have changed and are yet to be copied.
@@ -25,8 +26,8 @@ pub struct Reopening {
 }
 
 impl Reopening {
-    /// Opens the store like [`Reopening::open`], but reads from the disk itself: a previous process may have ended because a sync
-    /// failed.
+    /// Opens the store like [`Reopening::open`], but first drops its files from the page cache, because a previous
+    /// process may have exited after a failed sync.
     pub fn open_from_disk(path: &Path) -> Result<Reopening, Error> {
         if path.join("sled/db").exists() {
             drop_page_cache(path).map_err(io_at("read", path))?;
@@ -49,7 +50,7 @@ impl Reopening {
     fn write(&self, key: &[u8], write: impl FnOnce(&Sled) -> Result<(), Error>) -> Result<(), Error> {
         self.with(|sled| {
             let written = write(sled);
-            // After the write, so that a rewrite either copies the new value or learns of the change.
+            // Record the key after the write, so that a rewrite either copies the new value or sees the key as changed.
             if let Some(changed) = &mut *hold(&self.changed) {
                 changed.insert(key.to_vec());
             }
@@ -67,7 +68,7 @@ impl Reopening {
             // Another thread may have seen the store fail again right after it was reopened.
             self.reopen()?;
         };
-        // After a failed write, sled refuses everything, even if the disk has recovered.
+        // After a failed write, sled rejects all operations, even if the disk has recovered.
         if matches!(done, Err(Error::DiskFull(_) | Error::Io { .. } | Error::NotSynced { .. })) {
             *self.sled.write().unwrap_or_else(PoisonError::into_inner) = None;
         }
@@ -84,7 +85,7 @@ impl Reopening {
         if opened.lost_syncs() > 0 {
             return Err(damaged(&self.path, format!("{} syncs are lost", opened.lost_syncs())));
         }
-        // Counted before any thread can write to it.
+        // Count the reopening before any thread can write to the reopened store.
         self.reopened.fetch_add(1, Ordering::SeqCst);
         *sled = Some(opened);
         Ok(())
@@ -141,8 +142,8 @@ pub(super) fn drop_page_cache(path: &Path) -> io::Result<()> {
         let entry = entry?;
         if entry.file_type()?.is_file() {
             let file = File::open(entry.path())?;
-            // Only clean pages are dropped. It does not matter whether this sync succeeds: the next read returns what is on the
-            // disk.
+            // Only clean pages are dropped. It does not matter whether this sync succeeds: the next read returns the
+            // data on the disk.
             let _ = file.sync_data();
             rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
         }

@@ -1,4 +1,4 @@
-//! Tests of the promises that the stores make.
+//! Tests the guarantees of the block stores.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

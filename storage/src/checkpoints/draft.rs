@@ -65,8 +65,8 @@ const QUICK_BYTES_MAX: usize = 128 << 10;
 
 /// Once a part has this many chunks, its keys are created ahead of their values, `KEYS_AHEAD` at a time.
 ///
-/// sled rewrites a page of up to 16 values after about every ten insertions, and when it splits the page. If the page has its
-/// keys and is split before the values arrive, a checkpoint of 16 MiB takes less than half the time.
+/// sled rewrites a page of up to 16 values after about every ten insertions, and when it splits the page. If the page
+/// has its keys and is split before the values arrive, a checkpoint of 16 MiB takes less than half the time.
 const KEYS_AHEAD_FROM: u32 = 32;
 const KEYS_AHEAD: u32 = 64;
 

@@ -130,8 +130,9 @@ impl Checkpoints {
         hold(&self.0.catalog).chain(device, epoch)
     }
 
-    /// Visits a checkpoint's contents: first each actor once, in its newest state, and then every other record of the checkpoint
-    /// itself, part by part, in the order in which they were appended. The records of [`clients`] come first in their part.
+    /// Visits a checkpoint's contents: first each actor once, in its newest state, and then every other record of the
+    /// checkpoint itself, part by part, in the order in which they were appended. The records of [`clients`] come first
+    /// in their part.
     ///
     /// The visit keeps the ids of the actors in the chain's increments in memory: about 20 bytes for each.
     pub fn visit<E: From<Error>>(

@@ -81,7 +81,8 @@ impl Store {
     }
 }
 
-/// Reads the manifests in the blocks. Each replaces a logged checkpoint of the same epoch, because it is the result of a compaction.
+/// Reads the manifests in the blocks. Each replaces a logged checkpoint of the same epoch, because it is the result of
+/// a compaction.
 fn read_manifests(blocks: &dyn Blocks, logged: &mut BTreeMap<String, Logged>) -> Result<Vec<Found>, Error> {
     let mut found = Vec::new();
     for key in keys(blocks, b"m") {

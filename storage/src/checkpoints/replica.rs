@@ -366,7 +366,8 @@ impl Replica {
     /// Opens the replica of the device with this number. Reads and verifies every byte of its newest checkpoint.
     pub fn open(store: &Checkpoints, device: u16) -> Result<Replica, Error> {
         let name = replica_name(device);
-        // If the record is damaged, the agreed state still fences nodes of older terms until the next request rewrites it.
+        // If the record is damaged, the agreed state still fences nodes of older terms until the next request rewrites
+        // it.
         let term = store.raise_term(&name, 0)?;
         let found = store.latest(&name)?;
         // Never build on a damaged chain. The next checkpoint is sent in full, and replaces all others.

@@ -14,7 +14,8 @@ fn key(layout_hash: u64) -> Vec<u8> {
 }
 
 impl Checkpoints {
-    /// Stores the schemas of these types, unless they are already stored. A schema that does not fit into a value is skipped.
+    /// Stores the schemas of these types, unless they are already stored. A schema that does not fit into a value is
+    /// skipped.
     ///
     /// # Errors
     /// If the disk fails.

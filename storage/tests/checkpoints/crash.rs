@@ -1,4 +1,4 @@
-//! A power failure at any point of any operation, on a disk that may lose each unsynced write independently.
+//! Simulates a power failure at any point of any operation, on a disk that may lose each unsynced write independently.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use ringhold_storage::commit_log::PAGE_KEY_PREFIX;
 
 use crate::model::{Content, Device, Random, about, keys, read};
 
-/// A disk that fails for good after a number of calls.
+/// A disk that fails permanently after a number of calls.
 struct Failing {
     disk: Arc<InMemory>,
     left: AtomicI64,
@@ -58,7 +58,7 @@ impl Blocks for Failing {
     }
 }
 
-/// A device, and what is known of its checkpoints.
+/// A device, and the expected state of its checkpoints.
 #[derive(Default)]
 struct Tracked {
     device: Device,
@@ -69,9 +69,9 @@ struct Tracked {
 }
 
 impl Tracked {
-    /// Makes a checkpoint: a full one, one on top of the newest or an older one, or one that is given up.
+    /// Writes a full or an incremental checkpoint, and sometimes abandons it before the commit.
     fn checkpoint(&mut self, name: &str, store: &Checkpoints, random: &mut Random) -> Result<(), Error> {
-        // Several chunks now and then.
+        // Occasionally use states that span several chunks.
         let state_bytes = if random.below(4) == 0 { 60_000 } else { 300 };
         self.device.step(random, 6, state_bytes);
         let epoch = self.device.epoch;
@@ -86,7 +86,8 @@ impl Tracked {
         Ok(())
     }
 
-    /// Checks that after a power failure the committed checkpoint is intact, or a newer one that was begun.
+    /// Checks that recovery after a power failure finds an intact checkpoint: the last committed one, or a newer one
+    /// that was begun.
     fn check(&mut self, name: &str, store: &Checkpoints, seed: u64) {
         let found = store.latest(name).unwrap();
         assert_eq!(found.passed_over, [], "seed {seed}");
@@ -95,7 +96,7 @@ impl Tracked {
         assert!(newest >= self.committed, "seed {seed}: {newest:?} is older than {:?}", self.committed);
         if let Some(epoch) = newest {
             assert_eq!(read(store, name, epoch).unwrap(), self.contents[&epoch], "seed {seed}");
-            // The device continues from there.
+            // The device continues from the recovered checkpoint.
             self.device.content = self.contents[&epoch].clone();
         }
         self.committed = newest;
@@ -130,7 +131,8 @@ fn work(store: &Checkpoints, tracked: &mut [Tracked; 2], random: &mut Random) ->
     Ok(())
 }
 
-/// Checks that nothing is left of drafts or of removed checkpoints. `others` is the number of keys that belong to no checkpoint.
+/// Checks that nothing is left of drafts or of removed checkpoints. `others` is the number of keys that belong to no
+/// checkpoint.
 pub fn assert_no_garbage(disk: &InMemory, store: &Checkpoints, others: u64, seed: u64) {
     let (in_blocks, logged): (Vec<_>, Vec<_>) = store.manifests().into_iter().partition(|found| found.is_in_blocks());
     let (pages, values): (Vec<_>, Vec<_>) = keys(disk).into_iter().partition(|key| key.starts_with(PAGE_KEY_PREFIX));

@@ -1,4 +1,4 @@
-//! Damage is detected, reported and bypassed.
+//! Tests that damage is detected and reported, and that recovery avoids damaged checkpoints.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ fn open(disk: &Arc<InMemory>) -> Result<Checkpoints, Error> {
     Checkpoints::open(disk.clone(), Options::default())
 }
 
-/// Returns the keys of the snapshots and of the format, or those of the log.
+/// Returns the keys of the commit log if `of_log` is set, or else the keys of the snapshots and the format.
 fn keys_of(disk: &InMemory, of_log: bool) -> Vec<Vec<u8>> {
     keys(disk).into_iter().filter(|key| key.starts_with(PAGE_KEY_PREFIX) == of_log).collect()
 }
@@ -70,7 +70,7 @@ fn check(store: &Checkpoints, damaged: u64, contents: &[Content]) {
         ),
         None => assert_eq!(whole, 4),
     }
-    // Nothing is built on it, and what is built beside it is intact.
+    // A damaged checkpoint cannot be read or used as a base.
     for epoch in &bad {
         assert!(matches!(store.begin("cpu0", 9, Some(*epoch)), Err(Error::Base { .. })));
         assert!(matches!(store.chain("cpu0", *epoch), Err(Error::Damaged(_))));
@@ -103,7 +103,7 @@ fn a_damaged_byte_anywhere_is_found_and_named() {
         }
         disk.put(&key, &good).unwrap();
     }
-    // The witness comes first. The records are enough without it.
+    // The first key is the witness. The records can be recovered without it.
     let log = keys_of(&disk, true);
     let pages: Vec<Vec<u8>> = log.iter().map(|key| disk.get(key).unwrap().unwrap()).collect();
     let second_record = pages[1..].concat().windows(4).rposition(|bytes| bytes == b"rhlg").unwrap() - 4;
@@ -160,7 +160,7 @@ fn chunks_stay_as_long_as_a_manifest_cannot_be_read_and_go_with_it() {
     disk.put(&manifest, b"damaged").unwrap();
     let store = open(&disk).unwrap();
     assert_eq!(keys(&disk).len(), before);
-    // Two restore points later, it is no longer needed for inspection.
+    // After two newer restore points, the damaged checkpoint is no longer kept for inspection.
     for epoch in [5, 6] {
         store.begin("cpu0", epoch, None).unwrap().commit(about(epoch)).unwrap();
     }
@@ -175,7 +175,7 @@ fn another_format_and_a_foreign_folder_are_refused_untouched() {
     let disk = Arc::new(InMemory::default());
     drop(open(&disk).unwrap());
     let key = keys(&disk).pop().unwrap();
-    // As the next version would write it.
+    // Write the format number as a future release would.
     let mut value = disk.get(&key).unwrap().unwrap();
     value[4..].copy_from_slice(&3u32.to_le_bytes());
     let mut hasher = crc32fast::Hasher::new();

@@ -1,4 +1,4 @@
-//! sled on a real file system: killed processes, truncated files, disk space.
+//! Tests the store on a real file system: killed processes, truncated files and disk usage.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -73,12 +73,13 @@ fn ten_thousand_checkpoints_stay_within_bounds_on_disk() {
     println!("at most {largest} bytes on disk, {compactions} compactions, {} checkpoints of {bytes} bytes", kept.len());
     assert!(largest < 64 << 20, "{largest}");
     assert!(compactions > 10 && kept.len() < 2_000, "{compactions} {}", kept.len());
-    // A file that is not fsynced by name could be lost. So sled may have created no file or blob since it was opened.
+    // A file that is not explicitly fsynced could be lost, so sled must not have created any file or blob since it was
+    // opened.
     assert_eq!(files(&scratch.path().join("sled")), made);
     assert_eq!(read(&store, "cpu0", device.epoch).unwrap(), device.content);
 }
 
-/// Not a test by itself: the next test runs it as its second process.
+/// Not a real test: the next test runs this function in a child process.
 #[test]
 fn commits_in_the_folder_named_in_the_environment() {
     let Some(path) = std::env::var_os("RINGHOLD_TEST_COMMIT") else { return };
@@ -138,7 +139,7 @@ fn a_file_cut_short_or_damaged_is_told_and_never_taken_for_whole() {
     let scratch = tempfile::tempdir().unwrap();
     let whole = scratch.path().join("whole");
     {
-        // Opened twice, so that there is a snapshot of sled's, too.
+        // Open the store twice, so that sled also writes its own snapshot file.
         let (mut device, mut random) = (Device::default(), Random::new(3));
         for _ in 0..2 {
             let store = open(&whole).unwrap();
@@ -179,7 +180,7 @@ fn a_file_cut_short_or_damaged_is_told_and_never_taken_for_whole() {
         };
         let found = store.latest("cpu0").unwrap();
         let epoch = found.checkpoint.as_ref().map_or(0, |manifest| manifest.epoch);
-        // What remains is correct, and what is lost is reported.
+        // The remaining data is correct, and any loss is reported.
         if epoch > 0 {
             assert_eq!(read(&store, "cpu0", epoch).unwrap(), device_at(epoch, 8, 60_000).content);
         }

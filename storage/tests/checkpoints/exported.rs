@@ -1,4 +1,4 @@
-//! Checkpoints are exported to a file and imported again.
+//! Tests exporting checkpoints to a file and importing them again.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ fn what_is_exported_comes_back_as_full_checkpoints_in_place_of_what_was_there() 
     assert_eq!((node_id, whole), (NODE, true));
     let names: Vec<_> = checkpoints.iter().map(|found| (found.device.as_str(), found.epoch, found.at_us)).collect();
     assert_eq!(names, [("cpu0", 3, 3_000), ("cuda1", 3, 3_000)]);
-    // Into an empty store, and over newer checkpoints.
+    // Import into an empty store, and into a store with newer checkpoints.
     let (over, _) = filled();
     over.begin("cpu0", 9, None).unwrap().commit(about(9)).unwrap();
     over.begin("other", 9, None).unwrap().commit(about(9)).unwrap();
@@ -99,7 +99,7 @@ fn a_file_that_is_not_whole_is_refused_and_named() {
     let mut newer = file.clone();
     newer[8] = 2;
     assert!(refused(&newer).to_string().contains("format 2, and this build of Ringhold reads 1"));
-    // An interrupted import leaves what was there.
+    // An interrupted import leaves the existing checkpoints intact.
     let (to, devices) = filled();
     import(&to, &mut &file[..file.len() / 4], &mut |_| ()).unwrap_err();
     assert_eq!(read(&to, "cuda1", 3).unwrap(), devices[1].content);

@@ -1,4 +1,4 @@
-//! What a user of the store relies on when nothing fails.
+//! Tests the store's behaviour when nothing fails.
 
 use std::sync::Arc;
 
@@ -73,7 +73,7 @@ fn a_long_chain_is_due_and_shrinks_to_what_it_stands_for() {
         store.compact("cpu0", &mut |bytes| told = bytes).unwrap().unwrap();
     assert_eq!((checkpoints as u64, bytes_before), (device.epoch, bytes));
     assert!(bytes_after < 30_000 && told > bytes / 2 && told <= bytes, "{bytes_after} {told}");
-    // Its chain is the older restore point until there is a newer one.
+    // The old chain is kept as the older restore point until there is a newer one.
     assert!(disk.bytes_on_disk() > before);
     commit(&store, &mut device, None);
     store.compact("cpu0", &mut |_| ()).unwrap();
@@ -181,7 +181,7 @@ fn a_large_part_leaves_no_key_that_is_not_its_own() {
         Ok::<_, Error>(())
     };
     store.visit("cpu0", 1, collect).unwrap();
-    // Those of the second ring pair were there already.
+    // The actors of the second ring pair duplicate actors of the first, and are skipped.
     assert!(bytes == states && actors == 40);
     // An abandoned draft leaves no keys at all.
     let mut draft = store.begin("cpu0", 2, None).unwrap();
@@ -202,7 +202,7 @@ fn a_checkpoint_that_is_being_read_stays_until_it_has_been() {
     let (expected, mut content) = (device.content.clone(), Content::default());
     store
         .visit("cpu0", 3, |part, record, bytes| {
-            // Enough commits to make all of it obsolete, and to sweep everything that can be swept.
+            // Commit often enough to make the whole chain obsolete, and to sweep everything that can be swept.
             for _ in 0..3 {
                 commit(&store, &mut device, None);
             }
@@ -288,7 +288,7 @@ fn what_is_known_of_a_checkpoint_comes_back_with_counts() {
     );
     let mut expected = about(1);
     expected.types[0].actors = device.content.actors.len() as u64;
-    // Both ring pairs' timers, and what is queued.
+    // The count includes the timers and the queued messages of both ring pairs.
     let others = device.content.others.iter().flat_map(|(_, bytes)| checkpoint::records(bytes)).map(Result::unwrap);
     expected.types[0].messages =
         others.filter(|record| matches!(record, Record::Queued { .. } | Record::Timer { .. })).count() as u64;

@@ -71,7 +71,7 @@ fn log_and_values(disk: &InMemory) -> (Vec<Entry>, Vec<Entry>) {
     entries.partition(|(key, _)| key.starts_with(PAGE_KEY_PREFIX))
 }
 
-/// Opens a store with these entries, reads it, and replaces its content. Returns whether it was intact.
+/// Opens a store with these entries, reads it, and replaces its content. Returns whether the store was intact.
 fn is_read_and_written_again<'a>(entries: impl Iterator<Item = &'a Entry>) -> bool {
     let disk = Arc::new(InMemory::default());
     entries.for_each(|(key, value)| disk.put(key, value).unwrap());

@@ -1,4 +1,4 @@
-//! Checkpoints on a disk that fails, in simulation and for real.
+//! Tests of the checkpoint store, with simulated and real disk failures.
 
 extern crate ringhold_kernels as ringhold;
 

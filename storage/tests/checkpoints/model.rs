@@ -15,7 +15,7 @@ pub const RING_PAIRS: u32 = 2;
 pub const NAME: &str = "storage.test";
 const TYPE: TypeId = TypeId::of(NAME);
 
-/// Numbers that a seed determines.
+/// A seeded random number generator.
 pub struct Random(ChaCha8Rng);
 
 impl Random {
@@ -32,7 +32,7 @@ impl Random {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Content {
     pub actors: BTreeMap<u64, Vec<u8>>,
-    /// Everything else, as it was appended.
+    /// All records other than actors, as they were appended.
     pub others: Vec<(Part, Vec<u8>)>,
 }
 
@@ -83,7 +83,7 @@ impl Device {
         self.content.others.push((Part::Node, bytes));
     }
 
-    /// Writes the whole device, or what has changed, in pieces.
+    /// Writes the device's full state, or only its changes, in pieces of random size.
     pub fn write(&self, draft: &mut Draft, full: bool, random: &mut Random) -> Result<(), Error> {
         let whole: BTreeMap<u64, Option<Vec<u8>>>;
         let actors = if full {

@@ -1,4 +1,4 @@
-//! How the store keeps shards that move between devices.
+//! Tests the storage of shards that move between devices.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ fn an_adoption_is_whole_or_not_there_and_goes_when_it_is_forgotten() {
     store.put_adoption("cpu", 1, b"once more").unwrap();
     assert_eq!(store.adoptions_after("cpu", 0).unwrap(), [(1, b"once more".to_vec())]);
     store.put_adoption("cpu", 3, &large).unwrap();
-    // Its head is written last.
+    // An adoption's head is written last, so removing it simulates an interrupted write.
     let head = [&b"acpu\0"[..], &3u64.to_be_bytes(), &[0xff; 4]].concat();
     disk.remove(&head).unwrap();
     assert_eq!(numbers(&open(&disk), 0), [1]);

@@ -1,4 +1,4 @@
-//! Copies of a device's checkpoints on other disks: what they receive despite power failures on either side and lost calls.
+//! Tests replicas of a device's checkpoints on other disks, including power failures on either side and lost calls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ fn commit(store: &Checkpoints, device: &mut Device, base: Option<u64>, random: &
     Ok(device.epoch)
 }
 
-/// Sends all that a copy lacks, and returns what it has then.
+/// Brings a replica up to date, and returns its newest checkpoint.
 fn send(store: &Checkpoints, replica: &mut Replica, term: u64) -> Result<Option<Mark>, Error> {
     let has = replica.hear(term)?;
     for mut sending in store.lacks("cpu0", has)? {
@@ -45,7 +45,7 @@ fn stores() -> [(Arc<InMemory>, Checkpoints); 2] {
     })
 }
 
-/// Returns the epoch and the content of a copy's newest checkpoint.
+/// Returns the epoch and the content of a replica's newest checkpoint.
 fn newest(store: &Checkpoints) -> (u64, Content) {
     let epoch = store.latest(&replica_name(DEVICE)).unwrap().checkpoint.unwrap().epoch;
     (epoch, read(store, &replica_name(DEVICE), epoch).unwrap())
@@ -81,10 +81,11 @@ fn a_copy_is_brought_up_to_date_with_what_it_lacks_and_no_more() {
     send(&store, &mut replica, 1).unwrap();
     assert_eq!(newest(&there), (device.epoch, device.content.clone()));
 
-    // The copy's checkpoint is no longer in the chain, so the whole chain is sent: the snapshot, and the merged increments.
+    // The replica's checkpoint is no longer in the chain, so the whole chain is sent: the snapshot, and the merged
+    // increments.
     let behind = Some(Mark { epoch: 3, at_us: 3_000 });
     assert_eq!(store.lacks("cpu0", behind).unwrap().len(), 2);
-    // Copies are not listed as the store's own devices.
+    // Replicas are not listed as the store's own devices.
     assert_eq!((there.devices().len(), there.replicas()), (0, vec![DEVICE]));
     assert_eq!((replica_of(&name), replica_of("cpu0")), (Some(DEVICE), None));
     there.forget_replica(DEVICE).unwrap();
@@ -118,7 +119,8 @@ fn a_copy_may_have_a_checkpoint_before_the_device_has_it_durable() {
             assert!(store.lacks("cpu0", second).unwrap().is_empty());
             break;
         }
-        // It is never committed, so the copy reverts to the existing checkpoint. A transfer in progress can still finish.
+        // The checkpoint is never committed, so the replica reverts to the previous one. A transfer in progress can
+        // still finish.
         let mut late = store.lacks("cpu0", first).unwrap().remove(0);
         drop(written);
         store.begin("cpu1", 1, None).unwrap().commit(about(1)).unwrap();
@@ -185,7 +187,7 @@ fn one_who_ran_the_device_in_an_older_term_is_refused_for_ever() {
     send(&store, &mut replica, 3).unwrap();
     commit(&store, &mut device, Some(1), random).unwrap();
     let mut late = store.lacks("cpu0", replica.hear(3).unwrap()).unwrap();
-    // Another node begins to run the device, and has only asked what the copy has.
+    // Another node takes over the device. So far it has only queried the replica's position.
     replica.hear(4).unwrap();
     let piece = late[0].next(1 << 20).unwrap().unwrap();
     let refused = replica.take(3, piece.clone()).unwrap_err();
@@ -215,7 +217,8 @@ fn a_damaged_copy_is_made_anew_and_a_damaged_checkpoint_is_not_sent() {
         let _ = store.latest(name).unwrap();
     };
     damage(&disk, &there, &replica_name(DEVICE));
-    // While the copy is in use, the next checkpoint has no base. After a restart, the damage is detected.
+    // The open replica rejects the next increment, because its base is damaged. A reopened replica detects damage when
+    // it opens.
     commit(&store, &mut device, Some(3), random).unwrap();
     let mut next = store.lacks("cpu0", replica.hear(1).unwrap()).unwrap();
     let piece = next[0].next(1 << 20).unwrap().unwrap();
@@ -230,7 +233,7 @@ fn a_damaged_copy_is_made_anew_and_a_damaged_checkpoint_is_not_sent() {
 
     damage(&own, &store, "cpu0");
     assert!(matches!(store.lacks("cpu0", None), Err(Error::Damaged(_))));
-    // The next full checkpoint can be sent to every copy.
+    // The next full checkpoint can be sent to every replica.
     commit(&store, &mut device, None, random).unwrap();
     send(&store, &mut replica, 1).unwrap();
     assert_eq!(newest(&open(&disk, WELL).unwrap()), (5, device.content));
@@ -256,8 +259,8 @@ fn a_copy_follows_an_import() {
     assert_eq!(there.looked().len(), 1);
 }
 
-/// A device's node and a node with a copy may each fail at any point. Calls may be lost in either direction, delayed or
-/// duplicated. While the copy is in sync, the device commits only what the copy has.
+/// The device's node and the replica's node may each fail at any point. Calls may be lost in either direction, delayed
+/// or duplicated. While the replica is in sync, the device commits only checkpoints that the replica stores.
 #[test]
 fn while_a_copy_is_in_sync_it_has_all_that_is_committed() {
     let (mut crashes, mut lost, mut commits, mut entered) = ([0, 0], 0, 0, 0);
@@ -265,7 +268,7 @@ fn while_a_copy_is_in_sync_it_has_all_that_is_committed() {
         let random = &mut Random::new(seed);
         let disks = [Arc::new(InMemory::default()), Arc::new(InMemory::default())];
         let (mut device, mut contents) = (Device::default(), BTreeMap::new());
-        // The newest committed epoch, whether the copy is in sync, and the device's base.
+        // The newest committed epoch, whether the replica is in sync, and the device's base.
         let (mut committed, mut in_sync, mut base) = (None, false, None);
         let mut late: Vec<Piece> = Vec::new();
         let mut stores = [None, None];
@@ -328,7 +331,7 @@ fn while_a_copy_is_in_sync_it_has_all_that_is_committed() {
                                         late.push(piece);
                                         return Ok(());
                                     }
-                                    // The answer gets lost.
+                                    // The response is lost.
                                     1 => {
                                         lost += 1;
                                         replica.take(1, piece).map_err(|e| (1, e))?;
@@ -359,7 +362,7 @@ fn while_a_copy_is_in_sync_it_has_all_that_is_committed() {
                         entered += u32::from(!in_sync);
                         in_sync = true;
                     }
-                    // To commit without the copy, the device first marks it as out of sync.
+                    // To commit without the replica, the device first marks the replica as out of sync.
                     if !has_all && random.below(3) == 0 {
                         in_sync = false;
                     }
@@ -380,7 +383,7 @@ fn while_a_copy_is_in_sync_it_has_all_that_is_committed() {
                     }
                 }
             }
-            // The check opens the store, which is not allowed while it is in use.
+            // The check opens the store, so it can only run while the store is closed.
             if in_sync && stores[1].is_none() {
                 let store = open(&disks[1], WELL).unwrap();
                 let found = store.latest(&replica_name(DEVICE)).unwrap();
@@ -413,8 +416,8 @@ fn nothing_of_a_copy_is_left_when_it_is_forgotten() {
     assert!(Checkpoints::open(disk, Options::default()).unwrap().replicas().is_empty());
 }
 
-/// A device's own checkpoints become a copy in the same store, and a copy from another disk replaces an older one. Whenever the
-/// power fails, the next attempt gets everything.
+/// A device's own checkpoints become a replica in the same store, and a replica copied from another disk replaces an
+/// older one. After a power failure at any point, the next attempt copies everything.
 #[test]
 fn what_a_store_has_of_a_device_becomes_a_copy_of_it_whenever_that_is_interrupted() {
     let [(own_disk, store), (_, other)] = stores();

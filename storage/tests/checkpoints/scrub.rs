@@ -1,4 +1,4 @@
-//! Damage in a store that is in use is found and repaired.
+//! Tests that damage is found and repaired while the store is in use.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -40,7 +40,7 @@ impl Writer {
         (0..checkpoints).for_each(|number| self.commit(number == 0, 20, 100));
     }
 
-    /// Restarts the store, and returns whether it has everything that was committed.
+    /// Restarts the store, and returns whether it still contains everything that was committed.
     fn survives_restart(self, path: &Path) -> bool {
         drop(self.store);
         let Ok(blocks) = Reopening::open_from_disk(path) else { return false };
@@ -88,7 +88,7 @@ fn flip(file: &Path, at: u64) {
     overwrite(file, at, |byte| vec![byte ^ 4]);
 }
 
-/// This is why scrubbing reads and replaces the file itself.
+/// Shows why scrubbing must read and replace the file itself.
 #[test]
 fn sled_hides_a_flipped_bit_and_then_loses_even_a_later_full_checkpoint() {
     let (_directory, path) = scratch();

@@ -1,8 +1,8 @@
 //! Checks sled's files while the store is in use.
 //!
-//! Reading values is not enough. They may come from sled's cache or from the page cache. And sled replays its log when it opens:
-//! one damaged record, even an obsolete one, makes it drop the rest of that segment, or everything newer. So this module reads the
-//! files from the disk itself and checks every record.
+//! Reading values is not enough, because they may come from sled's cache or from the page cache. Also, sled replays its
+//! log when it opens: one damaged record, even an obsolete one, makes sled drop the rest of that segment, or everything
+//! newer. So this module reads the files directly from the disk and checks every record.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -23,7 +23,7 @@ use crate::blocks::{Checked, Error, hold};
 const READ_BYTES: usize = 256 << 10;
 /// The alignment that direct reads need.
 const ALIGNMENT_BYTES: usize = 4_096;
-/// How many times in a row a segment must end at the same place to count as damaged.
+/// The number of consecutive reads in which a segment must end early at the same offset to count as damaged.
 const READS: usize = 3;
 const PROBE_KEY: &[u8] = b"probe";
 
@@ -31,7 +31,7 @@ const PROBE_KEY: &[u8] = b"probe";
 pub(super) struct Baseline {
     /// The segments that sled had erased, and that have not been seen in use since.
     blank: Mutex<BTreeSet<u64>>,
-    /// sled's configuration and snapshot, with their checksums. It writes them only when it opens.
+    /// sled's configuration and snapshot files, with their checksums. sled writes them only when it opens.
     constant: Vec<(PathBuf, u32)>,
 }
 
@@ -57,8 +57,8 @@ impl Baseline {
 }
 
 impl Sled {
-    /// Checks one part of the files: part 0 is sled's small files, and each further part is a segment. Returns `None` after the
-    /// last part.
+    /// Checks one part of the files: part 0 is sled's small files, and each further part is a segment. Returns `None`
+    /// after the last part.
     pub(in crate::blocks) fn check(&self, part: u64) -> Result<Option<Checked>, Error> {
         if !self.is_in_place() {
             return Err(Error::Gone(self.path.clone()));
@@ -84,8 +84,9 @@ impl Sled {
         Ok(checked)
     }
 
-    /// A segment that is being written also ends early. But once another record has been flushed, such a segment ends at a
-    /// later place, and a damaged one does not.
+    /// Checks one segment. Both a damaged segment and one that is being written end early. But after another record has
+    /// been flushed, the valid part of a segment that is being written has grown, and that of a damaged segment has
+    /// not.
     fn check_segment(&self, index: u64) -> Result<Option<Checked>, Error> {
         let path = self.path.join("sled/db");
         let start = index * self.segment_bytes as u64;
@@ -134,8 +135,8 @@ pub(crate) fn unreadable(path: &Path, error: io::Error) -> Result<String, Error>
     }
 }
 
-/// Reads up to `length` bytes from the disk. Where the file system allows it, the page cache stays as it is: it may hold the
-/// last good copy.
+/// Reads up to `length` bytes from the disk. Leaves the page cache unchanged if the file system allows that, because
+/// the cache may hold the last good copy.
 pub(crate) fn read_uncached(path: &Path, start: u64, length: usize) -> io::Result<Vec<u8>> {
     let direct = rustix::fs::open(path, OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty());
     match direct.map_err(io::Error::from).and_then(|file| read_aligned(&file.into(), start, length)) {

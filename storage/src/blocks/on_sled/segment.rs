@@ -1,9 +1,10 @@
-//! Parses one segment of sled's log, to find out how much of it the next start would accept. Pure logic, without I/O.
+//! Parses one segment of sled's log, to find out how much of it sled would accept after a restart. Does no I/O.
 //!
-//! The format is that of sled 0.34 (`pagecache/logger.rs` and `serialization.rs`). A segment has a header and then records. The
-//! last record of a full segment is a *cap*, unless there is no room for one.
+//! The format is defined by sled 0.34 (`pagecache/logger.rs` and `serialization.rs`). A segment consists of a header
+//! and then records. The last record of a full segment is a *cap*, unless there is no room for one.
 
-/// The checksum, the segment's position in the log, and the position up to which the log was stable.
+/// The size of a segment's header: the checksum, the segment's position in the log, and the position up to which the
+/// log was stable.
 pub(super) const HEADER_BYTES: usize = 20;
 /// The longest header of a record. sled leaves a remainder of this size unused.
 const RECORD_HEADER_BYTES_MAX: usize = 32;
@@ -17,7 +18,8 @@ pub(super) enum Extent {
     Full,
     /// The header consists of zeros.
     Blank,
-    /// The bytes at `offset` are not valid: they are either damaged or not written yet. `number` counts the segments of the log.
+    /// The bytes at `offset` are not valid: they are either damaged or not written yet. `number` is the segment's
+    /// sequence number in the log.
     Until { number: Option<u64>, offset: usize },
 }
 

@@ -1,8 +1,9 @@
-//! Replaces damaged files by new ones, while the store is in use.
+//! Replaces damaged files with new ones while the store is in use.
 //!
-//! Writing a value again does not repair sled's log, because the next start may drop everything behind the damage. So all
-//! readable values are copied into a new store in `rewrite/`, then the values that changed meanwhile. Other calls wait only for
-//! the last of these changes, and for the exchange of the two directories, which is atomic.
+//! Writing a value again does not repair sled's log, because after a restart sled may drop everything that follows the
+//! damage. So all readable values are copied into a new store in `rewrite/`, followed by the values that changed
+//! meanwhile. Other calls block only while the last of these changes are copied and the two directories are atomically
+//! exchanged.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -19,13 +20,13 @@ use crate::blocks::on_sled::{Sled, damaged, io_at};
 use crate::blocks::{Blocks, Error, hold};
 
 const DIRECTORY: &str = "rewrite";
-/// The space that must stay free for commits, beside a second copy of the files.
+/// The disk space that must stay free for commits, in addition to a second copy of the files.
 const SPARE_BYTES: u64 = 32 << 20;
-/// Changes are copied in rounds, until one has at most this many keys, or until the last round.
+/// Changes are copied in rounds, until a round has at most this many keys or `ROUNDS_MAX` is reached.
 const LAST_CHANGES_MAX: usize = 64;
 const ROUNDS_MAX: usize = 8;
 
-/// A copy of a store that is about to replace it. Dropping it leaves the store as it was.
+/// A copy of a store that is about to replace the original. Dropping the copy leaves the store unchanged.
 pub(crate) struct Rewrite<'a> {
     /// Declared first, so that it is closed before its directory is removed.
     new: Sled,
@@ -48,8 +49,8 @@ struct Tracking<'a> {
 }
 
 impl Reopening {
-    /// Copies all readable values. After a key that cannot be read, it continues at the next of the `landmarks`. `progress`
-    /// receives the bytes done, and may sleep. One rewrite may run at a time.
+    /// Copies all readable values. After an unreadable key, continues at the next key in `landmarks`. `progress`
+    /// receives the number of bytes copied, and may sleep. Only one rewrite may run at a time.
     pub(crate) fn rewrite(
         &self,
         landmarks: impl FnOnce() -> BTreeSet<Vec<u8>>,
@@ -65,7 +66,8 @@ impl Reopening {
         let directory = self.path.join(DIRECTORY);
         let mut rewrite = Rewrite { new: Sled::open(&directory)?, tracking, has_gaps: false };
         rewrite.copy_all(landmarks, progress)?;
-        // sled replays what was written since it last opened. That happens now, and not while other calls wait.
+        // Opening replays everything written since sled last opened. Do that now, rather than while other calls are
+        // blocked.
         rewrite.new.sync()?;
         drop(rewrite.new);
         rewrite.new = Sled::open(&directory)?;
@@ -133,7 +135,7 @@ impl<'a> Rewrite<'a> {
         }
         if self.has_gaps {
             let known = known.ok_or_else(|| damaged(&store.path, "some values cannot be read any more".into()))?;
-            // After a failed write, sled refuses to read intact values too. Then this fails.
+            // After a failed write, sled also refuses to read intact values. This sync fails in that case.
             old.sync()?;
             known.iter().try_for_each(|(key, value)| self.new.put(key, value))?;
         }
@@ -154,8 +156,8 @@ impl<'a> Rewrite<'a> {
 }
 
 impl Tracking<'_> {
-    /// Reads from the old files, and returns `None` for damage. A failure does not close the store, as it does elsewhere:
-    /// reopening a damaged store loses what is only in its cache.
+    /// Reads from the old files, and returns `None` for damage. Unlike other reads, a failure does not close the store,
+    /// because reopening a damaged store loses the data that exists only in its cache.
     fn read<T>(&self, read: impl FnOnce(&Sled) -> Result<T, Error>) -> Result<Option<T>, Error> {
         let current = self.store.sled.read().unwrap_or_else(PoisonError::into_inner);
         readable(read(self.unchanged(&current)?))
@@ -175,7 +177,7 @@ impl Tracking<'_> {
 impl Drop for Tracking<'_> {
     fn drop(&mut self) {
         *hold(&self.store.changed) = None;
-        // The next rewrite, or the next start, tries again.
+        // If this fails, the next rewrite or the next start tries again.
         let _ = remove_leftovers(&self.store.path);
     }
 }
