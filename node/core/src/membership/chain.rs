@@ -1,4 +1,4 @@
-//! What chains of checkpoints have in common, whether of the node's own devices or replicas.
+//! Background compaction and other logic shared by the checkpoint chains of local devices and of replicas.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -8,17 +8,19 @@ use ringhold_cluster::jobs::Jobs;
 use ringhold_storage::checkpoints::{About, Checkpoints};
 use tokio::time::{Instant, sleep};
 
-/// How much of a chain is compacted before the disk is left to other jobs for a while.
+/// The number of bytes compacted before the compaction pauses to leave the disk to other jobs.
 const COMPACT_BYTES: u64 = 1 << 20;
-/// The shortest pause between two compactions of a chain. Without it, a small state would be rewritten many times a second.
+/// The shortest pause between two compactions of a chain. Without it, a small state would be rewritten many times a
+/// second.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest pause, which bounds the growth of the log.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// The pause is this many times as long as the compaction before it. Under full load, compactions then take a sixth of a core.
+/// The pause is this many times as long as the preceding compaction. Under full load, compactions then use a sixth of a
+/// core.
 const PAUSE_FACTOR: u32 = 2;
 
-/// Returns the number of the last adoption that a checkpoint covers, or 0 if it was written by an older build, which did not
-/// record it.
+/// Returns the number of the last adoption that a checkpoint covers, or 0 if it was written by an older build, which
+/// did not record it.
 pub fn adopted(about: &About) -> u64 {
     about.node.first_chunk().map_or(0, |number| u64::from_le_bytes(*number))
 }
@@ -32,7 +34,7 @@ pub struct Compactor {
     postponements: AtomicUsize,
 }
 
-/// While this exists, a chain is compacted only if that is overdue.
+/// A guard that postpones compaction. While it exists, the chain is compacted only when overdue.
 pub struct Postponement<'a>(&'a Compactor);
 
 impl Compactor {
@@ -68,7 +70,7 @@ impl Compactor {
     }
 
     fn compact(&self) {
-        // Half of the time is left to commits.
+        // Sleep for half of the time, to leave the disk to commits.
         let (mut rested, mut began) = (0, Instant::now());
         let mut progress = |done: u64| {
             if done - rested >= COMPACT_BYTES {

@@ -1,24 +1,24 @@
 //! Decides when a device waits for a replica that is catching up. Pure logic, without I/O.
 //!
-//! A replica that lacks much receives it in rounds, while the device goes on. Each round sends what there is when it begins;
-//! what the device commits meanwhile is left for the next one. If checkpoints are made faster than they are sent, the replica
-//! would never catch up, and never be in sync. So in the end the device waits for about as long as the last round took: it
-//! commits nothing that the replica lacks.
+//! A replica that is far behind catches up in rounds while the device keeps running. Each round sends the checkpoints
+//! that exist when it begins, and leaves later commits for the next round. If checkpoints are created faster than they
+//! are sent, the replica would never get in sync. So the device eventually waits for the replica, for about as long as
+//! the last round took: during that time it commits nothing that the replica does not store.
 
 use std::time::Duration;
 
 /// A device always waits for a replica whose last round took no longer than this.
 const BRIEF: Duration = Duration::from_millis(100);
 
-/// The rounds in which a replica catches up.
+/// Tracks the duration of a replica's catch-up rounds.
 #[derive(Default)]
 pub struct CatchUp {
     last: Option<Duration>,
 }
 
 impl CatchUp {
-    /// Records a round that took this long and left the replica behind again. Returns whether the device is to wait for the
-    /// next one: because that will be short, or because the rounds no longer get shorter.
+    /// Records the duration of a round after which the replica was still behind. Returns whether the device should wait
+    /// for the next round: either because that round will be short, or because the rounds no longer get shorter.
     pub fn ended(&mut self, took: Duration) -> bool {
         let is_no_shorter = self.last.is_some_and(|last| took >= last);
         self.last = Some(took);
@@ -30,7 +30,7 @@ impl CatchUp {
 mod tests {
     use super::*;
 
-    /// Returns the first of these rounds, given in milliseconds, after which the device waits.
+    /// Returns the index of the first round after which the device waits. Durations are in milliseconds.
     fn waits_after(rounds: &[u64]) -> Option<usize> {
         let mut known = CatchUp::default();
         rounds.iter().position(|took| known.ended(Duration::from_millis(*took)))

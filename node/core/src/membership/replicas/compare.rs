@@ -1,4 +1,5 @@
-//! Before a device starts, its node compares its copy with those of the other in-sync nodes. `position.rs` has the rules.
+//! Compares this node's copy of a device with the copies on the other in-sync nodes, before the device starts. The
+//! rules are in `position.rs`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,18 +18,18 @@ use crate::membership::calls::call;
 use crate::membership::protocol::{Message, Reply};
 use crate::runtime::failpoint::Failpoint;
 
-/// How long a node may take to check its copy, or to read a part of it. A node that is down is noticed sooner.
+/// The time that a node may take to check its copy or to read a part of it. A node that is down is detected sooner.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long nodes that are restarted together may be apart. A node that is silent for longer counts as down.
+/// The allowed delay between nodes that are restarted together. A node that is silent for longer counts as down.
 const OVERDUE_AFTER: Duration = Duration::from_secs(2);
 
-/// The comparison of the copies of one device in one term. It keeps the answers between attempts.
+/// The comparison of the copies of one device in one term. Responses are cached between attempts.
 pub struct Comparison {
     device: DeviceNumber,
     term: u64,
     began: Instant,
     own: Option<Position>,
-    /// The positions of intact copies. Nodes with damaged ones are asked again.
+    /// The positions reported by other nodes. Nodes with damaged copies are queried again on each attempt.
     answers: BTreeMap<NodeNumber, Position>,
     /// Whether an operator has accepted a loss.
     is_accepted: bool,
@@ -37,7 +38,7 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Returns the comparison for a device in its present term, and begins one if there is none.
+    /// Returns the comparison for a device in its current term, and begins one if there is none.
     pub fn of<'a>(
         all: &'a mut BTreeMap<DeviceNumber, Comparison>,
         state: &State,
@@ -57,10 +58,10 @@ impl Comparison {
         all.entry(device).or_insert_with(new)
     }
 
-    /// Returns the node that has the copy to start from. If that is this node, its copy is ready to be used.
+    /// Returns the node that stores the copy to start from. If that is this node, its copy is ready for use.
     ///
     /// # Errors
-    /// The reason for the wait, worded to follow "waits for". Try again later.
+    /// If no copy can be chosen yet; retry later. The error is the reason, worded to follow "waits for".
     pub async fn best(&mut self, cluster: &Cluster, state: &State) -> Result<NodeNumber, String> {
         let (own, device) = (cluster.number(), &state.devices[&self.device]);
         if self.is_kept {
@@ -69,7 +70,8 @@ impl Comparison {
         let others: Vec<NodeNumber> = device.in_sync.iter().copied().filter(|node| *node != own).collect();
         self.answers.retain(|node, answer| others.contains(node) && answer.damage.is_none());
         let mut asks = JoinSet::new();
-        // A node that has just started needs the answers in any case, and all nodes can read their disks at the same time.
+        // A node that has just started always needs the responses, so query early: all nodes then read their disks in
+        // parallel.
         let mut is_asked = !device.adopted;
         if is_asked {
             self.ask(cluster, state, &others, &mut asks);
@@ -87,7 +89,8 @@ impl Comparison {
                 Patience::None
             };
             let mut best = position::choose((own, &position), &self.answers, others.len(), patience);
-            // Nodes of earlier releases neither confirm nor send copies, so a device that fails over cannot rely on that.
+            // Nodes of earlier releases neither confirm nor send copies, so a device that fails over must trust an
+            // intact local copy.
             let looks_good = position.mark().is_some() && position.damage.is_none();
             if device.adopted && looks_good && state.version() < Some(COPIES_SINCE) {
                 best = Some(own);
@@ -131,14 +134,15 @@ impl Comparison {
         Ok(best)
     }
 
-    /// Makes this node's copy of a device that has failed over to it the best one, by fetching what it lacks if necessary.
+    /// Ensures that this node stores the best copy of a device that has failed over to it, and fetches any missing
+    /// data.
     ///
     /// # Errors
     /// As for [`Comparison::best`].
     pub async fn repair(&mut self, cluster: &Cluster, state: &State) -> Result<(), String> {
         let best = self.best(cluster, state).await?;
         let Some(held) = cluster.options.held.as_ref().filter(|_| best != cluster.number()) else { return Ok(()) };
-        // Whatever happens, both copies have to be read again.
+        // Whether or not the fetch succeeds, both copies have to be read again.
         self.own = None;
         self.answers.remove(&best);
         let (device, term, name) = (self.device, self.term, &state.nodes[&best].name);
@@ -161,7 +165,7 @@ impl Comparison {
         Ok(())
     }
 
-    /// Asks the nodes whose positions are not known.
+    /// Queries the nodes whose positions are unknown.
     fn ask(
         &self,
         cluster: &Cluster,
@@ -200,7 +204,8 @@ impl Comparison {
         Ok(self.own.insert(position).clone())
     }
 
-    /// Returns the best copy that is left if an operator has accepted the loss, or else explains the wait.
+    /// Returns the node with the best remaining copy if an operator has accepted the loss. Otherwise returns the reason
+    /// for waiting.
     async fn without_good_copy(
         &mut self,
         cluster: &Cluster,

@@ -1,4 +1,4 @@
-//! Receives what this node's copy of a device lacks, from a node that has a better one.
+//! Repairs this node's copy of a device by receiving the missing data from a node with a better copy.
 
 use ringhold_cluster::state::DeviceNumber;
 use ringhold_storage::checkpoints::{Checkpoints, Error, Item, Mark, Replica, Taken, replica_name};
@@ -10,7 +10,7 @@ pub struct Fetching {
     term: u64,
     replica: Replica,
     has: Option<Mark>,
-    /// The adoptions that have arrived. They replace those of the copy once the checkpoints are complete.
+    /// The adoptions received so far. They replace the copy's adoptions once the checkpoints are complete.
     adoptions: Vec<(u64, Vec<u8>)>,
 }
 
@@ -21,7 +21,8 @@ impl Fetching {
         Ok(Fetching { store, device, term, replica, has, adoptions: Vec::new() })
     }
 
-    /// Returns the epoch and the time of the checkpoint that the copy had at the beginning, or `None` if it needs everything.
+    /// Returns the epoch and the time of the copy's newest checkpoint when the repair began, or `None` if everything
+    /// must be fetched.
     pub fn has(&self) -> Option<(u64, u64)> {
         self.has.map(|mark| (mark.epoch, mark.at_us))
     }

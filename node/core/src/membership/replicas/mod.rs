@@ -1,18 +1,24 @@
 //! Replicates devices' checkpoints to other nodes.
 //!
-//! The cluster agrees on which nodes are to have copies of a device's checkpoints (its *replicas*), and which of these are
-//! *in sync*: a checkpoint is committed once it is durable on all of those. The node that runs the device sends each replica what
-//! it lacks, and proposes changes to the in-sync replicas. One that has everything is added. One that does not answer is
-//! removed, and only once the cluster has agreed on that does anything commit without it. So an in-sync replica has everything
-//! committed, whatever has failed since, unless its disk has lost data. So before a device starts, its node compares the in-sync
-//! copies. No replica is removed if fewer than `min_copies` would be left: then commits wait.
+//! The cluster agrees on which nodes should store a device's checkpoints (its *replicas*), and which of these are *in
+//! sync*: a checkpoint is committed once it is durable on all in-sync replicas. A *copy* is any node's set of the
+//! device's checkpoints: a replica, or the checkpoints on the device's own node.
+//!
+//! The node that runs the device sends each replica its missing data, and proposes changes to the in-sync set. A
+//! replica that has caught up is added. A replica that does not respond is removed, and nothing commits without it
+//! until the cluster has agreed on the removal. A replica is not removed if fewer than `min_copies` would be left;
+//! commits wait instead.
+//!
+//! An in-sync replica therefore stores all committed data after any failure, unless its disk has lost data. To detect
+//! such a loss, a device's node compares the in-sync copies before the device starts.
 //!
 //! | | file |
 //! |---|---|
-//! | the device's node: what is sent, and which replicas a commit waits for | `replicator.rs`, `replicator/send.rs`, `progress.rs` |
+//! | the device's node: sending, and the replicas that a commit waits for | `replicator.rs`, `replicator/`,
+//! `progress.rs` |
 //! | when a commit waits for a replica that is not in sync yet | `catch_up.rs` |
-//! | the replica's node: what is stored, and what is refused | `store.rs` |
-//! | which copy a device starts from, and how a worse one is repaired | `position.rs`, `compare.rs`, `fetch.rs` |
+//! | the replica's node: storing data, and rejecting stale requests | `store.rs` |
+//! | choosing the copy to start from, and repairing a worse copy | `position.rs`, `compare.rs`, `fetch.rs` |
 
 mod catch_up;
 mod compare;
@@ -30,15 +36,15 @@ use position::Position;
 pub use replicator::{NotReplicated, Replicator};
 pub use store::ReplicaStore;
 
-/// What a device's node sends to a replica.
+/// A request from a device's node to a replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ReplicaRequest {
-    /// Asks for the newest checkpoint of the copy.
+    /// Asks for the replica's newest checkpoint.
     Newest,
-    /// A [`Piece`](ringhold_storage::checkpoints::Piece) of a checkpoint that the copy lacks.
+    /// A [`Piece`](ringhold_storage::checkpoints::Piece) of a checkpoint that the replica is missing.
     Piece(#[serde(with = "serde_bytes")] Vec<u8>),
-    /// A part of an adoption: shards that have moved to the device since its last checkpoint. These `bytes` begin at offset
-    /// `from`, of `total`.
+    /// A part of an adoption: shards that have moved to the device since its last checkpoint. `bytes` begins at offset
+    /// `from` of the adoption, whose size is `total`.
     Adoption {
         number: u64,
         total: u64,
@@ -46,19 +52,20 @@ pub enum ReplicaRequest {
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
     },
-    /// Confirms that a copy whose newest checkpoint is this one has everything. This request and the following ones are sent only to
-    /// nodes that read version 4 of the agreed state.
+    /// Confirms that the replica is up to date if its newest checkpoint is the given one. This request and the
+    /// following ones are sent only to nodes that support version 4 of the agreed state.
     Confirm(Option<(u64, u64)>),
     /// Asks the node to check its copy, and to report its [`Position`].
     Position,
-    /// Asks for what a copy lacks whose newest checkpoint is `has`. The items are counted from 0, and asked for in order.
+    /// Asks for one item of the data missing from a copy whose newest checkpoint is `has`. Items are numbered from 0,
+    /// and must be requested in order.
     Fetch { has: Option<(u64, u64)>, item: u64 },
 }
 
-/// The answer to an [`ReplicaRequest`].
+/// The response to a [`ReplicaRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaResponse {
-    /// The epoch of the copy's newest checkpoint, and the time of its cut. What the copy lacks is to be sent.
+    /// The epoch of the replica's newest checkpoint, and the time of its cut. The sender should continue from there.
     Has(Option<(u64, u64)>),
     /// The piece was accepted, and the next one is expected.
     Some,

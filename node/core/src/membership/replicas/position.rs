@@ -1,10 +1,13 @@
-//! How far a node's copy of a device has got, and the choice of the copy that a device starts from. The choice is pure logic.
+//! The position of a node's copy of a device, and the choice of the copy that a device starts from. The choice does no
+//! I/O.
 //!
-//! Every in-sync node *had* everything that was committed. But a disk can lose data without a trace, for example when a virtual
-//! machine is restored from a snapshot. So a copy is not trusted merely because its node is in sync. A device may start once
+//! Every in-sync node once stored all committed data. But a disk can lose data silently, for example when a virtual
+//! machine is restored from a snapshot. So a copy is not trusted merely because its node is in sync. A device may start
+//! once
 //!
-//! - one copy is *confirmed*: its node has been running since the device's node found the copy up to date, and it is unchanged; or
-//! - all in-sync nodes have answered, and one copy shows no damage; or
+//! - one copy is *confirmed*: the device's node found it up to date, its node has not restarted since, and the copy is
+//!   unchanged; or
+//! - all in-sync nodes have responded, and one copy shows no damage; or
 //! - two copies show no damage, and the other nodes stay silent. One bad disk cannot have affected both.
 //!
 //! The newest copy wins. It may include a checkpoint that was never acknowledged, which is harmless.
@@ -22,7 +25,8 @@ use crate::membership::chain::adopted;
 pub struct Position {
     /// The epoch and the time of the newest checkpoint that is intact.
     pub checkpoint: Option<(u64, u64)>,
-    /// The number of the newest adoption, and how many follow the checkpoint. `None` if one of those is damaged.
+    /// The number of the newest adoption, and the count of adoptions that follow the checkpoint. `None` if one of them
+    /// is damaged.
     pub adoptions: Option<(u64, u32)>,
     /// The evidence that the copy may have lost data.
     pub damage: Option<String>,
@@ -30,15 +34,15 @@ pub struct Position {
 }
 
 impl Position {
-    /// Returns the position of a copy that holds this checkpoint, and no adoption as far as is known.
+    /// Returns the position of a copy with this checkpoint and no known adoptions.
     pub fn at(checkpoint: Option<(u64, u64)>) -> Position {
         Position { checkpoint, adoptions: Some((0, 0)), ..Position::default() }
     }
 
-    /// Reads and checks every byte of the copy with this name, after removing what an interrupted commit has left.
+    /// Reads and checks every byte of the copy with this name, after removing the remains of an interrupted commit.
     ///
     /// # Errors
-    /// If the disk fails. Damage is no error.
+    /// If the disk fails. Damage is reported in the position, not as an error.
     pub fn read(store: &Checkpoints, name: &str) -> Result<Position, Error> {
         store.forget_torn(name)?;
         let found = store.latest(name)?;
@@ -61,7 +65,7 @@ impl Position {
         self.checkpoint.map(|(epoch, at_us)| Mark { epoch, at_us })
     }
 
-    /// Orders copies: the greatest is the newest. A copy with a damaged adoption comes last.
+    /// Returns a key for ordering copies: the greatest is the newest. A copy with a damaged adoption ranks lowest.
     pub fn rank(&self) -> impl Ord + use<> {
         self.adoptions.map(|adoptions| (self.checkpoint, adoptions))
     }
@@ -71,19 +75,19 @@ impl Position {
     }
 }
 
-/// How long the choice may wait for more answers.
+/// How long the choice may wait for more responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patience {
-    /// The nodes have only just been asked.
+    /// The nodes have only just been queried.
     Waiting,
-    /// Nodes that have not answered by now count as down.
+    /// Nodes that have not responded by now count as down.
     Overdue,
-    /// The best copy is to be used, even if it lacks committed data.
+    /// Use the best available copy, even if it is missing committed data.
     None,
 }
 
-/// Returns the node whose copy the device starts from, or `None` if that copy may be on a node that has not answered. `others` has
-/// the answers, out of `asked` other in-sync nodes.
+/// Returns the node whose copy the device starts from, or `None` if that copy may be on a node that has not responded.
+/// `others` contains the responses so far, out of `asked` other in-sync nodes.
 pub fn choose(
     (own, position): (NodeNumber, &Position),
     others: &BTreeMap<NodeNumber, Position>,
@@ -131,7 +135,7 @@ mod tests {
         Position { is_confirmed: true, ..at(epoch) }
     }
 
-    /// This is node 1. The other nodes are 2 and so on, and `None` has not answered.
+    /// Chooses as node 1. The other nodes are numbered from 2, and `None` means that a node has not responded.
     fn chosen(own: Position, others: &[Option<Position>], patience: Patience) -> Option<NodeNumber> {
         let answers = (2..).zip(others).filter_map(|(node, answer)| Some((node, answer.clone()?))).collect();
         choose((1, &own), &answers, others.len(), patience)

@@ -1,4 +1,4 @@
-//! What the node that runs a device knows about its replicas.
+//! The replication progress of a device's replicas, as tracked by the node that runs the device.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -7,23 +7,25 @@ use std::time::Duration;
 use ringhold_cluster::state::{Device, NodeNumber, State};
 use ringhold_storage::checkpoints::Mark;
 
-/// The state of all replicas, and what they are to have.
+/// The state of all replicas, and the data that they should store.
 #[derive(Default)]
 pub struct ReplicaProgress {
-    /// Why the newest checkpoint cannot be read to be sent, if that fails.
+    /// The error from reading the newest checkpoint for sending, if that failed.
     pub unreadable: Option<String>,
-    /// How many adoptions there have been: shards that moved to the device since its last checkpoint.
+    /// The number of adoptions so far. An adoption contains shards that moved to the device since its last checkpoint.
     pub adoptions: u64,
     /// The number and content of the newest adoption, while it is being made durable here.
     pub adopting: (u64, Weak<Vec<u8>>),
-    /// The checkpoint that was last sent before it was durable here, until a commit waits for the replicas.
+    /// The last checkpoint whose sending began before it was durable here. Cleared when a commit waits for the
+    /// replicas.
     pub ahead: Option<Mark>,
     pub copies: BTreeMap<NodeNumber, ReplicaState>,
 }
 
 impl ReplicaProgress {
-    /// Returns whether a replica has a checkpoint that was refused by the disk here, where this is the newest one. It contains all
-    /// that is committed, and nothing that was held for it has been released, so the device can go on from either.
+    /// Returns whether a replica's newest checkpoint, `has`, is one that the local disk failed to store. `newest` is
+    /// the newest local checkpoint. The replica's checkpoint contains all committed data, and no output held for it has
+    /// been released, so the device can continue from either checkpoint.
     pub fn is_ahead(&self, has: Option<Mark>, newest: Option<Mark>) -> bool {
         has > newest && has == self.ahead
     }
@@ -32,50 +34,53 @@ impl ReplicaProgress {
 /// The state of one replica.
 #[derive(Default)]
 pub struct ReplicaState {
-    /// The incarnation of its node that reported the following.
+    /// The incarnation of the replica's node that reported the following fields.
     pub run: Option<u64>,
-    /// The newest checkpoint that it has reported.
+    /// The newest checkpoint that the replica has reported.
     pub has: Option<Mark>,
-    /// The same, but not cleared when the replica has to be asked again.
+    /// Like `has`, but not cleared when the replica has to be queried again.
     pub had: Option<Mark>,
-    /// The count of adoptions when it last had all of them.
+    /// The count of adoptions when the replica last stored all of them.
     pub adopted: Option<u64>,
-    /// Set when this replica was proposed as in sync: the count of changes to the in-sync set at that time. Until the set
-    /// changes once more, the replica may be in it.
+    /// Set when this replica was proposed as in sync: the count of changes to the in-sync set at that time. Until the
+    /// set changes again, the replica may be a member.
     pub entering: Option<u64>,
-    /// Set when commits wait for this replica to catch up, because it lacks little: how often its node had been given up at
-    /// that time. If the node is given up again, commits no longer wait.
+    /// Set when commits wait for this replica because it has almost caught up: the number of times that its node had
+    /// been declared dead by then. If the node is declared dead again, commits stop waiting.
     pub awaited: Option<u64>,
-    /// Why it does not have the newest checkpoint.
+    /// The reason why the replica does not store the newest checkpoint.
     pub why: String,
-    /// How long its next answer may take, unless commits wait for it needlessly.
+    /// The timeout for the replica's next response. Not used while the replica delays commits that could continue
+    /// without it.
     pub patience: Duration,
 }
 
 impl ReplicaState {
-    /// Forgets what the replica reported if its node has restarted: then it has to be asked again.
+    /// Records the incarnation of the replica's node. After a restart, clears the reported position, so that the
+    /// replica is queried again.
     pub fn is_of(&mut self, run: Option<u64>) {
         if self.run != run {
             (self.run, self.has, self.adopted) = (run, None, None);
         }
     }
 
-    /// Records the newest checkpoint that the replica has.
+    /// Records the newest checkpoint that the replica has reported.
     pub fn says(&mut self, has: Option<Mark>) {
         (self.has, self.had) = (has, has);
     }
 
-    /// Records how long a request took, or waited without an answer. The next one may take twice as long, up to `max`.
+    /// Records how long a request took, or waited without a response. The next request may take twice as long, up to
+    /// `max`.
     pub fn took(&mut self, took: Duration, max: Duration) {
         self.patience = (2 * took).max(self.patience * 3 / 4).min(max);
     }
 
-    /// Returns whether the replica has lost data, if this is the newest checkpoint that it has.
+    /// Returns whether the replica has lost data, given that it now reports `has` as its newest checkpoint.
     pub fn has_lost(&self, has: Option<Mark>) -> bool {
         has < self.had
     }
 
-    /// Returns whether the replica has everything.
+    /// Returns whether the replica stores the newest checkpoint and all adoptions.
     pub fn is_whole(&self, newest: Option<Mark>, adoptions: u64) -> bool {
         self.has == newest && self.adopted == Some(adoptions)
     }

@@ -1,4 +1,4 @@
-//! Follows a device's replicas: decides which of them are in sync, and which a commit waits for. `send.rs` transfers the data.
+//! Tracks a device's replicas: decides which are in sync, and which a commit waits for. `send.rs` transfers the data.
 
 mod send;
 
@@ -23,21 +23,21 @@ use super::progress::{ReplicaProgress, ReplicaState};
 use crate::runtime::failpoint::Failpoint;
 use send::CopyError;
 
-/// A replica that has not answered for this long is removed from the in-sync replicas.
+/// A replica that has not responded for this long is removed from the in-sync set.
 const SILENT_MAX: Duration = Duration::from_secs(2);
-/// How long the cluster may take to agree on the in-sync replicas until it is asked again.
+/// The timeout for a proposal to change the in-sync set. After the timeout, the proposal is retried.
 const AGREE_LIMIT: Duration = Duration::from_secs(3);
 /// The pauses between attempts.
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(20), longest: Duration::from_millis(500) };
-/// A replica that was removed stays out of sync for at least this long, so that commits do not wait each time for a disk that
-/// is slow now and then.
+/// A removed replica stays out of sync for at least this long, so that an intermittently slow disk does not delay
+/// commits again and again.
 const OUT_MIN: Duration = Duration::from_secs(2);
 /// How long a node that is stopping waits for replicas while it has no lease, or there is no leader.
 const ALONE_LIMIT: Duration = Duration::from_secs(1);
-/// After how long a commit says what it waits for.
+/// A commit that has waited this long reports the reason.
 const SAY_AFTER: Duration = Duration::from_millis(500);
 
-/// The replicas of one device. Shared by its checkpointer and the task that sends.
+/// Replicates the checkpoints of one device. Shared by the device's checkpointer and the sending task.
 pub struct Replicator {
     cluster: Arc<Cluster>,
     device: DeviceNumber,
@@ -57,16 +57,16 @@ pub struct Replicator {
     pub compactor: Arc<Compactor>,
 }
 
-/// Why a checkpoint is not on every in-sync replica.
+/// The reason why a checkpoint is not on every in-sync replica.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotReplicated {
     /// The device has to make a full checkpoint.
     #[error("the checkpoints to replicate cannot be read: {0}")]
     Unreadable(String),
-    /// The device was retired, so nothing of it has to be kept.
+    /// The device was retired, so its data need not be kept.
     #[error("the device was retired")]
     Gone,
-    /// The node is stopping, and no quorum answers it, or too few replicas are left.
+    /// The node is stopping, and either cannot reach a quorum or has too few replicas left.
     #[error("it is only on this node's disk: {0}")]
     Alone(String),
 }
@@ -89,11 +89,12 @@ impl Replicator {
         self.cluster.state().version() >= Some(COPIES_SINCE)
     }
 
-    /// Resolves once every in-sync replica has the device's newest checkpoint, which is already durable here. If that takes
-    /// long, `say` is told what it waits for.
+    /// Resolves once every in-sync replica stores the device's newest checkpoint, which must already be durable here.
+    /// If that takes long, `say` is called with the reason.
     ///
     /// # Errors
-    /// The checkpoint cannot be read back, the device was retired, or the node is stopping and cannot reach a majority.
+    /// If the checkpoint cannot be read back, the device was retired, or the node is stopping and cannot reach a quorum
+    /// or enough replicas.
     pub async fn copied(&self, say: impl Fn(String)) -> Result<(), NotReplicated> {
         let control = self.cluster.control();
         let (began, mut said, mut alone) = (Instant::now(), String::new(), None);
@@ -114,7 +115,7 @@ impl Replicator {
             if let Some(unreadable) = self.known.lock().unreadable.clone() {
                 return Err(NotReplicated::Unreadable(unreadable));
             }
-            // Without a majority the device cannot fail over either, so this node's disk is what counts.
+            // Without a quorum the device cannot fail over either, so this node's disk remains authoritative.
             let has_majority = self.cluster.lease().is_some_and(|lease| lease.holds()) && control.leader().is_some();
             alone = match has_majority && !self.has_too_few(&self.cluster.state()) {
                 true => None,
@@ -137,8 +138,8 @@ impl Replicator {
         }
     }
 
-    /// Marks the node as stopping: from now on, commits do not wait for unreachable replicas if the cluster cannot agree to
-    /// remove them.
+    /// Marks the node as stopping: from now on, commits do not wait for unreachable replicas if the cluster cannot
+    /// agree to remove them.
     pub fn end(&self) {
         self.ending.store(true, SeqCst);
     }
@@ -159,8 +160,8 @@ impl Replicator {
         self.copied(|why| tracing::warn!(device = self.name, "shards that migrate here wait: {why}")).await
     }
 
-    /// Starts sending replicas what is being written, while it is made durable here, so that [`Replicator::copied`] has less to
-    /// wait for.
+    /// Starts sending the pending checkpoint to the replicas while it is made durable here, which shortens the wait in
+    /// [`Replicator::copied`].
     pub fn begin(&self) {
         let newest = self.newest();
         self.known.lock().ahead = newest;
@@ -172,7 +173,7 @@ impl Replicator {
         self.store.newest_written(&self.name)
     }
 
-    /// Returns why the newest checkpoint is not committed, if it is not.
+    /// Returns the reason why the newest checkpoint is not committed yet, or `None` if it is committed.
     fn lacking(&self) -> Option<String> {
         let state = self.cluster.state();
         let own = self.cluster.number();
@@ -200,15 +201,15 @@ impl Replicator {
             })
     }
 
-    /// Returns how many in-sync copies a commit needs. Without `committed` types no reply depends on a disk, and checkpoints go on
-    /// with the copies that there are.
+    /// Returns the number of in-sync copies that a commit needs. Without `committed` types, no reply depends on a disk,
+    /// so checkpoints continue with the available copies.
     fn min_copies(&self, state: &State) -> usize {
         let mut copies = if self.cluster.options.committed.is_empty() { 1 } else { state.min_copies() };
         failpoint!(Failpoint::IgnoresMinCopies => copies = 1);
         copies
     }
 
-    /// Returns whether fewer in-sync nodes answer than a commit needs.
+    /// Returns whether fewer in-sync nodes respond than a commit needs.
     fn has_too_few(&self, state: &State) -> bool {
         let Some(device) = state.devices.get(&self.device) else { return false };
         let known = self.known.lock();
@@ -216,8 +217,8 @@ impl Replicator {
         device.in_sync.iter().filter(answers).count() < self.min_copies(state)
     }
 
-    /// Returns whether commits could continue without a replica. If not, it stays in sync while it is silent: it still has
-    /// everything, and the device may have to fail over to it.
+    /// Returns whether commits could continue without a replica. If not, the replica stays in sync even while it is
+    /// silent: it still stores all committed data, and the device may have to fail over to it.
     fn can_spare(&self, state: &State, node: NodeNumber) -> bool {
         let others = |device: &Device| device.in_sync.iter().filter(|other| **other != node).count();
         state
@@ -226,7 +227,7 @@ impl Replicator {
             .is_some_and(|device| !device.in_sync.contains(&node) || others(device) >= self.min_copies(state))
     }
 
-    /// Sends replicas what they lack, for as long as the node runs.
+    /// Keeps all replicas up to date for as long as the node runs.
     pub async fn run(self: Arc<Replicator>) {
         let control = self.cluster.control();
         let mut following = BTreeMap::new();
@@ -241,7 +242,7 @@ impl Replicator {
                 let stays = replicas.contains(node);
                 if !stays {
                     task.abort();
-                    // The set of replicas has changed, so a pending proposal about this one will be refused.
+                    // The set of replicas has changed, so any pending proposal about this replica will be rejected.
                     self.known.lock().copies.remove(node);
                 }
                 stays
@@ -265,18 +266,19 @@ impl Replicator {
         }
     }
 
-    /// Keeps one replica up to date, and has the cluster agree on whether it is in sync.
+    /// Keeps one replica up to date, and proposes adding it to the in-sync set or removing it.
     async fn follow(self: Arc<Replicator>, node: NodeNumber) {
-        // Since when it has not answered, and until when it must stay out of sync.
+        // The time since which the replica has not responded, and the time until which it must stay out of sync.
         let (mut silent, mut out_until) = (None, None);
         let mut failures = 0;
-        // How often its node was given up; and whether that happened during this loop, without an answer since.
+        // The number of times that the replica's node has been declared dead.
         let mut times = self.cluster.state().times_given_up(node);
-        // If all its devices have failed over, it is the former node of this one, and the first commit must not wait for its answer.
+        // `is_gone` is set while the node has been declared dead and has not responded since. A node whose devices have
+        // all failed over is this device's former node, and the first commit must not wait for its response.
         let state = self.cluster.state();
         let mut is_gone = state.devices_of(node).next().is_none();
         if is_gone && self.is_in(node) && self.can_spare(&state, node) {
-            // If the cluster does not agree, the loop proposes it again.
+            // If the cluster does not agree, the loop proposes the removal again.
             let _ = self.leave(&state, node).await;
         }
         let mut is_kept = !self.can_spare(&state, node);
@@ -286,13 +288,14 @@ impl Replicator {
             let state = self.cluster.state();
             let run = state.nodes.get(&node).map(|member| member.incarnation);
             self.update(node, |copy| copy.is_of(run));
-            // A replica withdraws from the in-sync set when it finds damage, so it is asked again before it is added.
+            // A replica withdraws from the in-sync set when it finds damage, so query it again before adding it.
             let was_in_sync = state.devices.get(&self.device).is_some_and(|device| device.in_sync.contains(&node));
             if !was_in_sync && !self.is_in(node) {
                 self.update(node, |copy| (copy.has, copy.adopted) = (None, None));
             }
             let began = Instant::now();
-            // A silent replica stays in sync for `min_copies`, but only until another has taken its place.
+            // A silent replica stays in sync to satisfy `min_copies`, but only until another replica has taken its
+            // place.
             let is_overdue = is_gone || silent.is_some_and(|since: Instant| since.elapsed() >= SILENT_MAX);
             is_kept = is_overdue && (is_kept || !self.can_spare(&state, node));
             let brought = tokio::select! {
@@ -331,7 +334,8 @@ impl Replicator {
                     sleep(BACKOFF.longest).await;
                 }
                 Err(CopyError::There { why, answered }) => {
-                    // It has to be asked again what it has; and commits may have waited for it to no avail.
+                    // The replica's position is now unknown: query it again. Commits may have been waiting for this
+                    // replica.
                     let mut was_awaited = false;
                     self.update(node, |copy| {
                         was_awaited = copy.awaited.take().is_some();
@@ -369,7 +373,8 @@ impl Replicator {
         }
     }
 
-    /// Returns whether a replica that was removed may be in sync again: its time is over, or commits wait for it.
+    /// Returns whether a removed replica may rejoin the in-sync set: either `out_until` has passed, or commits need the
+    /// replica.
     fn may_return(&self, out_until: Option<Instant>) -> bool {
         out_until.is_none_or(|until| Instant::now() >= until) || self.has_too_few(&self.cluster.state())
     }
@@ -383,7 +388,7 @@ impl Replicator {
         }
     }
 
-    /// Resolves once a node was given up more than `times` times, and returns how often.
+    /// Resolves once a node has been declared dead more than `times` times, and returns the new count.
     async fn given_up(&self, node: NodeNumber, times: u64) -> u64 {
         let control = self.cluster.control();
         loop {
@@ -403,8 +408,8 @@ impl Replicator {
         device.in_sync.contains(&node) || known.copies.get(&node).is_some_and(|copy| copy.may_enter(device))
     }
 
-    /// Proposes a replica as in sync if it has everything, unless it is in sync already, or its node was given up more than
-    /// `times` times: then it has not reported what it has since.
+    /// Proposes adding an up-to-date replica to the in-sync set. Does nothing if the replica is already in sync, or if
+    /// its node has been declared dead more than `times` times, because its reported position is then stale.
     async fn enter(&self, node: NodeNumber, times: u64) {
         let state = self.cluster.state();
         if state.times_given_up(node) != times {
@@ -416,7 +421,7 @@ impl Replicator {
             return self.update(node, |copy| copy.awaited = None);
         };
         {
-            // Every commit from here on waits for it.
+            // From here on, every commit waits for this replica.
             let mut known = self.known.lock();
             let (newest, adoptions) = (self.newest(), known.adoptions);
             let copy = known.copies.get_mut(&node).filter(|copy| copy.is_whole(newest, adoptions));
@@ -430,7 +435,7 @@ impl Replicator {
         }
     }
 
-    /// Proposes to remove a replica from the in-sync replicas. That also invalidates a pending proposal to add it.
+    /// Proposes removing a replica from the in-sync set. This also invalidates a pending proposal to add the replica.
     async fn leave(&self, state: &State, node: NodeNumber) -> Result<(), String> {
         match state.devices.get(&self.device).filter(|device| device.node == self.cluster.number()) {
             Some(device) => self.propose(device, node, false).await,
@@ -438,8 +443,8 @@ impl Replicator {
         }
     }
 
-    /// Proposes that a replica is in sync, or no longer is. The cluster refuses if the in-sync replicas have changed since
-    /// `device` was read.
+    /// Proposes adding a replica to the in-sync set, or removing it. The cluster rejects the proposal if the set has
+    /// changed since `device` was read.
     async fn propose(&self, device: &Device, node: NodeNumber, in_sync: bool) -> Result<(), String> {
         let Device { term, changes, .. } = *device;
         let command = Command::InSync { device: self.device, term, changes, node, in_sync };
@@ -453,7 +458,7 @@ impl Replicator {
         }
     }
 
-    /// Waits, with a limit, until this node has learned of a change after this many.
+    /// Waits, with a timeout, until this node sees that the in-sync set has changed more than `changes` times.
     async fn told(&self, changes: u64) {
         let control = self.cluster.control();
         let told = async {

@@ -1,4 +1,4 @@
-//! Stores a node's copies of the checkpoints of other nodes' devices.
+//! Stores this node's replicas of other nodes' devices.
 
 mod recovery;
 
@@ -18,38 +18,39 @@ use super::position::Position;
 use super::{ReplicaRequest, ReplicaResponse};
 use crate::membership::chain::{self, Compactor};
 
-/// How often a node looks for copies that the cluster no longer wants here.
+/// The interval at which a node checks for replicas that are no longer assigned to it.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
-/// How long a majority may take to confirm the agreed state.
+/// The timeout for a quorum read of the agreed state.
 const READ_LIMIT: Duration = Duration::from_secs(5);
 
-/// The copies of other nodes' checkpoints on this node.
+/// The replicas that this node stores for other nodes' devices.
 pub struct ReplicaStore {
     store: Checkpoints,
     jobs: Arc<dyn Jobs>,
     copies: Mutex<BTreeMap<DeviceNumber, Arc<StoredCopy>>>,
-    /// Why any copy that is not confirmed may have lost data, if there is a reason.
+    /// If set, the reason why every unconfirmed copy may have lost data.
     damage: Mutex<Option<String>>,
-    /// Why no checkpoints are accepted, if there is a reason.
+    /// If set, the reason why checkpoints are rejected.
     refusal: Mutex<Option<String>>,
 }
 
 /// The copy of one device's checkpoints.
 #[derive(Default)]
 struct StoredCopy {
-    /// Locked while anything is written.
+    /// Locked during every write to the copy.
     arriving: Arc<tokio::sync::Mutex<IncomingCheckpoint>>,
-    /// Grows with each request of the device's node.
+    /// Counts the requests from the device's node.
     heard: AtomicU64,
     compactor: OnceLock<Arc<Compactor>>,
-    /// Whether there was a copy when the node started. Set at the first look, before anything is written.
+    /// Whether the copy existed when the node started. Set on first use, before anything is written.
     was_there: Mutex<Option<bool>>,
     confirmed: Mutex<Confirmed>,
-    /// Whether the checkpoints that this node made when it ran the device have become the copy.
+    /// Whether the checkpoints from the time when this node ran the device have been converted into the replica.
     has_former: AtomicBool,
 }
 
-/// The checkpoint that a copy must contain to have all committed data. It is in memory, which a restored disk does not roll back.
+/// The position that a copy must have reached to contain all committed data. Kept in memory, so that restoring the disk
+/// does not roll it back.
 #[derive(Clone, Copy, Default)]
 struct Confirmed {
     /// The newest checkpoint; `None` until the device's node has confirmed the copy.
@@ -78,16 +79,16 @@ impl StoredCopy {
     }
 }
 
-/// What arrives from the device's node.
+/// The state of the transfers between a replica and the device's node.
 #[derive(Default)]
 struct IncomingCheckpoint {
-    /// `None` until it is first used, and after a disk error.
+    /// `None` until first use, and after a disk error.
     replica: Option<Replica>,
     /// The number of an adoption, and the part of it that has arrived.
     adoption: (u64, Vec<u8>),
-    /// Whether it is known that no adoption is stored, so that a commit need not look for one.
+    /// Set when the replica is known to store no adoption, so that a commit can skip the lookup.
     has_no_adoptions: bool,
-    /// The rest of what the device's node fetches, and the number of the next item.
+    /// The remaining data of a fetch by the device's node, and the number of the next item.
     fetched: Option<(Pinned, u64)>,
 }
 
@@ -96,13 +97,13 @@ impl ReplicaStore {
         ReplicaStore { store, jobs, copies: Mutex::default(), damage: Mutex::default(), refusal: Mutex::default() }
     }
 
-    /// Refuses checkpoints for all replicas with this reason, or accepts them again.
+    /// Rejects checkpoints for all replicas with the reason `why`. `None` accepts them again.
     pub fn refuse(&self, why: Option<String>) {
         *self.refusal.lock() = why;
     }
 
-    /// Runs a job that reads or changes a replica while nothing arrives for it. The job receives the newest term that the replica
-    /// has heard of, or 0. The replica is read from the disk again afterwards.
+    /// Runs a job that reads or changes a replica, and blocks incoming data meanwhile. The job receives the newest term
+    /// that the replica has seen, or 0. The replica is read from the disk again afterwards.
     pub async fn change<T: Send + 'static>(
         &self,
         device: DeviceNumber,
@@ -112,10 +113,10 @@ impl ReplicaStore {
         on(&*self.jobs, move || job(std::mem::take(&mut *arriving).replica.map_or(0, |replica| replica.term()))).await
     }
 
-    /// Returns those of these devices that had no copy here when the node started, nor ever before.
+    /// Returns the devices in `devices` that had never had a replica here when the node started.
     ///
     /// # Errors
-    /// The disk fails, or its data is damaged.
+    /// If the disk fails, or its data is damaged.
     pub async fn never_had(&self, devices: Vec<DeviceNumber>) -> Result<Vec<DeviceNumber>, Error> {
         let copies = devices.into_iter().map(|device| (device, self.copy(device)));
         let (copies, store) = (copies.collect::<Vec<_>>(), self.store.clone());
@@ -131,10 +132,10 @@ impl ReplicaStore {
         .await
     }
 
-    /// Answers the node that runs a device in this term. `own` is the number of this node.
+    /// Handles a request from the node that runs a device in this term. `own` is the number of this node.
     ///
     /// # Errors
-    /// The device is in a newer term, or the disk fails.
+    /// If the device is in a newer term, or the disk fails.
     pub async fn answer(
         &self,
         state: &State,
@@ -172,7 +173,7 @@ impl ReplicaStore {
             if let Err(why) = &answered
                 && !matches!(why, Error::OlderTerm { .. })
             {
-                // The disk is read again next time.
+                // Reload the replica from the disk on the next request.
                 *arriving = IncomingCheckpoint::default();
             }
             answered
@@ -185,11 +186,11 @@ impl ReplicaStore {
         Ok(answered)
     }
 
-    /// Closes the copy of a device that starts here in this term: nothing more is accepted for it. Returns once anything that
-    /// was being written is complete.
+    /// Closes the replica of a device that starts here in this term, so that no more data is accepted for it. Returns
+    /// once any write in progress is complete.
     ///
     /// # Errors
-    /// The copy has heard of a newer term, or the disk fails.
+    /// If the replica has seen a newer term, or the disk fails.
     pub async fn close(&self, device: DeviceNumber, term: u64) -> Result<(), Error> {
         let (store, name) = (self.store.clone(), replica_name(device));
         let close = move |_| match store.raise_term(&name, term)? {
@@ -203,8 +204,8 @@ impl ReplicaStore {
         self.copies.lock().entry(device).or_default().clone()
     }
 
-    /// Upgrades the format of the node's checkpoints once no node of an earlier release is left. Until then, this node may be rolled
-    /// back to that release.
+    /// Upgrades the format of the node's checkpoints once no node of an earlier release is left. Until then, this node
+    /// may be rolled back to that release.
     pub async fn upgrade_format(&self, control: &Control) {
         while self.store.has_old_format() {
             let seen = control.changes();
@@ -220,11 +221,12 @@ impl ReplicaStore {
         }
     }
 
-    /// Deletes copies that the cluster no longer wants here, for as long as the node runs.
+    /// Periodically deletes replicas that are no longer assigned to this node. Runs for as long as the node does.
     pub async fn forget_unwanted(&self, control: &Control) {
         loop {
             sleep(LOOK_EVERY).await;
-            // Counted before the state is read: so that state includes every node that was heard by then.
+            // Count the requests before reading the state, so that the state is at least as new as every counted
+            // request.
             let held: Vec<_> = self.store.replicas().into_iter().map(|device| (device, self.copy(device))).collect();
             let heard: Vec<u64> = held.iter().map(|(_, copy)| copy.heard.load(SeqCst)).collect();
             if held.is_empty() {
@@ -250,7 +252,7 @@ impl ReplicaStore {
     }
 }
 
-/// Returns whether the device, or a copy of it, belongs on this node.
+/// Returns whether the device, or a replica of it, is assigned to this node.
 fn wants(state: &State, control: &Control, device: DeviceNumber) -> bool {
     let own = control.number() as NodeNumber;
     let wanted = |device: &ringhold_cluster::state::Device| {
@@ -260,7 +262,7 @@ fn wants(state: &State, control: &Control, device: DeviceNumber) -> bool {
 }
 
 impl IncomingCheckpoint {
-    /// Handles a request of the node that runs the device in this term.
+    /// Handles a request from the node that runs the device in this term.
     fn take(
         &mut self,
         store: &Checkpoints,

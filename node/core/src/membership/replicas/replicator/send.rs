@@ -1,4 +1,4 @@
-//! Sends one replica the checkpoints and adoptions that it lacks.
+//! Sends the missing checkpoints and adoptions to one replica.
 
 use std::time::Duration;
 
@@ -13,26 +13,27 @@ use super::{Replicator, SILENT_MAX};
 use crate::membership::chain;
 use crate::membership::protocol::{Message, Reply};
 
-/// A replica that commits do not wait for, or cannot do without, gets twice as long after each timeout, up to this. Otherwise a
-/// replica on an overloaded machine would never catch up.
+/// The maximum request timeout. The timeout doubles after each expiry for a replica that commits either do not wait for
+/// or cannot do without. Otherwise a replica on an overloaded machine would never catch up.
 const PATIENCE_MAX: Duration = Duration::from_secs(32);
-/// How much of a checkpoint is sent at once, so that more urgent messages do not wait behind it for long.
+/// The size of one piece of a checkpoint. Small enough that more urgent messages do not wait long behind a piece.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Why a replica does not have everything.
+/// The reason why a replica could not be brought up to date.
 pub(super) enum CopyError {
-    /// This node cannot read what the replica lacks.
+    /// This node cannot read the data that the replica needs.
     Here(String),
     There {
         why: String,
-        /// When the replica last accepted something.
+        /// When the replica last accepted data.
         answered: Option<Instant>,
     },
 }
 
 impl Replicator {
-    /// Sends a replica everything that it lacks. In the last round the device waits for it, unless it must still stay out of
-    /// sync. A replica whose node was declared dead gets no longer than its lease for the first answer.
+    /// Brings a replica up to date. Commits wait for the replica during the last round, unless it must still stay out
+    /// of sync. If the replica's node was declared dead, the first request times out after at most that node's lease
+    /// duration.
     pub(super) async fn bring(
         &self,
         node: NodeNumber,
@@ -60,8 +61,8 @@ impl Replicator {
         loop {
             let began = Instant::now();
             if !self.has_newest(node, has) {
-                // If it went back, it would be out of sync meanwhile, and it may be needed to take over from a full disk. The next
-                // checkpoint that is durable here is sent to it as usual.
+                // Rolling the replica back would take it out of sync, and it may be needed to take over from a full
+                // disk. The next checkpoint that is durable here is sent to the replica as usual.
                 if self.is_in(node) && self.is_ahead(has) {
                     return Ok(());
                 }
@@ -78,8 +79,8 @@ impl Replicator {
         }
     }
 
-    /// Removes a replica from the in-sync replicas, if it is one: the device must not fail over to it until it has everything
-    /// again.
+    /// Removes a replica from the in-sync set, if it is a member. The device must not fail over to the replica until it
+    /// is up to date again.
     async fn put_out(&self, node: NodeNumber, because: &str, answered: Option<Instant>) -> Result<(), CopyError> {
         if !self.is_in(node) {
             return Ok(());
@@ -90,7 +91,7 @@ impl Replicator {
         })
     }
 
-    /// Sends a replica the checkpoints that it lacks now, and records which of them it has.
+    /// Sends a replica the checkpoints that it is currently missing, and updates `has` as each becomes durable there.
     async fn bring_checkpoints(
         &self,
         node: NodeNumber,
@@ -101,8 +102,8 @@ impl Replicator {
         let before = *has;
         let lacks = self.store.lacks(&self.name, before).map_err(here)?;
         if lacks.first().is_some_and(|first| Some(first.mark()) <= before) {
-            // It was sent a checkpoint that never became durable here. While it goes back it has less than is committed, and it
-            // has deleted the adoptions that were in that checkpoint.
+            // The replica received a checkpoint that never became durable here. While it rolls back, it is missing
+            // committed data, and it has already deleted the adoptions that this checkpoint included.
             self.update(node, |copy| copy.adopted = None);
             self.put_out(node, "it has a checkpoint that this node lacks", *answered).await?;
         }
@@ -124,7 +125,7 @@ impl Replicator {
                         (*has, *answered) = (Some(mark), Some(Instant::now()));
                         break;
                     }
-                    // It has lost data, or a piece arrived late: start again from what it has.
+                    // The replica has lost data, or a piece arrived late: restart from the replica's position.
                     Ok(ReplicaResponse::Has(_)) => {
                         let why = "it rejected a piece, and is asked again what it has".into();
                         return Err(CopyError::There { why, answered: *answered });
@@ -138,8 +139,8 @@ impl Replicator {
         Ok(())
     }
 
-    /// Sends a replica that `has` the newest checkpoint the adoptions that it lacks, and confirms its copy. Returns false if there was
-    /// anything to do, because there may be something newer by then.
+    /// Sends the missing adoptions to a replica that `has` the newest checkpoint, and confirms its copy. Returns
+    /// `false` if there was anything to do, because newer data may exist by then.
     async fn bring_adoptions(&self, node: NodeNumber, has: Option<Mark>) -> Result<bool, CopyError> {
         let (adoptions, (newest, bytes), is_confirmed) = {
             let known = self.known.lock();
@@ -150,7 +151,7 @@ impl Replicator {
                 _ => return Ok(true),
             }
         };
-        // Upgraded before the disk is read, so that the adoption is found in one of the two.
+        // Upgrade the reference before reading the disk, so that the adoption is found either in memory or on the disk.
         let bytes = bytes.upgrade();
         let (store, name) = (self.store.clone(), self.name.clone());
         let found = on(&*self.jobs, move || adoptions_to_send(&store, &name, has)).await;
@@ -195,7 +196,7 @@ impl Replicator {
         self.known.lock().is_ahead(has, newest)
     }
 
-    /// Records what a replica has, and returns whether that is the newest checkpoint.
+    /// Records a replica's newest checkpoint, and returns whether it is also the device's newest.
     fn has_newest(&self, node: NodeNumber, has: Option<Mark>) -> bool {
         let newest = self.newest();
         self.update(node, |copy| {
@@ -248,8 +249,9 @@ impl Replicator {
     }
 }
 
-/// Reads the adoptions for a replica that `has` a checkpoint. If one is damaged, those that the checkpoint contains are left out:
-/// they are deleted only after a commit, which would otherwise wait for them forever.
+/// Reads the adoptions to send to a replica whose newest checkpoint is `has`. If an adoption is damaged, skips the
+/// adoptions that the checkpoint already contains: they are deleted only after a commit, which would otherwise wait for
+/// them forever.
 fn adoptions_to_send(
     store: &Checkpoints,
     name: &str,

@@ -19,7 +19,7 @@ fn cluster_id(state: &State) -> [u8; 16] {
     state.cluster.as_ref().map(|cluster| cluster.id).unwrap_or_default()
 }
 
-/// Returns the name and the position of a copy as a replica.
+/// Returns the name and the position of this node's replica of a device.
 fn of_replica(store: &Checkpoints, copy: &StoredCopy, device: DeviceNumber) -> Result<(String, Position), Error> {
     let name = replica_name(device);
     let mut position = Position::read(store, &name)?;
@@ -27,8 +27,8 @@ fn of_replica(store: &Checkpoints, copy: &StoredCopy, device: DeviceNumber) -> R
     Ok((name, position))
 }
 
-/// Returns the name and the position of this node's best copy of a device: its replica, or the checkpoints that it made when the
-/// device was its own.
+/// Returns the name and the position of this node's best copy of a device: either the replica, or the checkpoints from
+/// the time when this node ran the device.
 fn best_here(
     store: &Checkpoints,
     copy: &StoredCopy,
@@ -102,7 +102,8 @@ impl ReplicaStore {
         Ok(self.with_store_damage(read.await?))
     }
 
-    /// Removes what a device of this node must not start with, after its [position](ReplicaStore::own_position) was chosen.
+    /// Removes the damaged or foreign data of a local device before it starts, after its
+    /// [position](ReplicaStore::own_position) was chosen.
     pub async fn start_from(&self, state: &State, number: DeviceNumber, position: &Position) -> Result<(), Error> {
         let device = &state.devices[&number];
         let name = if device.adopted { replica_name(number) } else { device.about.name.clone() };
@@ -125,7 +126,8 @@ impl ReplicaStore {
         Ok(())
     }
 
-    /// Turns the checkpoints that this node made of a device into its replica, if they are newer than that.
+    /// Converts the checkpoints from the time when this node ran a device into its replica, if they are newer than the
+    /// existing replica.
     pub async fn keep_former(&self, state: &State, device: DeviceNumber) -> Result<(), Error> {
         let (store, copy, cluster) = (self.store.clone(), self.copy(device), cluster_id(state));
         let term = state.devices[&device].term;
