@@ -1,4 +1,5 @@
-//! Values that are lost under running nodes come back from a device's memory, or from the node that runs the device.
+//! Tests that stored values lost while a node runs are restored from a device's memory, or from the node that runs the
+//! device.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,8 @@ pub fn lose_chunks(disk: &dyn Blocks) {
         .for_each(|key| disk.remove(key).unwrap());
 }
 
-/// Returns whether a node that started from this disk now would find intact checkpoints with this name, and no damaged ones.
+/// Returns whether a node that started from this disk now would find intact checkpoints with this name, and no damaged
+/// ones.
 fn is_intact(disk: &dyn Blocks, name: &str) -> bool {
     let copy = Arc::new(InMemory::default());
     for key in keys(disk) {

@@ -1,4 +1,4 @@
-//! Tables and changes of running clusters, through the client.
+//! Tests tables and change feeds of running clusters, through the client.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ pub mod meter {
     }
 }
 
-/// So large that few of them fill what a node sorts at a time.
+/// An actor so large that a few hundred exceed a node's sort buffer.
 #[ringhold::actor]
 pub mod image {
     pub struct State {
@@ -76,7 +76,8 @@ fn member(id: u8, kind: DeviceKind, authority: &Authority) -> Setup {
     setup
 }
 
-/// Starts a node with a CPU device and one with another, which owns the odd shards. Neither takes over the other's device.
+/// Starts one node with a CPU device, and a second with a device of `kind` that owns the odd shards. Neither node takes
+/// over the other's device.
 async fn two_nodes(kind: DeviceKind, authority: &Authority) -> (Node, Node, Client) {
     let a = member(1, DeviceKind::Cpu, authority).start_member(None).await;
     let alone = Command::Set { name: "replication_factor".into(), value: "1".into() };
@@ -97,7 +98,7 @@ async fn snapshot(client: &Client) -> ringhold::client::Snapshot {
     snapshot
 }
 
-/// One client sets meter after meter to the number of its round, each after the reply of the one before. At any one moment, the
+/// One client sets each meter in turn to the number of the current round, and waits for each reply. At any moment, the
 /// meters up to some key are one round ahead of the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_table_is_of_one_moment_while_actors_change_and_shards_move() {
@@ -171,7 +172,7 @@ async fn more_rows_than_a_node_sorts_at_a_time_come_in_order() {
     assert!(why.contains("`rank`"), "{why}");
 }
 
-/// What a reader of changes knows of the meters that match, and what it has been told.
+/// A change feed consumer's view of the matching meters, and the changes that it has received.
 #[derive(Default)]
 struct Mirror {
     watts: BTreeMap<u64, i64>,
@@ -181,7 +182,7 @@ struct Mirror {
 }
 
 impl Mirror {
-    /// Follows changes until it knows exactly these meters, and the cursor has got so far.
+    /// Applies changes until the mirror contains exactly the `expected` meters and the feed has reported progress.
     async fn follow(&mut self, changes: &mut Changes<meter::Actor>, expected: &[(u64, i64)]) {
         loop {
             let change = tokio::time::timeout(PATIENCE, changes.next()).await;
@@ -222,7 +223,7 @@ async fn changes_skip_nothing_across_a_break_and_a_move() {
     }
     mirror.follow(&mut changes, &[(moves, -2), (goes, -3), (on_b, -4)]).await;
 
-    // While nothing reads, a meter is negative for one checkpoint only.
+    // While no consumer is reading, a meter is negative for one checkpoint only.
     let cursor = changes.cursor().to_string();
     drop(changes);
     set(&client, dips, -5).await;
@@ -317,7 +318,7 @@ async fn what_a_table_lacks_is_named() {
 async fn actors_of_a_former_layout_are_read_in_the_present_one() {
     let authority = authority();
     let mut setup = Setup::new(1, &authority, types![first::Actor]);
-    // The next release reads the last checkpoint of this one, until it is asked for a snapshot.
+    // The next release reads this release's last checkpoint, until a snapshot is requested.
     setup.config.checkpoints.interval = Duration::from_secs(600);
     let node = setup.start().await;
     let client = Client::connect(options(&node, &authority, Role::Client).with::<first::Actor>()).await.unwrap();

@@ -1,4 +1,4 @@
-//! Makes the checkpoints of a device. How a new host starts from one is in `restore.rs`.
+//! Schedules and takes the checkpoints of a device. `restore.rs` starts a new host from a checkpoint.
 
 mod attempt;
 
@@ -21,36 +21,38 @@ use crate::membership::chain::Compactor;
 use crate::membership::shards::ShardSet;
 use crate::membership::{NotReplicated, Replicator};
 
-/// How a device's checkpoints are made.
+/// The configuration of a device's checkpointer.
 #[derive(Clone)]
 pub struct Options {
     pub store: Checkpoints,
     pub jobs: Arc<dyn Jobs>,
-    /// From one checkpoint to the next, while anything happens. One that output is held for is made at once.
+    /// The time between checkpoints while the device is active. A checkpoint starts immediately if output is held for
+    /// it.
     pub interval: Duration,
-    /// The newest epoch that ever existed: the next one is greater.
+    /// The newest epoch that ever existed. The next epoch must be greater.
     pub newest: u64,
-    /// The copies on other nodes without which nothing is committed; `None` in tests of one device.
+    /// Replicates checkpoints to other nodes, which every commit waits for. `None` in tests of a single device.
     pub copies: Option<Arc<Replicator>>,
 }
 
-/// Figures of a device's checkpoints, for `status`.
+/// Metrics of a device's checkpoints, for `status`.
 #[derive(Clone, Debug, Default)]
 pub struct Figures {
     pub count: u64,
     pub epoch: u64,
-    /// When the last one became durable.
+    /// When the last checkpoint became durable.
     pub at: Option<Instant>,
     pub bytes: u64,
-    /// How long the device was paused for it, and how long it took until it was durable.
+    /// How long the device was paused for the last checkpoint, and how long that checkpoint took to become durable.
     pub pause: Duration,
     pub took: Duration,
-    /// The longest that one took since the device's condition was read, and how much of that it has waited for replicas.
+    /// The duration of the slowest checkpoint since the device's condition was last read, and the part of that time
+    /// spent waiting for replicas.
     pub longest: (Duration, Duration),
     /// Why the last attempt failed, if it did.
     pub failed: Option<String>,
     pub recoveries: u64,
-    /// From the end of a host until the next one ran with its state: the last time, and the longest.
+    /// The time from a host's exit until the next host ran with its state: for the last recovery, and for the longest.
     pub recovery: Duration,
     pub recovery_max: Duration,
     /// How many recoveries continued on another backend.
@@ -58,41 +60,43 @@ pub struct Figures {
     pub last: Option<RecoveryStatus>,
 }
 
-/// See the module's documentation.
+/// The state of a device's checkpointing, shared by the checkpoint task and the rest of the device.
 pub(crate) struct Checkpointer {
     pub(super) options: Options,
     /// The name of the device in the store.
     pub(super) stored_as: String,
-    /// There may be more of a cut to collect.
+    /// Notified when there may be more of a cut to collect.
     pub staged: Notify,
-    /// A checkpoint may be needed before the interval is over: the gateway has wanted one, or `is_requested` was set.
+    /// Notified when a checkpoint may be needed before the interval is over: the gateway wants one, or `is_requested`
+    /// was set.
     pub early: Notify,
     pub is_requested: AtomicBool,
     pub figures: Mutex<Figures>,
-    /// Since when the disk has taken no checkpoint, if the last attempt failed for that.
+    /// The time since which the store has failed every checkpoint, if the last attempt failed in the store.
     pub(super) refused: Mutex<Option<Instant>>,
-    /// How much of a cut has arrived, while the device still has to send more.
+    /// The bytes of a cut received so far, while the device still has to send more.
     pub awaited: Mutex<Option<u64>>,
-    /// Grows while a host's initial state is read and sent to it.
+    /// A progress counter that increases while a host's initial state is read and sent to the host.
     pub restored: Arc<AtomicU64>,
-    /// Held while a checkpoint is made, and while a host's term begins.
+    /// Held while a checkpoint is taken, and while a host's term begins.
     pub one: Arc<tokio::sync::Mutex<()>>,
     pub next_epoch: AtomicU64,
-    /// What was held for a checkpoint has left the gateway, and is not delivered yet.
+    /// Set while output that was held for a checkpoint has left the gateway but has not been delivered yet.
     pub(super) releasing: AtomicBool,
-    /// A cut that was requested and has not arrived completely: the term of the host that was asked, and its epoch.
+    /// A requested cut that has not arrived completely: the term of the host that was asked, and the cut's epoch.
     open: Mutex<Option<(u64, u64)>>,
-    /// The next checkpoint is a full one: the last attempt failed after the device was cut, or most actors change all the time.
+    /// Whether the next checkpoint must be a full one: either the last attempt failed after the device was cut, or most
+    /// actors change between checkpoints.
     whole_next: Mutex<bool>,
-    /// The last checkpoint contains actors of shards that belong to another device by now, or lacks some that the host started
-    /// with: the next one is a full one.
+    /// Set if the last checkpoint contains actors of shards that now belong to another device, or is missing actors
+    /// that the host started with. The next checkpoint must then be a full one.
     pub(super) stale: Arc<AtomicBool>,
     compactor: Arc<Compactor>,
     /// Held while chunks of older checkpoints are removed.
     sweeping: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// Why there was no checkpoint.
+/// The reason why a checkpoint failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("the device's host ended meanwhile")]
@@ -112,16 +116,16 @@ pub enum Error {
     NotConverted { name: String, what: String, version: u32, why: Box<NotConverted> },
 }
 
-/// The longest rest of a device after a checkpoint that took long.
+/// The maximum pause after a slow checkpoint.
 const REST_MAX: Duration = Duration::from_secs(10);
-/// A disk that takes longer for one job is reported as not answering.
+/// A disk job that takes longer than this is reported as unresponsive.
 const DISK_LIMIT: Duration = Duration::from_secs(30);
 /// The pause after a disk has failed.
 const FAILED_PAUSE: Duration = Duration::from_secs(1);
 
-/// Guards a device that is about to continue on another host, from the checkpoint that was just made. While this lives, no other
-/// checkpoint is made, and the device's output is held: it will be produced again. If the device stays, dropping this releases
-/// the output.
+/// Guards a device that is about to continue on another host, from the checkpoint that was just taken. While the guard
+/// exists, no other checkpoint is taken, and the device's output is held, because the new host will produce it again.
+/// If the device does not move, dropping the guard releases the output.
 pub(super) struct CutToMove {
     device: Arc<Device>,
     outlet: Arc<dyn Outlet>,
@@ -135,7 +139,8 @@ impl Drop for CutToMove {
 }
 
 impl Checkpointer {
-    /// `stale`: the checkpoint that the device starts from contains actors that belong to another device by now.
+    /// Creates a checkpointer. `stale` means that the device starts from a checkpoint with actors that now belong to
+    /// another device.
     pub fn new(options: Options, stored_as: String, stale: bool) -> Checkpointer {
         Checkpointer {
             stale: Arc::new(AtomicBool::new(stale)),
@@ -161,8 +166,9 @@ impl Checkpointer {
         }
     }
 
-    /// After a snapshot, starts to remove a part of what older checkpoints left, while the next one is made. Waits first until the
-    /// previous removal is over. A commit to the log leaves nothing to remove, and never waits here.
+    /// After a snapshot, starts removing some of the data of obsolete checkpoints, concurrently with the next
+    /// checkpoint. First waits for the previous removal to finish. A commit to the log leaves nothing to remove, and
+    /// never waits here.
     async fn sweep(&self, committed: Option<Arc<Manifest>>) {
         let Some(committed) = committed.filter(|committed| committed.is_in_blocks()) else { return };
         let sweeping = self.sweeping.clone().lock_owned().await;
@@ -173,7 +179,8 @@ impl Checkpointer {
         });
     }
 
-    /// Keeps the chain short after a commit: by a full checkpoint next time, or by a compaction if one is due.
+    /// Keeps the chain short after a commit, either by making the next checkpoint a full one or by compacting if that
+    /// is due.
     pub(super) fn shorten_chain(&self) {
         if self.options.store.changes_most(&self.stored_as) {
             *self.whole_next.lock() = true;
@@ -193,8 +200,8 @@ impl Checkpointer {
         let result = Arc::new(Mutex::new(None));
         let to = result.clone();
         let mut job = self.options.jobs.run(Box::new(move || *to.lock() = Some(job())));
-        // The job cannot be cancelled: its writes may still happen. So the delay is reported, and the device starts no other job
-        // meanwhile.
+        // The job cannot be cancelled: its writes may still happen. So the delay is reported, and the device starts no
+        // other job meanwhile.
         let began = Instant::now();
         while timeout(DISK_LIMIT, &mut job).await.is_err() {
             let why = format!("the disk has not answered for {} s", began.elapsed().as_secs());
@@ -205,27 +212,29 @@ impl Checkpointer {
     }
 }
 
-/// Returns how long a device rests after a checkpoint that took this long. Otherwise, a checkpoint that takes longer than the
-/// interval would be followed by the next at once, and the device would do nothing else: it rests for as long as it took.
+/// Returns the pause after a checkpoint that took `took`. The pause is at least as long as the checkpoint, up to
+/// `REST_MAX`. Otherwise checkpoints that take longer than the interval would run back to back, and the device would do
+/// nothing else.
 fn rest(interval: Duration, took: Duration) -> Duration {
     interval.saturating_sub(took).max(took.min(REST_MAX))
 }
 
 impl Device {
-    /// Makes checkpoints for as long as the node runs.
+    /// Takes checkpoints for as long as the node runs.
     pub async fn run_checkpoints(self: Arc<Device>, outlet: Arc<dyn Outlet>) {
         let Some(checkpointer) = self.checkpointing.get() else { return };
         let (mut last, mut took) = (None, Duration::ZERO);
         loop {
             let _ =
                 timeout(rest(checkpointer.options.interval, took), self.until_checkpoint_is_needed(checkpointer)).await;
-            // The node is stopping, and the last checkpoint is made elsewhere.
+            // The node is stopping, and the final checkpoint is taken elsewhere.
             if self.is_retired() || self.gateway.lock().journal.holds_to_end() {
                 return;
             }
             let began = Instant::now();
-            // Make none if nothing has happened since the last, unless output was held while that was made, which waits for this
-            // one, or a later one failed: then the disk has yet to show that it takes them again.
+            // Skip the checkpoint if nothing has happened since the last one. There are two exceptions: output that was
+            // held during the last checkpoint waits for this one, and after a failed attempt the disk must prove that
+            // it accepts checkpoints again.
             let now = self.activity();
             let (holds, waits) = {
                 let gateway = self.gateway.lock();
@@ -274,10 +283,10 @@ impl Device {
         (totals.finished, totals.sent, totals.replies + totals.dead, gateway.retained_bytes(), gateway.moved())
     }
 
-    /// Makes one checkpoint, and releases the output that was held for it.
+    /// Takes one checkpoint, and releases the output that was held for it.
     pub async fn checkpoint(&self, outlet: &dyn Outlet) -> Result<(), Error> {
         let checkpointer = self.checkpointing.required();
-        // Two at a time would cut the device twice, and no host may start before its checkpoint is known.
+        // Concurrent checkpoints would cut the device twice, and no host may start before its checkpoint is known.
         let _one = checkpointer.one.lock().await;
         if self.gateway.lock().journal.holds_to_end() {
             return Err(Error::HostEnded);
@@ -285,7 +294,8 @@ impl Device {
         checkpointer.checkpoint(self, outlet, None).await
     }
 
-    /// Makes a checkpoint at which the device switches to other shards. No other may be in progress.
+    /// Takes a checkpoint at which the device switches to another set of shards. No other checkpoint may be in
+    /// progress.
     pub(crate) async fn switch(&self, outlet: &dyn Outlet, switch: &mut Switch) -> Result<(), Error> {
         let checkpointer = self.checkpointing.required();
         let switches = self.serving.lock().switches;
@@ -293,12 +303,12 @@ impl Device {
             true => checkpointer.checkpoint(self, outlet, Some(switch)).await,
             false => self.switch_by_quiescing(checkpointer, outlet, switch).await,
         };
-        // Without a cut nothing leaves, and the receiver must not wait for ever.
+        // Without a cut, no shards leave. Drop the channel so that the receiver does not wait forever.
         switch.leaving = None;
         made
     }
 
-    /// Makes the checkpoint from which the device is to continue on another host, while that is `wanted`.
+    /// Takes the checkpoint from which the device will continue on another host, provided that `wanted` is still set.
     pub(super) async fn cut_to_move(
         self: Arc<Device>,
         outlet: Arc<dyn Outlet>,
@@ -315,16 +325,17 @@ impl Device {
         Ok(cut)
     }
 
-    /// Makes a checkpoint while the caller [holds](super::Checkpointing::hold) all others.
+    /// Takes a checkpoint while the caller [holds](super::Checkpointing::hold) the lock that excludes all others.
     pub(crate) async fn checkpoint_while_held(&self, outlet: &dyn Outlet) -> Result<(), Error> {
         self.checkpointing.required().checkpoint(self, outlet, None).await
     }
 
     /// Prepares for shards that are about to move from the device `from` to another: see
-    /// [`Unnumbered::defer`](super::gateway::Unnumbered::defer). Once this has returned, all that this device has numbered for
-    /// them is on its way, and all that `from` had sent here is durable.
+    /// [`Unnumbered::defer`](super::gateway::Unnumbered::defer). On return, all messages that this device has numbered
+    /// for these shards are in flight, and all messages that `from` had sent here are durable.
     ///
-    /// If the latter fails, for example because there is no host, that is only logged: it must not block the move.
+    /// If the checkpoint that makes them durable fails, for example because there is no host, the failure is only
+    /// logged: it must not block the move.
     pub(crate) async fn defer(&self, id: u64, shards: &ShardSet, from: u16, outlet: &dyn Outlet) {
         let Some(checkpointer) = self.checkpointing.get() else { return };
         let _one = checkpointer.one.lock().await;

@@ -1,4 +1,4 @@
-//! Whether a device makes checkpoints, and what the rest of the node may ask of them either way.
+//! The node's interface to a device's checkpoints, which also works for devices that have checkpoints disabled.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -19,7 +19,7 @@ impl Checkpointing {
         Checkpointing(checkpointer.map(Arc::new))
     }
 
-    /// Whether the device makes checkpoints.
+    /// Returns whether the device takes checkpoints.
     pub fn is_on(&self) -> bool {
         self.0.is_some()
     }
@@ -28,7 +28,7 @@ impl Checkpointing {
         self.0.as_ref()
     }
 
-    /// Returns the checkpointer, for what only a device with checkpoints does: moves of shards, backups, changes of its backend.
+    /// Returns the checkpointer, for operations that require checkpoints: shard moves, backups and backend changes.
     ///
     /// # Panics
     /// Unless checkpoints [are on](Checkpointing::is_on).
@@ -36,7 +36,7 @@ impl Checkpointing {
         self.get().expect("the caller has made sure that the device makes checkpoints")
     }
 
-    /// Prevents checkpoints and host starts until the guard is dropped. Waits for one that is in progress.
+    /// Prevents checkpoints and host starts until the guard is dropped. First waits for any that is in progress.
     ///
     /// # Panics
     /// Unless checkpoints [are on](Checkpointing::is_on).
@@ -44,7 +44,8 @@ impl Checkpointing {
         self.required().one.clone().lock_owned().await
     }
 
-    /// Runs a blocking job on the checkpoint store, with the name that the device has there. Checkpoints must be on.
+    /// Runs a blocking job on the checkpoint store, and passes it the device's name in the store. Checkpoints must be
+    /// on.
     pub(crate) async fn on_store<T: Send + 'static>(
         &self,
         job: impl FnOnce(&Checkpoints, &str) -> T + Send + 'static,
@@ -54,8 +55,8 @@ impl Checkpointing {
         checkpointer.run(move || job(&store, &name)).await
     }
 
-    /// Stores an adoption, the state that the device is about to take over. Once this has returned, it is durable here and on
-    /// every in-sync replica.
+    /// Stores an adoption, the state that the device is about to take over. On success, the adoption is durable here
+    /// and on every in-sync replica.
     pub(crate) async fn store_adoption(&self, number: u64, bytes: Vec<u8>) -> Result<(), Error> {
         let bytes = Arc::new(bytes);
         let put = {
@@ -74,7 +75,7 @@ impl Checkpointing {
         Ok(copied?)
     }
 
-    /// Requests a checkpoint now, because something waits for it.
+    /// Requests an immediate checkpoint, because a caller is waiting for one.
     pub fn hurry(&self) {
         if let Some(checkpointer) = self.get() {
             checkpointer.is_requested.store(true, SeqCst);
@@ -82,46 +83,46 @@ impl Checkpointing {
         }
     }
 
-    /// Requests a checkpoint now if the gateway says that one should not wait.
+    /// Requests an immediate checkpoint if the gateway needs one.
     pub fn hurry_if_wanted(&self, gateway: &DeviceGateway) {
         if let Some(checkpointer) = self.get().filter(|_| gateway.wants_checkpoint()) {
             checkpointer.early.notify_one();
         }
     }
 
-    /// Wakes the task that collects a cut: there may be more of it, or its host has ended.
+    /// Wakes the task that collects a cut, because more data may have arrived or the host has exited.
     pub(super) fn wake_collector(&self) {
         if let Some(checkpointer) = self.get() {
             checkpointer.staged.notify_one();
         }
     }
 
-    /// Whether a checkpoint is in progress, or checkpoints are held.
+    /// Returns whether a checkpoint is in progress, or checkpoints are on hold.
     pub fn is_busy(&self) -> bool {
         self.get().is_some_and(|checkpointer| checkpointer.one.try_lock().is_err())
     }
 
-    /// Whether output that was held for a checkpoint has left the gateway, and is not delivered yet.
+    /// Returns whether output that was held for a checkpoint has left the gateway but has not been delivered yet.
     pub(super) fn is_releasing(&self) -> bool {
         self.get().is_some_and(|checkpointer| checkpointer.releasing.load(SeqCst))
     }
 
-    /// Returns how much of a cut has arrived, while the device still has to send more.
+    /// Returns the bytes of a cut received so far, while the device still has to send more.
     pub(super) fn awaited(&self) -> Option<u64> {
         *self.get()?.awaited.lock()
     }
 
-    /// Returns a counter that grows while a host's initial state is read and sent to it.
+    /// Returns a progress counter that increases while a host's initial state is read and sent to the host.
     pub fn restored(&self) -> u64 {
         self.get().map_or(0, |checkpointer| checkpointer.restored.load(SeqCst))
     }
 
-    /// Returns for how long the disk has taken no checkpoint, if the last attempt failed for that.
+    /// Returns for how long the store has failed every checkpoint, if the last attempt failed in the store.
     pub fn refused_for(&self) -> Option<Duration> {
         self.get()?.refused.lock().map(|since| since.elapsed())
     }
 
-    /// Whether the last attempt at a checkpoint failed.
+    /// Returns whether the last attempt at a checkpoint failed.
     pub(super) fn is_failing(&self) -> bool {
         self.get().is_some_and(|checkpointer| checkpointer.figures.lock().failed.is_some())
     }
@@ -130,13 +131,13 @@ impl Checkpointing {
         Some(self.get()?.figures.lock().clone())
     }
 
-    /// Returns what copies the checkpoints to other nodes.
+    /// Returns the replicator, which sends the checkpoints to other nodes.
     pub(super) fn replicator(&self) -> Option<&Arc<Replicator>> {
         self.get()?.options.copies.as_ref()
     }
 
-    /// Waits until the checkpoint that the device starts from is on every in-sync replica. Calls `say` with what it waits for, if
-    /// that takes long.
+    /// Waits until the checkpoint that the device starts from is on every in-sync replica. If that takes long, calls
+    /// `say` with the reason.
     ///
     /// # Errors
     /// If the checkpoint cannot be read.
@@ -147,7 +148,7 @@ impl Checkpointing {
         }
     }
 
-    /// Stops copying: a checkpoint that is still in progress does not wait for its copies.
+    /// Stops replication. A checkpoint that is still in progress no longer waits for its replicas.
     pub fn stop_replicating(&self) {
         if let Some(replicator) = self.replicator() {
             replicator.retire();

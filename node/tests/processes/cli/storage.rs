@@ -1,4 +1,4 @@
-//! `ringhold storage` as an operator meets it: real folders, files and exit codes.
+//! Tests `ringhold storage` as an operator uses it, with real directories, files and exit codes.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -37,7 +37,7 @@ impl Scratch {
         self.0.path().join(name)
     }
 
-    /// Runs `ringhold storage`, on `ringhold-data` in this folder where nothing else is said.
+    /// Runs `ringhold storage` in the scratch directory. The data directory defaults to `ringhold-data`.
     fn run(&self, args: &[&str]) -> Ran {
         run(self.0.path(), &[&["storage"], args].concat())
     }
@@ -49,7 +49,7 @@ impl Scratch {
         serde_json::from_str(&ran.stdout).unwrap()
     }
 
-    /// A node's folder with two checkpoints of cpu0, the second one of the changes since the first, and one of cuda1.
+    /// Creates a data directory with a full and an incremental checkpoint of cpu0, and one checkpoint of cuda1.
     fn filled(&self) -> &Scratch {
         let (_folder, store) = open(&self.path("ringhold-data"), 7);
         let rich = account::State { balance: 500, operations: 3 };
@@ -68,7 +68,7 @@ impl Ran {
         says.iter().for_each(|text| assert!(self.stderr.contains(text), "no `{text}` in {}", self.stderr));
     }
 
-    /// Each of these on a line of its own, the words in this order.
+    /// Asserts success, and that for each entry of `lines` some line of stdout contains its words in order.
     #[track_caller]
     fn prints_lines(self, lines: &[&[&str]]) -> Ran {
         for words in lines {
@@ -146,7 +146,7 @@ fn a_checkpoint_and_an_actor_in_it_are_shown() {
         "state": {"balance": 500, "operations": 3}, "state_hex": null,
     });
     assert_eq!(alice, expected);
-    // What has not changed since is in the checkpoint before.
+    // An unchanged actor is read from the base checkpoint.
     assert_eq!(scratch.json(0, &["show", "cpu0", "account", "bob"])["state"]["balance"], 5);
 
     scratch.run(&["show", "cpu0", "account", "nobody"]).fails(5, &["checkpoint 2 of cpu0 has no actor account nobody"]);
@@ -179,7 +179,7 @@ fn an_actor_of_a_type_that_has_changed_is_shown_as_bytes() {
     assert_eq!((&value["state"], &value["state_hex"]), (&Value::Null, &json!("0102ff")));
 }
 
-/// Changes a byte of every chunk of a set, as the store counts them: 1 for the first draft.
+/// Changes a byte in every chunk of a set. The store numbers sets from 1, in the order of the drafts.
 fn damage(path: &Path, set: u64) {
     let folder = DataFolder::open(path, || unreachable!()).unwrap();
     let blocks = Sled::open(&folder.checkpoints_path()).unwrap();
@@ -217,7 +217,7 @@ fn damage_is_named_with_what_it_costs_and_the_exit_code_says_so() {
     let value = scratch.json(1, &["verify"]);
     assert_eq!((&value["whole"], &value["checkpoints"][0]["damage"]), (&json!(false), &Value::Null));
     assert!(value["checkpoints"][1]["damage"].as_str().unwrap().contains("commit log"), "{value}");
-    // What is left is shown, and the rest said.
+    // The intact checkpoint is shown, with a warning about the damaged one.
     let ran =
         scratch.run(&["show", "cpu0", "account", "alice"]).prints_lines(&[&["checkpoint 1"], &["balance", "500"]]);
     assert!(ran.stderr.contains("warning: cpu0: checkpoint 2 of `cpu0` is damaged"), "{}", ran.stderr);
@@ -256,7 +256,7 @@ fn an_export_goes_into_a_new_folder_or_that_of_the_same_node() {
         json!([{"device": "cuda1", "epoch": 9}])
     );
 
-    // A new one becomes the node's.
+    // A new directory takes the id of the exported node.
     let ran = scratch.run(&["import", "saved", "--data-dir", "new"]);
     ran.prints_lines(&[&["cpu0: checkpoint 2, cut at 2026-11-25 12:00:05 UTC"], &["cuda1: checkpoint 9"]]);
     let id = |name: &str| fs::read_to_string(scratch.path(name).join("NODE_ID")).unwrap();
@@ -264,7 +264,7 @@ fn an_export_goes_into_a_new_folder_or_that_of_the_same_node() {
     let alice = scratch.json(0, &["show", "cpu0", "account", "alice", "--data-dir", "new"]);
     assert_eq!(alice["state"]["balance"], 450);
 
-    // Over others only where that is said.
+    // Replacing existing checkpoints requires `--yes`.
     {
         let (_folder, store) = open(&scratch.path("ringhold-data"), 7);
         commit(&store, "cpu0", 3, None, &[]);
@@ -297,12 +297,13 @@ fn an_export_that_leaves_something_out_says_so_and_so_does_its_import() {
     let ran = scratch.run(&["import", "saved", "--data-dir", "new"]);
     assert!(ran.stdout.contains("cpu0: checkpoint 2"), "what there is, is imported: {}", ran.stdout);
     ran.fails(1, &["new lacks the data that the export reported as left out"]);
-    // What was asked for is all there.
+    // An export of one device is complete if it contains all data of that device.
     assert_eq!(scratch.json(0, &["export", "one", "--device", "cuda1"])["lacks"], json!([]));
     assert_eq!(scratch.json(0, &["export", "copy", "--device", "replica/5"])["lacks"], json!([]));
 }
 
-/// Runs a command as a user of its own, which may have so many processes and threads, in the scratch folder; `None` where that is not possible.
+/// Runs a command in the scratch directory as a dedicated user who may have at most `limit` processes and threads.
+/// Returns `None` if that is not possible on this machine.
 fn as_user(scratch: &Scratch, limit: u32, args: &[&str]) -> Option<Ran> {
     const USER: &str = "61235";
     if !rustix::process::geteuid().is_root() {
@@ -315,7 +316,7 @@ fn as_user(scratch: &Scratch, limit: u32, args: &[&str]) -> Option<Ran> {
         fs::hard_link(built, &binary).or_else(|_| fs::copy(built, &binary).map(drop)).unwrap();
         fs::set_permissions(scratch.0.path(), fs::Permissions::from_mode(0o755)).unwrap();
         chown(scratch.path("ringhold-data"), Some(61_235), Some(61_235)).unwrap();
-        // That hands over the files in it.
+        // Running a command as root transfers the files to the directory's owner.
         scratch.run(&["list"]).prints_lines(&[]);
     }
     let mut command = Command::new("prlimit");
@@ -383,7 +384,7 @@ fn a_file_that_is_damaged_or_of_another_node_changes_nothing() {
     let before = scratch.json(0, &["list"])["checkpoints"].clone();
     scratch.run(&["import", "damaged", "--yes"]).fails(1, &["cannot import damaged", "has another checksum"]);
     assert_eq!(scratch.json(0, &["list"])["checkpoints"], before);
-    // Nor is a folder made for it.
+    // A failed import does not create a data directory either.
     scratch.run(&["import", "damaged", "--data-dir", "new"]).fails(1, &["damaged"]);
     assert!(!scratch.path("new").exists());
     scratch.run(&["import", "nothing"]).fails(1, &["cannot import nothing", "No such file"]);
@@ -409,13 +410,13 @@ fn a_folder_that_is_none_or_that_a_node_has_open_is_refused() {
     scratch.run(&["export", "saved"]).fails(1, &["nothing to export"]);
 }
 
-/// Asks the account of alice on a node with this data folder, and ends the node in order.
+/// Starts a node with this data directory, sends an ask to alice's account, and stops the node gracefully.
 fn ask_alice(scratch: &Scratch, data_dir: &str, message: &str) -> Value {
     let ringhold = |args: &[&str]| command(scratch.0.path(), &[args, &["--data-dir", data_dir, "--json"]].concat());
     let mut start = ringhold(&["node", "start", "--listen", "127.0.0.1:0"]);
     let node = Node::spawn(&mut start, scratch.path("log"), ()).expect("the node listens");
     let asked = ringhold(&["actor", "ask", "account", "alice", message, "--address", &node.address]).output().unwrap();
-    // The folder is the node's until it has ended.
+    // The node locks the directory until it has exited.
     scratch.run(&["list", "--data-dir", data_dir]).fails(1, &["in use by process", "stop it"]);
     node.stop();
     serde_json::from_slice(&asked.stdout).unwrap()
@@ -434,7 +435,7 @@ fn what_a_node_has_kept_is_shown_and_goes_on_elsewhere() {
     assert_eq!(scratch.run(&["export", "saved", "--data-dir", "here"]).code, 0);
     assert_eq!(scratch.run(&["import", "saved", "--data-dir", "there"]).code, 0);
     assert_eq!(ask_alice(&scratch, "there", r#"{"Deposit": {"cents": 8}}"#), balance(50));
-    // A moment that was kept is gone back to.
+    // Importing again rolls the state back to the export.
     assert_eq!(scratch.run(&["import", "saved", "--yes", "--data-dir", "there"]).code, 0);
     assert_eq!(ask_alice(&scratch, "there", r#""Read""#), balance(42));
 }

@@ -1,4 +1,5 @@
-//! One bad disk loses nothing: the best copy of a device wins, and a reply means `min_copies` disks.
+//! Tests that one bad disk loses no data: the best copy of a device wins, and a reply implies `min_copies` durable
+//! copies.
 
 use std::fs;
 
@@ -14,7 +15,7 @@ fn add_at(node: &Node) -> u64 {
     node.json(&[&ADD[..], &["--deadline", "110s"]].concat())["Count"]["count"].as_u64().unwrap()
 }
 
-/// Starts three nodes that all have the first one's device, which has all shards.
+/// Starts three nodes that all store a copy of the first node's device, which owns all shards.
 fn three(place: &Place) -> [Node; 3] {
     let a = place.start("a", &[]);
     let (b, c) = (place.join("b", &a), place.join("c", &a));
@@ -33,7 +34,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap().success());
 }
 
-/// Changes a file of a node's checkpoint store. The second argument is how much of the file is in use.
+/// Modifies a file of a node's checkpoint store. `change` receives the file's bytes and the number of bytes in use.
 fn change_store(place: &Place, name: &str, file: StoreFile, change: impl Fn(&mut Vec<u8>, usize)) {
     let file = file.path(&place.folder(name));
     let mut bytes = fs::read(&file).unwrap();
@@ -46,7 +47,8 @@ fn flip_a_bit(place: &Place, name: &str) {
     change_store(place, name, StoreFile::Log, |bytes, used| bytes[used * 6 / 10] ^= 4);
 }
 
-/// Returns three stopped nodes that have a counter at 30. `NAME.old` has each one's checkpoints from when it was at 10.
+/// Returns three stopped nodes with a counter at 30. `NAME.old` contains each node's checkpoints from when the counter
+/// was at 10.
 fn stopped_with_old_copies() -> Place {
     let place = Place::new();
     let nodes = three(&place);
@@ -103,7 +105,7 @@ fn a_deleted_commit_log_is_repaired_from_the_replicas() {
 #[test]
 fn a_node_that_takes_over_with_a_rolled_back_replica_fetches_what_it_lacks() {
     let place = stopped_with_old_copies();
-    // The device fails over to the first of the two.
+    // The device fails over to `b`, the first of the two replicas.
     roll_back(&place, "b");
     let (b, c) = (place.start_waiting("b"), place.start("c", &[]));
     assert_eq!(add_at(&c), 31, "{}", b.log());
@@ -141,7 +143,7 @@ fn a_single_node_continues_with_a_loss_only_once_an_operator_accepts_it() {
     let a = place.start("a", &[]);
     (11..=20).for_each(|count| assert_eq!(add_at(&a), count));
     a.stop();
-    // The disk loses writes that it had synced.
+    // Simulate a disk that loses synced writes.
     copy(&place.folder("old"), &place.folder("a").join("checkpoints/log"));
     let waits = |a: &Node| {
         a.until_ready("it says why it waits", |code, said| {
@@ -173,7 +175,7 @@ fn a_reply_waits_for_a_second_disk_unless_the_operator_lowers_min_copies() {
     let b = place.join("b", &a);
     a.until("two copies", |status| in_sync(status) == [1, 2]);
     assert_eq!(add_at(&a), 1);
-    // The first node is the only voter, so it could agree to go on alone.
+    // The first node is the only voter, so it has a quorum to continue alone.
     b.kill();
     assert_eq!(a.run(&[&ADD[..], &["--deadline", "8s"]].concat()).0, DEADLINE);
     let b = place.start("b", &[]);

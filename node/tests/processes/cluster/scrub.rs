@@ -1,4 +1,5 @@
-//! Bytes are damaged in the files of running nodes, and scrubbing repairs them. Health reports replies that depend on one disk.
+//! Tests that scrubbing repairs damaged files of running nodes, and that health checks warn when replies depend on one
+//! disk.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -21,7 +22,7 @@ fn flip_a_bit(path: &Path) {
     OpenOptions::new().write(true).open(path).unwrap().write_all_at(&[bytes[at] ^ 4], at as u64).unwrap();
 }
 
-/// Returns the exit code and the answer of `health cluster`, once the answer fulfils the condition.
+/// Polls `health cluster` until its output satisfies `is_so`, and returns the exit code and the output.
 #[track_caller]
 fn health(node: &Node, what: &str, is_so: impl Fn(&Value) -> bool) -> (i32, Value) {
     testkit::until(what, || {
@@ -66,7 +67,7 @@ fn a_replica_is_out_of_sync_until_its_file_is_repaired() {
     (0..10).for_each(|_| _ = a.json(&ADD));
     assert_eq!(a.json(&["health", "ready"])["reasons"], serde_json::json!([]));
 
-    // A file in the place of its directory makes the repair fail.
+    // A file in place of the rewrite directory makes the repair fail.
     let obstacle = b.folder.join("checkpoints/rewrite");
     fs::write(&obstacle, "").unwrap();
     flip_a_bit(&StoreFile::Snapshots.path(&b.folder));

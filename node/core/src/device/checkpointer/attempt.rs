@@ -1,4 +1,4 @@
-//! One attempt at a checkpoint: the device is cut, the cut is collected and stored, and what was held for it is released.
+//! One attempt at a checkpoint: cuts the device, collects and stores the cut, and releases the output held for it.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
@@ -16,13 +16,14 @@ use crate::device::switch::{Carried, Leaving, LeavingPart, Switch};
 use crate::device::{Device, Outlet};
 use crate::membership::shards::ShardSet;
 
-/// How much of a cut is collected at a time, from each ring pair.
+/// The number of bytes of a cut that are collected at a time from each ring pair.
 const COLLECT_BYTES: usize = 1 << 20;
-/// How often a cut is polled in any case, because a bell may be missed.
+/// The interval at which a cut is polled even without a notification, because a doorbell may be missed.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 impl Checkpointer {
-    /// Makes a checkpoint, at which the device may `switch` to other shards. The caller holds [`Checkpointer::one`].
+    /// Takes a checkpoint, at which the device may `switch` to other shards. The caller must hold
+    /// [`Checkpointer::one`].
     pub(in crate::device) async fn checkpoint(
         &self,
         device: &Device,
@@ -32,7 +33,7 @@ impl Checkpointer {
         self.checkpoint_with(device, outlet, switch, None).await
     }
 
-    /// Does the same, and awaits `at_cut` as soon as the device is cut.
+    /// Like `checkpoint`, but also awaits `at_cut` as soon as the device is cut.
     pub(in crate::device) async fn checkpoint_with(
         &self,
         device: &Device,
@@ -55,7 +56,8 @@ impl Checkpointer {
         made
     }
 
-    /// Discards the rest of a cut whose checkpoint failed in the store: it is not part of the next one.
+    /// Discards the rest of a cut whose checkpoint failed in the store, so that it does not become part of the next
+    /// cut.
     async fn throw_away_open_cut(&self, device: &Device) -> Result<(), Error> {
         let Some((term, epoch)) = *self.open.lock() else { return Ok(()) };
         let mut thrown = Vec::new();
@@ -67,12 +69,12 @@ impl Checkpointer {
                 }
                 let link = gateway.link();
                 if link.term() != term {
-                    // It is gone with its host.
+                    // The cut was lost with its host.
                     *self.open.lock() = None;
                     return Ok(());
                 }
                 let ring_pairs = 0..link.ring_pairs();
-                // Each ring pair, whether another is complete or not.
+                // Drain every ring pair, whether or not the others are complete.
                 let whole = ring_pairs
                     .filter(|ring_pair| link.collect_cut(*ring_pair, epoch, &mut thrown, COLLECT_BYTES))
                     .count();
@@ -94,7 +96,7 @@ impl Checkpointer {
         mut at_cut: Option<BoxFuture<'_, ()>>,
     ) -> Result<(), Error> {
         let began = Instant::now();
-        // If the workers cannot switch, the shards that leave are taken from a full cut.
+        // If the workers cannot switch shards, the leaving shards are extracted from a full cut.
         let switches = device.serving.lock().switches;
         let leaving = switch.as_mut().and_then(|switch| switch.leaving.take());
         let whole = *self.whole_next.lock() || self.stale.load(SeqCst) || (leaving.is_some() && !switches);
@@ -118,7 +120,8 @@ impl Checkpointer {
                     VecDeque::new()
                 }
             };
-            // Until this cut has a checkpoint, no checkpoint contains what it took from the lists of changes.
+            // The cut consumes the device's lists of changes, so the next checkpoint must be a full one unless this one
+            // commits.
             *self.open.lock() = Some((gateway.link().term(), epoch));
             *self.whole_next.lock() = true;
             gateway.journal.expect_checkpoint(began, self.figures.lock().took);
@@ -135,7 +138,7 @@ impl Checkpointer {
                 if !gateway.has_host() {
                     return Err(Error::HostEnded);
                 }
-                // The workers wait for what arrives, and make no cut before they have it.
+                // The workers wait for the data of arriving shards, and do not cut until they have received all of it.
                 for (ring_pair, down) in down.iter_mut().enumerate().filter(|(_, down)| !down.is_empty()) {
                     let sent = gateway.link().send_down(ring_pair, down);
                     down.drain(..sent);
@@ -143,7 +146,7 @@ impl Checkpointer {
                 for (ring_pair, part) in parts.iter_mut().enumerate().filter(|(_, part)| !part.whole) {
                     part.whole = gateway.link().collect_cut(ring_pair, epoch, &mut part.bytes, COLLECT_BYTES);
                 }
-                // Where shards move, what comes for them meanwhile moves too.
+                // Do not note the cut early when shards move: messages that arrive for them meanwhile must move too.
                 if noted.is_none() && switch.is_none() && parts.iter().any(|part| !part.bytes.is_empty()) {
                     noted = Some(gateway.note_cut());
                 }
@@ -179,19 +182,20 @@ impl Checkpointer {
                     };
                     if is_quick { append() } else { self.run(append).await }
                 }
-                // What leaves exists nowhere else: the whole cut is collected, though there will be no checkpoint of it.
+                // The state of the leaving shards exists nowhere else, so collect the whole cut even though its
+                // checkpoint has failed.
                 Err(e) if switch.is_some() => Err(e),
                 Err(e) => return Err(e.into()),
             };
         }
-        // The end of a cut may be reported after its last bytes, which leaves this set.
+        // The end of a cut may be reported after its last bytes, which leaves `awaited` set.
         drop(awaiting);
         *self.open.lock() = None;
         let mut opened = false;
         if let Some(switch) = &mut switch {
             switch.done = true;
             switch.left = parts.iter_mut().map(|part| std::mem::take(&mut part.left)).collect();
-            // Before anything that may wait for the disk.
+            // Do this before anything that may wait for the disk.
             opened = switch.opens;
             switch.opened = opened.then(Instant::now);
             if switch.returns {
@@ -207,7 +211,8 @@ impl Checkpointer {
         let cuts: Vec<Cut> = parts.iter().map(|part| part.cut.expect("a whole part ends with its cut")).collect();
         let (mut out, mut part) = (Outcome::default(), Vec::new());
         let (adopted, pause) = {
-            // What came out before the cut goes behind what the pump took out earlier and has not delivered yet.
+            // Hold the pump, so that output from before the cut is delivered after the output that the pump has already
+            // collected.
             let _carry = device.pump.hold();
             let mut gateway = device.gateway.lock();
             if !gateway.has_host() {
@@ -245,7 +250,8 @@ impl Checkpointer {
         let finished = if is_quick { finish() } else { self.run(finish).await };
         let committed = match finished {
             Ok(written) => {
-                // After a failure the next one is likely, and replicas need nothing that never becomes durable here.
+                // After a failure another one is likely, so do not send replicas a checkpoint that may never become
+                // durable here.
                 if let Some(copies) = &self.options.copies
                     && self.refused.lock().is_none()
                 {
@@ -261,7 +267,7 @@ impl Checkpointer {
             Err(why) => (Err(why.into()), None),
         };
         {
-            // Before the answers leave that have waited for it.
+            // Update the metric before releasing the replies that have waited for this checkpoint.
             let (mut figures, took) = (self.figures.lock(), began.elapsed());
             figures.longest = figures.longest.max((took, took - written));
         }
@@ -307,8 +313,8 @@ impl Checkpointer {
     }
 }
 
-/// Tells the supervisor how much of a cut has arrived while more is awaited. Dropping it ends that, however the attempt at a
-/// checkpoint ends: a device that sends nothing, and from which nothing is awaited, has not stalled.
+/// Tells the supervisor how much of a cut has arrived while more is expected. Dropping the guard clears that state,
+/// however the attempt ends, so that a silent device from which nothing is expected does not count as stalled.
 struct Awaiting<'a>(&'a Mutex<Option<u64>>);
 
 impl Awaiting<'_> {
@@ -327,14 +333,14 @@ impl Drop for Awaiting<'_> {
     }
 }
 
-/// What has arrived of one ring pair's part of a cut.
+/// The data received so far of one ring pair's part of a cut.
 #[derive(Default)]
 struct Collecting {
     bytes: Vec<u8>,
     splitter: Splitter,
     cut: Option<Cut>,
     whole: bool,
-    /// The part of it that leaves.
+    /// The records that belong to leaving shards.
     left: LeavingPart,
 }
 

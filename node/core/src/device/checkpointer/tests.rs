@@ -4,7 +4,7 @@ use ringhold_wire::network::BoxFuture;
 
 use super::*;
 
-/// A disk that answers after a minute.
+/// A disk that takes a minute for each job.
 struct Slow;
 
 impl Jobs for Slow {

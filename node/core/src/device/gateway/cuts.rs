@@ -1,5 +1,5 @@
-//! The gateway's part in its device's checkpoints: what it adds to a cut, what a durable checkpoint releases, and what a start
-//! restores.
+//! The gateway's role in its device's checkpoints: adding records to a cut, releasing output once the checkpoint is
+//! durable, and restoring the records at startup.
 
 use ringhold_kernels::checkpoint::{self, Cut, Record};
 use ringhold_kernels::hlc::Hlc;
@@ -10,11 +10,11 @@ use super::journal::{CutContext, Position, Released};
 use super::{DeviceGateway, ELSEWHERE, Outcome, Undelivered, is_answer, is_ask, node_record};
 use crate::device::lanes;
 
-/// What had been admitted at one moment: what a checkpoint of an earlier cut adds to it. Later messages are no part of it, though
-/// it takes a while to collect.
+/// The messages that had been admitted at one moment, shortly after a cut. The checkpoint adds them to the cut.
+/// Messages that are admitted later, while the cut is still being collected, are not part of the checkpoint.
 pub struct Noted {
     position: Position,
-    /// Records of how far the lanes from clients had got, and of what waited for room.
+    /// The records of the client lanes' positions, and of the messages that were waiting for room.
     clients: Vec<u8>,
     waiting: Vec<u8>,
 }
@@ -30,7 +30,7 @@ fn message_writer(part: &mut Vec<u8>) -> impl FnMut(u8, &Header, &[u8]) {
 }
 
 impl DeviceGateway {
-    /// Returns the key of the actor that a record belongs to, if that is no actor of this device.
+    /// Returns the key of the actor that a record belongs to, if this device does not own that actor.
     pub fn foreign_key(&self, record: &Record<'_>) -> Option<Key> {
         let key = match record {
             Record::Actor { id, .. } => id.key,
@@ -46,7 +46,7 @@ impl DeviceGateway {
     /// If the record is not valid, or belongs to another device.
     pub fn restore(&mut self, record: &Record<'_>, out: &mut Outcome) -> Result<(), &'static str> {
         if let Some(key) = self.foreign_key(record) {
-            // It would be dropped silently otherwise.
+            // Unless the shard has moved, report an error rather than silently dropping the record.
             return if self.shards.has_moved(key) { Ok(()) } else { Err(ELSEWHERE) };
         }
         let DeviceGateway { link, journal, shards, pending, lanes, .. } = self;
@@ -54,7 +54,7 @@ impl DeviceGateway {
             Record::Queued { header, .. } if is_ask(header) => {
                 pending.asks.insert(header.from().key.0);
             }
-            // The device will send it.
+            // The device will send this reply.
             Record::Out { header, .. } if is_answer(header) => {
                 pending.asks.insert(header.to().key.0);
             }
@@ -68,7 +68,7 @@ impl DeviceGateway {
             }
             lanes::record::LATER => {
                 pending.take_up_later(body);
-                // Those that have moved since are known where they are now.
+                // Asks for shards that have since moved are tracked by their new owner.
                 pending.later.retain(|_, shard| link.ring_pair_of(Key::of_shard((*shard).into())).is_some());
                 return Ok(());
             }
@@ -88,7 +88,8 @@ impl DeviceGateway {
                 let Some(ring) = link.ring_pair_of(header.to().key) else {
                     return if shards.has_moved(header.to().key) { Ok(()) } else { Err(ELSEWHERE) };
                 };
-                // An earlier release admitted messages that fit into no slot, or the slots were larger.
+                // The message may not fit into a slot: an earlier release admitted such messages, or the slots used to
+                // be larger.
                 if !link.holds(payload) {
                     match is_ask(&header) {
                         true => pending.fail(header.from().key.0, Reason::TooLarge, Hlc(header.hlc), out),
@@ -112,10 +113,10 @@ impl DeviceGateway {
                 }
                 Ok(())
             }
-            // What is known of the ask has moved, too.
+            // The actor has moved, and the state of the ask has moved with it.
             node_record::HELD if header.is_handed_on() && link.ring_pair_of(header.from().key).is_none() => Ok(()),
             node_record::HELD => {
-                // Only answers have an asker that waits for them.
+                // Only replies have a waiting asker.
                 if is_answer(&header) {
                     pending.asks.insert(header.to().key.0);
                 }
@@ -126,8 +127,8 @@ impl DeviceGateway {
         }
     }
 
-    /// Notes what has been admitted. Call it once the device has made its cut: the earlier, the less the checkpoint has to contain of
-    /// what comes behind that.
+    /// Records which messages have been admitted. Call this once the device has made its cut: the earlier the call, the
+    /// fewer messages from after the cut the checkpoint has to contain.
     pub fn note_cut(&mut self) -> Noted {
         let (mut clients, mut waiting) = (Vec::new(), Vec::new());
         self.pending.clients.note(|kind, body| checkpoint::push_node(&mut clients, kind, body));
@@ -139,17 +140,18 @@ impl DeviceGateway {
         Noted { position: self.journal.position(), clients, waiting }
     }
 
-    /// Closes the cut of the device, which `cuts` describe for each ring: collects what was sent before it, and adds the node's own
-    /// records to `part`, of the moment that was [noted](DeviceGateway::note_cut), if one was, or else of this one.
+    /// Closes the device's cut, which `cuts` describe for each ring. Collects the output sent before the cut, and adds
+    /// the node's own records to `part`. These records describe the [noted](DeviceGateway::note_cut) moment if there is
+    /// one, or else the current moment.
     pub fn close_cut(&mut self, cuts: &[Cut], noted: Option<Noted>, part: &mut Vec<u8>, out: &mut Outcome) {
-        // All of it was in the rings when the workers reported their positions.
+        // All this output was already in the rings when the workers reported their positions.
         while cuts.iter().any(|cut| self.link.taken(cut.ring_pair as usize) < cut.egress) {
             assert!(self.collect(out) > 0, "a worker had put its messages into its ring before it was cut");
         }
         let noted =
             noted.filter(|noted| self.journal.precedes(cuts, &noted.position)).unwrap_or_else(|| self.note_cut());
         let DeviceGateway { link, journal, shards, pending, lanes, moving, adoptions, .. } = self;
-        // Whatever had been admitted is at a worker that was cut, or is added below.
+        // Every admitted message is either in a worker's cut, or is added below.
         part.extend(&noted.clients);
         pending.clients.write_answers(|kind, body| checkpoint::push_node(part, kind, body));
         pending.write_later(None, |kind, body| checkpoint::push_node(part, kind, body));
@@ -160,8 +162,8 @@ impl DeviceGateway {
         lanes.close(journal.closing_numbered(), |kind, body| checkpoint::push_node(part, kind, body));
     }
 
-    /// Handles that the checkpoint of the closed cut is durable: releases the output that was held for it, and drops the retained
-    /// messages that it covers. Its host may have ended since.
+    /// Called when the checkpoint of the closed cut is durable. Releases the output that was held for the checkpoint,
+    /// and drops the retained messages that it covers. The host may have exited since the cut.
     pub fn commit(&mut self, out: &mut Outcome) {
         let first = out.letters.len();
         let Some(Released { outputs, numbered, leaving, adopted }) = self.journal.commit() else { return };
@@ -178,8 +180,8 @@ impl DeviceGateway {
         self.annotate_poison(out, first);
     }
 
-    /// Handles that the closed cut's checkpoint failed: the output that was held for it waits for the next one, or is produced
-    /// again.
+    /// Called when the checkpoint of the closed cut has failed. The output that was held for it either waits for the
+    /// next checkpoint or is produced again.
     pub fn give_back(&mut self) {
         if self.journal.roll_back(self.has_host) {
             self.pending.clients.give_back();

@@ -1,15 +1,15 @@
-//! Clients' lanes by their session numbers.
+//! A map from session numbers to client lanes.
 
 use std::cell::Cell;
 
 use super::clients::ClientLane;
 
-/// A map that finds the lane of the client that was looked up last at once: messages come in runs.
+/// A map that caches the most recent lookup, because messages arrive in runs from the same client.
 ///
-/// It lists every lane that was borrowed mutably as changed, so a checkpoint need not visit the others.
+/// Every lane that was borrowed mutably is listed as changed, so a checkpoint need not visit the other lanes.
 #[derive(Default)]
 pub(super) struct ByClient {
-    /// In the order of their numbers.
+    /// Sorted by session number.
     entries: Vec<Entry>,
     recent: Cell<usize>,
     changed: Vec<u32>,
@@ -33,7 +33,7 @@ impl Entry {
 }
 
 impl ByClient {
-    /// Returns where a client is, or where it would be.
+    /// Returns the index of a client's entry, or the index at which it would be inserted.
     #[inline]
     fn find(&self, number: u32) -> Result<usize, usize> {
         let recent = self.recent.get();
@@ -59,7 +59,7 @@ impl ByClient {
         self.find(number).ok().map(|at| &mut *self.entries[at].lane)
     }
 
-    /// Returns a client's lane, which is made if there is none.
+    /// Returns a client's lane, and creates it if there is none.
     pub fn of(&mut self, number: u32, new: impl FnOnce() -> ClientLane) -> &mut ClientLane {
         let at = self.find(number).unwrap_or_else(|at| {
             self.entries.insert(at, Entry { number, is_changed: false, lane: Box::new(new()) });
@@ -90,7 +90,8 @@ impl ByClient {
         &self.changed
     }
 
-    /// Returns the numbers of the changed lanes, or of all, in order. No lane counts as changed afterwards.
+    /// Returns the sorted numbers of the changed lanes, or of all lanes if `all` is set. No lane counts as changed
+    /// afterwards.
     pub fn take_changed(&mut self, all: bool) -> Vec<u32> {
         let mut numbers = std::mem::take(&mut self.changed);
         if all {

@@ -1,4 +1,4 @@
-//! Lanes from clients.
+//! Lanes from clients: deduplicates the messages that clients resend, and retains replies until clients have read them.
 
 mod records;
 #[cfg(test)]
@@ -19,74 +19,80 @@ use crate::membership::shards::ShardSet;
 use crate::runtime::failpoint::Failpoint;
 use records::{Recording, Unrecorded};
 
-/// The most answers that are retained for one client: as many as it can wait for. It reads them in the order in which they were
-/// given, so what it has not read is among these.
+/// The maximum number of replies retained for one client, which equals its limit on outstanding asks. A client reads
+/// replies in the order in which they were produced, so all its unread replies are among the retained ones.
 const ANSWERS_MAX: usize = wire::ASKS_MAX as usize;
-/// The most bytes of them. Beyond that the oldest is dropped; a client that has not read it, and loses its connection, is told
-/// so.
+/// The maximum size of one client's retained replies. Beyond this size, the oldest reply is dropped. A client that
+/// loses its connection before reading that reply is told that the reply was dropped.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
-/// A client, as a device's checkpoint knows it.
+/// A client, as recorded in a device's checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Client {
-    /// The session number, which its messages carry.
+    /// The session number, which the client's messages carry.
     pub number: u32,
     pub id: [u8; 16],
     pub born: u64,
-    /// When it was last heard from: wall time.
+    /// The wall time at which the client was last heard from.
     pub seen_us: u64,
 }
 
-/// Whether a message has come before.
+/// Whether a message has been received before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seen {
     New,
     Before,
-    /// It came on a connection that has been replaced by another, on which it comes again.
+    /// The message arrived on a connection that has since been replaced, and will be resent on the new connection.
     Elsewhere,
 }
 
-/// See the module's documentation.
+/// A device's lanes from all clients.
 #[derive(Default)]
 pub struct ClientLanes {
     lanes: ByClient,
-    /// When the youngest of the forgotten clients was born.
+    /// The creation time of the newest client that has been forgotten.
     forgotten: u64,
-    /// Grows with every change that a checkpoint should contain.
+    /// Increases with every change that a checkpoint should contain.
     moved: u64,
     recording: Recording,
 }
 
-/// A client's messages come in order, so as long as a node lives, one mark would do for all its devices: what is at or below the
-/// largest of their marks has come. After a crash of the node, each device returns to its own checkpoint, and what a client sends
-/// again then is new to one and old to another. A shard that moves before that is over takes its mark along. The marks become one
-/// again with the first message that is above all of them, because then all below it has come.
+/// The lane from one client.
 ///
-/// For shards that came from other nodes, or start here with their device, this is so only later: what a client sends to two
-/// nodes comes on two connections, and it may know of one shard that it is here, and not of another. Only on a connection that it
-/// makes when all are here does everything come in order.
+/// A client's messages arrive in order, so while a node keeps running, one mark would suffice for all its devices:
+/// every message at or below the largest of their marks has arrived. After a crash of the node, each device returns to
+/// its own checkpoint, so a resent message number may be above one device's mark and below another's. A shard that
+/// moves before the resending is over takes its mark along. The marks are merged again at the first message that is
+/// above all of them, because all earlier messages have arrived by then.
+///
+/// The merge must wait longer for shards that came from other nodes, or that start here with their device. A client
+/// sends to two nodes on two connections, and may know that one shard is here but not that another is. Messages arrive
+/// in order again only on a connection that the client opens after all these shards are here.
 pub(super) struct ClientLane {
     client: Client,
-    /// The mark of all shards that have no mark of their own.
+    /// The mark shared by all shards that have no separate mark.
     mark: Mark,
-    /// Shards with marks of their own that have taken nothing since they came, by their marks. All that they had taken is
-    /// durable.
+    /// Shards with separate marks that have accepted no message since they arrived, grouped by mark. All messages that
+    /// they accepted earlier are durable.
     apart: BTreeMap<u64, ShardSet>,
-    /// Those that have taken something since, by their numbers.
+    /// Shards with separate marks that have accepted a message since they arrived, by shard number.
     alone: BTreeMap<u16, Mark>,
-    /// The last connection that existed when one of them came from another node, or with a device that started.
+    /// The last connection that existed when one of these shards arrived from another node, or with a device that
+    /// started here.
     after: u64,
-    /// The last message that was taken here.
+    /// The number of the last message accepted here.
     newest: u64,
-    /// The number of its present connection.
+    /// The number of the client's current connection.
     connection: u64,
-    /// The last message that came on it. The answers to later ones are only retained: those messages come again first.
+    /// The last message that arrived on the current connection. Replies to later messages are retained but not sent
+    /// until the client has resent those messages.
     heard: u64,
-    /// Up to which message the checkpoint in progress knows it.
+    /// The last message of this client that the checkpoint in progress covers.
     noted: Option<u64>,
-    /// Later asks that do not come again, and wait for their answers: another node has taken them, and their shards have moved.
+    /// Asks after `heard` that wait for their replies and will not be resent: another node accepted them, and their
+    /// shards have since moved.
     awaited: BTreeSet<u64>,
-    /// Answers by the numbers of their asks, and the order in which they were given.
+    /// The retained replies by the numbers of their asks, and the order in which they were produced.
     answers: BTreeMap<u64, (Header, Vec<u8>)>,
     given: VecDeque<u64>,
     answer_bytes: usize,
@@ -122,7 +128,7 @@ impl ClientLane {
         std::iter::once(&mut self.mark).chain(self.alone.values_mut())
     }
 
-    /// Returns the last message that a shard has taken.
+    /// Returns the number of the last message that a shard has accepted.
     fn taken(&self, shard: usize) -> u64 {
         if self.is_one() {
             return self.mark.taken;
@@ -134,7 +140,7 @@ impl ClientLane {
         apart.map_or(self.mark.taken, |(taken, _)| *taken)
     }
 
-    /// Whether no shard has a mark of its own.
+    /// Returns whether all shards share one mark.
     fn is_one(&self) -> bool {
         self.apart.is_empty() && self.alone.is_empty()
     }
@@ -164,7 +170,8 @@ impl ClientLane {
         self.alone.get_mut(&(shard as u16)).unwrap_or(&mut self.mark).takes(number);
     }
 
-    /// Merges all marks into one, because all messages up to the newest have come. It covers what all of them covered.
+    /// Merges all marks into one, because all messages up to the newest have arrived. The merged mark covers only the
+    /// messages that every mark covered.
     fn catch_up(&mut self) {
         let covered = self.marks().map(|mark| mark.covered).chain(self.apart.keys().copied()).min();
         self.mark = Mark { taken: self.newest, covered: covered.expect("there is one at least"), closing: None };
@@ -173,8 +180,8 @@ impl ClientLane {
         self.after = 0;
     }
 
-    /// Gives these shards a mark of their own; all up to it is in a durable checkpoint. They came while the client had the
-    /// connection `after`; 0 if what comes for them is in order all the same.
+    /// Gives these shards a separate mark, `taken`. All messages up to that mark must be in a durable checkpoint.
+    /// `after` is the client's connection when the shards arrived, or 0 if their messages are in order regardless.
     fn set_apart(&mut self, shards: ShardSet, taken: u64, after: u64) {
         self.let_go_of(&shards);
         self.newest = self.newest.max(taken);
@@ -192,7 +199,7 @@ impl ClientLane {
         self.alone.retain(|shard, _| !shards.contains(usize::from(*shard)));
     }
 
-    /// Returns the marks of the shards that have their own.
+    /// Returns the separate marks, each with its shards.
     fn each_apart(&self) -> impl Iterator<Item = (ShardSet, u64)> {
         let alone = self.alone.iter().map(|(shard, mark)| ([usize::from(*shard)].into_iter().collect(), mark.taken));
         self.apart.iter().map(|(taken, shards)| (shards.clone(), *taken)).chain(alone)
@@ -238,7 +245,7 @@ impl ClientLane {
     }
 }
 
-/// The lane of a client of whose messages everything up to the last one has come, for all shards.
+/// The fast path for a client lane whose shards all share one mark: every message up to that mark has arrived.
 pub struct InOrder<'a> {
     lane: &'a mut ClientLane,
     moved: &'a mut u64,
@@ -250,7 +257,7 @@ impl InOrder<'_> {
         number > self.lane.mark.taken
     }
 
-    /// As [`ClientLanes::take`].
+    /// Like [`ClientLanes::take`].
     #[inline]
     pub fn take(&mut self, number: u64, now_us: u64) {
         self.lane.mark.taken = number;
@@ -262,7 +269,7 @@ impl InOrder<'_> {
 }
 
 impl ClientLanes {
-    /// Returns the lane of a client if one mark does for all its messages, and `connection` is its present one.
+    /// Returns a client's lane if all shards share one mark and `connection` is the client's current connection.
     pub fn in_order(&mut self, client: u32, connection: u64) -> Option<InOrder<'_>> {
         let lane = self.lanes.get_mut(client).filter(|lane| lane.connection == connection && lane.is_one())?;
         Some(InOrder { lane, moved: &mut self.moved })
@@ -273,7 +280,7 @@ impl ClientLanes {
         self.lanes.values().map(|lane| lane.client)
     }
 
-    /// Returns when the youngest of the forgotten clients was born: what an older one had sent is not known here.
+    /// Returns the creation time of the newest forgotten client. The messages of an older client may be unknown here.
     pub fn forgotten(&self) -> u64 {
         self.forgotten
     }
@@ -282,7 +289,8 @@ impl ClientLanes {
         self.moved
     }
 
-    /// Records that a client has another connection, on which nothing has come yet: its answers are only retained.
+    /// Records that a client has a new connection, on which nothing has arrived yet. The client's replies are retained,
+    /// but not sent.
     pub fn detach(&mut self, client: Client, connection: u64) {
         let lane = self.lanes.of(client.number, || ClientLane::new(client, Mark::default()));
         lane.client = client;
@@ -290,21 +298,21 @@ impl ClientLanes {
         lane.awaited.clear();
     }
 
-    /// Lets the answers to what came before this message go to the client from now on.
+    /// Allows the replies to messages before `first` to be sent to the client from now on.
     pub fn attach(&mut self, number: u32, first: u64) {
         if let Some(lane) = self.lanes.get_mut(number) {
             lane.heard = lane.heard.max(first.saturating_sub(1));
         }
     }
 
-    /// Lets the answer to this ask go to the client, which does not send it again on its connection.
+    /// Allows the reply to this ask to be sent, although the client will not resend the ask on its current connection.
     pub fn wait_for(&mut self, client: u32, number: u64) {
         if let Some(lane) = self.lanes.get_mut(client).filter(|lane| number > lane.heard) {
             lane.awaited.insert(number);
         }
     }
 
-    /// Forgets a client; `for_good` if it will not come back.
+    /// Forgets a client. `for_good` means that the client will not reconnect.
     pub fn forget(&mut self, number: u32, for_good: bool) {
         if let Some(lane) = self.lanes.remove(number) {
             self.moved += 1;
@@ -315,7 +323,7 @@ impl ClientLanes {
         }
     }
 
-    /// Returns whether a message on a client's connection, for an actor of this key, has come before.
+    /// Returns whether a message on a client's connection, addressed to the actor `to`, has been received before.
     pub fn look(&mut self, client: u32, connection: u64, number: u64, to: Key) -> Seen {
         let Some(lane) = self.lanes.get_mut(client).filter(|lane| lane.connection == connection) else {
             return Seen::Elsewhere;
@@ -329,7 +337,7 @@ impl ClientLanes {
         }
     }
 
-    /// Records that a message was admitted, or rejected for good.
+    /// Records that a message was admitted, or permanently rejected.
     pub fn take(&mut self, client: u32, number: u64, to: Key, now_us: u64) {
         if let Some(lane) = self.lanes.get_mut(client) {
             lane.take(number, shard_of(to));
@@ -338,23 +346,23 @@ impl ClientLanes {
         }
     }
 
-    /// Retains an answer, and returns whether it may go to its client now.
+    /// Retains a reply, and returns whether it may be sent to its client now.
     pub fn answer(&mut self, header: &Header, payload: &[u8]) -> bool {
         let (client, low) = session_and_number(header.to());
-        // The node's own asks belong to no client, and those of a client that was forgotten belong to none any more.
+        // There is no lane for the node's own asks, or for the asks of a forgotten client.
         let Some(lane) = self.lanes.get_mut(client) else { return true };
         let number = whole_number(lane.newest, low);
         lane.keep(number, header, payload);
         lane.awaited.remove(&number) || number <= lane.heard
     }
 
-    /// Returns the answer that was given to an ask, while it is retained.
+    /// Returns the reply to an ask, if the reply is still retained.
     pub fn answered(&self, client: u32, number: u64) -> Option<(Header, &[u8])> {
         let (header, payload) = self.lanes.get(client)?.answers.get(&number)?;
         Some((*header, payload))
     }
 
-    /// Drops the answers to asks up to this one, which the client does not need any more.
+    /// Drops the replies to asks up to and including `number`, which the client no longer needs.
     pub fn release(&mut self, client: u32, number: u64) {
         let Some(lane) = self.lanes.get_mut(client) else { return };
         while let Some(oldest) = lane.answers.first_entry().filter(|oldest| *oldest.key() <= number) {
@@ -362,26 +370,27 @@ impl ClientLanes {
             lane.answer_bytes -= payload.len();
             lane.unrecorded.released = lane.unrecorded.released.max(first);
         }
-        // Numbers behind one whose answer is retained go later: there are no more of them than asks that wait.
+        // Entries queued behind a retained reply are removed later. Their count is bounded by the number of outstanding
+        // asks.
         while lane.given.front().is_some_and(|given| *given <= number || !lane.answers.contains_key(given)) {
             lane.given.pop_front();
         }
     }
 
-    /// Returns the number of the client's first message that may not be in a durable checkpoint; `None` if all that was taken is
-    /// in one.
+    /// Returns the number of the client's first message that may not be in a durable checkpoint, or `None` if all
+    /// accepted messages are durable.
     pub fn uncovered(&self, client: u32) -> Option<u64> {
         let marks = self.lanes.get(client)?.marks();
         marks.filter(|mark| mark.covered < mark.taken).map(|mark| mark.covered + 1).min()
     }
 
-    /// Whether there are answers that a client may not have read.
+    /// Returns whether there are replies that a client may not have read.
     pub fn keep_answers(&self) -> bool {
         self.lanes.values().any(|lane| !lane.answers.is_empty())
     }
 
-    /// Takes over the marks of these shards from another device of the node, which had them. All that it has taken for them is in
-    /// a durable checkpoint.
+    /// Takes over the marks of these shards from their previous owner, another device of this node. All messages that
+    /// the previous owner accepted for them must be in a durable checkpoint.
     pub fn take_over(&mut self, from: &ClientLanes, shards: &ShardSet) {
         failpoint!(Failpoint::LeavesMarks => return);
         let unheard = self.lanes.values_mut().filter(|lane| from.lanes.get(lane.client.number).is_none());
@@ -390,7 +399,8 @@ impl ClientLanes {
             let number = theirs.client.number;
             let new = || ClientLane::new(theirs.client, Mark::default());
             let lane = self.lanes.of(number, new);
-            // On the same connection, the other device would hear of whatever this one has.
+            // If both devices are on the same connection, the other device's progress on that connection applies here
+            // too.
             if lane.connection == 0 {
                 lane.connection = theirs.connection;
             }
@@ -404,16 +414,16 @@ impl ClientLanes {
         }
     }
 
-    /// Records that these shards came from a device, of this node or another, that has taken nothing for them from any client,
-    /// except from those that the following records name.
+    /// Records that these shards came from another device, on this node or another. They start with no accepted
+    /// messages from any client, until the records that follow set their marks.
     pub fn begin_apart(&mut self, shards: &ShardSet) {
         self.lanes.values_mut().for_each(|lane| lane.set_apart(shards.clone(), 0, lane.connection));
         self.moved += 1;
     }
 
-    /// Records that the device of these shards starts here while the node runs. What present clients send for them comes on
-    /// connections of which other devices of the node have heard more by now: only on a later connection does everything come in
-    /// order.
+    /// Records that the device of these shards starts here while the node is running. The node's other devices may
+    /// already have received later messages on the existing connections, so messages for these shards arrive in order
+    /// only on a later connection.
     pub fn begin_here(&mut self, shards: &ShardSet) {
         failpoint!(Failpoint::BeginsUnmarked => self.lanes.values_mut().for_each(|lane| lane.mark = Mark::default()));
         failpoint!(Failpoint::BeginsCaughtUp => return);

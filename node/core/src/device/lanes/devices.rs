@@ -1,7 +1,9 @@
-//! Lanes between devices, of one node or of several: what actors of committed types send to actors of other devices.
+//! Lanes between devices, on one node or several. They carry the messages that actors of committed types send to actors
+//! on other devices.
 //!
-//! A device is identified by the number that its cluster assigned to it, so that it is the same wherever it runs; on a node
-//! without a cluster, by its index. (Checkpoints of builds before there were lanes between nodes have indexes in any case.)
+//! A device is identified by the number that its cluster assigned to it, which stays the same wherever the device runs.
+//! On a node without a cluster, a device is identified by its index. (Checkpoints from builds that had no lanes between
+//! nodes always use indexes.)
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,15 +16,15 @@ use crate::runtime::failpoint::Failpoint;
 /// A message from one device to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Away {
-    /// The device that it goes to.
+    /// The destination device.
     pub device: u16,
-    /// Its sequence number among those from its device to that one, from 1.
+    /// The sequence number among the messages from the source to the destination device, starting at 1.
     pub number: u64,
     pub header: Header,
     pub payload: Vec<u8>,
 }
 
-/// See the module's documentation.
+/// A device's lanes to and from all other devices.
 #[derive(Default)]
 pub struct DeviceLanes {
     peers: BTreeMap<u16, Peer>,
@@ -31,16 +33,17 @@ pub struct DeviceLanes {
 
 #[derive(Default)]
 struct Peer {
-    /// The last number assigned to a message for it, among those in a durable checkpoint.
+    /// The last number assigned to a message for the peer, among the messages in a durable checkpoint.
     sent: u64,
     /// The last number that was assigned; ahead of `sent` while a checkpoint is in progress.
     given: u64,
-    /// Messages that no checkpoint of it is known to have.
+    /// Messages to the peer that are not known to be in any of its checkpoints.
     kept: VecDeque<Away>,
-    /// How many of them are in the last durable checkpoint, though they may have been dropped since; and in the one being closed.
+    /// The number of retained messages in the last durable checkpoint, including any that have been dropped since; and
+    /// the number in the checkpoint that is being closed.
     in_checkpoint: usize,
     closing: usize,
-    /// How far its messages to here have been taken.
+    /// The mark for messages from the peer to this device.
     mark: Mark,
 }
 
@@ -49,7 +52,7 @@ fn bytes_of(away: &Away) -> usize {
 }
 
 impl DeviceLanes {
-    /// Returns the bytes of the messages that are retained.
+    /// Returns the size of the retained messages, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -61,13 +64,13 @@ impl DeviceLanes {
         Away { device, number: peer.given, header, payload }
     }
 
-    /// Notes how far the messages of other devices have been taken at this moment.
+    /// Notes the current mark of each other device, for the checkpoint in progress.
     pub fn note(&mut self) {
         self.peers.values_mut().for_each(|peer| _ = peer.mark.close());
     }
 
-    /// Writes what a checkpoint of the [noted](DeviceLanes::note) moment must contain, record by record, including what was
-    /// numbered for it.
+    /// Writes the records for a checkpoint of the [noted](DeviceLanes::note) moment, including the messages that were
+    /// numbered for that checkpoint.
     pub fn close<'a>(&mut self, numbered: impl Iterator<Item = &'a Away>, mut record: impl FnMut(u8, &[u8])) {
         let mut body = Vec::new();
         for (device, peer) in &mut self.peers {
@@ -106,18 +109,19 @@ impl DeviceLanes {
         self.peers.entry(away.device).or_default().kept.push_back(away);
     }
 
-    /// Returns what is retained for a device after this number, in order.
+    /// Returns the retained messages for a device after this number, in order.
     pub fn kept_after(&self, device: u16, number: u64) -> impl Iterator<Item = &Away> {
         let kept = self.peers.get(&device).into_iter().flat_map(|peer| &peer.kept);
         kept.filter(move |away| away.number > number)
     }
 
-    /// Returns how many messages may be sent to a device again, by this host or one that starts from the last checkpoint.
+    /// Returns the number of messages that may be resent to a device, by this host or by one that starts from the last
+    /// checkpoint.
     pub fn keeps_for(&self, device: u16) -> usize {
         self.peers.get(&device).map_or(0, |peer| peer.kept.len().max(peer.in_checkpoint))
     }
 
-    /// Drops what a device has in a durable checkpoint: all messages up to this number.
+    /// Drops the retained messages up to `number`, which the device has stored in a durable checkpoint.
     pub fn cover(&mut self, device: u16, number: u64) {
         let Some(peer) = self.peers.get_mut(&device) else { return };
         while let Some(away) = peer.kept.pop_front_if(|away| away.number <= number) {
@@ -125,7 +129,7 @@ impl DeviceLanes {
         }
     }
 
-    /// Records a message from another device as taken. Returns false if it was taken before.
+    /// Records a message from another device as accepted. Returns `false` for a duplicate.
     pub fn takes(&mut self, device: u16, number: u64) -> bool {
         let mut is_new = self.peers.entry(device).or_default().mark.takes(number);
         failpoint!(Failpoint::TakesTwiceFromDevices => is_new = true);
@@ -137,8 +141,8 @@ impl DeviceLanes {
         self.peers.get(&device).map_or(0, |peer| peer.mark.covered)
     }
 
-    /// Restores a record of a checkpoint, and returns the message to be sent again, if it is one. Fails if the record is not of
-    /// this kind, or not whole.
+    /// Restores a record of a checkpoint. If the record is a message, returns it for resending. Fails if the record is
+    /// truncated or does not match `kind`.
     pub fn take_up(&mut self, kind: u8, body: &[u8]) -> Result<Option<Away>, NotWhole> {
         self.read(kind, body).ok_or(NotWhole)
     }
@@ -164,8 +168,9 @@ impl DeviceLanes {
         Some(None)
     }
 
-    /// Records what a device had taken from here before: its checkpoint may be newer than this device's, if the last one of this
-    /// device was damaged. Numbers that the other device would drop are not assigned again.
+    /// Records the last number that another device has accepted from this one, so that numbers which it would drop as
+    /// duplicates are not assigned again. The other device's checkpoint may be newer than this device's, if this
+    /// device's last checkpoint was damaged.
     pub fn skip(&mut self, device: u16, taken: u64) {
         if taken > 0 {
             let peer = self.peers.entry(device).or_default();
@@ -174,12 +179,12 @@ impl DeviceLanes {
         }
     }
 
-    /// Returns the sum of the last numbers taken from each device.
+    /// Returns the sum of the last numbers accepted from each device.
     pub fn taken_from_all(&self) -> u64 {
         self.peers.values().map(|peer| peer.mark.taken).sum()
     }
 
-    /// Returns the last number taken from a device.
+    /// Returns the last number accepted from a device.
     pub fn taken(&self, device: u16) -> u64 {
         self.peers.get(&device).map_or(0, |peer| peer.mark.taken)
     }

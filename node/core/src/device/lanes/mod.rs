@@ -1,13 +1,14 @@
-//! How far lanes have got: what a device has taken of the messages that others number, what it retains of those that it numbers
-//! itself, and how much of either is durable.
+//! Lanes deduplicate resent messages. They track the numbered messages that a device has accepted, the messages that it
+//! has sent and still retains, and how much of both is durable.
 //!
-//! Both kinds of lanes work alike. The sender numbers its messages and retains them. The receiver has a *mark* for each sender,
-//! the last number that it took, and drops what is at or below it. The receiver's checkpoint contains the mark; once that is
-//! durable, the sender may drop what the mark *covers*. After a crash of either, the sender sends again what it retains.
+//! Both kinds of lanes work alike. The sender numbers its messages and retains them. The receiver keeps a *mark* for
+//! each sender, the last number that it accepted, and drops messages at or below the mark as duplicates. The receiver's
+//! checkpoint contains the mark. Once that checkpoint is durable, the mark *covers* the messages up to it, and the
+//! sender may drop them. After a crash of either side, the sender resends its retained messages.
 //!
-//! [`ClientLanes`] are the lanes from clients, which number their messages across all devices. Since these come in order, a
-//! device's mark says that it has taken all of its own messages up to it. [`DeviceLanes`] are the lanes to and from other
-//! devices. Nothing here has a clock, a socket or a disk.
+//! [`ClientLanes`] are the lanes from clients, which number their messages across all devices. Since these messages
+//! arrive in order, a device's mark means that the device has accepted all messages addressed to it up to that number.
+//! [`DeviceLanes`] are the lanes to and from other devices. This module uses no clock, socket or disk.
 
 mod by_client;
 mod clients;
@@ -20,27 +21,28 @@ pub use devices::{Away, DeviceLanes};
 pub mod record {
     use ringhold_storage::checkpoints::clients;
 
-    /// A client: its number u32, zero u32, its mark u64, born u64, seen u64 (wall time, µs since the Unix epoch), its id of 16
-    /// bytes.
+    /// A client: its number u32, zero u32, its mark u64, born u64, seen u64 (wall time, µs since the Unix epoch), its
+    /// id of 16 bytes.
     pub const CLIENT: u8 = clients::CLIENT;
-    /// An answer that a client may not have: the whole number of its ask u64; the answer.
+    /// A reply that a client may not have received: the full number of its ask u64, then the reply.
     pub const ANSWER: u8 = clients::ANSWER;
-    /// A message for another device that no checkpoint of that device is known to have: device u16, zeros, its number u64; the
-    /// message.
+    /// A message for another device that is not known to be in any checkpoint of that device: device u16, zeros, the
+    /// message's number u64, then the message.
     pub const AWAY: u8 = 11;
-    /// A device: number u16, zeros, the last number given to a message for it u64, its own mark u64.
+    /// Another device: its number u16, zeros, the last number assigned to a message for it u64, and the mark for
+    /// messages from it u64.
     pub const DEVICE: u8 = 12;
-    /// The youngest client that was forgotten: born u64.
+    /// The newest client that was forgotten: born u64.
     pub const FORGOTTEN: u8 = 13;
-    /// A mark that some shards have apart from the others: as `CLIENT`, then the number of shards u16, and their numbers u16
-    /// each; or 65535, and a bit for each possible shard.
+    /// A separate mark for some shards: the same fields as `CLIENT`, then the number of shards u16 and each shard's
+    /// number u16; or else 65535 and a bit for each possible shard.
     pub const APART: u8 = clients::APART;
-    /// Asks that may be answered later, and by other devices: each its asker's key u64, and the shard of the actor that was asked
-    /// u64.
+    /// Asks that may be answered later, and by other devices. For each: the asker's key u64, and the shard of the actor
+    /// that was asked u64.
     pub const LATER: u8 = 16;
 }
 
-/// A mark, and how much of it is in a durable checkpoint.
+/// The last message number accepted from a sender, and the last that is in a durable checkpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Mark {
     taken: u64,
@@ -50,12 +52,12 @@ struct Mark {
 }
 
 impl Mark {
-    /// Creates a mark as a durable checkpoint has it.
+    /// Creates a mark that is restored from a durable checkpoint.
     const fn durable(taken: u64) -> Mark {
         Mark { taken, covered: taken, closing: None }
     }
 
-    /// Returns whether this number is new, and records it as taken.
+    /// Returns whether this number is new, and records it as accepted.
     fn takes(&mut self, number: u64) -> bool {
         let new = number > self.taken;
         self.taken = self.taken.max(number);

@@ -1,4 +1,4 @@
-//! Lanes under random losses: what was sent is taken once, in order, and nothing is retained for ever.
+//! Tests lanes under random losses: each message is accepted once and in order, and nothing is retained forever.
 
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key};
@@ -23,7 +23,7 @@ struct Receiver {
     lanes: ClientLanes,
     /// The messages that its actors have received.
     did: Vec<u64>,
-    /// The same in the checkpoint in progress, and in the last durable one.
+    /// The received messages and the records in the checkpoint in progress, and in the last durable checkpoint.
     closing: Option<(Vec<u64>, Records)>,
     durable: (Vec<u64>, Records),
     connection: u64,
@@ -51,7 +51,7 @@ impl Receiver {
         }
     }
 
-    /// Opens a connection on which everything from this message on comes again. Returns which messages were new.
+    /// Opens a connection on which the client resends all messages from `first` on.
     fn connect(&mut self, first: u64) {
         self.connection += 1;
         self.lanes.detach(CLIENT, self.connection);
@@ -74,7 +74,7 @@ impl Receiver {
 fn a_client_that_sends_again_what_is_not_durable_is_heard_once() {
     for seed in 0..200 {
         let random = &mut Random(seed);
-        // Around where the low halves of numbers wrap.
+        // Some runs start just before the low half of the message number wraps.
         let begin = [1, u64::from(u32::MAX) - 40][random.below(2) as usize];
         let mut device = Receiver::default();
         let (mut next, mut covered) = (begin, begin - 1);
@@ -116,7 +116,7 @@ fn a_client_that_sends_again_what_is_not_durable_is_heard_once() {
                     for number in sent.iter().copied().filter(|number| *number > covered) {
                         let seen = device.take(number);
                         assert!(dies || seen == Seen::Before, "seed {seed}: {number} was there");
-                        // Whatever was done, its answer is there too.
+                        // The reply to every handled message is still retained.
                         let (header, payload) = answer(number);
                         assert_eq!(device.lanes.answered(CLIENT.number, number), Some((header, &payload[..])));
                     }
@@ -142,7 +142,7 @@ fn what_comes_on_a_connection_that_was_followed_by_another_is_left_to_that_one()
     assert_eq!(device.take(1), Seen::New);
     device.connect(2);
     assert_eq!(device.lanes.look(CLIENT.number, 1, 2, ANY), Seen::Elsewhere);
-    // Its answer is retained until it comes again.
+    // The reply is retained until the ask is resent.
     let (header, payload) = answer(2);
     device.lanes.take(CLIENT.number, 2, ANY, 1);
     assert!(!device.lanes.answer(&header, &payload));
@@ -161,11 +161,11 @@ fn shards_that_came_from_elsewhere_have_a_mark_each() {
         let mut device = Receiver::default();
         device.connect(1);
         come(&mut device.lanes);
-        // The client knows only of the second shard, or that one was here before. Its first message is for the other shard, and
-        // on its way to where that was.
+        // The client knows only that the second shard is here, or that shard was here before. The client's first
+        // message is for the other shard, and is still on its way to that shard's previous owner.
         assert_eq!(device.lanes.look(CLIENT.number, 1, 2, keys[1]), Seen::New);
         device.lanes.take(CLIENT.number, 2, keys[1], 1);
-        // A checkpoint does not merge them either.
+        // A checkpoint does not merge the marks either.
         device.close();
         device.durable = device.closing.take().unwrap();
         device.die();
@@ -231,10 +231,10 @@ fn a_record_that_is_not_whole_is_refused() {
     }
 }
 
-/// One of two devices that count what comes from the other.
+/// One of two devices that count the messages from each other.
 #[derive(Clone, Default)]
 struct Counting {
-    /// How many messages its actors have sent, and which ones they have received, both as of now.
+    /// The current number of messages that the device's actors have sent, and the messages that they have received.
     sent: u64,
     did: Vec<u64>,
 }
@@ -271,7 +271,7 @@ impl Sending {
         self.closing = Some((self.now.clone(), away, records));
     }
 
-    /// Returns the messages that go out.
+    /// Commits the checkpoint in progress, and returns the messages to send.
     fn commit(&mut self) -> Vec<Away> {
         let Some((counting, away, records)) = self.closing.take() else { return vec![] };
         self.durable = (counting, records);
@@ -285,7 +285,7 @@ impl Sending {
         }
     }
 
-    /// Restarts the node, and returns the messages that go out again.
+    /// Restarts the node, and returns the messages to resend.
     fn start(&mut self) -> Vec<Away> {
         let (counting, records) = std::mem::take(&mut self.durable);
         *self = Sending { now: counting.clone(), durable: (counting, records.clone()), ..Sending::default() };
@@ -300,7 +300,7 @@ fn two_devices_hear_of_each_other_once_though_their_node_dies() {
         let mut devices = [Sending::default(), Sending::default()];
         let mut ends = 0;
         for step in 0..400 {
-            // At the end without losses, until everything is durable.
+            // The last steps run without losses, until everything is durable.
             ends += u32::from(step > 380);
             let at = if ends > 0 { step as usize % 2 } else { random.below(2) as usize };
             let peer = 1 - at;
@@ -340,13 +340,13 @@ fn two_devices_hear_of_each_other_once_though_their_node_dies() {
     }
 }
 
-/// One of several devices, with what its actors have received.
+/// One of several devices, with the messages that its actors have received.
 #[derive(Default)]
 struct Owning {
     lanes: ClientLanes,
     did: BTreeMap<u64, Vec<u64>>,
     durable: (BTreeMap<u64, Vec<u64>>, Records),
-    /// What has come to it since its last checkpoint.
+    /// The shards that have moved to the device since its last checkpoint.
     adoptions: Vec<(ShardSet, Records, BTreeMap<u64, Vec<u64>>)>,
 }
 
@@ -375,8 +375,8 @@ impl Owning {
     }
 }
 
-/// Shards move between devices while a client sends, and while it sends again what was not durable when one device died and
-/// started beside the others, or when all died.
+/// Shards move between devices while a client sends. They also move while the client resends messages that were not
+/// durable, after one device died and restarted beside the others, or after all devices died.
 #[test]
 fn a_shard_that_moves_hears_of_each_message_once_though_its_node_dies() {
     const DEVICES: usize = 3;
@@ -386,8 +386,8 @@ fn a_shard_that_moves_hears_of_each_message_once_though_its_node_dies() {
         let random = &mut Random(seed);
         let mut devices: Vec<Owning> = (0..DEVICES).map(|_| Owning::default()).collect();
         let mut owner: Vec<usize> = (0..KEYS).map(|key| key as usize % DEVICES).collect();
-        // The key that each message goes to, by its number less one; the next to come on the connection; what need not come
-        // again.
+        // `sent` is the key of each message, indexed by its number minus one. `next` is the next message on the
+        // connection. Messages up to `covered` need not be resent.
         let (mut sent, mut next, mut covered, mut connection): (Vec<u64>, usize, u64, u64) = (Vec::new(), 0, 0, 0);
         let connect = |devices: &mut Vec<Owning>, connection: &mut u64, covered: u64| {
             *connection += 1;
@@ -398,7 +398,7 @@ fn a_shard_that_moves_hears_of_each_message_once_though_its_node_dies() {
             covered as usize
         };
         let mut away = true;
-        // The client does not know yet where these are: it sends nothing for them.
+        // Keys whose new location the client does not know yet. It sends nothing for them.
         let mut astray: BTreeSet<u64> = BTreeSet::new();
         for step in 0..500 {
             away |= step == 450;
@@ -480,7 +480,7 @@ fn a_shard_that_moves_hears_of_each_message_once_though_its_node_dies() {
     assert!(again > 10_000, "{again}");
 }
 
-/// What a client sends to two nodes comes on two connections: what it sent to one node may come to the other after later
+/// A client sends to two nodes on two connections, so a message sent to one node may reach the other after later
 /// messages.
 #[test]
 fn a_shard_that_came_from_another_node_hears_what_comes_behind_later_messages() {
@@ -505,10 +505,10 @@ fn a_shard_that_came_from_another_node_hears_what_comes_behind_later_messages() 
         }
         seen
     };
-    // The client does not know of the move yet, and sends here only what is for the others.
+    // The client does not know of the move yet, and sends here only the messages for the other shards.
     assert_eq!(look(&mut target, 101, ANY), Seen::New);
     assert_eq!((look(&mut target, 40, there), look(&mut target, 41, there)), (Seen::Before, Seen::New));
-    // Now it does, and reconnects with what it retains: all comes in order.
+    // The client learns of the move, reconnects and resends its retained messages, which all arrive in order.
     target.connect(41);
     assert!(target.connection > connection);
     let all = [(41, there), (50, there), (101, ANY), (102, there), (103, ANY), (50, there), (102, ANY)];
@@ -516,7 +516,8 @@ fn a_shard_that_came_from_another_node_hears_what_comes_behind_later_messages() 
     assert_eq!(seen.map(|seen| seen == Seen::New), [false, true, false, true, true, false, false]);
 }
 
-/// The same for a device that starts where another runs, whose connection with the client does not know of it.
+/// The same for a device that starts beside a running one, while the client's existing connection does not know of the
+/// new device.
 #[test]
 fn a_device_that_begins_beside_another_hears_what_comes_behind_later_messages() {
     let here: ShardSet = [shard_of(ANY)].into_iter().collect();
@@ -537,7 +538,8 @@ fn the_answer_to_an_ask_that_does_not_come_again_goes_to_its_client() {
     let mut device = Receiver::default();
     device.connect(1);
     assert_eq!(device.take(50), Seen::New);
-    // It is durable, and its shard has moved here from another node. Earlier messages come again, and this one does not.
+    // The ask is durable, and its shard has moved here from another node. The client resends earlier messages, but not
+    // this one.
     device.connect(10);
     let (header, payload) = answer(50);
     assert!(!device.lanes.answer(&header, &payload), "it is kept for when it comes again");

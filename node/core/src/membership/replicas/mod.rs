@@ -14,8 +14,7 @@
 //!
 //! | | file |
 //! |---|---|
-//! | the device's node: sending, and the replicas that a commit waits for | `replicator.rs`, `replicator/`,
-//! `progress.rs` |
+//! | the device's node: sending, and waiting for replicas | `replicator.rs`, `replicator/send.rs`, `progress.rs` |
 //! | when a commit waits for a replica that is not in sync yet | `catch_up.rs` |
 //! | the replica's node: storing data, and rejecting stale requests | `store.rs` |
 //! | choosing the copy to start from, and repairing a worse copy | `position.rs`, `compare.rs`, `fetch.rs` |

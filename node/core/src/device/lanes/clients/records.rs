@@ -1,7 +1,8 @@
 //! Writes the lanes from clients as records of a checkpoint, and restores them.
 //!
-//! An incremental checkpoint [amends](ringhold_storage::checkpoints::clients) the records of its base where it can. It then
-//! contains only the clients that have changed and only their new answers, so idle clients cost a commit nothing.
+//! An incremental checkpoint [amends](ringhold_storage::checkpoints::clients) the records of its base where possible.
+//! It then contains only the clients that have changed and only their new replies, so idle clients add no cost to a
+//! commit.
 
 use ringhold_kernels::message::{Header, append, split_first};
 use ringhold_kernels::outbox::SHARDS;
@@ -12,10 +13,10 @@ use super::super::{Mark, NotWhole, record, u64_at};
 use super::{Client, ClientLane, ClientLanes};
 use crate::membership::shards::ShardSet;
 
-/// How the lanes relate to the checkpoints.
+/// Tracks which changes to the lanes have been written to checkpoints.
 #[derive(Default)]
 pub(super) struct Recording {
-    /// The epoch of the checkpoint that contains everything but the listed changes, if there is one.
+    /// The epoch of the checkpoint that contains everything except the listed changes, if there is one.
     base: Option<u64>,
     /// Whether the lanes may be noted as an amendment, and whether they were.
     may_amend: bool,
@@ -26,14 +27,15 @@ pub(super) struct Recording {
     forgotten: Option<Vec<u32>>,
 }
 
-/// The changes to one client's answers that no checkpoint contains.
+/// The changes to one client's replies that are in no checkpoint yet.
 #[derive(Default)]
 pub(super) struct Unrecorded {
-    /// How many of the last answers given may be new.
+    /// The number of most recent replies that may be unrecorded.
     pub given: usize,
-    /// The highest number of an answer that was released, or 0.
+    /// The highest number of a released reply, or 0.
     pub released: u64,
-    /// How many answers were dropped for lack of room. A restore drops the same ones, so this is recorded only now and then.
+    /// The number of replies evicted for lack of room. A restore evicts the same replies, so evictions are recorded
+    /// only occasionally.
     pub evicted: usize,
 }
 
@@ -44,7 +46,8 @@ impl Recording {
 }
 
 impl ClientLane {
-    /// Writes the retained answers to messages up to `until`, in the order in which they were given, after skipping so many.
+    /// Writes the retained replies to messages up to `until`, in the order in which they were produced. Skips the first
+    /// `skip` replies.
     fn each_answer(&self, skip: usize, until: u64, body: &mut Vec<u8>, mut written: impl FnMut(&Header, &[u8])) {
         for number in self.given.range(skip..).filter(|number| **number <= until) {
             let Some((header, payload)) = self.answers.get(number) else { continue };
@@ -53,7 +56,7 @@ impl ClientLane {
         }
     }
 
-    /// Writes the answers to the messages that were noted: all of them, or the changes.
+    /// Writes the replies to the noted messages: only the changes if `amends` is set, or else all of them.
     fn write_answers(&mut self, amends: bool, body: &mut Vec<u8>, record: &mut impl FnMut(u8, &[u8])) {
         let Some(noted) = self.noted else { return };
         let Unrecorded { given, released, evicted } = std::mem::take(&mut self.unrecorded);
@@ -72,8 +75,8 @@ impl ClientLane {
 }
 
 impl ClientLanes {
-    /// Writes what another device must know of these shards, for [`ClientLanes::take_up`]: marks, and answers that clients may
-    /// not have.
+    /// Writes the records that the new owner of these shards passes to [`ClientLanes::take_up`]: the marks, and the
+    /// replies that clients may not have received.
     pub fn write_leaving(&self, shards: &ShardSet, mut record: impl FnMut(u8, &[u8])) {
         let mut body = Vec::new();
         for lane in self.lanes.values() {
@@ -89,7 +92,7 @@ impl ClientLanes {
         }
     }
 
-    /// Writes an answer that has yet to be given, if its client is known here.
+    /// Writes a reply that has not been sent yet, if its client is known here.
     pub fn write_leaving_answer(&self, header: &Header, payload: &[u8], mut record: impl FnMut(u8, &[u8])) {
         let (client, low) = session_and_number(header.to());
         if let Some(lane) = self.lanes.get(client) {
@@ -104,11 +107,12 @@ impl ClientLanes {
         self.recording.may_amend = self.recording.base.take().is_some_and(|base| Some(base) == amendable);
     }
 
-    /// Writes how far its lanes have got at this moment, record by record. A checkpoint of this moment needs
-    /// [`ClientLanes::write_answers`] too.
+    /// Writes the current positions of the lanes, record by record. To complete a checkpoint of this moment, also call
+    /// [`ClientLanes::write_answers`].
     pub fn note(&mut self, mut record: impl FnMut(u8, &[u8])) {
         let ClientLanes { lanes, recording, .. } = self;
-        // If these records are discarded and the lanes are noted again, the list of changes is gone.
+        // Amend at most once: if these records are discarded and the lanes are noted again, the list of changes is
+        // gone.
         recording.amends = std::mem::take(&mut recording.may_amend);
         recording.noted = lanes.take_changed(!recording.amends);
         let forgotten = recording.forgotten.replace(Vec::new()).unwrap_or_default();
@@ -137,9 +141,10 @@ impl ClientLanes {
         }
     }
 
-    /// Writes the answers that clients may not have, to what had come when the lanes were noted.
+    /// Writes the replies that clients may not have received, for the messages that had arrived when the lanes were
+    /// noted.
     pub fn write_answers(&mut self, mut record: impl FnMut(u8, &[u8])) {
-        // A lane that had not changed when it was noted may have got an answer since.
+        // A lane that was unchanged when it was noted may have received a reply since.
         let mut numbers = [&self.recording.noted, self.lanes.changed()].concat();
         numbers.sort_unstable();
         numbers.dedup();
@@ -168,7 +173,7 @@ impl ClientLanes {
         }
     }
 
-    /// Restores a record of a checkpoint. Fails if the record is not of this kind, or not whole.
+    /// Restores a record of a checkpoint. Fails if the record is truncated or does not match `kind`.
     pub fn take_up(&mut self, kind: u8, body: &[u8]) -> Result<(), NotWhole> {
         self.read(kind, body).ok_or(NotWhole)
     }
@@ -190,7 +195,7 @@ impl ClientLanes {
                     return Some(());
                 }
                 let shards = read_shards(body.get(48..)?)?;
-                // Nothing will come any more from a client that has been forgotten since.
+                // A client that has since been forgotten will send nothing more, so it needs no lane.
                 if self.lanes.get(number).is_some() || client.born > self.forgotten {
                     let lane = self.lanes.of(number, || ClientLane::new(client, Mark::default()));
                     lane.set_apart(shards, taken, lane.connection);
@@ -217,7 +222,7 @@ fn push_client(body: &mut Vec<u8>, client: &Client, taken: u64) {
     body.extend(id);
 }
 
-/// Writes a few shards by their numbers, and more as a bit for each possible shard.
+/// Writes a separate mark. A small set of shards is encoded as a list of numbers, and a large set as a bitmap.
 fn push_apart(body: &mut Vec<u8>, client: &Client, taken: u64, shards: &ShardSet) {
     push_client(body, client, taken);
     match u8::try_from(shards.len()) {

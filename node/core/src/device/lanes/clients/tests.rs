@@ -1,4 +1,4 @@
-//! Checkpoints that amend the records of clients, compared with complete ones.
+//! Compares checkpoints that amend the records of clients with checkpoints that contain all records.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ fn note(lanes: &mut ClientLanes, base: Option<u64>) -> Vec<u8> {
     records
 }
 
-/// Ends the checkpoint that was noted as `records`, and returns their size.
+/// Commits the checkpoint that was noted as `records`, and returns the size of its records.
 fn commit(store: &Checkpoints, lanes: &mut ClientLanes, epoch: u64, mut records: Vec<u8>) -> usize {
     lanes.write_answers(|kind, body| checkpoint::push_node(&mut records, kind, body));
     let mut draft = store.begin(DEVICE, epoch, (epoch > 1).then(|| epoch - 1)).unwrap();
@@ -47,7 +47,7 @@ fn commit(store: &Checkpoints, lanes: &mut ClientLanes, epoch: u64, mut records:
     records.len()
 }
 
-/// Returns the marks and the answers of each client that a checkpoint restores.
+/// Returns the marks and the replies of each client that a checkpoint restores.
 fn restored(store: &Checkpoints, name: &str, epoch: u64) -> Vec<(Client, Mark, Vec<u64>)> {
     let mut lanes = ClientLanes::default();
     let restore = |_, record: Record<'_>, _: &[u8]| {
@@ -73,7 +73,7 @@ fn amendments_restore_the_same_as_complete_records_also_when_compacted_or_merged
         let (mut next, mut waiting) = (1, Vec::new());
         for epoch in 1..=40 {
             let mut noted = [Vec::new(), Vec::new()];
-            // The lanes go on changing between the note and the end of the checkpoint.
+            // The lanes keep changing between the note and the end of the checkpoint.
             for step in 0..8 {
                 let client = 1 + below(4) as u32;
                 match below(12) {
@@ -90,7 +90,7 @@ fn amendments_restore_the_same_as_complete_records_also_when_compacted_or_merged
                         let number = below(next);
                         both.iter_mut().for_each(|lanes| lanes.release(client, number));
                     }
-                    // A client that leaves during a checkpoint may keep its answers in that one.
+                    // The replies of a client that leaves during a checkpoint may remain in that checkpoint.
                     9 if step < 5 => {
                         both.iter_mut().for_each(|lanes| lanes.forget(client, true));
                         waiting.retain(|(of, _)| *of != client);
