@@ -77,8 +77,8 @@ pub struct Checked {
     pub damage: Option<String>,
 }
 
-/// An error from a block store. After any of these errors, the store must be reopened before the next write, which
-/// [`Reopening`] does automatically.
+/// An error from a block store. After `DiskFull`, `Io` or `NotSynced`, the store must be reopened before the next
+/// write, which [`Reopening`] does automatically.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("no space is left on the disk of {}: free some, and it goes on; what is committed there is whole", .0.display())]
