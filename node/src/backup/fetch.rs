@@ -121,6 +121,8 @@ async fn fetch_all(
         }
         over.into_iter().for_each(|node| drop(nodes.remove(&node)));
     }
+    // Nodes merge increments as they send them, so less may have arrived than was announced.
+    progress(total, done.max(total));
     let cluster = state.cluster.as_ref().ok_or(Error::Answer)?;
     let types = state.types().into_iter();
     Ok(Contents {

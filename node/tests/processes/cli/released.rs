@@ -64,7 +64,7 @@ fn the_data_directory_of_every_release_continues_in_the_commit_log() {
         let data = folder.join("d");
         let add = |node: &Node| {
             let to = ["--json", "--address", &node.address, "--data-dir", data.to_str().unwrap()];
-            let ask = ["actor", "ask", "counter", "99", r#"{"Add": {"amount": 1}}"#];
+            let ask = ["actor", "ask", "counter", "1000", r#"{"Add": {"amount": 1}}"#];
             run(folder, &[&ask[..], &to[..]].concat()).ends(0).json()["Count"]["count"].as_u64().unwrap()
         };
         let node = Node::try_start(folder, &data, CONFIG).unwrap();
