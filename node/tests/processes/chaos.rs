@@ -301,16 +301,15 @@ async fn a_full_disk_makes_committed_answers_wait_until_there_is_room() {
         assert_eq!(deposit(client.clone(), key, 1).await.unwrap(), 1);
     }
     let filler = disk.fill();
-    // More than there was room for at the end of what there is already.
     let waiting: Vec<_> = (0..100).map(|key| tokio::spawn(deposit(client.clone(), key, 2))).collect();
-    let until = Instant::now() + PATIENCE;
+    // Commits succeed until the preallocated part of the log is used up.
+    let (until, mut fillers) = (Instant::now() + PATIENCE, Vec::new());
     let failed = loop {
         let checkpoints = device(&client).await.checkpoints.expect("the device makes checkpoints");
         if let Some(failed) = checkpoints.failed {
             break failed;
         }
-        // Where what there is has room for these, more is told.
-        client.tell(Key(u64::MAX), account::Message::Deposit { cents: 1 }).await.unwrap();
+        fillers.push(tokio::spawn(deposit(client.clone(), u64::MAX, 1)));
         assert!(Instant::now() < until, "{checkpoints:?}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     };
@@ -329,6 +328,9 @@ async fn a_full_disk_makes_committed_answers_wait_until_there_is_room() {
     assert_eq!(late.await.unwrap().unwrap(), 7);
     for answer in waiting {
         assert_eq!(answer.await.unwrap().unwrap(), 3);
+    }
+    for answer in fillers {
+        answer.await.unwrap().unwrap();
     }
     assert_eq!(device(&client).await.checkpoints.unwrap().failed, None);
     testkit::until("the control plane to go on", || (set("placement=round-robin").0 == 0).then_some(()));

@@ -37,22 +37,29 @@ fn copies_take_over_from_a_full_disk_and_its_node_is_back_once_there_is_room() {
     runtime.block_on(add_to_all(&client, 1));
 
     let filler = disk.fill();
-    // Nothing is committed on that disk, so these answers come from another node.
-    runtime.block_on(add_to_all(&client, 2));
-    runtime.block_on(add_to_all(&client, 3));
-    let status = b.until("another node has the shards", |status| has_all(status) > 1);
+    // Commits succeed until the preallocated part of the log is used up. Then the answers come from another node.
+    let mut rounds = 1;
+    let mut add = || {
+        rounds += 1;
+        runtime.block_on(add_to_all(&client, rounds));
+    };
+    let status = testkit::until("another node has the shards", || {
+        (0..10).for_each(|_| add());
+        Some(b.json(&["cluster", "status"])).filter(|status| has_all(status) > 1)
+    });
+    add();
     // Either the node's checkpoints or its writes of the agreed state may fail first.
     assert!(a.log().contains("Other nodes take over the devices"), "{status:#}\n{}", a.log());
 
     fs::remove_file(filler).unwrap();
     b.until("the node is back", is_back);
     a.until_ready("serves again", |code, _| code == 0);
-    runtime.block_on(add_to_all(&client, 4));
+    add();
     let device = a.json(&["cluster", "status"])["devices"].as_array().unwrap().iter().find(|d| d["node"] == 1).cloned();
     let to = device.unwrap()["number"].to_string();
     b.until("all replicas are in sync", all_in_sync);
     assert_eq!(b.json(&["cluster", "migrate", "0-1023", "--to", &to])["migrated"]["shards"], 1_024);
-    runtime.block_on(add_to_all(&client, 5));
+    add();
     runtime.block_on(client.close()).unwrap();
     drop((a, b, c, disk));
 }
