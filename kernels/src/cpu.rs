@@ -116,8 +116,10 @@ fn run(mut worker: Worker, bell: &EventBell, clock: &dyn Clock) {
         if worker.may_end(step.idle) {
             return worker.end();
         }
+        let has_cut = worker.cuts_made() != forecast.cuts;
         forecast.observe(worker.cuts_made(), step.ran > 0, now_us);
-        if step.ran > 0 {
+        // The next step streams the cut.
+        if step.ran > 0 || has_cut {
             idle_steps = 0;
             continue;
         }

@@ -463,20 +463,6 @@ impl Link {
         }
     }
 
-    /// Like [`Link::ask_cut`]. If all workers are awake, it then polls for some microseconds until they have made the cut: a small
-    /// one takes less time than to sleep and be woken.
-    pub fn ask_cut_and_poll(&mut self, epoch: u64, whole: bool) {
-        const POLLS_MAX: usize = 1_000;
-        let is_awake = |worker| self.segment.worker(worker).parked.0.load(Relaxed) == 0;
-        let polls = if !whole && (0..self.workers.len()).all(is_awake) { POLLS_MAX } else { 0 };
-        self.ask_cut(epoch, whole);
-        // Relaxed: `collect_cut` reads the word again.
-        let is_cut = |ring_pair| self.segment.staging(ring_pair).host.0.epoch.load(Relaxed) == epoch;
-        for _ in (0..polls).take_while(|_| !(0..self.ring_pairs()).all(is_cut)) {
-            std::hint::spin_loop();
-        }
-    }
-
     /// Asks for a cut at which the workers also switch to another shard table. The cut contains all actors of the shards that the
     /// table gives to another device, and afterwards they are gone from this one. The caller then sends each ring pair the
     /// records of the arriving shards with [`Link::send_down`], and ends them with a cut record. A worker keeps running until it

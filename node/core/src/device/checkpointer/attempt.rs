@@ -114,7 +114,7 @@ impl Checkpointer {
                     switch.down(gateway.link(), epoch)
                 }
                 _ => {
-                    gateway.link().ask_cut_and_poll(epoch, whole);
+                    gateway.link().ask_cut(epoch, whole);
                     VecDeque::new()
                 }
             };
