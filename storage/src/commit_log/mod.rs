@@ -4,7 +4,7 @@
 //! `docs/internals/storage.md` has the format.
 //!
 //! A record is synced before the next one is written, so a power failure can tear only the last one. To tell that from damage,
-//! each record contains the [`Position`] of its predecessor, and the position of the last record is written to a *witness* file
+//! each record contains the position of its predecessor, and the position of the last record is written to a *witness* file
 //! after the sync. A position that is mentioned but not found was durable, so it is reported as lost. The witness is not synced:
 //! after a power failure it may be out of date, and damage to the very last record then looks like a torn write.
 //!

@@ -156,6 +156,8 @@ async fn download<F: Future<Output = Result<wire::Response, client::Error>>>(
         };
         turns.push_back((node, devices, open));
     }
+    // Nodes merge increments as they send them, so fewer bytes may have arrived than were announced.
+    progress(total, done.max(total));
     Ok(sums)
 }
 
